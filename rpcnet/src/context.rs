@@ -9,16 +9,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
 use crate::{
+    codec::Codec,
     idempotency::{RetryHistory, RunningRequest},
     metadata::Metadata,
-    server::{admission::RunPermit, drain::DrainNotice},
+    server::drain::DrainNotice,
     trace::TraceContext,
     transport::Identity,
+    wire::CallHead,
 };
 
 /// The context of a call: the identity of the client, the deadline, the request id, the metadata and the trace.
@@ -55,65 +56,58 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Context {
     inner: Arc<Inner>,
-    /// The identity that a layer of the server has set. `None` in the context of a handler, where `inner` contains it.
+    /// The identity that a layer of the server has set. It replaces the identity of the peer.
     #[cfg(feature = "tower")]
     identity: Option<Identity>,
 }
 
 #[derive(Debug)]
 struct Inner {
-    parts: RequestParts,
+    head: CallHead,
+    deadline: Option<Instant>,
+    /// The earlier attempts, if the client retries a keyed call.
+    retry: Option<Box<RetryHistory>>,
+    peer: Arc<PeerInfo>,
     cancelled: AtomicBool,
     /// Whether the handler has marked its error as not executed.
     marked_not_executed: AtomicBool,
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<RunningRequest>>,
     cancel_notify: Notify,
-    /// Released when the handler stops, even if clones of the context still exist.
-    permits: Mutex<CallPermits>,
 }
 
-/// The permits that a call holds while its handler runs. Dropping them releases them.
-#[derive(Debug, Default)]
-pub(crate) struct CallPermits {
-    #[expect(dead_code, reason = "released when it is dropped")]
-    connection: Option<OwnedSemaphorePermit>,
-    server: Option<RunPermit>,
+impl Inner {
+    #[inline]
+    fn new(
+        head: CallHead,
+        deadline: Option<Instant>,
+        retry: Option<Box<RetryHistory>>,
+        peer: &Arc<PeerInfo>,
+    ) -> Arc<Self> {
+        let (peer, (cancelled, marked_not_executed, running_request, cancel_notify)) =
+            (Arc::clone(peer), Default::default());
+        Arc::new(Self {
+            head,
+            deadline,
+            retry,
+            peer,
+            cancelled,
+            marked_not_executed,
+            running_request,
+            cancel_notify,
+        })
+    }
 }
 
-/// The properties of a call that are known when it arrives.
+/// The client of a connection, and the state of the server that all calls of the connection share. The default describes a client in
+/// the same process.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RequestParts {
-    /// Shared by all calls of a connection. `None` for a call in the same process.
-    pub(crate) peer_info: Option<Arc<PeerInfo>>,
-    pub(crate) deadline: Option<Instant>,
-    pub(crate) request_id: Option<Uuid>,
-    /// The earlier attempts, if the client retries a keyed call.
-    pub(crate) retry: Option<Box<RetryHistory>>,
-    pub(crate) metadata: Option<Arc<Metadata>>,
-    pub(crate) trace: Option<Box<TraceContext>>,
-}
-
-/// The client of a connection, and the state of the server that all calls of the connection share.
-#[derive(Debug)]
 pub(crate) struct PeerInfo {
     pub(crate) address: Option<SocketAddr>,
     pub(crate) identity: Option<Identity>,
-    /// `None` for a call in the same process.
+    pub(crate) codec: Codec,
+    pub(crate) accepted_at: Option<Instant>,
     pub(crate) drain_notice: Option<DrainNotice>,
-}
-
-impl RequestParts {
-    pub(crate) fn identity(&self) -> Option<&Identity> {
-        self.peer_info.as_ref()?.identity.as_ref()
-    }
-
-    #[cfg(feature = "tower")]
-    pub(crate) fn set_identity(&mut self, identity: Identity) {
-        let (address, drain_notice) =
-            self.peer_info.as_ref().map_or((None, None), |peer| (peer.address, peer.drain_notice.clone()));
-        self.peer_info = Some(Arc::new(PeerInfo { address, identity: Some(identity), drain_notice }));
-    }
 }
 
 static EMPTY_METADATA: std::sync::LazyLock<Metadata> = std::sync::LazyLock::new(Metadata::new);
@@ -123,30 +117,43 @@ tokio::task_local! {
 }
 
 impl Context {
-    /// Creates a context that holds `connection`, the call's permit of its connection, until [`Self::take_permits`] is called.
-    pub(crate) fn new(parts: RequestParts, connection: Option<OwnedSemaphorePermit>) -> Self {
+    /// Creates the context of a call that arrives now.
+    #[inline]
+    pub(crate) fn new(head: CallHead, deadline: Option<Instant>, peer: &Arc<PeerInfo>) -> Self {
+        let retry = head.retry.as_deref().zip(peer.accepted_at).map(|(retry, accepted_at)| {
+            Box::new(RetryHistory::from_header(*retry, accepted_at, tokio::time::Instant::now().into_std()))
+        });
         Self {
-            inner: Arc::new(Inner {
-                parts,
-                cancelled: AtomicBool::new(false),
-                marked_not_executed: AtomicBool::new(false),
-                running_request: OnceLock::new(),
-                cancel_notify: Notify::new(),
-                permits: Mutex::new(CallPermits { connection, server: None }),
-            }),
+            inner: Inner::new(head, deadline, retry, peer),
             #[cfg(feature = "tower")]
             identity: None,
         }
     }
 
-    /// Adds the server's permit to run the call.
-    pub(crate) fn set_run_permit(&self, permit: RunPermit) {
-        self.inner.permits.lock().server = Some(permit);
+    /// Returns a copy with another deadline, which is cancelled independently.
+    pub(crate) fn fork(&self, deadline: Option<Instant>) -> Self {
+        let Inner { head, retry, peer, .. } = &*self.inner;
+        Self {
+            inner: Inner::new(head.clone(), deadline, retry.clone(), peer),
+            #[cfg(feature = "tower")]
+            identity: self.identity.clone(),
+        }
     }
 
-    /// Returns the permits of the call. They are released when the returned value is dropped.
-    pub(crate) fn take_permits(&self) -> CallPermits {
-        std::mem::take(&mut *self.inner.permits.lock())
+    pub(crate) fn head(&self) -> &CallHead {
+        &self.inner.head
+    }
+
+    pub(crate) fn codec(&self) -> Codec {
+        self.inner.peer.codec
+    }
+
+    pub(crate) fn retry(&self) -> Option<RetryHistory> {
+        self.inner.retry.as_deref().copied()
+    }
+
+    pub(crate) fn is_in_process(&self) -> bool {
+        self.inner.peer.accepted_at.is_none()
     }
 
     /// Returns the context of the call whose handler runs this code, or `None` outside of a handler.
@@ -160,7 +167,7 @@ impl Context {
     ///
     /// It is `None` for a call in the same process, and for a transport without such addresses, such as Unix domain sockets.
     pub fn peer(&self) -> Option<SocketAddr> {
-        self.inner.parts.peer_info.as_ref()?.address
+        self.inner.peer.address
     }
 
     /// Returns the identity of the client: the one that a layer of the server has authenticated, such as
@@ -172,7 +179,7 @@ impl Context {
         if let Some(identity) = &self.identity {
             return Some(identity);
         }
-        self.inner.parts.identity()
+        self.inner.peer.identity.as_ref()
     }
 
     #[cfg(feature = "tower")]
@@ -185,7 +192,7 @@ impl Context {
     /// It is `None` for a call with streams and no timeout, and for a method that continues after the client has given up (keyed
     /// or `no_cancel`).
     pub fn deadline(&self) -> Option<Instant> {
-        self.inner.parts.deadline
+        self.inner.deadline
     }
 
     /// Returns the time until the [deadline](Self::deadline), or zero if it has passed. `None` if there is no deadline.
@@ -196,7 +203,7 @@ impl Context {
 
     /// Returns the request id (idempotency key) of a keyed call.
     pub fn request_id(&self) -> Option<Uuid> {
-        self.inner.parts.request_id
+        self.inner.head.request_id
     }
 
     /// Returns whether an earlier run of the same keyed request may have changed data. Its outcome is unknown.
@@ -259,17 +266,17 @@ impl Context {
     }
 
     fn drain_notice(&self) -> Option<&DrainNotice> {
-        self.inner.parts.peer_info.as_ref()?.drain_notice.as_ref()
+        self.inner.peer.drain_notice.as_ref()
     }
 
     /// Returns the metadata that the client sent with the call.
     pub fn metadata(&self) -> &Metadata {
-        self.inner.parts.metadata.as_deref().unwrap_or(&EMPTY_METADATA)
+        self.inner.head.metadata.as_deref().unwrap_or(&EMPTY_METADATA)
     }
 
     /// Returns the trace context that the client sent with the call.
     pub fn trace(&self) -> Option<TraceContext> {
-        self.inner.parts.trace.as_deref().copied()
+        self.inner.head.trace.as_deref().copied()
     }
 
     /// Returns whether the client has given up: it cancelled the call, its connection broke, or the deadline has passed.

@@ -98,6 +98,7 @@ const SERVER: SettingsTable<ServerBuilder> = &[
     method!(connections_max, size),
     method!(concurrent_calls_max, size),
     method!(queued_calls_max, size),
+    method!(request_bytes_max, size),
     method!(shutdown_timeout, duration),
 ];
 

@@ -12,11 +12,11 @@ use tokio::time::{Instant, Sleep};
 
 use crate::{
     client::{invoker::CallInvoker, request::Request, response::Response},
-    codec::Codec,
-    context::RequestParts,
+    context::Context,
     server::{
         builder::BindError,
-        dispatcher::{ReceivedRequest, RequestDispatcher, start_and_wait},
+        dispatcher::RequestDispatcher,
+        handler::{CallPermits, ReceivedRequest},
         router::Router,
         routes::Service,
         settings::ServerSettings,
@@ -81,10 +81,12 @@ impl InProcessChannel {
             let message = "the deadline had passed before the call was sent";
             return Err(Status::new(Reason::DeadlineExceeded, Executed::No, message));
         }
-        let received = self.receive_request(request, deadline);
-        let response = start_and_wait(|response_sender| {
-            self.dispatcher.dispatch(received, move |result| drop(response_sender.send(result)))
-        });
+        let context = Context::new(request.head(None), deadline.map(Instant::into_std), &Arc::default());
+        let Request { payload, items, .. } = request;
+        let response = self
+            .dispatcher
+            .dispatch(ReceivedRequest { context, payload, items, permits: CallPermits::default() })?
+            .response();
         let Some(deadline) = deadline else { return response.await };
         let response = tokio::time::timeout_at(deadline, response).await.map_err(|_| {
             let message = "the deadline passed before the method responded";
@@ -95,27 +97,6 @@ impl InProcessChannel {
             Streaming::from_results(DeadlineStream { items, timer })
         });
         Ok(Response { items, ..response })
-    }
-
-    /// Converts a request to the form in which a server receives it.
-    fn receive_request(&self, request: Request, deadline: Option<Instant>) -> ReceivedRequest {
-        ReceivedRequest {
-            method: request.method,
-            streaming: request.streaming,
-            fingerprint: request.fingerprint,
-            codec: self.codec(),
-            parts: RequestParts {
-                peer_info: None,
-                deadline: deadline.map(Instant::into_std),
-                request_id: request.request_id,
-                retry: None,
-                trace: request.options.current_trace().map(Box::new),
-                metadata: request.options.shared_metadata(),
-            },
-            payload: request.payload,
-            items: request.items,
-            permit: None,
-        }
     }
 }
 
@@ -129,10 +110,6 @@ impl CallInvoker for InProcessChannel {
             };
             status.with_context(name)
         })
-    }
-
-    fn codec(&self) -> Codec {
-        Codec::default()
     }
 }
 

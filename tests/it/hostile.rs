@@ -109,7 +109,7 @@ async fn invalid_input_on_the_port_does_not_affect_other_clients() {
     for garbage in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         &[0; 64],
-        b"RpcN\x01\x01\x01\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff",
+        b"RpcN\x02\x02\x01\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff",
     ] {
         let mut stream = test_server.client_host.connect(&Address::from(test_server.addr)).await.unwrap();
         stream.write_all(garbage).await.unwrap();
@@ -131,7 +131,7 @@ async fn stops_starting_calls_for_a_client_that_does_not_read() {
     };
     let test_server = TestServer::with_settings(|server| server.register("blob", blob)).await;
     let mut stream = test_server.client_host.connect(&test_server.addr.into()).await.unwrap();
-    let hello = *b"RpcN\x01\x01\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
+    let hello = *b"RpcN\x02\x02\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
     stream.write_all(&hello).await.unwrap();
     let method = u64::from_str_radix(&MethodId::from_name("blob").to_string(), 16).unwrap();
     for call in 0..1000u64 {

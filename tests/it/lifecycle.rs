@@ -98,7 +98,7 @@ async fn a_shutdown_does_not_wait_for_unfinished_handshakes() {
     let test_server = TestServer::new().await;
     let mut silent = test_server.client_host.connect(&test_server.addr.into()).await.unwrap();
     let mut incomplete = test_server.client_host.connect(&test_server.addr.into()).await.unwrap();
-    incomplete.write_all(b"RpcN\x01\x01\x01\0\0\0\0\x01\0\0\0\0\0\0").await.unwrap();
+    incomplete.write_all(b"RpcN\x02\x02\x01\0\0\0\0\x01\0\0\0\0\0\0").await.unwrap();
     wait_for_delivery().await;
     let start = Instant::now();
     test_server.shutdown.notify_one();

@@ -79,7 +79,7 @@ fn debug_value<'a>(debug: &'a str, name: &str) -> Option<&'a str> {
 
 /// Converts values such as `16 MiB`, `1 000`, `5 min` and `1.5 s` to the format of `Debug`.
 fn normalize_value(text: &str) -> String {
-    let units = [(" KiB", 1 << 10), (" MiB", 1 << 20)];
+    let units = [(" KiB", 1 << 10), (" MiB", 1 << 20), (" GiB", 1 << 30)];
     if let Some((number, unit)) = units.iter().find_map(|(name, unit)| Some((text.strip_suffix(name)?, unit)))
     {
         return (number.parse::<u64>().unwrap() * unit).to_string();

@@ -6,8 +6,8 @@ from collections import deque
 from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
-JSON, VERSION = 3, 1
-FRAME_PAYLOAD_MAX, FRAME_HEAD_MAX, EXTENSION_MAX, WINDOW_MIN = 65_536, 16_384, 4096, 4096
+JSON, VERSION = 3, 2
+FRAME_PAYLOAD_MAX, FRAME_HEAD_MAX, EXTENSION_MAX, WINDOW_MIN = 66_560, 16_384, 4096, 4096
 NO_TIMEOUT, CREDIT_MAX = 2**64 - 1, 2**32 - 1
 HEADER, HELLO, STATUS = struct.Struct("<IBBHQ"), struct.Struct("<4sBBBBIIIIH"), struct.Struct("<BBBBI")
 

@@ -93,7 +93,7 @@ pub(super) struct Connector {
 
 impl Connector {
     /// Opens a connection and waits for the handshake.
-    pub(super) async fn connect(&self) -> Result<ClientConnection, ConnectError> {
+    pub(super) async fn connect(&self) -> Result<Arc<ClientConnection>, ConnectError> {
         let (address, timeout) = (self.address.clone(), self.timeout);
         match tokio::time::timeout(timeout, self.connect_without_timeout()).await {
             Ok(result) => result,
@@ -108,7 +108,7 @@ impl Connector {
         ConnectError::Dial { address: self.address.clone(), cause }
     }
 
-    async fn connect_without_timeout(&self) -> Result<ClientConnection, ConnectError> {
+    async fn connect_without_timeout(&self) -> Result<Arc<ClientConnection>, ConnectError> {
         let address = || self.address.clone();
         let dial_error = |error| ConnectError::Dial { address: address(), cause: Arc::new(error) };
         self.address.check_connectable().map_err(dial_error)?;

@@ -2,6 +2,7 @@
 
 use std::{
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -12,7 +13,7 @@ use super::{
     response::Response,
 };
 use crate::{
-    driver::streams::{ConnectionRef, InboundStream},
+    driver::streams::{ConnectionRef, InboundStream, OutboundStreamTask},
     status::Status,
     streaming::Streaming,
     wire::StreamId,
@@ -26,7 +27,7 @@ use crate::{
 /// [`InboundStream`] from then on.
 #[derive(Debug)]
 pub(super) struct InFlightCall {
-    connection: ClientConnection,
+    connection: Arc<ClientConnection>,
     id: StreamId,
     /// The first poll does not need the lock: the waker was registered when the call was queued.
     is_first_poll: bool,
@@ -36,13 +37,13 @@ pub(super) struct InFlightCall {
 
 impl InFlightCall {
     /// The first poll must follow in the same poll of the task whose waker was registered.
-    pub(super) fn new(connection: ClientConnection, id: StreamId) -> Self {
+    pub(super) fn new(connection: Arc<ClientConnection>, id: StreamId) -> Self {
         Self { connection, id, is_first_poll: true, done: false }
     }
 
-    /// Sends the client's stream.
+    /// Sends the client's stream in a new task.
     pub(super) fn send_items(&self, items: Streaming<Bytes>) {
-        self.connection.send_items(self.id, items);
+        tokio::spawn(OutboundStreamTask::new(Arc::clone(&self.connection), self.id, items));
     }
 }
 
@@ -56,31 +57,19 @@ impl Future for InFlightCall {
         }
         let mut state = this.connection.shared().lock();
         let slot = &mut state.role_state.response_slots[this.id.slot()];
-        match slot {
-            ResponseSlot::Received { .. } => {
-                let ResponseSlot::Received { result, items_follow } =
-                    std::mem::replace(slot, ResponseSlot::Empty)
-                else {
-                    unreachable!("the variant was just matched")
-                };
-                this.done = true;
-                let items = if items_follow {
-                    drop(state);
-                    Some(Streaming::from_results(InboundStream::new(this.connection.clone(), this.id)))
-                } else {
-                    state.connection.close_call(this.id);
-                    drop(state);
-                    this.connection.capacity().notify_one();
-                    None
-                };
-                Poll::Ready(result.map(|(kind, payload)| Response { kind, payload, items }))
-            }
-            ResponseSlot::Waiting(waker) if waker.will_wake(cx.waker()) => Poll::Pending,
-            ResponseSlot::Waiting(_) | ResponseSlot::Empty => {
-                *slot = ResponseSlot::Waiting(cx.waker().clone());
-                Poll::Pending
-            }
+        let ResponseSlot::Received { result, items_follow } = std::mem::replace(slot, ResponseSlot::Empty)
+        else {
+            *slot = ResponseSlot::Waiting(cx.waker().clone());
+            return Poll::Pending;
+        };
+        this.done = true;
+        if !items_follow {
+            state.connection.close_call(this.id);
         }
+        drop(state);
+        this.connection.capacity().notify_one();
+        let items = items_follow.then(|| InboundStream::open(Arc::clone(&this.connection), this.id));
+        Poll::Ready(result.map(|(kind, payload)| Response { kind, payload, items }))
     }
 }
 

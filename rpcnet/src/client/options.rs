@@ -124,6 +124,7 @@ impl CallOptions {
 
     /// Returns these options, with unset ones taken from `base`.
     #[must_use]
+    #[inline]
     pub fn or(self, base: &Self) -> Self {
         let extra = match (self.extra, &base.extra) {
             (Some(own), Some(base)) if !Arc::ptr_eq(&own, base) => Some(Arc::new(own.or(base))),

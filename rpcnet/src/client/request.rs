@@ -1,6 +1,11 @@
 //! An encoded call.
 
-use std::{fmt, ops::Deref, sync::Arc, time::Instant};
+use std::{
+    fmt,
+    ops::Deref,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -10,6 +15,7 @@ use crate::{
     descriptor::{Idempotency, MethodDescriptor, MethodId},
     streaming::Streaming,
     time::saturating_add,
+    wire::CallHead,
 };
 
 /// An encoded call. It is encoded once, even if it is sent several times.
@@ -46,6 +52,7 @@ pub struct Request {
 
 impl Request {
     /// Creates a call to a method of a typed service.
+    #[inline]
     pub fn typed(
         method: &'static MethodDescriptor,
         request_id: Option<Uuid>,
@@ -95,6 +102,22 @@ impl Request {
             items: None,
             options: self.options.clone(),
             ..*self
+        }
+    }
+
+    /// Returns the head of the call's first frame, without the earlier attempts.
+    #[inline]
+    pub(crate) fn head(&self, timeout: Option<Duration>) -> CallHead {
+        CallHead {
+            method: self.method,
+            timeout,
+            fingerprint: self.fingerprint,
+            request_id: self.request_id,
+            retry: None,
+            trace: self.options.current_trace().map(Box::new),
+            metadata: self.options.shared_metadata().filter(|metadata| !metadata.is_empty()),
+            streaming: self.streaming,
+            items_follow: self.items.is_some(),
         }
     }
 

@@ -5,6 +5,7 @@ mod capacity;
 use std::{
     future::poll_fn,
     pin::pin,
+    sync::Arc,
     task::Poll,
     time::{Duration, Instant},
 };
@@ -44,7 +45,7 @@ impl ScriptedServer {
     }
 }
 
-fn connect() -> (ClientConnection, ScriptedServer) {
+fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
     let (client, server) = tokio::io::duplex(1 << 20);
     let address = Address::from("10.0.0.1:80");
     let limits = Limits::default();

@@ -11,6 +11,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
+    time::Duration,
 };
 
 use parking_lot::{Mutex, MutexGuard};
@@ -82,6 +83,9 @@ pub(crate) trait ConnectionHandler: Unpin {
     /// Called after data was taken from the outbox, so that it has room again.
     fn handle_data_taken(&self) {}
 
+    /// Frees the unused memory of this end's queues and tables.
+    fn release_buffers(&mut self, state: &mut SharedState<Self::RoleState>);
+
     /// Returns whether the connection can be closed when it is idle.
     fn is_unused(&self) -> bool;
 
@@ -105,7 +109,13 @@ pub(crate) struct ConnectionDriver<H: ConnectionHandler> {
     /// Whether the task has yielded to other tasks since it was woken.
     has_yielded: bool,
     overdue: OverdueTimers,
+    /// When the unused memory of the connection is freed. `None` if nothing was sent or received since the last time.
+    release_buffers_at: Option<Instant>,
 }
+
+/// How long a connection keeps memory that it no longer needs. A busy connection allocates its buffers again after each period,
+/// which takes less than a millisecond.
+const BUFFER_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The progress of reading after a timer has expired.
 ///
@@ -147,6 +157,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             buffered_io: BufferedIo::new(stream),
             timer,
             has_yielded: false,
+            release_buffers_at: None,
             overdue: OverdueTimers::default(),
         }
     }
@@ -188,6 +199,11 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         self.overdue = OverdueTimers::default();
         let now = Instant::now().into_std();
         let mut state = self.shared.lock();
+        if self.release_buffers_at.take_if(|at| at.into_std() <= now).is_some() {
+            self.buffered_io.release_buffers();
+            state.connection.release_buffers();
+            self.handler.release_buffers(&mut state);
+        }
         if self.buffered_io.take_write_resumed() {
             state.connection.handle_write_progress(now);
         }
@@ -202,7 +218,10 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
     /// The scheduler runs a newly woken task before tasks that were woken earlier. Without yielding, the first of many
     /// concurrent callers would cause a system call for its request alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.has_yielded || !self.shared.lock().connection.has_concurrent_calls() {
+        let mut state = self.shared.lock();
+        // The task is running, so new messages need not wake it. `register_wakeups` looks for them before it waits again.
+        state.driver_waker = None;
+        if self.has_yielded || !state.connection.has_concurrent_calls() {
             self.has_yielded = false;
             return false;
         }
@@ -221,6 +240,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         });
         if has_taken_data {
             self.handler.handle_data_taken();
+            self.schedule_buffer_release();
         }
         // Writers of streams may have waited for room in the outbox.
         let state = self.shared.lock();
@@ -231,6 +251,10 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             Poll::Ready(result) => result,
             Poll::Pending => Ok(()),
         }
+    }
+
+    fn schedule_buffer_release(&mut self) {
+        self.release_buffers_at.get_or_insert_with(|| Instant::now() + BUFFER_LIFETIME);
     }
 
     /// Handles the calls that were held back if the peer has read enough responses.
@@ -252,6 +276,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         match self.buffered_io.poll_read(cx) {
             Poll::Ready(Ok(0)) => self.handle_transport_closed(None),
             Poll::Ready(Ok(received)) => {
+                self.schedule_buffer_release();
                 let now = Instant::now().into_std();
                 let mut state = self.shared.lock();
                 state.connection.handle_bytes(now, self.buffered_io.read_buffer());
@@ -291,9 +316,9 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         if state.connection.is_closed() {
             return PollState::Ready;
         }
-        if let Some(timeout) = state.connection.next_timeout() {
+        let timeout = state.connection.next_timeout().map(Instant::from_std);
+        if let Some(timeout) = timeout.into_iter().chain(self.release_buffers_at).min() {
             // An early wake-up is harmless and cheaper than a change of the timer for each call.
-            let timeout = Instant::from_std(timeout);
             if self.timer.is_elapsed() || timeout < self.timer.deadline() {
                 self.timer.as_mut().reset(timeout);
             }
@@ -301,7 +326,8 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
                 return PollState::Ready;
             }
         }
-        if state.connection.has_transmit() && !self.buffered_io.is_writing() {
+        if state.connection.has_output() || state.connection.has_transmit() && !self.buffered_io.is_writing()
+        {
             return PollState::Ready;
         }
         if self.handler.is_unused() && state.connection.is_idle() && !self.buffered_io.is_writing() {

@@ -2,16 +2,15 @@
 
 use std::{
     pin::Pin,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
 };
 
 use bytes::Bytes;
-use futures_core::Stream;
 
 use super::SharedConnection;
 use crate::{
     status::{Executed, Reason, Status},
-    streaming::{ForEachResult, Streaming},
+    streaming::{ItemSource, PollFill, Streaming},
     wire::{
         ConnectionOutput, StreamId, WriteStatus,
         flow_control::{ItemQueue, ReadStatus},
@@ -72,38 +71,44 @@ pub(crate) struct InboundStream<C: ConnectionRef> {
     connection: C,
     id: StreamId,
     batch: ItemQueue,
-    ended: bool,
 }
 
 impl<C: ConnectionRef> InboundStream<C> {
-    pub(crate) fn new(connection: C, id: StreamId) -> Self {
-        Self { connection, id, batch: ItemQueue::default(), ended: false }
+    pub(crate) fn open(connection: C, id: StreamId) -> Streaming<Bytes> {
+        Streaming::from_source(Self { connection, id, batch: ItemQueue::default() })
+    }
+
+    /// Gets the next batch from the connection, unless the last one still has items.
+    fn poll_batch(&mut self, cx: &Context<'_>) -> PollFill {
+        if !self.batch.is_empty() {
+            return Poll::Ready(None);
+        }
+        self.connection.shared().update(|state| match state.connection.read_items(self.id, &mut self.batch) {
+            ReadStatus::Items => Poll::Ready(None),
+            ReadStatus::Ended(end) => Poll::Ready(Some(end)),
+            ReadStatus::Pending => {
+                register_waker(&mut state.stream_wakers.readers, self.id, cx);
+                Poll::Pending
+            }
+        })
     }
 }
 
-impl<C: ConnectionRef> Stream for InboundStream<C> {
-    type Item = Result<Bytes, Status>;
+impl<C: ConnectionRef> ItemSource<Bytes> for InboundStream<C> {
+    fn poll_item(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        ready!(self.poll_batch(cx)?);
+        Poll::Ready(self.batch.pop().map(Ok))
+    }
 
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { connection, id, batch, ended } = &mut *self;
-        if let Some(item) = batch.pop() {
-            return Poll::Ready(Some(Ok(item)));
-        }
-        let status = connection.shared().update(|state| {
-            let status = state.connection.read_items(*id, batch);
-            if matches!(status, ReadStatus::Pending) {
-                register_waker(&mut state.stream_wakers.readers, *id, cx);
-            }
-            status
-        });
-        match status {
-            ReadStatus::Items => Poll::Ready(batch.pop().map(Ok)),
-            ReadStatus::Pending => Poll::Pending,
-            ReadStatus::Ended(end) => {
-                *ended = true;
-                Poll::Ready(end.err().map(Err))
-            }
-        }
+    fn poll_fill(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        queue: &mut ItemQueue,
+        _: usize,
+    ) -> PollFill {
+        let poll = self.poll_batch(cx);
+        *queue = std::mem::take(&mut self.batch);
+        poll
     }
 }
 
@@ -125,9 +130,7 @@ pub(crate) struct OutboundStreamTask<C: ConnectionRef> {
     end: Option<Result<(), Status>>,
 }
 
-/// The maximum number of items that are taken from the source at once. Batches reduce locking, and small items of a
-/// batch share a frame.
-const BATCH_ITEMS: usize = 1024;
+/// The size of the items that are taken from the source at once. Batches reduce locking, and small items of a batch share a frame.
 const BATCH_BYTES: usize = 32 << 10;
 
 impl<C: ConnectionRef> OutboundStreamTask<C> {
@@ -138,23 +141,10 @@ impl<C: ConnectionRef> OutboundStreamTask<C> {
     /// Moves available items from the source to the queue. Returns true if the source may have more items.
     fn fill_queue(&mut self, cx: &mut Context<'_>) -> bool {
         let Self { source: Some(items), queue, end, .. } = self else { return false };
-        if end.is_some() || queue.byte_len() >= BATCH_BYTES {
+        if end.is_some() || !queue.is_empty() {
             return true;
         }
-        let mut taken = 0;
-        let result = items.poll_for_each(cx, &mut |item| {
-            queue.push(item);
-            taken += 1;
-            taken < BATCH_ITEMS && queue.byte_len() < BATCH_BYTES
-        });
-        match result {
-            Poll::Ready(ForEachResult::Stopped) => true,
-            Poll::Ready(ForEachResult::Ended(result)) => {
-                *end = Some(result);
-                true
-            }
-            Poll::Pending => false,
-        }
+        items.poll_fill(cx, queue, BATCH_BYTES).map(|result| *end = result).is_ready()
     }
 
     /// Writes the queue to the connection, and the end of the stream after it.

@@ -4,16 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{execution_tracker::ExecutionTracker, stack::LayeredCall};
+use super::execution_tracker::ExecutionTracker;
 use crate::{
     client::response::Response,
     codec::Codec,
     context::Context,
     descriptor::{CallKind, MethodDescriptor},
-    server::{
-        dispatcher::{ReceivedRequest, RequestDispatcher, start_and_wait},
-        router::Route,
-    },
+    server::{dispatcher::RequestDispatcher, handler::ReceivedRequest, router::Route},
     status::Status,
     transport::Identity,
 };
@@ -29,7 +26,6 @@ pub struct ServerRequest {
     pub(super) dispatcher: Arc<RequestDispatcher>,
     pub(super) route: Arc<Route>,
     request: ReceivedRequest,
-    context: Context,
     pub(super) tracker: ExecutionTracker,
 }
 
@@ -39,14 +35,8 @@ impl ServerRequest {
         route: &Arc<Route>,
         request: ReceivedRequest,
     ) -> Self {
-        let context = Context::new(request.parts.clone(), None);
         let (dispatcher, route) = (Arc::clone(dispatcher), Arc::clone(route));
-        Self { dispatcher, route, request, context, tracker: ExecutionTracker::new(None) }
-    }
-
-    /// Returns the future that sends the call through the layers of the server.
-    pub(crate) fn into_layered_call(self) -> LayeredCall {
-        LayeredCall::new(self)
+        Self { dispatcher, route, request, tracker: ExecutionTracker::new(None) }
     }
 
     /// Returns the full name of the method: `Orders/count`, or the name of an untyped handler. If the client called the method by
@@ -70,7 +60,7 @@ impl ServerRequest {
     /// It is cancelled if the layers are dropped before they return a response. Code that a layer calls can also get it from
     /// [`Context::current`].
     pub fn context(&self) -> &Context {
-        &self.context
+        &self.request.context
     }
 
     /// Sets the identity of the caller, after a layer has authenticated it, for example by a token. Replaces the identity that the
@@ -96,8 +86,7 @@ impl ServerRequest {
     /// let server = Server::builder().layer(authenticate);
     /// ```
     pub fn set_identity(&mut self, identity: Identity) {
-        self.request.parts.set_identity(identity.clone());
-        self.context.set_identity(identity);
+        self.request.context.set_identity(identity);
     }
 
     /// Returns the encoded arguments.
@@ -107,18 +96,15 @@ impl ServerRequest {
 
     /// Returns the codec of the arguments and the response.
     pub fn codec(&self) -> Codec {
-        self.request.codec
+        self.request.context.codec()
     }
 
     /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.
     pub(super) async fn run(self) -> Result<Response, Status> {
-        let Self { dispatcher, route, request, tracker, .. } = self;
-        let response = start_and_wait(|response_sender| {
-            dispatcher.dispatch_to_handler(&route, request, move |result| {
-                drop(response_sender.send(result));
-            })
-        });
-        tracker.track(response).await
+        let Self { dispatcher, route, mut request, tracker } = self;
+        // A layer can cancel the handler and continue, for example after its own timeout.
+        request.context = request.context.fork(request.context.deadline());
+        tracker.track(async { dispatcher.dispatch_to_handler(&route, request)?.response().await }).await
     }
 }
 

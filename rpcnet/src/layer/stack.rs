@@ -5,7 +5,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
-    task::{Context as TaskContext, Poll, Waker},
+    task::{Context as TaskContext, Poll},
 };
 
 use tower::{Layer, Service};
@@ -59,7 +59,7 @@ pub(crate) struct LayeredCall {
 }
 
 impl LayeredCall {
-    pub(super) fn new(request: ServerRequest) -> Self {
+    pub(crate) fn new(request: ServerRequest) -> Self {
         let (route, context, tracker) =
             (Arc::clone(&request.route), request.context().clone(), request.tracker.clone());
         let response = async move {
@@ -68,24 +68,6 @@ impl LayeredCall {
             layers.oneshot(request).await
         };
         Self { route, context, tracker, response: Some(Box::pin(response)) }
-    }
-
-    /// Returns whether the method is usually fast enough to be polled by the task that reads the connection.
-    pub(crate) fn is_cheap(&self) -> bool {
-        self.route.cost.is_cheap()
-    }
-
-    /// Returns whether the method may occupy its thread for long.
-    pub(crate) fn may_block(&self) -> bool {
-        self.route.cost.may_block()
-    }
-
-    /// Polls the call once in the task that reads the connection. Returns `None` if the call has to wait.
-    pub(crate) fn poll_inline(&mut self) -> Option<Result<Response, Status>> {
-        match Pin::new(self).poll(&mut TaskContext::from_waker(Waker::noop())) {
-            Poll::Ready(result) => Some(result),
-            Poll::Pending => None,
-        }
     }
 }
 

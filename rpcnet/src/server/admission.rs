@@ -10,14 +10,16 @@ use std::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
-use crate::status::{Executed, Reason, Status};
+use crate::{
+    status::{Executed, Reason, Status},
+    wire::ServerMemory,
+};
 
 /// The shortest and the longest retry delay that a rejected client gets. With a shorter one it would return at once, and the
 /// load in more than a few seconds cannot be predicted.
@@ -31,6 +33,7 @@ const COMPLETION_RATE_WINDOW: Duration = Duration::from_secs(1);
 pub(crate) struct Admission {
     concurrent_calls_max: usize,
     queued_calls_max: usize,
+    pub(crate) memory: Arc<ServerMemory>,
     run_permits: Semaphore,
     queued: AtomicUsize,
     shed: AtomicU64,
@@ -62,11 +65,16 @@ impl CompletionRate {
 }
 
 impl Admission {
-    pub(crate) fn new(concurrent_calls_max: usize, queued_calls_max: usize) -> Arc<Self> {
+    pub(crate) fn new(
+        concurrent_calls_max: usize,
+        queued_calls_max: usize,
+        request_bytes_max: usize,
+    ) -> Arc<Self> {
         let concurrent_calls_max = concurrent_calls_max.clamp(1, Semaphore::MAX_PERMITS);
         Arc::new(Self {
             concurrent_calls_max,
             queued_calls_max,
+            memory: ServerMemory::new(request_bytes_max),
             run_permits: Semaphore::new(concurrent_calls_max),
             queued: AtomicUsize::new(0),
             shed: AtomicU64::new(0),
@@ -101,14 +109,14 @@ impl Admission {
             return Err(self.overloaded_error());
         }
         let (queue_permit, admission) = (QueuePermit(Arc::clone(self)), Arc::clone(self));
-        Ok(QueuedAdmission(Box::pin(async move {
+        Ok(Box::pin(async move {
             let _queue_permit = queue_permit;
             // This cannot fail, because the semaphore is never closed.
             if let Ok(permit) = admission.run_permits.acquire().await {
                 permit.forget();
             }
             RunPermit(admission)
-        })))
+        }))
     }
 
     /// Returns the number of calls that are running or queued.
@@ -156,15 +164,7 @@ impl Drop for RunPermit {
 }
 
 /// A future that waits in the queue until the call may run. Dropping it removes the call from the queue.
-pub(crate) struct QueuedAdmission(Pin<Box<dyn Future<Output = RunPermit> + Send>>);
-
-impl Future for QueuedAdmission {
-    type Output = RunPermit;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<RunPermit> {
-        self.0.as_mut().poll(cx)
-    }
-}
+pub(crate) type QueuedAdmission = Pin<Box<dyn Future<Output = RunPermit> + Send + Sync>>;
 
 /// Counts a call as queued until it is dropped.
 struct QueuePermit(Arc<Admission>);
@@ -202,6 +202,11 @@ impl ServerLoad {
     /// Returns the number of calls that are waiting in the queue.
     pub fn queued(&self) -> usize {
         self.0.queued.load(Relaxed)
+    }
+
+    /// Returns the number of bytes that count towards [`request_bytes_max`](crate::ServerBuilder::request_bytes_max).
+    pub fn request_bytes(&self) -> usize {
+        self.0.memory.used()
     }
 
     /// Returns the number of calls that were rejected because the queue was full, since the server was created.

@@ -175,6 +175,9 @@ impl Server {
     /// The default of [`ServerBuilder::queued_calls_max`].
     pub const QUEUED_CALLS_MAX_DEFAULT: usize = 1_024;
 
+    /// The default of [`ServerBuilder::request_bytes_max`]: 1 GiB, so that 47 messages of the default maximum size fit at once.
+    pub const REQUEST_BYTES_MAX_DEFAULT: usize = 1 << 30;
+
     /// The default of [`ServerBuilder::shutdown_timeout`].
     pub const SHUTDOWN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -416,6 +419,21 @@ impl ServerBuilder {
     /// expire before they run.
     pub fn queued_calls_max(mut self, calls: usize) -> Self {
         self.settings.queued_calls_max = calls;
+        self
+    }
+
+    /// Limits the total size of the requests that the server holds for all connections, in bytes. The default is
+    /// [`Server::REQUEST_BYTES_MAX_DEFAULT`]. A single request can exceed the limit.
+    ///
+    /// A call counts with its encoded arguments and metadata plus 1 KiB, from its first frame until its handler and its response
+    /// stream have ended. Items of a client's stream count until they are read. Responses do not count, and decoded values can be
+    /// [larger](crate::Codec::decode) than encoded ones.
+    ///
+    /// Above 3/4 of the limit, the server rejects calls of more than 4 KiB with
+    /// [`Reason::Overloaded`](crate::Reason::Overloaded), before it decodes their arguments. Above 7/8, it also aborts streams
+    /// that send further items. The rest is reserved for small calls.
+    pub fn request_bytes_max(mut self, bytes: usize) -> Self {
+        self.settings.request_bytes_max = bytes;
         self
     }
 

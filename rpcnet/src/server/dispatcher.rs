@@ -3,20 +3,17 @@
 use std::{
     pin::Pin,
     sync::Arc,
-    task::{Context as TaskContext, Poll},
+    task::{Context as TaskContext, Poll, Waker},
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::{
-    sync::{OwnedSemaphorePermit, oneshot},
-    task::JoinSet,
-};
+use tokio::{sync::oneshot, task::JoinSet};
 use uuid::Uuid;
 
 use super::{
     admission::Admission,
     execution::Execution,
+    handler::{HandlerFuture, ReceivedRequest},
     router::{Route, Router},
     settings::ServerSettings,
 };
@@ -24,16 +21,14 @@ use super::{
 use crate::layer::{RouterService, ServerRequest, stack::LayeredCall};
 use crate::{
     client::response::Response,
-    codec::Codec,
-    context::{Context, RequestParts},
-    descriptor::{Idempotency, MethodId},
+    context::Context,
+    descriptor::Idempotency,
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
         store::StoredResponse,
     },
     status::{Executed, Reason, Status},
-    streaming::Streaming,
-    wire::{Limits, ServerIds},
+    wire::{Limits, Reservation, ServerIds},
 };
 
 /// The services, records and limits of a server, shared by all its connections.
@@ -53,37 +48,38 @@ pub(crate) struct RequestDispatcher {
     detached: Mutex<JoinSet<()>>,
 }
 
-/// A call as it arrived, with encoded arguments.
-pub(crate) struct ReceivedRequest {
-    pub(crate) method: MethodId,
-    /// Whether the client's version of the method has a stream.
-    pub(crate) streaming: bool,
-    /// The short fingerprint of the client's version of the method, or 0 if the client does not know its signature.
-    pub(crate) fingerprint: u32,
-    pub(crate) codec: Codec,
-    pub(crate) parts: RequestParts,
-    /// The encoded arguments, without the stream.
-    pub(crate) payload: Bytes,
-    /// The encoded items of the client's stream.
-    pub(crate) items: Option<Streaming<Bytes>>,
-    /// Counts the call towards the limit of its connection until its handler has stopped.
-    pub(crate) permit: Option<OwnedSemaphorePermit>,
+/// A call after it was dispatched.
+pub(crate) enum StartedCall {
+    Completed(Response),
+    /// Dropping the future cancels the call. `may_block` is true if the handler may occupy its thread for long.
+    Pending {
+        response: HandlerFuture,
+        may_block: bool,
+    },
 }
 
-/// How a call continues after it was dispatched.
-pub(crate) enum StartedCall {
-    /// The caller of `dispatch` polls the handler. Dropping it cancels the call.
-    Run(Execution),
-    /// The handler runs in its own task, which passes the result to the `respond` function. Cancelling the context tells the
-    /// handler that the client gave up.
-    Detached(Context),
-    /// The same request is already running. The channel receives its result, or closes if it is aborted.
-    Attached(AttachedCall),
-    /// The same request has run before. This is its recorded result.
-    Replayed(Result<Response, Status>),
-    /// The call passes through the layers first.
-    #[cfg(feature = "tower")]
-    Layered(LayeredCall),
+impl StartedCall {
+    /// Polls a call once if its method is usually fast. This saves a task if the call completes.
+    #[inline]
+    fn poll_if_cheap(
+        route: &Route,
+        mut call: impl Future<Output = Result<Response, Status>> + Send + Unpin + 'static,
+    ) -> Result<Self, Status> {
+        if route.cost.is_cheap()
+            && let Poll::Ready(result) = Pin::new(&mut call).poll(&mut TaskContext::from_waker(Waker::noop()))
+        {
+            return result.map(Self::Completed);
+        }
+        Ok(Self::Pending { response: Box::pin(call), may_block: route.cost.may_block() })
+    }
+
+    /// Waits for the response.
+    pub(crate) async fn response(self) -> Result<Response, Status> {
+        match self {
+            Self::Completed(response) => Ok(response),
+            Self::Pending { response, .. } => response.await,
+        }
+    }
 }
 
 impl RequestDispatcher {
@@ -104,26 +100,22 @@ impl RequestDispatcher {
         })
     }
 
-    /// Starts a call. `respond` is called with the result only if the call is [detached](StartedCall::Detached).
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the call is rejected or fails before its handler is first polled.
-    pub(crate) fn dispatch(
-        self: &Arc<Self>,
-        call: ReceivedRequest,
-        respond: impl FnOnce(Result<Response, Status>) + Send + 'static,
-    ) -> Result<StartedCall, Status> {
-        let Some(route) = self.router.find(call.method) else {
-            let caller = call.parts.identity();
-            return Err(self.router.unknown_method_error(call.method, caller, self.has_layers()));
+    /// Starts a call. Returns an error if it is rejected or fails immediately.
+    #[inline]
+    pub(crate) fn dispatch(self: &Arc<Self>, request: ReceivedRequest) -> Result<StartedCall, Status> {
+        let (method, caller) = (request.context.head().method, request.context.identity());
+        let Some(route) = self.router.find(method) else {
+            return Err(self.router.unknown_method_error(method, caller, self.has_layers()));
         };
-        route.check_access(call.parts.identity())?;
+        route.check_access(caller)?;
         #[cfg(feature = "tower")]
         if self.layers.is_some() {
-            return Ok(StartedCall::Layered(ServerRequest::new(self, route, call).into_layered_call()));
+            return StartedCall::poll_if_cheap(
+                route,
+                LayeredCall::new(ServerRequest::new(self, route, request)),
+            );
         }
-        self.dispatch_to_handler(route, call, respond)
+        self.dispatch_to_handler(route, request)
     }
 
     fn has_layers(&self) -> bool {
@@ -134,21 +126,23 @@ impl RequestDispatcher {
     }
 
     /// Starts a call that has passed the access check and all layers.
+    #[inline]
     pub(crate) fn dispatch_to_handler(
         &self,
         route: &Arc<Route>,
-        call: ReceivedRequest,
-        respond: impl FnOnce(Result<Response, Status>) + Send + 'static,
+        mut request: ReceivedRequest,
     ) -> Result<StartedCall, Status> {
+        let head = request.context.head();
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
-        route.check_signature(call.streaming, call.fingerprint)?;
+        route.check_signature(head.streaming, head.fingerprint)?;
         match route.idempotency {
-            Idempotency::Keyed => self.dispatch_keyed(route, call, respond),
-            _ if call.parts.request_id.is_some() => Err(not_keyed_error()),
+            Idempotency::Keyed => self.dispatch_keyed(route, request),
+            _ if head.request_id.is_some() => Err(not_keyed_error()),
             _ if route.no_cancel => {
-                Ok(self.detach(self.admit(route, without_deadline(call))?, None, respond))
+                let context = remove_deadline(&mut request);
+                self.detach(route, context, Execution::admit(route, request, &self.admission)?)
             }
-            _ => self.admit(route, call).map(StartedCall::Run),
+            _ => StartedCall::poll_if_cheap(route, Execution::admit(route, request, &self.admission)?),
         }
     }
 
@@ -156,112 +150,69 @@ impl RequestDispatcher {
     fn dispatch_keyed(
         &self,
         route: &Arc<Route>,
-        call: ReceivedRequest,
-        respond: impl FnOnce(Result<Response, Status>) + Send + 'static,
+        mut request: ReceivedRequest,
     ) -> Result<StartedCall, Status> {
-        let request_id = require_request_id(&call)?;
-        if call.parts.peer_info.is_some() {
+        let context = &request.context;
+        let request_id = require_request_id(context)?;
+        if !context.is_in_process() {
             self.cache.warn_if_not_shared(&route.name);
         }
         let keyed = KeyedCall {
-            key: RequestKey { caller: call.parts.identity(), method: route.id, request_id },
-            codec: call.codec,
-            arguments: &call.payload,
-            retry: call.parts.retry.as_deref().copied(),
+            key: RequestKey { caller: context.identity(), method: route.id, request_id },
+            codec: context.codec(),
+            arguments: &request.payload,
+            retry: context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
         };
         match self.cache.begin(now(), &keyed) {
-            KeyedCallAction::ClaimFromStore(pending_claim) => {
-                Ok(self.claim_and_run(route, pending_claim, call, respond))
+            // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
+            KeyedCallAction::ClaimFromStore(claim) => {
+                let (context, admission) = (remove_deadline(&mut request), Arc::clone(&self.admission));
+                self.detach(route, context, claim_and_run(claim, Arc::clone(route), request, admission))
             }
-            KeyedCallAction::Run(lease) => match self.admit(route, without_deadline(call)) {
-                Ok(execution) => Ok(self.detach(execution, Some(lease), respond)),
-                Err(status) => {
-                    let status = lease.rejected_status(status);
-                    lease.complete(now(), Err(&status));
-                    Err(status)
-                }
-            },
-            KeyedCallAction::Wait(response) => Ok(StartedCall::Attached(response)),
-            KeyedCallAction::Replay(result) => {
-                Ok(StartedCall::Replayed(result.map(|stored| stored.to_response())))
+            KeyedCallAction::Run(lease) => {
+                let context = remove_deadline(&mut request);
+                self.detach(
+                    route,
+                    context,
+                    run_keyed(Execution::admit(route, request, &self.admission), lease),
+                )
             }
+            KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
+                response: Box::pin(await_attached(response, request.permits.memory)),
+                may_block: false,
+            }),
+            KeyedCallAction::Replay(result) => Ok(StartedCall::Completed(result?.to_response())),
             KeyedCallAction::Reject(status) => Err(status),
         }
     }
 
-    /// Looks up a request in the store, and runs it if it is new. The task is detached, because the outcome of a claimed request
-    /// must be recorded even if the client gives up.
-    fn claim_and_run(
-        &self,
-        route: &Arc<Route>,
-        pending_claim: Box<PendingClaim>,
-        call: ReceivedRequest,
-        respond: impl FnOnce(Result<Response, Status>) + Send + 'static,
-    ) -> StartedCall {
-        let call = without_deadline(call);
-        let context = Context::new(call.parts, call.permit);
-        let pending_call = PendingKeyedCall {
-            route: Arc::clone(route),
-            admission: Arc::clone(&self.admission),
-            codec: call.codec,
-            context: context.clone(),
-            payload: call.payload,
-        };
-        self.spawn_detached(async move { respond(pending_call.claim_and_run(pending_claim).await) });
-        StartedCall::Detached(context)
-    }
-
-    /// Admits a call and creates its execution, which waits in the queue first if the server is busy.
-    fn admit(&self, route: &Arc<Route>, call: ReceivedRequest) -> Result<Execution, Status> {
-        let admission = self.admission.admit()?;
-        let context = Context::new(call.parts, call.permit);
-        Execution::new(route, call.codec, context, call.payload, call.items, admission)
-    }
-
-    /// Runs a call in a task that continues if the client gives up.
+    /// Starts a call that continues if the client gives up.
     fn detach(
         &self,
-        execution: Execution,
-        lease: Option<ExecutionLease>,
-        respond: impl FnOnce(Result<Response, Status>) + Send + 'static,
-    ) -> StartedCall {
-        let context = execution.context().clone();
-        self.spawn_detached(async move {
-            respond(match lease {
-                Some(lease) => run_keyed(execution, lease).await,
-                None => execution.await,
-            });
-        });
-        StartedCall::Detached(context)
-    }
-
-    fn spawn_detached(&self, call: impl Future<Output = ()> + Send + 'static) {
-        let mut detached = self.detached.lock();
-        // Removes finished tasks.
-        while detached.try_join_next().is_some() {}
-        detached.spawn(call);
+        route: &Route,
+        context: Context,
+        call: impl Future<Output = Result<Response, Status>> + Send + 'static,
+    ) -> Result<StartedCall, Status> {
+        let mut started = StartedCall::poll_if_cheap(route, Box::pin(call))?;
+        if let StartedCall::Pending { response, .. } = &mut started {
+            let (sender, receiver) = oneshot::channel();
+            let call = std::mem::replace(
+                response,
+                Box::pin(DetachedResponse { context: Some(context), response: receiver }),
+            );
+            let mut detached = self.detached.lock();
+            // Removes finished tasks.
+            while detached.try_join_next().is_some() {}
+            detached.spawn(async move { drop(sender.send(call.await)) });
+        }
+        Ok(started)
     }
 
     /// Waits until all detached calls have finished.
     pub(crate) async fn join_detached(&self) {
         let mut detached = std::mem::take(&mut *self.detached.lock());
         while detached.join_next().await.is_some() {}
-    }
-}
-
-/// Starts a call and waits for its response. `start` passes the sender on to the [detached](StartedCall::Detached) call.
-pub(crate) async fn start_and_wait(
-    start: impl FnOnce(oneshot::Sender<Result<Response, Status>>) -> Result<StartedCall, Status>,
-) -> Result<Response, Status> {
-    let (sender, response) = oneshot::channel();
-    match start(sender)? {
-        StartedCall::Run(execution) => execution.await,
-        StartedCall::Detached(context) => DetachedResponse { context: Some(context), response }.await,
-        StartedCall::Attached(response) => await_attached(response).await,
-        StartedCall::Replayed(result) => result,
-        #[cfg(feature = "tower")]
-        StartedCall::Layered(call) => call.await,
     }
 }
 
@@ -293,7 +244,7 @@ impl Drop for DetachedResponse {
 }
 
 /// Waits for the response of a request that another call has started.
-pub(crate) async fn await_attached(response: AttachedCall) -> Result<Response, Status> {
+async fn await_attached(response: AttachedCall, _memory: Reservation) -> Result<Response, Status> {
     let aborted = |_| {
         let message = "the request was aborted while it ran, and it is not known what it did; check the data that the method \
                        changes before you send a new request id";
@@ -302,57 +253,44 @@ pub(crate) async fn await_attached(response: AttachedCall) -> Result<Response, S
     response.await.unwrap_or_else(aborted).map(|stored| stored.to_response())
 }
 
-/// A keyed call that must be looked up in the store before it can run.
-struct PendingKeyedCall {
+/// Looks up a request in the store, and runs it if it is new.
+async fn claim_and_run(
+    claim: Box<PendingClaim>,
     route: Arc<Route>,
+    request: ReceivedRequest,
     admission: Arc<Admission>,
-    codec: Codec,
-    context: Context,
-    payload: Bytes,
-}
-
-impl PendingKeyedCall {
-    async fn claim_and_run(self, pending_claim: Box<PendingClaim>) -> Result<Response, Status> {
-        let Self { route, admission, codec, context, payload } = self;
-        let result = match pending_claim.resolve().await {
-            KeyedCallAction::Run(lease) => {
-                let execution = admission.admit().and_then(|admission| {
-                    Execution::new(&route, codec, context.clone(), payload, None, admission)
-                });
-                match execution {
-                    Ok(execution) => return run_keyed(execution, lease).await,
-                    Err(status) => {
-                        let status = lease.rejected_status(status);
-                        lease.finish(Err(&status)).await;
-                        Err(status)
-                    }
-                }
-            }
-            KeyedCallAction::Replay(result) => result.map(|stored| stored.to_response()),
-            KeyedCallAction::Reject(status) => Err(status),
-            KeyedCallAction::Wait(response) => await_attached(response).await,
-            KeyedCallAction::ClaimFromStore(_) => unreachable!("`resolve` has already asked the store"),
-        };
-        // No handler has run, so no `Execution` releases the permits.
-        drop(context.take_permits());
-        result
+) -> Result<Response, Status> {
+    match claim.resolve().await {
+        KeyedCallAction::Run(lease) => run_keyed(Execution::admit(&route, request, &admission), lease).await,
+        KeyedCallAction::Replay(result) => result.map(|stored| stored.to_response()),
+        KeyedCallAction::Reject(status) => Err(status),
+        KeyedCallAction::Wait(response) => await_attached(response, request.permits.memory).await,
+        KeyedCallAction::ClaimFromStore(_) => unreachable!("`resolve` has already asked the store"),
     }
 }
 
 /// Runs a keyed request, and records its response before returning it.
 ///
-/// A request that did not run, because its callers gave up while it was queued, leaves no record.
-async fn run_keyed(execution: Execution, mut lease: ExecutionLease) -> Result<Response, Status> {
-    let context = execution.context().clone();
-    context.set_running_request(lease.running_request());
-    let result = tokio::select! {
-        biased;
-        result = execution => result,
-        () = lease.renew_periodically() => unreachable!("the renewal never completes"),
+/// A request that did not run, because it was not admitted or its callers gave up while it was queued, leaves no record.
+async fn run_keyed(
+    execution: Result<Execution, Status>,
+    mut lease: ExecutionLease,
+) -> Result<Response, Status> {
+    let result = match execution {
+        Err(status) => Err(status),
+        Ok(mut execution) => {
+            execution.request.context.set_running_request(lease.running_request());
+            let result = tokio::select! {
+                biased;
+                result = &mut execution => result,
+                () = lease.renew_periodically() => unreachable!("the renewal never completes"),
+            };
+            if execution.request.context.is_marked_not_executed() {
+                lease.mark_not_executed();
+            }
+            result
+        }
     };
-    if context.is_marked_not_executed() {
-        lease.mark_not_executed();
-    }
     let result = result.map_err(|status| lease.rejected_status(status));
     lease.finish(result.as_ref().map(StoredResponse::new)).await;
     result
@@ -363,10 +301,10 @@ fn now() -> std::time::Instant {
 }
 
 /// Removes the deadline of a call that continues if its client gives up. Otherwise the calls that its handler makes would inherit
-/// the client's deadline.
-fn without_deadline(mut call: ReceivedRequest) -> ReceivedRequest {
-    call.parts.deadline = None;
-    call
+/// the client's deadline. Returns the new context.
+fn remove_deadline(request: &mut ReceivedRequest) -> Context {
+    request.context = request.context.fork(None);
+    request.context.clone()
 }
 
 /// Rejects a call with a request id for a method that is not keyed: the client expects that the server recognizes a retry, and
@@ -379,11 +317,11 @@ fn not_keyed_error() -> Status {
 
 /// Returns the request id of a keyed call. Rejects the nil and the max UUID: they are defaults that programs forget to replace,
 /// and the second request with such an id would get the response of the first.
-fn require_request_id(call: &ReceivedRequest) -> Result<Uuid, Status> {
+fn require_request_id(context: &Context) -> Result<Uuid, Status> {
     let rejected = |message: String| {
         Status::new(Reason::UndecodableArguments, Executed::No, format!("call rejected: {message}"))
     };
-    match call.parts.request_id {
+    match context.request_id() {
         None => Err(rejected(
             "the method is keyed, but the call has no request id; check that both ends use the same trait"
                 .to_owned(),

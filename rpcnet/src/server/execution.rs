@@ -5,7 +5,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
-    task::{Poll, Waker, ready},
+    task::{Poll, ready},
 };
 
 use bytes::Bytes;
@@ -15,16 +15,16 @@ use futures_core::Stream;
 use tokio::time::Instant;
 
 use super::{
-    admission::{AdmissionResult, QueuedAdmission},
-    handler::HandlerFuture,
+    admission::{Admission, AdmissionResult, QueuedAdmission},
+    handler::{HandlerFuture, ReceivedRequest},
     router::Route,
 };
 use crate::{
     client::response::Response,
-    codec::Codec,
     context::Context,
     status::{Executed, Reason, Status},
-    streaming::{ForEachResult, ItemSource, Streaming},
+    streaming::{ItemSource, PollFill, Streaming},
+    wire::{Reservation, flow_control::ItemQueue},
 };
 
 /// A running call: a future that returns the response of its handler.
@@ -32,83 +32,46 @@ use crate::{
 /// If the handler panics, only this call fails.
 pub(crate) struct Execution {
     route: Arc<Route>,
-    context: Context,
-    /// The position of the call in the queue, or `None` when the call has left it.
-    queued_admission: Option<QueuedAdmission>,
-    /// The future of the handler, or `None` after the handler has returned.
-    handler: Option<HandlerFuture>,
-    was_polled: bool,
+    /// Declared before `request`, so that the permits are released after the destructors of the handler have run.
+    stage: Stage,
+    pub(crate) request: ReceivedRequest,
+}
+
+enum Stage {
+    Queued(QueuedAdmission),
+    Admitted,
+    Running(HandlerFuture),
+    Finished,
 }
 
 /// Decoding arguments of this size can take milliseconds.
 const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
 
 impl Execution {
-    /// Decodes the arguments and creates the future of the handler. The method does not run before the first poll.
-    pub(crate) fn new(
+    /// Admits a call, or queues it if the server is busy. Its arguments are decoded when it is polled after its admission.
+    #[inline]
+    pub(crate) fn admit(
         route: &Arc<Route>,
-        codec: Codec,
-        context: Context,
-        payload: Bytes,
-        items: Option<Streaming<Bytes>>,
-        admission: AdmissionResult,
+        mut request: ReceivedRequest,
+        admission: &Arc<Admission>,
     ) -> Result<Self, Status> {
-        let queued_admission = match admission {
+        let stage = match admission.admit()? {
             AdmissionResult::Admitted(permit) => {
-                context.set_run_permit(permit);
-                None
+                request.permits.server = Some(permit);
+                Stage::Admitted
             }
-            AdmissionResult::Queued(queued) => Some(queued),
+            AdmissionResult::Queued(queued) => Stage::Queued(queued),
         };
-        if payload.len() >= LARGE_ARGUMENTS_BYTES {
-            wake_another_thread();
-        }
-        // This runs code of the user, such as implementations of `Deserialize`, which can panic.
-        let create = || route.handler.handle(codec, context.clone(), payload, items);
-        let created = catch_unwind(AssertUnwindSafe(create));
-        let handler = match created {
-            Ok(result) => Some(result?),
-            Err(panic) => return Err(decoding_panicked_status(route, panic)),
-        };
-        Ok(Self { route: Arc::clone(route), context, queued_admission, handler, was_polled: false })
-    }
-
-    pub(crate) fn context(&self) -> &Context {
-        &self.context
-    }
-
-    /// Returns whether the handler should first be polled by the connection's own task; see [`Self::poll_inline`].
-    pub(crate) fn is_cheap(&self) -> bool {
-        self.queued_admission.is_none() && self.route.cost.is_cheap()
-    }
-
-    /// Returns whether the handler may occupy its thread for long.
-    pub(crate) fn may_block(&self) -> bool {
-        self.route.cost.may_block()
-    }
-
-    /// Polls the handler once in the connection's own task, which saves a task if it completes. Returns `None` if it must wait.
-    ///
-    /// `poll_started_at` is the time at which the previous call was finished. It is set to the current time for the next call, so
-    /// that a connection with many calls reads the clock only once per call.
-    pub(crate) fn poll_inline(&mut self, poll_started_at: &mut Instant) -> Option<Result<Response, Status>> {
-        self.was_polled = true;
-        let poll = self.poll_handler(&mut std::task::Context::from_waker(Waker::noop()));
-        let now = Instant::now();
-        self.route.cost.record(now - *poll_started_at);
-        *poll_started_at = now;
-        match poll {
-            Poll::Ready(result) => Some(self.finish(result)),
-            Poll::Pending => None,
-        }
+        Ok(Self { route: Arc::clone(route), stage, request })
     }
 
     /// Waits in the queue. Fails if the client has given up meanwhile: the call does not run then.
     fn poll_admission(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<(), Status>> {
-        let Some(queued) = &mut self.queued_admission else { return Poll::Ready(Ok(())) };
-        self.context.set_run_permit(ready!(Pin::new(queued).poll(cx)));
-        self.queued_admission = None;
-        if self.context.is_cancelled() || self.context.time_remaining().is_some_and(|left| left.is_zero()) {
+        let Stage::Queued(queued) = &mut self.stage else { return Poll::Ready(Ok(())) };
+        self.request.permits.server = Some(ready!(queued.as_mut().poll(cx)));
+        self.stage = Stage::Admitted;
+        let context = &self.request.context;
+        if context.is_cancelled() || context.time_remaining().is_some_and(|left| left.is_zero()) {
             let message =
                 "call rejected: it was cancelled or its deadline passed while it was queued on the server";
             return Poll::Ready(Err(Status::new(Reason::DeadlineExceeded, Executed::No, message)));
@@ -116,26 +79,22 @@ impl Execution {
         Poll::Ready(Ok(()))
     }
 
+    /// Decodes the arguments at the first poll, and polls the method. Both run code of the user, which can panic.
     fn poll_handler(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<Response, Status>> {
-        let (Some(handler), context) = (&mut self.handler, &self.context) else {
+        let Self { route, stage, request } = self;
+        if let Stage::Admitted = stage {
+            if request.payload.len() >= LARGE_ARGUMENTS_BYTES {
+                wake_another_thread();
+            }
+            let handler = catch_unwind(AssertUnwindSafe(|| route.handler.handle(request)));
+            *stage = Stage::Running(handler.map_err(|panic| decoding_panicked_status(route, panic))??);
+            request.payload = Bytes::new();
+        }
+        let Stage::Running(handler) = stage else {
             unreachable!("an execution is not polled after it has returned")
         };
-        let poll = AssertUnwindSafe(|| context.enter(|| handler.as_mut().poll(cx)));
-        match catch_unwind(poll) {
-            Ok(poll) => poll,
-            Err(panic) => Poll::Ready(Err(panicked_status(&self.route, panic))),
-        }
-    }
-
-    /// Drops the handler, and makes the response stream run in the context of the call.
-    fn finish(&mut self, result: Result<Response, Status>) -> Result<Response, Status> {
-        self.handler = None;
-        let response = result?;
-        let items = response.items.map(|items| {
-            let (route, context) = (Arc::clone(&self.route), self.context.clone());
-            Streaming::from_source(ResponseItems { route, context, items, ended: false })
-        });
-        Ok(Response { items, ..response })
+        let poll = AssertUnwindSafe(|| request.context.enter(|| handler.as_mut().poll(cx)));
+        catch_unwind(poll).map_err(|panic| panicked_status(route, panic))?
     }
 }
 
@@ -143,29 +102,32 @@ impl Future for Execution {
     type Output = Result<Response, Status>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
-        if let Err(status) = ready!(self.poll_admission(cx)) {
-            return Poll::Ready(self.finish(Err(status)));
-        }
-        if std::mem::replace(&mut self.was_polled, true) {
-            return self.poll_handler(cx).map(|result| self.finish(result));
-        }
-        // The time that the task waited for its thread must not count. Otherwise a method that was slow once would count as slow
-        // for as long as the server is busy, and each of its calls would need a task.
-        let poll_started_at = Instant::now();
+        ready!(self.poll_admission(cx))?;
+        let first_poll_at = matches!(self.stage, Stage::Admitted).then(Instant::now);
         let poll = self.poll_handler(cx);
-        self.route.cost.record(poll_started_at.elapsed());
-        poll.map(|result| self.finish(result))
+        if let Some(started_at) = first_poll_at {
+            self.route.cost.record(started_at.elapsed());
+        }
+        let mut result = ready!(poll);
+        self.stage = Stage::Finished;
+        if let Ok(response) = &mut result
+            && let Some(items) = response.items.take()
+        {
+            let (route, context) = (Arc::clone(&self.route), self.request.context.clone());
+            let _memory = std::mem::take(&mut self.request.permits.memory);
+            response.items =
+                Some(Streaming::from_source(ResponseItems { route, context, items, ended: false, _memory }));
+        }
+        Poll::Ready(result)
     }
 }
 
 impl Drop for Execution {
     /// Cancels the context if the handler has not returned, so that tasks which the handler spawned can stop too.
     fn drop(&mut self) {
-        if self.handler.take().is_some() {
-            self.context.cancel();
+        if !matches!(self.stage, Stage::Finished) {
+            self.request.context.cancel();
         }
-        // The permits are released after the handler was dropped, because its destructors can take time.
-        drop(self.context.take_permits());
     }
 }
 
@@ -175,6 +137,8 @@ struct ResponseItems {
     context: Context,
     items: Streaming<Bytes>,
     ended: bool,
+    /// The stream can own the arguments.
+    _memory: Reservation,
 }
 
 impl ResponseItems {
@@ -197,19 +161,16 @@ impl ItemSource<Bytes> for ResponseItems {
         poll
     }
 
-    fn poll_for_each(
+    fn poll_fill(
         mut self: Pin<&mut Self>,
         cx: &mut std::task::Context<'_>,
-        take: &mut dyn FnMut(Bytes) -> bool,
-    ) -> Poll<ForEachResult> {
-        let poll = self.run_in_context(|items| items.poll_for_each(cx, take));
-        let poll = poll.unwrap_or_else(|status| Poll::Ready(ForEachResult::Ended(Err(status))));
-        self.ended = matches!(poll, Poll::Ready(ForEachResult::Ended(_)));
+        queue: &mut ItemQueue,
+        bytes: usize,
+    ) -> PollFill {
+        let poll = self.run_in_context(|items| items.poll_fill(cx, queue, bytes));
+        let poll = poll.unwrap_or_else(|status| Poll::Ready(Some(Err(status))));
+        self.ended = matches!(poll, Poll::Ready(Some(_)));
         poll
-    }
-
-    fn len_hint(&self) -> (usize, Option<usize>) {
-        self.items.size_hint()
     }
 }
 
@@ -268,8 +229,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        context::RequestParts,
-        server::{admission::Admission, handler, router::Router},
+        server::{handler, router::Router},
+        wire::CallHead,
     };
 
     /// Returns a method that runs `work`, and an admitted call of it.
@@ -284,11 +245,17 @@ mod tests {
         });
         router.add_untyped("resize", handler).expect("the router was empty");
         let route = router.find(crate::MethodId::from_name("resize")).expect("the method was just added");
-        let context = Context::new(RequestParts::default(), None);
-        let admission = Admission::new(1, 0).admit().expect("no other call is running");
-        let execution = Execution::new(route, Codec::Bincode, context, Bytes::new(), None, admission)
-            .expect("an untyped handler accepts all arguments");
-        (Arc::clone(route), execution)
+        (Arc::clone(route), admit(route, Bytes::new()))
+    }
+
+    fn admit(route: &Arc<Route>, payload: Bytes) -> Execution {
+        let context = Context::new(CallHead::plain("resize"), None, &Arc::default());
+        let request = ReceivedRequest { context, payload, items: None, permits: Default::default() };
+        Execution::admit(route, request, &Admission::new(1, 0, 0)).expect("no other call is running")
+    }
+
+    fn completes_at_once(execution: &mut Execution) -> bool {
+        Pin::new(execution).poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
     }
 
     /// Returns two ends of a connection, the second one for use in `runtime`.
@@ -308,13 +275,7 @@ mod tests {
     }
 
     impl handler::Handler for SocketDecoder {
-        fn handle(
-            &self,
-            _: Codec,
-            _: Context,
-            _: Bytes,
-            _: Option<Streaming<Bytes>>,
-        ) -> Result<HandlerFuture, Status> {
+        fn handle(&self, _: &mut ReceivedRequest) -> Result<HandlerFuture, Status> {
             (&self.socket).write_all(&[1]).unwrap();
             let was_read = self.was_read.lock().recv_timeout(Duration::from_secs(10));
             was_read.expect("another thread polls the sockets");
@@ -343,11 +304,8 @@ mod tests {
         let (decoded_sender, decoded) = mpsc::channel();
         runtime.spawn(async move {
             while received.read_u8().await.is_ok() {
-                let context = Context::new(RequestParts::default(), None);
-                let payload = Bytes::from(vec![0; LARGE_ARGUMENTS_BYTES]);
-                let admission = Admission::new(1, 0).admit().unwrap();
-                let execution = Execution::new(&route, Codec::Bincode, context, payload, None, admission);
-                decoded_sender.send(execution.is_ok()).unwrap();
+                let mut execution = admit(&route, vec![0; LARGE_ARGUMENTS_BYTES].into());
+                decoded_sender.send(!completes_at_once(&mut execution)).unwrap();
             }
         });
         for _ in 0..20 {
@@ -368,21 +326,21 @@ mod tests {
         let (route, mut execution) = test_execution(|| ());
         busy_wait();
         let poll_started_at = Instant::now();
-        assert!(execution.poll_inline(&mut poll_started_at.clone()).is_some());
+        assert!(completes_at_once(&mut execution));
         assert!(route.cost.average() <= poll_started_at.elapsed(), "the cost includes time before the poll");
     }
 
     #[test]
     fn slow_handler_is_not_cheap() {
         let (route, mut execution) = test_execution(busy_wait);
-        assert!(execution.poll_inline(&mut Instant::now()).is_some());
+        assert!(completes_at_once(&mut execution));
         assert!(!route.cost.is_cheap());
     }
 
     #[tokio::test(start_paused = true)]
     async fn handler_has_no_cost_while_the_clock_is_paused() {
         let (route, mut execution) = test_execution(busy_wait);
-        assert!(execution.poll_inline(&mut Instant::now()).is_some());
+        assert!(completes_at_once(&mut execution));
         assert!(route.cost.is_cheap(), "the cost depends on the speed of the machine");
     }
 }

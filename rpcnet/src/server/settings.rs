@@ -22,6 +22,7 @@ pub(crate) struct ServerSettings {
     pub(crate) connections_max: usize,
     pub(crate) concurrent_calls_max: usize,
     pub(crate) queued_calls_max: usize,
+    pub(crate) request_bytes_max: usize,
     /// The admission control of the server. Created at the first use, when the limits are final.
     pub(crate) admission: OnceLock<Arc<Admission>>,
     pub(crate) shutdown_timeout: Duration,
@@ -39,6 +40,7 @@ impl Default for ServerSettings {
             connections_max: Server::CONNECTIONS_MAX_DEFAULT,
             concurrent_calls_max: Server::CONCURRENT_CALLS_MAX_DEFAULT,
             queued_calls_max: Server::QUEUED_CALLS_MAX_DEFAULT,
+            request_bytes_max: Server::REQUEST_BYTES_MAX_DEFAULT,
             admission: OnceLock::new(),
             shutdown_timeout: Server::SHUTDOWN_TIMEOUT_DEFAULT,
             #[cfg(feature = "tower")]
@@ -50,8 +52,8 @@ impl Default for ServerSettings {
 impl ServerSettings {
     /// Returns the server's admission control. The first call creates it with the current limits.
     pub(crate) fn admission(&self) -> Arc<Admission> {
-        Arc::clone(
-            self.admission.get_or_init(|| Admission::new(self.concurrent_calls_max, self.queued_calls_max)),
-        )
+        Arc::clone(self.admission.get_or_init(|| {
+            Admission::new(self.concurrent_calls_max, self.queued_calls_max, self.request_bytes_max)
+        }))
     }
 }

@@ -23,7 +23,7 @@ struct FloodingStream {
     bytes_sent: Arc<AtomicUsize>,
 }
 
-const HELLO: &[u8] = b"RpcN\x01\x01\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
+const HELLO: &[u8] = b"RpcN\x02\x02\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
 
 /// An empty frame of the unknown kind 200.
 const FRAME: [u8; 16] = [0, 0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];

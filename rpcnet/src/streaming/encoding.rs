@@ -1,34 +1,104 @@
 //! The encoded form of the items of a stream.
 
-use bytes::{Bytes, BytesMut};
+use std::{
+    marker::PhantomData,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
 
-use super::Streaming;
+use bytes::{Bytes, BytesMut};
+use futures_core::Stream;
+
+use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
     codec::{Codec, CodecError},
     private::WireValue,
     status::{Executed, Reason, Status},
+    wire::flow_control::ItemQueue,
 };
 
 /// Encodes the items of an outgoing stream.
 pub(crate) fn encode_items<T: WireValue>(codec: Codec, items: Streaming<T>) -> Streaming<Bytes> {
-    // All items are encoded into one buffer and returned as slices of it. The buffer reuses the space of items that
-    // have been sent.
-    let mut buffer = BytesMut::new();
-    items.try_map(move |item| {
-        codec.encode_into(&item, &mut buffer).map_err(|error| {
-            let message = format!("cannot encode an item of the stream: {error}");
-            Status::new(Reason::Unencodable, Executed::Yes, message)
-        })?;
-        Ok(buffer.split().freeze())
-    })
+    Streaming::from_source(ItemEncoder { codec, items })
 }
 
 /// Decodes the items of an incoming stream. If the peer sent no stream, the result is an empty one.
 pub(crate) fn decode_items<T: WireValue>(codec: Codec, items: Option<Streaming<Bytes>>) -> Streaming<T> {
     let items = items.unwrap_or_else(Streaming::empty);
-    items.try_map(move |bytes| {
-        codec.decode(&bytes).map_err(|error| undecodable_item::<T>(bytes.len(), &error))
+    Streaming::from_source(ItemDecoder {
+        item: PhantomData,
+        codec,
+        items,
+        batch: ItemQueue::default(),
+        end: None,
     })
+}
+
+struct ItemEncoder<T> {
+    codec: Codec,
+    items: Streaming<T>,
+}
+
+impl<T: WireValue> ItemEncoder<T> {
+    fn encode(&self, item: &T, out: &mut BytesMut) -> Result<(), Status> {
+        self.codec.encode_into(item, out).map_err(|error| {
+            let message = format!("cannot encode an item of the stream: {error}");
+            Status::new(Reason::Unencodable, Executed::Yes, message)
+        })
+    }
+}
+
+impl<T: WireValue> ItemSource<Bytes> for ItemEncoder<T> {
+    fn poll_item(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        let (item, mut out) = (ready!(Pin::new(&mut self.items).poll_next(cx)?), BytesMut::new());
+        Poll::Ready(item.map(|item| self.encode(&item, &mut out).map(|()| out.freeze())))
+    }
+
+    fn poll_fill(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        queue: &mut ItemQueue,
+        bytes: usize,
+    ) -> PollFill {
+        for _ in 0..BATCH_ITEMS_MAX {
+            let Some(item) = ready!(Pin::new(&mut self.items).poll_next(cx)?) else {
+                return Poll::Ready(Some(Ok(())));
+            };
+            queue.push_with(|out| self.encode(&item, out))?;
+            if queue.byte_len() >= bytes {
+                break;
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+struct ItemDecoder<T> {
+    item: PhantomData<fn() -> T>,
+    codec: Codec,
+    items: Streaming<Bytes>,
+    batch: ItemQueue,
+    /// The end of `items`, which follows the items in `batch`.
+    end: Option<Result<(), Status>>,
+}
+
+impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
+    fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
+        let Self { codec, items, batch, end, .. } = self.get_mut();
+        // Asks for one byte, so that a source in this process produces only the item that is read.
+        if batch.is_empty()
+            && end.is_none()
+            && let Poll::Ready(result) = items.poll_fill(cx, batch, 1)
+        {
+            *end = result;
+        }
+        match batch
+            .pop_with(|item| codec.decode(item).map_err(|error| undecodable_item::<T>(item.len(), &error)))
+        {
+            Some(item) => Poll::Ready(Some(item)),
+            None => end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err))),
+        }
+    }
 }
 
 fn undecodable_item<T>(length: usize, error: &CodecError) -> Status {

@@ -10,13 +10,14 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use bytes::Bytes;
 use futures_core::Stream;
 use parking_lot::Mutex;
 
 pub use sender::{SendError, StreamSender};
-pub(crate) use source::{ForEachResult, ItemSource};
+pub(crate) use source::{ItemSource, PollFill};
 
-use crate::status::Status;
+use crate::{status::Status, wire::flow_control::ItemQueue};
 
 /// A stream of values that a method takes as an argument or returns.
 ///
@@ -129,18 +130,17 @@ impl<T> Streaming<T> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Passes the available items to `take` until it returns false.
-    pub(crate) fn poll_for_each(
-        &mut self,
-        cx: &mut Context<'_>,
-        take: &mut dyn FnMut(T) -> bool,
-    ) -> Poll<ForEachResult> {
-        let Some(items) = &mut self.source else { return Poll::Ready(ForEachResult::Ended(Ok(()))) };
-        let result = ready!(items.get_mut().as_mut().poll_for_each(cx, take));
-        if let ForEachResult::Ended(_) = result {
+    /// See [`ItemSource::poll_fill`].
+    pub(crate) fn poll_fill(&mut self, cx: &mut Context<'_>, queue: &mut ItemQueue, bytes: usize) -> PollFill
+    where
+        T: Into<Bytes>,
+    {
+        let Some(items) = &mut self.source else { return Poll::Ready(Some(Ok(()))) };
+        let end = ready!(items.get_mut().as_mut().poll_fill(cx, queue, bytes));
+        if end.is_some() {
             self.source = None;
         }
-        Poll::Ready(result)
+        Poll::Ready(end)
     }
 
     /// Converts each item with a function. An error of the function aborts the stream.
@@ -218,26 +218,6 @@ impl<T, U, F: FnMut(T) -> Result<U, Status> + Send + Unpin> ItemSource<U> for Tr
     fn poll_item(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<U, Status>>> {
         let item = ready!(Pin::new(&mut self.items).poll_next(cx));
         Poll::Ready(item.map(|item| item.and_then(&mut self.map_item)))
-    }
-
-    fn poll_for_each(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        take: &mut dyn FnMut(U) -> bool,
-    ) -> Poll<ForEachResult> {
-        let Self { items, map_item } = &mut *self;
-        let mut error = None;
-        let result = items.poll_for_each(cx, &mut |item| match map_item(item) {
-            Ok(item) => take(item),
-            Err(status) => {
-                error = Some(status);
-                false
-            }
-        });
-        match error {
-            Some(status) => Poll::Ready(ForEachResult::Ended(Err(status))),
-            None => result,
-        }
     }
 
     fn len_hint(&self) -> (usize, Option<usize>) {

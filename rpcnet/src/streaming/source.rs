@@ -5,59 +5,54 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use bytes::Bytes;
 use futures_core::Stream;
 
-use crate::status::Status;
+use crate::{status::Status, wire::flow_control::ItemQueue};
 
-/// A source of stream items.
+/// The maximum number of items that a source produces before its task yields.
+pub(super) const BATCH_ITEMS_MAX: usize = 1024;
+
+/// A source of stream items. It must not be polled after its end.
 ///
-/// Each `Stream` of results implements it. Adapters between a handler and the connection implement it directly:
-/// `poll_for_each` of the outermost adapter then runs the loop of the innermost source, instead of one call per item
-/// and adapter.
+/// Each `Stream` of results implements it. The sources between a handler and its connection also implement `poll_fill`, so that
+/// they pass on batches of encoded items instead of one `Bytes` per item.
 pub(crate) trait ItemSource<T>: Send {
     /// Returns the next item.
     fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>>;
 
-    /// Passes the available items to `take` until it returns false. Must not be called after the end, like `poll_item`.
-    fn poll_for_each(
-        self: Pin<&mut Self>,
+    /// Adds encoded items to the empty `queue`, and produces no further ones when it has `bytes` bytes. Returns `None` if more
+    /// items can follow, else the end of the stream. The queue can have items in any case, also after `Pending`.
+    fn poll_fill(
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        take: &mut dyn FnMut(T) -> bool,
-    ) -> Poll<ForEachResult>;
+        queue: &mut ItemQueue,
+        bytes: usize,
+    ) -> PollFill
+    where
+        T: Into<Bytes>,
+    {
+        for _ in 0..BATCH_ITEMS_MAX {
+            let Some(item) = ready!(self.as_mut().poll_item(cx)?) else { return Poll::Ready(Some(Ok(()))) };
+            queue.push(item.into());
+            if queue.byte_len() >= bytes {
+                break;
+            }
+        }
+        Poll::Ready(None)
+    }
 
-    fn len_hint(&self) -> (usize, Option<usize>);
+    fn len_hint(&self) -> (usize, Option<usize>) {
+        (0, None)
+    }
 }
 
-/// The reason why `poll_for_each` has stopped.
-#[derive(Debug)]
-pub(crate) enum ForEachResult {
-    /// `take` has returned false.
-    Stopped,
-    /// The source has ended, as complete or with an error.
-    Ended(Result<(), Status>),
-}
+/// The result of [`ItemSource::poll_fill`].
+pub(crate) type PollFill = Poll<Option<Result<(), Status>>>;
 
 impl<T, S: Stream<Item = Result<T, Status>> + Send> ItemSource<T> for S {
     fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         Stream::poll_next(self, cx)
-    }
-
-    fn poll_for_each(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        take: &mut dyn FnMut(T) -> bool,
-    ) -> Poll<ForEachResult> {
-        loop {
-            match ready!(Stream::poll_next(self.as_mut(), cx)) {
-                Some(Ok(item)) => {
-                    if !take(item) {
-                        return Poll::Ready(ForEachResult::Stopped);
-                    }
-                }
-                Some(Err(status)) => return Poll::Ready(ForEachResult::Ended(Err(status))),
-                None => return Poll::Ready(ForEachResult::Ended(Ok(()))),
-            }
-        }
     }
 
     fn len_hint(&self) -> (usize, Option<usize>) {

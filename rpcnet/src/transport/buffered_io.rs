@@ -115,6 +115,15 @@ impl BufferedIo {
         std::mem::take(&mut self.write_resumed)
     }
 
+    /// Frees the unused memory of the buffers. They grow again when they are needed.
+    pub(crate) fn release_buffers(&mut self) {
+        self.read_buffer = BytesMut::from(&self.read_buffer[..]);
+        self.read_capacity = READ_CAPACITY_MIN;
+        if self.write_buffer.is_empty() {
+            self.write_buffer = BytesMut::new();
+        }
+    }
+
     /// Empties the write buffer. Frees its memory after a burst, so that the connection does not keep it.
     fn reset_write_buffer(&mut self) {
         if self.write_buffer.capacity() > WRITE_CAPACITY_MAX {

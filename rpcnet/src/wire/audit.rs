@@ -12,7 +12,7 @@ pub(crate) struct ConnectionUsage {
     pub(crate) outbound_calls: usize,
     /// Calls of the peer that have not ended.
     pub(crate) inbound_calls: usize,
-    /// Incomplete arguments and items of the peer's calls.
+    /// Incomplete arguments of the peer's calls.
     pub(crate) incomplete_bytes: usize,
     /// Incomplete responses to calls of this end.
     pub(crate) response_bytes: usize,
@@ -29,7 +29,7 @@ impl ConnectionUsage {
         let window = limits.stream_window as usize;
         assert!(self.inbound_calls <= limits.calls_max as usize, "`calls_max` exceeded: {self:?}");
         assert!(
-            self.incomplete_bytes <= limits.buffered_bytes_max,
+            self.incomplete_bytes <= limits.buffered_bytes_max.max(limits.message_bytes_max as usize),
             "`buffered_bytes_max` exceeded: {self:?}"
         );
         // `streams_max` limits the streams of inbound calls. The streams of outbound calls are limited by the peer.

@@ -1,17 +1,17 @@
 //! The state machine of a connection: handshake, calls of both ends, keepalive and shutdown.
 
-use std::{collections::VecDeque, time::Instant};
+use std::{collections::VecDeque, sync::Arc, time::Instant};
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use tracing::{debug, trace};
 
 use super::{
-    decode::{Frame, decode_frame},
-    frame::FrameKind,
+    frame::{Frame, FrameKind},
     hello::{Hello, ServerIds},
     inbound_calls::{InboundAction, InboundCalls},
     keepalive::{Keepalive, KeepaliveAction, KeepaliveMode},
     limits::{Limits, STREAM_WINDOW_MIN},
+    memory::{ConnectionMemory, ServerMemory},
     outbound_calls::{EndedCall, FrameOutcome, OutboundCalls},
     outbox::Outbox,
     output::{CloseReason, ConnectionOutput},
@@ -23,8 +23,7 @@ use crate::{
     time::{saturating_add, timeout_or_never},
 };
 
-/// The role of this end. The connector sends its hello first. In version 1 of the protocol, only the connector opens
-/// calls.
+/// The role of this end. The connector sends its hello first. Only the connector opens calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Connector,
@@ -93,7 +92,10 @@ impl Connection {
                 deadline: saturating_add(now, timeout_or_never(limits.handshake_timeout)),
             },
             outbound_calls: OutboundCalls::new(role == Role::Acceptor),
-            inbound_calls: InboundCalls::new(role == Role::Connector),
+            inbound_calls: InboundCalls::new(
+                role == Role::Connector,
+                ConnectionMemory::new(&ServerMemory::new(usize::MAX), &limits),
+            ),
             outbox,
             keepalive: Keepalive::new(now, &limits),
             draining: false,
@@ -106,8 +108,9 @@ impl Connection {
         }
     }
 
-    /// Sets the ids that an acceptor announces in its hello.
-    pub(crate) fn with_server_ids(self, ids: ServerIds) -> Self {
+    /// Sets the ids that an acceptor announces in its hello, and the memory that it shares with the server's other connections.
+    pub(crate) fn with_server(mut self, ids: ServerIds, memory: &Arc<ServerMemory>) -> Self {
+        self.inbound_calls.memory = ConnectionMemory::new(memory, &self.limits);
         Self { server_ids: Some(ids), ..self }
     }
 
@@ -183,9 +186,18 @@ impl Connection {
         }
     }
 
+    /// Frees the unused memory of queues and tables.
+    pub(crate) fn release_buffers(&mut self) {
+        self.outbox.release_buffers();
+        self.outbound_calls.release_buffers();
+        self.inbound_calls.release_buffers();
+        self.outputs.shrink_to_fit();
+    }
+
     // ── output ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     /// Returns the next event, oldest first.
+    #[inline]
     pub(crate) fn poll_output(&mut self) -> Option<ConnectionOutput> {
         // `Closed` is the last event. `fail` has notified all streams before it.
         if self.outputs.is_empty() && !self.is_closed() {
@@ -327,11 +339,13 @@ impl Connection {
                 Err(reason) => return Err(self.reject_peer(reason)),
             }
         }
+        let mut rest = &bytes[..];
         while !self.is_closed()
-            && let Some(frame) = decode_frame(bytes)?
+            && let Some(frame) = Frame::decode(&mut rest)?
         {
-            self.handle_frame(now, frame)?;
+            self.handle_frame(now, &frame)?;
         }
+        bytes.advance(bytes.len() - rest.len());
         Ok(())
     }
 
@@ -362,7 +376,7 @@ impl Connection {
         reason
     }
 
-    fn handle_frame(&mut self, now: Instant, frame: Frame) -> Result<(), CloseReason> {
+    fn handle_frame(&mut self, now: Instant, frame: &Frame<'_>) -> Result<(), CloseReason> {
         let id = frame.header.stream_id;
         let action = match frame.header.kind {
             FrameKind::Call => {
@@ -373,9 +387,9 @@ impl Connection {
                 self.handle_response_frame(frame)?;
                 InboundAction::Nothing
             }
-            FrameKind::Finish | FrameKind::Reset => self.handle_stream_end(&frame)?,
+            FrameKind::Finish | FrameKind::Reset => self.handle_stream_end(frame)?,
             FrameKind::Stop | FrameKind::Credit => {
-                self.handle_flow_control(&frame)?;
+                self.handle_flow_control(frame)?;
                 InboundAction::Nothing
             }
             FrameKind::Data | FrameKind::Pack => {
@@ -399,7 +413,7 @@ impl Connection {
                 InboundAction::Nothing
             }
             FrameKind::GoAway => {
-                self.handle_go_away(id, frame.payload());
+                self.handle_go_away(id, frame.payload);
                 InboundAction::Nothing
             }
             FrameKind::Pong | FrameKind::Unknown => InboundAction::Nothing,
@@ -421,7 +435,7 @@ impl Connection {
         Ok(())
     }
 
-    fn handle_response_frame(&mut self, frame: Frame) -> Result<(), CloseReason> {
+    fn handle_response_frame(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
         let id = frame.header.stream_id;
         let is_last_frame = frame.header.has_flag(super::frame::flags::END);
         match self.outbound_calls.handle_response_frame(frame, &self.limits)? {

@@ -35,8 +35,8 @@ use crate::codec::Codec;
 /// The first four bytes from each end.
 pub(crate) const MAGIC: [u8; 4] = *b"RpcN";
 
-/// The only protocol version so far.
-pub(crate) const VERSION: u8 = 1;
+/// The protocol version of this build.
+pub(crate) const VERSION: u8 = 2;
 
 const FIXED_BYTES: usize = 26;
 
@@ -58,7 +58,7 @@ pub(crate) struct ServerIds {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
     pub(crate) ids: ServerIds,
-    /// The maximum size of all incomplete arguments that the server accepts on this connection.
+    /// The maximum total size of the large calls that the server accepts on this connection.
     pub(crate) buffered_bytes_max: u32,
 }
 

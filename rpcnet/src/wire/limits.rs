@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::status::{Executed, Reason, Status};
+
 /// The limits of one end of a connection.
 ///
 /// The hello announces to the peer the limits that it has to respect.
@@ -12,7 +14,7 @@ use std::time::Duration;
 /// | [`calls_max`](Self::calls_max) | 4096 | concurrent calls per connection; each has a handler on the server |
 /// | [`streams_max`](Self::streams_max) | 256 | concurrent calls with streams; each can have a window of unread items |
 /// | [`stream_window`](Self::stream_window) | 256 KiB | sent but unread items per stream: the amount that a 2 Gbit/s network transfers in 1 ms |
-/// | [`buffered_bytes_max`](Self::buffered_bytes_max) | 64 MiB | incomplete messages of all calls of a connection |
+/// | [`buffered_bytes_max`](Self::buffered_bytes_max) | 64 MiB | the arguments of large calls of a connection, until their handlers end |
 /// | [`unsent_bytes_max`](Self::unsent_bytes_max) | 4 MiB | responses that the client has not read; above it, the server reads no further calls |
 /// | [`queued_bytes_max`](Self::queued_bytes_max) | 64 MiB | data queued for a peer that does not read; above it, calls wait and responses are rejected |
 /// | [`handshake_timeout`](Self::handshake_timeout) | 5 s | the time until the peer's hello is complete |
@@ -47,12 +49,14 @@ pub struct Limits {
     /// least 4 KiB.
     ///
     /// A writer that has filled the window waits until the reader has read some items. Each frame adds 16 bytes, and
-    /// each item that shares a frame with others adds 2 bytes. An item larger than the window is sent in parts. A
-    /// server holds at most `streams_max` × `stream_window` bytes of unread items per connection.
+    /// each item that shares a frame with others adds 2 bytes. An item larger than the window is sent in parts.
     pub stream_window: u32,
-    /// The maximum size of all incomplete arguments and items that a server holds for one connection, in bytes.
-    /// Incomplete responses on a client do not count: their size is limited by the number of calls that the client
-    /// makes.
+    /// The maximum total size of the large calls that a server holds for one connection, in bytes. Further large calls wait in
+    /// the client until their deadline. A single call can exceed the limit.
+    ///
+    /// A call counts with its encoded arguments and metadata plus 1 KiB, from its first frame until its handler and its response
+    /// stream have ended. It is large if this is more than 4 KiB. The same amount is available for items that exceed the window
+    /// of their stream. [`request_bytes_max`](crate::ServerBuilder::request_bytes_max) limits all connections together.
     pub buffered_bytes_max: usize,
     /// The size of unsent responses above which a server stops reading and starting calls of the connection, in bytes.
     /// Calls that already run can still add their responses.
@@ -90,8 +94,9 @@ impl Default for Limits {
 
 /// The maximum payload of a frame. Part of the protocol: a longer payload is a violation.
 ///
-/// At 1 Gbit/s, a frame of 64 KiB delays a small call by less than 1 ms.
-pub(crate) const FRAME_PAYLOAD_MAX: usize = 64 << 10;
+/// A chunk of 64 KiB fits together with its length and a few other arguments. At 1 Gbit/s, such a frame delays a small call by less
+/// than 1 ms.
+pub(crate) const FRAME_PAYLOAD_MAX: usize = 65 << 10;
 
 /// The minimum window of a stream. Part of the protocol: a smaller window would cause many small CREDIT frames.
 pub(crate) const STREAM_WINDOW_MIN: u32 = 4 << 10;
@@ -106,3 +111,12 @@ pub(crate) const STATUS_MESSAGE_MAX: usize = 4 << 10;
 /// The size of a write up to which parts of large messages are added to it. Large enough to amortize the system call,
 /// and small enough that a new small call waits only for one short write.
 pub(crate) const WRITE_BYTES_TARGET: usize = 256 << 10;
+
+/// Returns the error for a call that would exceed [`Limits::streams_max`].
+pub(super) fn too_many_streams(running: u32) -> Status {
+    let message = format!(
+        "call rejected: {running} calls with streams are already running on this connection (limit: the server's \
+         `Limits::streams_max`)"
+    );
+    Status::new(Reason::TooManyCalls, Executed::No, message)
+}

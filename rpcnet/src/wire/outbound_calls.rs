@@ -6,12 +6,11 @@ use bytes::Bytes;
 use tracing::trace;
 
 use super::{
-    decode::Frame,
     flow_control::{CallStreams, ReceivingStream},
-    frame::{FrameKind, flags},
+    frame::{Frame, FrameKind, flags},
     head::ReplyHead,
     limits::{Limits, STATUS_MESSAGE_MAX},
-    message_buffer::MessageBuffer,
+    memory::Reservation,
     outbox::OutboxPosition,
     output::{CloseReason, ConnectionOutput},
     stream_id::StreamId,
@@ -31,7 +30,7 @@ use crate::{
 /// ```
 ///
 /// The received items of a stream can be read until `close`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct OutboundCalls {
     opened_by_acceptor: bool,
     slots: Vec<OutboundSlot>,
@@ -40,6 +39,8 @@ pub(super) struct OutboundCalls {
     open_count: usize,
     /// The number of open calls with streams.
     stream_count: u32,
+    /// The total of [`OpenCall::large_size`].
+    large_calls_bytes: usize,
     /// The earliest deadline of all open calls, or an earlier one of a call that has ended.
     ///
     /// Most calls end long before their deadline. Instead of a timer per call, all open calls are scanned when this
@@ -61,8 +62,10 @@ struct OpenCall {
     id: StreamId,
     deadline: Option<Instant>,
     queued_at: OutboxPosition,
+    /// The bytes with which the call counts towards the server's `buffered_bytes_max`.
+    large_size: usize,
     /// The received part of a response with several frames. Boxed because most responses have a single frame.
-    partial_response: Option<Box<(ReplyHead, MessageBuffer)>>,
+    partial_response: Option<Box<(ReplyHead, Vec<u8>)>>,
     /// The response has been received, and its stream follows.
     response_received: bool,
     /// Present if the call has streams.
@@ -108,16 +111,18 @@ pub(super) enum FrameOutcome {
 
 impl OutboundCalls {
     pub(super) fn new(opened_by_acceptor: bool) -> Self {
-        Self {
-            opened_by_acceptor,
-            slots: Vec::new(),
-            free_slots: Vec::new(),
-            last_sequence: 0,
-            open_count: 0,
-            stream_count: 0,
-            earliest_deadline: None,
-            closed_streams: Vec::new(),
+        Self { opened_by_acceptor, ..Self::default() }
+    }
+
+    /// Frees the table if all calls are closed.
+    pub(super) fn release_buffers(&mut self) {
+        if self.free_slots.len() == self.slots.len() {
+            (self.slots, self.free_slots) = Default::default();
         }
+    }
+
+    pub(super) fn large_calls_bytes(&self) -> usize {
+        self.large_calls_bytes
     }
 
     pub(super) fn owns(&self, id: StreamId) -> bool {
@@ -158,6 +163,7 @@ impl OutboundCalls {
         id: StreamId,
         deadline: Option<Instant>,
         queued_at: OutboxPosition,
+        large_size: usize,
         streams: Option<Box<CallStreams>>,
     ) {
         self.stream_count += u32::from(streams.is_some());
@@ -165,6 +171,7 @@ impl OutboundCalls {
             id,
             deadline,
             queued_at,
+            large_size,
             partial_response: None,
             response_received: false,
             streams,
@@ -177,6 +184,7 @@ impl OutboundCalls {
         }
         self.last_sequence = id.sequence();
         self.open_count += 1;
+        self.large_calls_bytes += large_size;
         self.earliest_deadline = self.earliest_deadline.into_iter().chain(deadline).min();
     }
 
@@ -207,7 +215,7 @@ impl OutboundCalls {
     /// Handles a frame of a response or of the stream that follows it. Ignores frames of calls that have ended.
     pub(super) fn handle_response_frame(
         &mut self,
-        frame: Frame,
+        frame: &Frame<'_>,
         limits: &Limits,
     ) -> Result<FrameOutcome, CloseReason> {
         let id = frame.header.stream_id;
@@ -221,7 +229,7 @@ impl OutboundCalls {
         if frame.header.kind == FrameKind::Pack {
             return Err(CloseReason::violation(format_args!("PACK for call {id:?} before its response")));
         }
-        let items_follow = call.response_has_stream(&frame);
+        let items_follow = call.response_has_stream(frame);
         let result = match call.handle_response_frame(frame, limits.message_bytes_max) {
             Ok(None) => return Ok(FrameOutcome::Incomplete),
             Ok(Some((head, payload))) => head.into_result(payload),
@@ -234,7 +242,7 @@ impl OutboundCalls {
         Ok(FrameOutcome::Response { id, result, items_follow })
     }
 
-    fn handle_item_frame(&mut self, frame: Frame, limits: &Limits) -> Result<FrameOutcome, CloseReason> {
+    fn handle_item_frame(&mut self, frame: &Frame<'_>, limits: &Limits) -> Result<FrameOutcome, CloseReason> {
         let (id, last) = (frame.header.stream_id, frame.ends_item());
         let Some(streams) = self.streams_mut(id) else { return Ok(FrameOutcome::Incomplete) };
         match streams.receiving.handle_item_frame(frame, limits.message_bytes_max)? {
@@ -335,6 +343,7 @@ impl OutboundCalls {
             }
             self.slots[id.slot()] = OutboundSlot::Done { id, streams };
             self.open_count -= 1;
+            self.large_calls_bytes -= call.large_size;
         }
     }
 }
@@ -354,7 +363,7 @@ impl OutboundSlot {
 
 impl OpenCall {
     /// Returns whether a stream follows the response. Only the first frame of the response announces it.
-    fn response_has_stream(&mut self, frame: &Frame) -> bool {
+    fn response_has_stream(&mut self, frame: &Frame<'_>) -> bool {
         if self.partial_response.is_none() && frame.header.has_flag(flags::ITEMS) {
             self.streams.iter_mut().for_each(|streams| streams.response_stream_announced = true);
         }
@@ -364,7 +373,7 @@ impl OpenCall {
     /// Starts to treat the frames of the call as items of its response stream.
     fn start_response_stream(&mut self, window: u32) -> bool {
         let Some(streams) = &mut self.streams else { return false };
-        streams.receiving = ReceivingStream::with_window(window);
+        streams.receiving = ReceivingStream::new(window, Reservation::default());
         self.response_received = true;
         true
     }
@@ -373,12 +382,12 @@ impl OpenCall {
     /// large.
     fn handle_response_frame(
         &mut self,
-        frame: Frame,
+        frame: &Frame<'_>,
         message_bytes_max: u32,
     ) -> Result<Option<(ReplyHead, Bytes)>, Status> {
         let head = match &self.partial_response {
             Some(partial) => partial.0,
-            None => ReplyHead::decode(frame.head()).ok_or_else(|| {
+            None => ReplyHead::decode(frame.head).ok_or_else(|| {
                 let message = "malformed response header: truncated or unknown outcome";
                 Status::new(Reason::UndecodableResponse, Executed::Unknown, message)
             })?,
@@ -396,12 +405,12 @@ impl OpenCall {
         let is_truncated = head.has_status_message() && length >= STATUS_MESSAGE_MAX;
         let last = frame.header.has_flag(flags::END) || is_truncated;
         if last && self.partial_response.is_none() {
-            return Ok(Some((head, frame.into_payload())));
+            return Ok(Some((head, Bytes::copy_from_slice(frame.payload))));
         }
-        let partial = self.partial_response.get_or_insert_with(|| Box::new((head, MessageBuffer::default())));
-        partial.1.push(frame.into_payload(), last);
+        let partial = self.partial_response.get_or_insert_with(|| Box::new((head, Vec::new())));
+        partial.1.extend_from_slice(frame.payload);
         let complete = if last { self.partial_response.take() } else { None };
-        Ok(complete.map(|partial| (partial.0, partial.1.finish())))
+        Ok(complete.map(|partial| (partial.0, partial.1.into())))
     }
 }
 
@@ -418,6 +427,7 @@ impl OutboundCalls {
         assert_eq!(self.open_count, self.open_calls().count(), "open calls");
         assert_eq!(self.free_slots.len(), free, "free slots");
         assert_eq!(self.stream_count as usize, with_streams, "calls with streams");
+        assert_eq!(self.large_calls_bytes, self.open_calls().map(|call| call.large_size).sum::<usize>());
         usage.outbound_calls += self.slots.len() - free;
         for slot in &self.slots {
             let streams = match slot {

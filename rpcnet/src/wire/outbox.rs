@@ -23,8 +23,6 @@ pub(crate) struct Outbox {
     pending_data: VecDeque<PendingData>,
     /// The total size of the payloads in `pending_data`.
     pending_data_bytes: usize,
-    /// The total size of the messages of which a part is in `pending_data`.
-    partial_message_bytes: usize,
     /// The number of bytes that have ever been appended to `ready_frames`, and how many of them have been taken for
     /// writing.
     queued_total: u64,
@@ -38,8 +36,6 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct PendingData {
     stream_id: StreamId,
-    /// The size of the whole message.
-    message_len: usize,
     remaining: Bytes,
     /// The end of the stream that follows the message. It must be sent after the message.
     trailing_frames: BytesMut,
@@ -52,14 +48,12 @@ pub(crate) struct OutboxPosition(u64);
 impl Outbox {
     pub(crate) fn send_call(&mut self, stream: StreamId, head: &CallHead, payload: &Bytes) -> OutboxPosition {
         let position = OutboxPosition(self.queued_total);
-        self.send_message(
-            FrameKind::Call,
-            head.flags(),
-            stream,
-            head.encoded_len(),
-            |out| head.encode(out),
-            payload,
-        );
+        let header = FrameHeader {
+            flags: head.flags(),
+            head_len: head.encoded_len(),
+            ..FrameHeader::without_body(FrameKind::Call, stream)
+        };
+        self.send_message(header, |out| head.encode(out), payload);
         position
     }
 
@@ -71,15 +65,9 @@ impl Outbox {
         payload: &Bytes,
         items_follow: bool,
     ) {
-        let kind_flags = if items_follow { flags::ITEMS } else { 0 };
-        self.send_message(
-            FrameKind::Reply,
-            kind_flags,
-            stream,
-            head.encoded_len(),
-            |out| head.encode(out),
-            payload,
-        );
+        let (flags, head_len) = (if items_follow { flags::ITEMS } else { 0 }, head.encoded_len());
+        let header = FrameHeader { flags, head_len, ..FrameHeader::without_body(FrameKind::Reply, stream) };
+        self.send_message(header, |out| head.encode(out), payload);
     }
 
     /// Queues an item of a stream or a part of it.
@@ -166,7 +154,6 @@ impl Outbox {
         };
         if let Some(pending) = self.pending_data.remove(at) {
             self.pending_data_bytes -= pending.remaining.len();
-            self.partial_message_bytes -= pending.message_len;
         }
         true
     }
@@ -190,9 +177,11 @@ impl Outbox {
         self.ready_frames.len()
     }
 
-    /// Returns the total size of all messages that were sent only partially. The receiver has to buffer at most as much.
-    pub(crate) fn partial_message_bytes(&self) -> usize {
-        self.partial_message_bytes
+    /// Frees the unused memory.
+    pub(crate) fn release_buffers(&mut self) {
+        if self.is_empty() {
+            (self.ready_frames, self.pending_data) = Default::default();
+        }
     }
 
     /// Returns whether the next write has reached its target size, so that streams should wait. The rest of long
@@ -220,31 +209,15 @@ impl Outbox {
         self.write_in_flight
     }
 
-    fn send_message(
-        &mut self,
-        kind: FrameKind,
-        kind_flags: u8,
-        stream: StreamId,
-        head_len: usize,
-        head: impl FnOnce(&mut BytesMut),
-        payload: &Bytes,
-    ) {
+    fn send_message(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: &Bytes) {
         let (first, rest) = payload.split_at(payload.len().min(FRAME_PAYLOAD_MAX));
         let end = if rest.is_empty() { flags::END } else { 0 };
-        let header = FrameHeader {
-            kind,
-            flags: kind_flags | end,
-            head_len,
-            payload_len: first.len(),
-            stream_id: stream,
-        };
+        let header = FrameHeader { flags: header.flags | end, payload_len: first.len(), ..header };
         self.write_frame(header, head, first);
         if !rest.is_empty() {
             self.pending_data_bytes += rest.len();
-            self.partial_message_bytes += payload.len();
             self.pending_data.push_back(PendingData {
-                stream_id: stream,
-                message_len: payload.len(),
+                stream_id: header.stream_id,
                 remaining: payload.slice_ref(rest),
                 trailing_frames: BytesMut::new(),
             });
@@ -264,7 +237,6 @@ impl Outbox {
         self.pending_data_bytes -= payload_len;
         pending.remaining.advance(payload_len);
         if pending.remaining.is_empty() {
-            self.partial_message_bytes -= pending.message_len;
             self.write_with(|out| out.extend_from_slice(&pending.trailing_frames));
         } else {
             self.pending_data.push_back(pending);
@@ -286,8 +258,6 @@ impl Outbox {
     pub(in crate::wire) fn audit(&self) -> usize {
         let pending: usize = self.pending_data.iter().map(|data| data.remaining.len()).sum();
         assert_eq!(self.pending_data_bytes, pending, "bytes of long messages");
-        let partial: usize = self.pending_data.iter().map(|data| data.message_len).sum();
-        assert_eq!(self.partial_message_bytes, partial, "bytes of partially sent messages");
         let trailing: usize = self.pending_data.iter().map(|data| data.trailing_frames.len()).sum();
         self.ready_frames.len() + pending + trailing
     }

@@ -4,7 +4,7 @@ use std::{fmt, time::Instant};
 
 use bytes::Bytes;
 
-use super::{head::CallHead, stream_id::StreamId};
+use super::{head::CallHead, memory::Reservation, stream_id::StreamId};
 use crate::{client::response::ResponseKind, codec::Codec, status::Status};
 
 /// An event of a connection.
@@ -37,6 +37,8 @@ pub(crate) struct IncomingCall {
     pub(crate) head: CallHead,
     pub(crate) deadline: Option<Instant>,
     pub(crate) payload: Bytes,
+    /// Counts the call towards the memory limits of the server.
+    pub(crate) memory: Reservation,
 }
 
 /// The reason why a connection was closed.

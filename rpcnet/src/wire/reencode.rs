@@ -1,10 +1,9 @@
 //! Decodes and re-encodes single frames and hellos. Used by the fuzz targets.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use super::{
-    decode,
-    frame::{FrameKind, HEADER_BYTES},
+    frame::{Frame, FrameKind, HEADER_BYTES},
     head::{CallHead, ReplyHead},
     hello::{EXTENSION_MAX, Hello},
     limits::{FRAME_HEAD_MAX, FRAME_PAYLOAD_MAX},
@@ -46,15 +45,16 @@ impl ReencodedFrame {
 
 /// Removes a frame from the front of `bytes`, and checks that re-encoding preserves the head of a call or response.
 pub fn decode_frame(bytes: &mut BytesMut) -> Result<Option<ReencodedFrame>, CloseReason> {
-    let Some(frame) = decode::decode_frame(bytes)? else { return Ok(None) };
+    let Some(frame) = Frame::decode(&mut &bytes[..])? else { return Ok(None) };
     match frame.header.kind {
-        FrameKind::Call => check_call_head_round_trip(frame.head(), frame.header.flags),
-        FrameKind::Reply | FrameKind::Reset => check_reply_head_round_trip(frame.head()),
+        FrameKind::Call => check_call_head_round_trip(frame.head, frame.header.flags),
+        FrameKind::Reply | FrameKind::Reset => check_reply_head_round_trip(frame.head),
         _ => {}
     }
     let is_known_kind = frame.header.kind != FrameKind::Unknown;
-    let bytes = [&frame.header.encode()[..], frame.head(), frame.payload()].concat();
-    Ok(Some(ReencodedFrame { is_known_kind, bytes: bytes.into() }))
+    let reencoded = [&frame.header.encode()[..], frame.head, frame.payload].concat();
+    bytes.advance(reencoded.len());
+    Ok(Some(ReencodedFrame { is_known_kind, bytes: reencoded.into() }))
 }
 
 fn check_call_head_round_trip(bytes: &[u8], flags: u8) {

@@ -5,9 +5,8 @@ use tracing::trace;
 
 use super::{
     connection::Connection,
-    decode::Frame,
     flow_control::{CallStreams, ItemQueue, ReadStatus},
-    frame::FrameKind,
+    frame::{Frame, FrameKind},
     head::ReplyHead,
     inbound_calls::InboundAction,
     output::{CloseReason, ConnectionOutput},
@@ -106,7 +105,7 @@ impl Connection {
     }
 
     /// Handles FINISH and RESET.
-    pub(super) fn handle_stream_end(&mut self, frame: &Frame) -> Result<InboundAction, CloseReason> {
+    pub(super) fn handle_stream_end(&mut self, frame: &Frame<'_>) -> Result<InboundAction, CloseReason> {
         let id = frame.header.stream_id;
         let end = match frame.header.kind {
             FrameKind::Finish => Ok(()),
@@ -126,7 +125,7 @@ impl Connection {
     }
 
     /// Handles CREDIT and STOP.
-    pub(super) fn handle_flow_control(&mut self, frame: &Frame) -> Result<(), CloseReason> {
+    pub(super) fn handle_flow_control(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
         let id = frame.header.stream_id;
         let credit = match frame.header.kind {
             FrameKind::Credit => Some(decode_credit(frame)?),
@@ -182,9 +181,9 @@ fn call_ended_status() -> Status {
     Status::new(Reason::StreamAborted, Executed::Yes, "the call of this stream has ended")
 }
 
-fn decode_reset_status(frame: &Frame) -> Result<Status, CloseReason> {
-    let status = ReplyHead::decode(frame.head()).filter(|head| head.has_status_message());
-    match status.map(|head| head.into_result(Bytes::copy_from_slice(frame.payload()))) {
+fn decode_reset_status(frame: &Frame<'_>) -> Result<Status, CloseReason> {
+    let status = ReplyHead::decode(frame.head).filter(|head| head.has_status_message());
+    match status.map(|head| head.into_result(Bytes::copy_from_slice(frame.payload))) {
         Some(Err(status)) => Ok(status),
         _ => Err(CloseReason::violation(format_args!(
             "RESET of stream {:?} without a status",
@@ -193,8 +192,8 @@ fn decode_reset_status(frame: &Frame) -> Result<Status, CloseReason> {
     }
 }
 
-fn decode_credit(frame: &Frame) -> Result<u32, CloseReason> {
-    let bytes = frame.head().first_chunk().map(|bytes| u32::from_le_bytes(*bytes));
+fn decode_credit(frame: &Frame<'_>) -> Result<u32, CloseReason> {
+    let bytes = frame.head.first_chunk().map(|bytes| u32::from_le_bytes(*bytes));
     bytes.ok_or_else(|| {
         CloseReason::violation(format_args!(
             "CREDIT for stream {:?} without a number",

@@ -33,6 +33,7 @@ const RATIOS: &[Ratio] = &[
     ("tls512_vs_mux", workload(64, 512), Subject::RpcNet(Link::Tls), Subject::Mux(Link::Tls)),
     ("kib1_vs_mux", workload(1 << 10, 64), RPCNET, MUX),
     ("kib64_vs_mux", workload(64 << 10, 16), Subject::RpcNetBytes, MUX),
+    ("vec64k_vs_mux", workload(64 << 10, 16), Subject::RpcNetVec, MUX),
     ("kib64_vs_raw", workload(64 << 10, 16), Subject::RpcNetBytes, Subject::Raw),
     ("stream_vs_raw", workload(64, 1), Subject::Stream, Subject::StreamRaw),
     #[cfg(feature = "peers")]

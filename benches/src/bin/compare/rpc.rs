@@ -23,12 +23,20 @@ pub(crate) trait Echo {
     /// Returns `bytes`.
     #[rpc(idempotent)]
     async fn echo(&self, bytes: bytes::Bytes) -> rpcnet::Result<bytes::Bytes>;
+
+    /// Returns `bytes`.
+    #[rpc(idempotent)]
+    async fn echo_vec(&self, bytes: Vec<u8>) -> rpcnet::Result<Vec<u8>>;
 }
 
 pub(crate) struct Worker;
 
 impl Echo for Worker {
     async fn echo(&self, bytes: bytes::Bytes) -> rpcnet::Result<bytes::Bytes> {
+        Ok(bytes)
+    }
+
+    async fn echo_vec(&self, bytes: Vec<u8>) -> rpcnet::Result<Vec<u8>> {
         Ok(bytes)
     }
 }
@@ -74,6 +82,40 @@ impl System for RpcNet {
 impl Caller for EchoClient<Channel> {
     async fn call(&mut self, payload: &bytes::Bytes) -> Result<usize, BoxError> {
         Ok(self.echo(payload.clone()).await?.len())
+    }
+}
+
+/// Calls with a `Vec<u8>` as argument and result.
+#[derive(Debug)]
+pub(crate) struct RpcNetVec(pub(crate) RpcNet);
+
+/// Sends the result of each call as the next argument, so that the benchmark itself copies nothing.
+pub(crate) struct VecCaller(EchoClient<Channel>, Vec<u8>);
+
+impl System for RpcNetVec {
+    type Caller = VecCaller;
+
+    async fn serve(&self) -> Result<SocketAddr, BoxError> {
+        self.0.serve().await
+    }
+
+    async fn connect(&self, to: SocketAddr, callers: usize) -> Result<Vec<VecCaller>, BoxError> {
+        Ok(self
+            .0
+            .connect(to, callers)
+            .await?
+            .into_iter()
+            .map(|client| VecCaller(client, Vec::new()))
+            .collect())
+    }
+}
+
+impl Caller for VecCaller {
+    async fn call(&mut self, payload: &bytes::Bytes) -> Result<usize, BoxError> {
+        let Self(client, bytes) = self;
+        bytes.resize(payload.len(), 7);
+        *bytes = client.echo_vec(std::mem::take(bytes)).await?;
+        Ok(bytes.len())
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
     open_loop::OpenLoop,
     process::{self, Role},
     raw::Raw,
-    rpc::{RpcNet, RpcNetBytes},
+    rpc::{RpcNet, RpcNetBytes, RpcNetVec},
     streams::{self, ITEM_BYTES, ITEMS},
 };
 
@@ -30,6 +30,8 @@ pub(crate) enum Subject {
     RpcNet(Link),
     /// RpcNet with calls by name, without encoding.
     RpcNetBytes,
+    /// RpcNet with a `Vec<u8>` as argument and result.
+    RpcNetVec,
     #[cfg(feature = "peers")]
     Tarpc,
     #[cfg(feature = "peers")]
@@ -57,6 +59,7 @@ impl Subject {
         Subject::Mux(Link::Tcp),
         Subject::RpcNet(Link::Tcp),
         Subject::RpcNetBytes,
+        Subject::RpcNetVec,
         #[cfg(feature = "peers")]
         Subject::Tarpc,
         #[cfg(feature = "peers")]
@@ -81,6 +84,7 @@ impl Subject {
         match self {
             Self::Keyed | Self::RoundRobin | Self::Dispatch => vec![Workload { bytes: 64, callers: 64 }],
             Self::OpenLoop | Self::OpenLoopSlow => vec![Workload { bytes: 64, callers: 1 }],
+            Self::RpcNetVec => vec![Workload { bytes: 64 << 10, callers: 16 }],
             Self::Idle => vec![Workload { bytes: 0, callers: CONNECTIONS }],
             _ if self.items_per_call() > 1 => vec![Workload { bytes: ITEM_BYTES, callers: 1 }],
             _ => echoes.to_vec(),
@@ -110,6 +114,7 @@ impl Subject {
             Self::Mux(link) => process::run(Mux::new(link, certificates), role),
             Self::RpcNet(link) => process::run(RpcNet::new(link, certificates), role),
             Self::RpcNetBytes => process::run(RpcNetBytes, role),
+            Self::RpcNetVec => process::run(RpcNetVec(RpcNet::new(Link::Tcp, certificates)), role),
             #[cfg(feature = "peers")]
             Self::Tarpc => process::run(peers::tarpc::Tarpc, role),
             #[cfg(feature = "peers")]
@@ -135,6 +140,7 @@ impl fmt::Display for Subject {
             Self::Mux(link) => write!(f, "mux{link}"),
             Self::RpcNet(link) => write!(f, "rpcnet{link}"),
             Self::RpcNetBytes => f.write_str("rpcnet-bytes"),
+            Self::RpcNetVec => f.write_str("rpcnet-vec"),
             #[cfg(feature = "peers")]
             Self::Tarpc => f.write_str("tarpc"),
             #[cfg(feature = "peers")]

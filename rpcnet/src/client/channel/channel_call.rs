@@ -10,6 +10,7 @@ use super::{
     super::{
         connection::{ClientConnection, RejectedCall, RejectionCause},
         in_flight::InFlightCall,
+        invoker::CallInvoker,
         options::CallOptions,
         request::Request,
         request_ids::PriorAttempt,
@@ -20,16 +21,17 @@ use super::{
     reconnecting::ReconnectingConnection,
 };
 use crate::{
+    codec::Codec,
     machine_sleep,
     status::{Executed, Reason, Status},
-    wire::{CallHead, RetryHead},
+    wire::RetryHead,
 };
 
 /// A call of a channel.
 #[derive(Debug)]
-pub(super) struct ChannelCall<'a> {
+struct ChannelCall<'a> {
     channel: &'a Channel,
-    request: Request,
+    request: &'a mut Request,
     deadline: Option<Instant>,
     /// Whether this is the first attempt with its request id.
     is_first_attempt: bool,
@@ -37,31 +39,48 @@ pub(super) struct ChannelCall<'a> {
     is_in_other_runtime: bool,
 }
 
-impl<'a> ChannelCall<'a> {
-    /// Creates a call that starts now.
-    pub(super) fn new(channel: &'a Channel, request: Request, now: Instant) -> Self {
-        let deadline = request.deadline(now.into_std()).map(Instant::from_std);
-        Self { channel, request, deadline, is_first_attempt: false, is_in_other_runtime: false }
-    }
-
-    /// Sends the call and waits for its response.
-    pub(super) async fn run(mut self, now: Instant) -> Result<Response, Status> {
-        // The client's stream can be sent only once.
-        let can_resend = self.request.items.is_none();
-        let result = match self.start(now).await {
-            Ok(call) => {
+impl CallInvoker for Channel {
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the future of an `async fn` would reserve memory for the request twice"
+    )]
+    #[inline]
+    fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
+        async move {
+            let now = Instant::now();
+            request.options = std::mem::take(&mut request.options).or(&self.options);
+            let deadline = request.deadline(now.into_std()).map(Instant::from_std);
+            // The client's stream can be sent only once.
+            let can_resend = request.items.is_none();
+            let mut call = ChannelCall {
+                channel: self,
+                request: &mut request,
+                deadline,
+                is_first_attempt: false,
+                is_in_other_runtime: false,
+            };
+            let result = match call.start(now).await {
                 // Boxed, because it is rare and needs memory for a timer.
-                if self.is_in_other_runtime {
-                    Box::pin(self.await_other_runtime(call, can_resend)).await
-                } else {
-                    call.await
+                Ok(sent) if call.is_in_other_runtime => {
+                    Box::pin(call.await_other_runtime(sent, can_resend)).await
                 }
-            }
-            Err(status) => Err(status),
-        };
-        result.map_err(|status| self.handle_failure(now, status))
+                Ok(sent) => sent.await,
+                Err(status) => Err(status),
+            };
+            result.map_err(|status| call.handle_failure(now, status))
+        }
     }
 
+    fn codec(&self) -> Codec {
+        self.inner.codec
+    }
+
+    fn default_options(&self) -> CallOptions {
+        self.options.clone()
+    }
+}
+
+impl ChannelCall<'_> {
     fn handle_failure(&mut self, started_at: Instant, status: Status) -> Status {
         match (status.reason(), status.executed()) {
             (_, Executed::No) => self.forget_attempt(),
@@ -133,7 +152,7 @@ impl<'a> ChannelCall<'a> {
     async fn wait_for_connection(
         &self,
         connection: &Arc<ReconnectingConnection>,
-    ) -> Result<ClientConnection, Status> {
+    ) -> Result<Arc<ClientConnection>, Status> {
         let connected = async {
             match self.request.options.waits_for_ready() {
                 true => Ok(connection.connect_with_retry().await),
@@ -153,11 +172,14 @@ impl<'a> ChannelCall<'a> {
     fn try_start(
         &mut self,
         now: Instant,
-        connection: ClientConnection,
+        connection: Arc<ClientConnection>,
         cx: &std::task::Context<'_>,
     ) -> Result<InFlightCall, RejectedCall> {
-        let prior_attempt = self.record_attempt(now, &connection);
-        let mut head = self.build_head(now, prior_attempt);
+        let mut head =
+            self.request.head(self.deadline.map(|deadline| deadline.saturating_duration_since(now)));
+        if head.request_id.is_some() {
+            head.retry = build_retry_head(self.record_attempt(now, &connection), now);
+        }
         self.is_in_other_runtime = connection.is_in_other_runtime();
         let result = connection.start_call(now, &mut head, &self.request.payload, cx.waker());
         match &result {
@@ -198,21 +220,6 @@ impl<'a> ChannelCall<'a> {
             && std::mem::take(&mut self.is_first_attempt)
         {
             self.channel.inner.request_ids.forget(id);
-        }
-    }
-
-    fn build_head(&self, now: Instant, prior_attempt: Option<PriorAttempt>) -> CallHead {
-        let (request, options) = (&self.request, &self.request.options);
-        CallHead {
-            method: request.method,
-            timeout: self.deadline.map(|deadline| deadline.saturating_duration_since(now)),
-            fingerprint: request.fingerprint,
-            request_id: request.request_id,
-            retry: request.request_id.and_then(|_| build_retry_head(prior_attempt, now)),
-            trace: options.current_trace().map(Box::new),
-            metadata: options.shared_metadata().filter(|metadata| !metadata.is_empty()),
-            streaming: request.streaming,
-            items_follow: request.items.is_some(),
         }
     }
 

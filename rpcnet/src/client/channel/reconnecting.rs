@@ -21,7 +21,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct ReconnectingConnection {
     connector: Connector,
-    current: Mutex<Option<ClientConnection>>,
+    current: Mutex<Option<Arc<ClientConnection>>>,
     connecting: Mutex<ConnectState>,
 }
 
@@ -34,7 +34,7 @@ struct ConnectState {
     last_error: Option<ConnectError>,
 }
 
-type ConnectResult = Result<ClientConnection, ConnectError>;
+type ConnectResult = Result<Arc<ClientConnection>, ConnectError>;
 
 impl ReconnectingConnection {
     pub(super) fn new(connector: Connector) -> Arc<Self> {
@@ -42,18 +42,18 @@ impl ReconnectingConnection {
     }
 
     /// Returns the current connection, which may have closed.
-    pub(super) fn current(&self) -> Option<ClientConnection> {
+    pub(super) fn current(&self) -> Option<Arc<ClientConnection>> {
         self.current.lock().clone()
     }
 
     /// Returns the connection if it accepts calls and the server responds. Removes a connection that accepts no calls, so that
     /// it closes after its last call.
-    pub(super) fn current_if_usable(&self) -> Option<ClientConnection> {
+    pub(super) fn current_if_usable(&self) -> Option<Arc<ClientConnection>> {
         let mut current = self.current.lock();
         if current.as_ref().is_some_and(|connection| !connection.is_open()) {
             *current = None;
         }
-        current.clone().filter(ClientConnection::is_responsive)
+        current.clone().filter(|connection| connection.is_responsive())
     }
 
     /// Closes the connection immediately.
@@ -91,7 +91,7 @@ impl ReconnectingConnection {
     }
 
     /// Connects, and retries until an attempt succeeds.
-    pub(super) async fn connect_with_retry(self: &Arc<Self>) -> ClientConnection {
+    pub(super) async fn connect_with_retry(self: &Arc<Self>) -> Arc<ClientConnection> {
         loop {
             if let Some((retry_at, _)) = self.active_backoff() {
                 tokio::time::sleep_until(retry_at).await;

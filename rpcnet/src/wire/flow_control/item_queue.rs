@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::pack;
 
 /// Items below this size are copied into a shared buffer. Larger items are kept separately to avoid the copy.
-pub(super) const LARGE_ITEM_BYTES_MIN: usize = 16 << 10;
+const LARGE_ITEM_BYTES_MIN: usize = 16 << 10;
 
 /// Stream items in order.
 #[derive(Debug, Default)]
@@ -40,12 +40,35 @@ impl ItemQueue {
         }
     }
 
+    /// Appends the item that `encode` adds to the end of a buffer. A small item is written in place, as a part of its PACK frame.
+    #[inline]
+    pub(crate) fn push_with<E>(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (prefix_at, item_at) = (self.small.len(), self.small.len() + pack::ITEM_LENGTH_BYTES);
+        self.small.extend_from_slice(&[0; pack::ITEM_LENGTH_BYTES]);
+        encode(&mut self.small).inspect_err(|_| self.small.truncate(prefix_at))?;
+        let length = self.small.len() - item_at;
+        if length < LARGE_ITEM_BYTES_MIN {
+            self.small[prefix_at..item_at].copy_from_slice(&(length as u16).to_le_bytes());
+            self.extend_small_run(pack::ITEM_LENGTH_BYTES + length);
+        } else {
+            // The item takes the buffer, so that the queue does not keep its memory.
+            let earlier_items = BytesMut::from(&self.small[..prefix_at]);
+            let buffer = std::mem::replace(&mut self.small, earlier_items);
+            self.push(buffer.freeze().slice(item_at..));
+        }
+        Ok(())
+    }
+
     /// Appends the items of a PACK frame.
     pub(super) fn push_pack(&mut self, pack: &[u8]) {
         self.small.extend_from_slice(pack);
         self.extend_small_run(pack.len());
     }
 
+    #[inline]
     fn extend_small_run(&mut self, bytes: usize) {
         self.byte_len += bytes;
         match self.runs.back_mut() {
@@ -54,23 +77,37 @@ impl ItemQueue {
         }
     }
 
-    /// Removes the first item.
+    /// Removes the first item. A small item is copied, so that it does not keep the others in memory.
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
-        let length = self.first_len()?;
-        if let Some(ItemRun::Small(_)) = self.runs.front() {
-            self.skip_small_bytes(pack::ITEM_LENGTH_BYTES);
-            let item = self.small.split_to(length).freeze();
-            self.shrink_small_run(length);
-            return Some(item);
-        }
-        self.byte_len -= length;
-        match self.runs.pop_front() {
-            Some(ItemRun::Large(item)) => Some(item),
-            _ => None,
+        match self.runs.front()? {
+            ItemRun::Small(_) => self.pop_with(Bytes::copy_from_slice),
+            ItemRun::Large(item) => {
+                let item = item.clone();
+                self.pop_with(|_| item)
+            }
         }
     }
 
+    /// Passes the first item to `read` and removes it.
+    #[inline]
+    pub(crate) fn pop_with<T>(&mut self, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        let length = self.first_len()?;
+        let (item, is_small) = match self.runs.front()? {
+            ItemRun::Small(_) => (&self.small[pack::ITEM_LENGTH_BYTES..][..length], true),
+            ItemRun::Large(item) => (&item[..], false),
+        };
+        let value = read(item);
+        if is_small {
+            self.skip_small_bytes(pack::ITEM_LENGTH_BYTES + length);
+        } else {
+            self.byte_len -= length;
+            self.runs.pop_front();
+        }
+        Some(value)
+    }
+
     /// Returns the length of the first item.
+    #[inline]
     pub(crate) fn first_len(&self) -> Option<usize> {
         match self.runs.front()? {
             ItemRun::Small(_) => pack::first_item_len(&self.small),
@@ -90,12 +127,9 @@ impl ItemQueue {
     }
 
     /// Removes bytes that `front_pack` has returned.
+    #[inline]
     pub(super) fn skip_small_bytes(&mut self, bytes: usize) {
         self.small.advance(bytes);
-        self.shrink_small_run(bytes);
-    }
-
-    fn shrink_small_run(&mut self, bytes: usize) {
         self.byte_len -= bytes;
         if let Some(ItemRun::Small(run)) = self.runs.front_mut() {
             *run -= bytes;
@@ -115,12 +149,14 @@ impl ItemQueue {
     }
 }
 
+#[cfg(any(test, fuzzing))]
 impl Extend<Bytes> for ItemQueue {
     fn extend<I: IntoIterator<Item = Bytes>>(&mut self, items: I) {
         items.into_iter().for_each(|item| self.push(item));
     }
 }
 
+#[cfg(any(test, fuzzing))]
 impl FromIterator<Bytes> for ItemQueue {
     fn from_iter<I: IntoIterator<Item = Bytes>>(items: I) -> Self {
         let mut queue = Self::default();

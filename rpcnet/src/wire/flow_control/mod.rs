@@ -33,11 +33,6 @@ pub(crate) struct CallStreams {
 }
 
 impl CallStreams {
-    /// Creates the streams of a call that the peer has opened. `window` is present if the peer sends a stream.
-    pub(super) fn for_inbound_call(window: Option<u32>) -> Self {
-        Self { receiving: window.map(ReceivingStream::with_window).unwrap_or_default(), ..Self::default() }
-    }
-
     /// Creates the streams of a call that this end opens. `window` is present if this end sends a stream.
     pub(super) fn for_outbound_call(window: Option<u32>) -> Self {
         Self { sending: window.map(SendingStream::with_window).unwrap_or_default(), ..Self::default() }

@@ -2,20 +2,16 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
 use super::{
     credit_cost,
-    item_queue::{ItemQueue, LARGE_ITEM_BYTES_MIN},
+    item_queue::ItemQueue,
     pack::{self, PackError},
 };
 use crate::{
     status::{Executed, Reason, Status},
     wire::{
-        decode::Frame,
-        frame::{FrameKind, flags},
-        limits::FRAME_PAYLOAD_MAX,
-        message_buffer::MessageBuffer,
+        frame::{Frame, FrameKind, flags},
+        memory::Reservation,
         output::CloseReason,
         stream_id::StreamId,
     },
@@ -43,10 +39,13 @@ pub(crate) struct ReceivingStream {
     /// The credit that the items in the reader's last batch have used.
     last_read_cost: usize,
     /// The received part of an incomplete item. `partial_cost` is the credit that its frames have used.
-    partial_item: MessageBuffer,
+    partial_item: Vec<u8>,
     partial_cost: usize,
     ready_batches: VecDeque<ItemBatch>,
     end: Option<Result<(), Status>>,
+    /// Counts the payloads of `partial_item`, of `ready_batches` and of the reader's last batch, which are `last_read_bytes`.
+    memory: Reservation,
+    last_read_bytes: usize,
 }
 
 /// Items that are passed to the reader together.
@@ -54,6 +53,8 @@ pub(crate) struct ReceivingStream {
 struct ItemBatch {
     items: ItemQueue,
     cost: usize,
+    /// The size of the payloads. Unlike `cost`, it includes the parts of an item whose credit was granted early.
+    bytes: usize,
 }
 
 /// Determines the size of a batch and of a credit grant, as a fraction of the window. The credit of a batch is granted
@@ -72,8 +73,8 @@ pub(crate) enum ReadStatus {
 }
 
 impl ReceivingStream {
-    pub(crate) fn with_window(window: u32) -> Self {
-        Self { window: window as usize, credit: window as usize, ..Self::default() }
+    pub(crate) fn new(window: u32, memory: Reservation) -> Self {
+        Self { window: window as usize, credit: window as usize, memory, ..Self::default() }
     }
 
     /// Returns whether further items can arrive.
@@ -81,83 +82,71 @@ impl ReceivingStream {
         self.window > 0 && self.end.is_none()
     }
 
-    /// Returns the received size of an incomplete item.
-    pub(crate) fn partial_len(&self) -> usize {
-        self.partial_item.len()
-    }
-
     /// Handles a frame that carries whole items, or a fragment of one item. Returns a status if the stream must be aborted.
     pub(crate) fn handle_item_frame(
         &mut self,
-        frame: Frame,
+        frame: &Frame<'_>,
         message_bytes_max: u32,
     ) -> Result<Option<Status>, CloseReason> {
         if !self.is_open() {
             // The peer sent the frame before it learned that this end does not read the stream any more.
             return Ok(None);
         }
-        let (id, last, cost) = (
-            frame.header.stream_id,
-            frame.header.has_flag(flags::END),
-            credit_cost(frame.header.payload_len),
-        );
+        let (id, payload, cost) = (frame.header.stream_id, frame.payload, credit_cost(frame.payload.len()));
         self.credit = self.credit.checked_sub(cost).ok_or_else(|| credit_exceeded(id))?;
-        if frame.header.kind == FrameKind::Pack {
-            return self.receive_pack(&frame, message_bytes_max, cost);
-        }
-        if self.partial_item.len() + frame.header.payload_len > message_bytes_max as usize {
+        if !self.items_fit(frame, message_bytes_max as usize)? {
             return Ok(Some(item_too_large(message_bytes_max)));
         }
+        if let Err(status) = self.memory.grow(payload.len()) {
+            return Ok(Some(status.with_executed(Executed::Yes)));
+        }
+        if frame.header.kind == FrameKind::Pack {
+            self.batch_with_room(cost, payload.len()).push_pack(payload);
+            return Ok(None);
+        }
         self.partial_cost += cost;
-        if last {
-            self.complete_item(frame.into_payload());
+        self.partial_item.extend_from_slice(payload);
+        if frame.header.has_flag(flags::END) {
+            let (item, cost) =
+                (std::mem::take(&mut self.partial_item), std::mem::take(&mut self.partial_cost));
+            self.batch_with_room(cost, item.len()).push(item.into());
         } else {
-            self.partial_item.push(frame.into_payload(), false);
             self.release_partial_credit();
         }
         Ok(None)
     }
 
-    /// Handles a frame with several complete items.
-    fn receive_pack(
-        &mut self,
-        frame: &Frame,
-        message_bytes_max: u32,
-        cost: usize,
-    ) -> Result<Option<Status>, CloseReason> {
+    /// Returns whether the items of a frame have at most `max` bytes each.
+    fn items_fit(&self, frame: &Frame<'_>, max: usize) -> Result<bool, CloseReason> {
         let id = frame.header.stream_id;
-        if self.partial_cost > 0 || self.partial_item.len() > 0 {
+        if frame.header.kind != FrameKind::Pack {
+            return Ok(self.partial_item.len() + frame.payload.len() <= max);
+        }
+        if self.has_partial_item() {
             return Err(CloseReason::violation(format_args!("PACK within an item of stream {id:?}")));
         }
-        match pack::validate_pack(frame.payload(), message_bytes_max as usize) {
-            Ok(()) => {
-                self.batch_with_room(cost).push_pack(frame.payload());
-                Ok(None)
-            }
-            Err(PackError::TooLarge) => Ok(Some(item_too_large(message_bytes_max))),
+        match pack::validate_pack(frame.payload, max) {
             Err(PackError::Malformed) => {
                 Err(CloseReason::violation(format_args!("malformed PACK for stream {id:?}")))
             }
+            result => Ok(result.is_ok()),
         }
     }
 
+    fn has_partial_item(&self) -> bool {
+        self.partial_cost > 0 || !self.partial_item.is_empty()
+    }
+
     /// Returns the batch to which new items of this cost must be added.
-    fn batch_with_room(&mut self, cost: usize) -> &mut ItemQueue {
+    fn batch_with_room(&mut self, cost: usize, bytes: usize) -> &mut ItemQueue {
         self.unread_cost += cost;
         if self.ready_batches.back().is_none_or(|last| last.cost >= self.window / BATCHES_PER_WINDOW) {
             self.ready_batches.push_back(ItemBatch::default());
         }
         let last = self.ready_batches.len() - 1;
         self.ready_batches[last].cost += cost;
+        self.ready_batches[last].bytes += bytes;
         &mut self.ready_batches[last].items
-    }
-
-    /// Adds the last part of an item.
-    fn complete_item(&mut self, part: Bytes) {
-        let mut item = std::mem::take(&mut self.partial_item);
-        item.push(part, true);
-        let cost = std::mem::take(&mut self.partial_cost);
-        self.batch_with_room(cost).push(detach_from_read_buffer(item.finish()));
     }
 
     /// Grants the credit of an incomplete item early if the reader has nothing else to read. Otherwise an item that is
@@ -172,9 +161,10 @@ impl ReceivingStream {
     pub(crate) fn read(&mut self, items: &mut ItemQueue) -> ReadStatus {
         debug_assert!(items.is_empty(), "the reader has consumed the previous batch");
         self.ungranted_credit += std::mem::take(&mut self.last_read_cost);
+        self.memory.shrink(std::mem::take(&mut self.last_read_bytes));
         if let Some(batch) = self.ready_batches.pop_front() {
             *items = batch.items;
-            self.last_read_cost = batch.cost;
+            (self.last_read_cost, self.last_read_bytes) = (batch.cost, batch.bytes);
             self.unread_cost -= batch.cost;
             return ReadStatus::Items;
         }
@@ -199,27 +189,16 @@ impl ReceivingStream {
     /// Ends the stream. Unread items remain readable, but an incomplete item is discarded and makes the end an error.
     pub(crate) fn end(&mut self, end: Result<(), Status>) {
         if self.is_open() {
-            let incomplete = self.partial_item.len() > 0 || self.partial_cost > 0;
-            let end = if incomplete { end.and_then(|()| Err(incomplete_item())) } else { end };
+            let end = if self.has_partial_item() { end.and_then(|()| Err(incomplete_item())) } else { end };
             self.end = Some(end);
-            self.partial_item = MessageBuffer::default();
+            self.memory.shrink(std::mem::take(&mut self.partial_item).len());
         }
     }
 
     /// Ends the stream and discards the unread items.
     pub(crate) fn discard(&mut self) {
         self.end(Ok(()));
-        self.ready_batches = VecDeque::new();
-    }
-}
-
-/// Copies an item that is a slice of the read buffer. The slice would keep the entire buffer in memory, which can be
-/// many times larger than the window. Smaller items were already copied into the `ItemQueue`, and larger ones when
-/// their parts were joined.
-fn detach_from_read_buffer(item: Bytes) -> Bytes {
-    match item.len() {
-        LARGE_ITEM_BYTES_MIN..=FRAME_PAYLOAD_MAX => Bytes::copy_from_slice(&item),
-        _ => item,
+        (self.ready_batches, self.memory) = Default::default();
     }
 }
 
@@ -242,6 +221,8 @@ fn incomplete_item() -> Status {
 impl ReceivingStream {
     /// Returns the credit of all unread items, and checks that the parts of the window add up.
     pub(in crate::wire) fn audit(&self) -> usize {
+        let ready: usize = self.ready_batches.iter().map(|batch| batch.bytes).sum();
+        self.memory.audit(self.partial_item.len() + ready + self.last_read_bytes);
         let unread = self.partial_cost + self.unread_cost + self.last_read_cost;
         if self.is_open() {
             assert_eq!(self.credit + self.ungranted_credit + unread, self.window, "parts of the window");

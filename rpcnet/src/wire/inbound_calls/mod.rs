@@ -7,14 +7,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use tracing::trace;
 
-use self::slot::{ExpiredCall, InboundSlot, ReceivingCall, RunningCall};
+use self::slot::{ExpiredCall, InboundSlot, RunningCall};
 use super::{
-    decode::Frame,
-    flow_control::{CallStreams, SendingStream},
-    frame::{FrameKind, flags},
+    flow_control::{CallStreams, ReceivingStream, SendingStream},
+    frame::{Frame, FrameKind, flags},
     head::CallHead,
-    limits::Limits,
-    message_buffer::MessageBuffer,
+    limits::{Limits, too_many_streams},
+    memory::{ConnectionMemory, Reservation, SMALL_CALL_BYTES_MAX, call_size},
     output::{CloseReason, IncomingCall},
     stream_id::StreamId,
 };
@@ -38,12 +37,13 @@ use crate::{
 pub(super) struct InboundCalls {
     opened_by_acceptor: bool,
     slots: Vec<InboundSlot>,
+    /// The number of slots that the peer has ever used. `slots` is shorter after its memory was released.
+    slots_used: usize,
     last_accepted: StreamId,
     live_count: usize,
     /// The number of calls with streams.
     stream_count: u32,
-    /// The total size of incomplete arguments and incomplete items.
-    buffered_bytes: usize,
+    pub(super) memory: ConnectionMemory,
     /// The earliest deadline of all calls, or an earlier one of a call that has ended, as in
     /// [`OutboundCalls`](super::outbound_calls::OutboundCalls).
     earliest_deadline: Option<Instant>,
@@ -69,7 +69,7 @@ pub(super) enum InboundAction {
 }
 
 impl InboundCalls {
-    pub(super) fn new(opened_by_acceptor: bool) -> Self {
+    pub(super) fn new(opened_by_acceptor: bool, memory: ConnectionMemory) -> Self {
         let last_accepted = StreamId::from_bits(0);
         Self {
             opened_by_acceptor,
@@ -77,9 +77,17 @@ impl InboundCalls {
             last_accepted,
             live_count: 0,
             stream_count: 0,
-            buffered_bytes: 0,
+            slots_used: 0,
+            memory,
             earliest_deadline: None,
             closed_streams: Vec::new(),
+        }
+    }
+
+    /// Frees the table if there are no calls.
+    pub(super) fn release_buffers(&mut self) {
+        if self.live_count == 0 {
+            self.slots = Vec::new();
         }
     }
 
@@ -104,57 +112,59 @@ impl InboundCalls {
     pub(super) fn handle_call(
         &mut self,
         now: Instant,
-        frame: Frame,
+        frame: &Frame<'_>,
         limits: &Limits,
         admit: bool,
     ) -> Result<InboundAction, CloseReason> {
         let (id, end) = (frame.header.stream_id, frame.header.has_flag(flags::END));
         self.check_new_id(id, limits)?;
         self.last_accepted = id;
-        if id.slot() == self.slots.len() {
-            self.slots.push(InboundSlot::Free);
+        if id.slot() >= self.slots.len() {
+            self.slots.resize_with(id.slot() + 1, || InboundSlot::Free);
+            self.slots_used = self.slots_used.max(self.slots.len());
         }
         self.live_count += 1;
-        match decode_call_head(&frame, admit) {
-            Err(status) => Ok(self.reject_call(id, end, status)),
-            Ok(head) if head.streaming && self.stream_count >= limits.streams_max => {
-                let message = format!(
-                    "call rejected: {} calls with streams are already running on this connection (limit: the server's \
-                     `Limits::streams_max`)",
-                    self.stream_count
-                );
-                drop(head);
-                Ok(self.reject_call(id, end, Status::new(Reason::TooManyCalls, Executed::No, message)))
-            }
-            Ok(head) => {
-                let deadline = head.timeout.map(|timeout| saturating_add(now, timeout));
-                self.earliest_deadline = self.earliest_deadline.into_iter().chain(deadline).min();
-                if end && frame.header.payload_len <= limits.message_bytes_max as usize {
-                    return Ok(self.start_call(id, head, deadline, frame.into_payload(), limits));
-                }
-                let call = Box::new(ReceivingCall { id, head, deadline, message: MessageBuffer::default() });
-                Ok(self.receive_arguments(call, frame.into_payload(), end, limits))
-            }
+        let checked =
+            decode_call_head(frame, admit).and_then(|head| Ok((self.check_limits(frame, limits)?, head)));
+        let (memory, head) = match checked {
+            Ok(checked) => checked,
+            Err(status) => return Ok(self.reject_call(id, end, status)),
+        };
+        let deadline = head.timeout.map(|timeout| saturating_add(now, timeout));
+        self.earliest_deadline = self.earliest_deadline.into_iter().chain(deadline).min();
+        self.stream_count += u32::from(head.streaming);
+        let payload = if end { Bytes::copy_from_slice(frame.payload) } else { Bytes::new() };
+        let call = IncomingCall { id, head, deadline, payload, memory };
+        if end {
+            return Ok(self.start_call(call, limits));
         }
+        self.slots[id.slot()] = InboundSlot::Receiving(Box::new(call), frame.payload.to_vec());
+        Ok(InboundAction::Nothing)
     }
 
     /// Handles a further frame of the arguments, or a frame of the stream after them.
     pub(super) fn handle_data(
         &mut self,
-        frame: Frame,
+        frame: &Frame<'_>,
         limits: &Limits,
     ) -> Result<InboundAction, CloseReason> {
         let (id, end) = (frame.header.stream_id, frame.header.has_flag(flags::END));
         match self.slots.get_mut(id.slot()) {
-            Some(slot @ InboundSlot::Receiving(_))
-                if slot.has_id(id) && frame.header.kind == FrameKind::Data =>
+            Some(InboundSlot::Receiving(call, arguments))
+                if call.id == id && frame.header.kind == FrameKind::Data =>
             {
-                let InboundSlot::Receiving(call) = std::mem::replace(slot, InboundSlot::Free) else {
-                    return Ok(InboundAction::Nothing);
-                };
-                self.buffered_bytes -= call.message.len();
-                self.stream_count -= u32::from(call.head.streaming);
-                Ok(self.receive_arguments(call, frame.into_payload(), end, limits))
+                let fits = check_arguments_len(arguments.len() + frame.payload.len(), limits);
+                if let Err(status) = fits.and_then(|()| call.memory.grow(frame.payload.len())) {
+                    return Ok(self.reject_call(id, end, status));
+                }
+                arguments.extend_from_slice(frame.payload);
+                if end
+                    && let InboundSlot::Receiving(call, arguments) =
+                        std::mem::replace(&mut self.slots[id.slot()], InboundSlot::Free)
+                {
+                    return Ok(self.start_call(IncomingCall { payload: arguments.into(), ..*call }, limits));
+                }
+                Ok(InboundAction::Nothing)
             }
             Some(InboundSlot::Running(RunningCall { id: running, streams: Some(_), .. }))
                 if *running == id =>
@@ -171,21 +181,22 @@ impl InboundCalls {
             Some(slot) if id.sequence() <= self.last_accepted.sequence() && !slot.has_id(id) => {
                 Ok(InboundAction::Nothing)
             }
+            None if id.sequence() <= self.last_accepted.sequence() && id.slot() < self.slots_used => {
+                Ok(InboundAction::Nothing)
+            }
             _ => Err(CloseReason::violation(format_args!("unexpected data for call {id:?}"))),
         }
     }
 
     /// Handles a frame that carries whole items of the peer's stream, or a fragment of one item.
-    fn handle_item_frame(&mut self, frame: Frame, limits: &Limits) -> Result<InboundAction, CloseReason> {
+    fn handle_item_frame(
+        &mut self,
+        frame: &Frame<'_>,
+        limits: &Limits,
+    ) -> Result<InboundAction, CloseReason> {
         let (id, last) = (frame.header.stream_id, frame.ends_item());
-        let total = self.buffered_bytes;
         let Some(streams) = self.streams_mut(id) else { return Ok(InboundAction::Nothing) };
-        let partial_len = streams.receiving.partial_len();
-        let abort_status = streams.receiving.handle_item_frame(frame, limits.message_bytes_max)?;
-        let new_total = total - partial_len + streams.receiving.partial_len();
-        let abort_status = abort_status
-            .or_else(|| (new_total > limits.buffered_bytes_max).then(|| buffer_full_status(limits)));
-        let action = match abort_status {
+        Ok(match streams.receiving.handle_item_frame(frame, limits.message_bytes_max)? {
             Some(status) => {
                 trace!(stream = ?id, %status, "inbound stream aborted");
                 streams.receiving.end(Err(status));
@@ -193,17 +204,13 @@ impl InboundCalls {
             }
             None if last => InboundAction::StreamReadable(id),
             None => InboundAction::Nothing,
-        };
-        self.buffered_bytes = total - partial_len + streams.receiving.partial_len();
-        Ok(action)
+        })
     }
 
     /// Ends the peer's stream, as complete or with an error.
     pub(super) fn handle_stream_end(&mut self, id: StreamId, end: Result<(), Status>) -> InboundAction {
         let Some(streams) = self.streams_mut(id) else { return InboundAction::Nothing };
-        let partial_len = streams.receiving.partial_len();
         streams.receiving.end(end);
-        self.buffered_bytes -= partial_len;
         InboundAction::StreamReadable(id)
     }
 
@@ -218,9 +225,8 @@ impl InboundCalls {
     /// Discards the peer's stream. Returns true if the peer has to be told to stop.
     pub(super) fn stop_reading(&mut self, id: StreamId) -> bool {
         let Some(streams) = self.streams_mut(id) else { return false };
-        let (open, partial_len) = (streams.receiving.is_open(), streams.receiving.partial_len());
+        let open = streams.receiving.is_open();
         streams.receiving.discard();
-        self.buffered_bytes -= partial_len;
         open
     }
 
@@ -247,7 +253,7 @@ impl InboundCalls {
                 self.free_slot(id);
                 InboundAction::Cancel(id)
             }
-            Some(InboundSlot::Receiving(_) | InboundSlot::Discarding(_) | InboundSlot::Free) => {
+            Some(InboundSlot::Receiving(..) | InboundSlot::Discarding(_) | InboundSlot::Free) => {
                 self.free_slot(id);
                 InboundAction::Nothing
             }
@@ -323,7 +329,7 @@ impl InboundCalls {
             "has a sequence number that is not higher than the last one"
         } else if id.slot() >= limits.calls_max as usize {
             "has a slot above the limit `calls_max`"
-        } else if id.slot() > self.slots.len() {
+        } else if id.slot() > self.slots_used {
             // Without this rule, a peer could choose a high slot number and make this end allocate a large table.
             "skips a slot"
         } else if !matches!(self.slots.get(id.slot()), None | Some(InboundSlot::Free)) {
@@ -334,55 +340,35 @@ impl InboundCalls {
         Err(CloseReason::violation(format_args!("new call with an invalid id: {id:?} {violation}")))
     }
 
-    /// Adds a part of the arguments.
-    fn receive_arguments(
-        &mut self,
-        mut call: Box<ReceivingCall>,
-        part: Bytes,
-        end: bool,
-        limits: &Limits,
-    ) -> InboundAction {
-        let id = call.id;
-        let length = call.message.len() + part.len();
-        if length > limits.message_bytes_max as usize {
-            let message = format!(
-                "the arguments exceed the {} bytes that the server accepts (limit: the server's \
-                 `Limits::message_bytes_max`)",
-                limits.message_bytes_max
-            );
-            return self.reject_call(id, end, Status::new(Reason::MessageTooLarge, Executed::No, message));
+    /// Checks the first frame of a call against the limits, and reserves memory for it.
+    fn check_limits(&self, frame: &Frame<'_>, limits: &Limits) -> Result<Reservation, Status> {
+        if frame.header.has_flag(flags::STREAMING) && self.stream_count >= limits.streams_max {
+            return Err(too_many_streams(self.stream_count));
         }
-        if end {
-            call.message.push(part, true);
-            let ReceivingCall { head, deadline, message, .. } = *call;
-            return self.start_call(id, head, deadline, message.finish(), limits);
-        }
-        if self.buffered_bytes + length > limits.buffered_bytes_max {
-            return self.reject_call(id, end, buffer_full_status(limits).with_executed(Executed::No));
-        }
-        call.message.push(part, false);
-        self.buffered_bytes += length;
-        self.stream_count += u32::from(call.head.streaming);
-        self.slots[id.slot()] = InboundSlot::Receiving(call);
-        InboundAction::Nothing
+        check_arguments_len(frame.payload.len(), limits)?;
+        let size = call_size(frame.head.len(), frame.payload.len());
+        let is_small = size <= SMALL_CALL_BYTES_MAX && frame.header.has_flag(flags::END);
+        let mut memory =
+            Reservation::new(if is_small { &self.memory.small_calls } else { &self.memory.large_calls });
+        memory.grow(size)?;
+        Ok(memory)
     }
 
     /// Marks a call with complete arguments as running.
-    fn start_call(
-        &mut self,
-        id: StreamId,
-        head: CallHead,
-        deadline: Option<Instant>,
-        payload: Bytes,
-        limits: &Limits,
-    ) -> InboundAction {
-        let streams = head.streaming.then(|| {
-            Box::new(CallStreams::for_inbound_call(head.items_follow.then_some(limits.stream_window)))
+    #[inline]
+    fn start_call(&mut self, call: IncomingCall, limits: &Limits) -> InboundAction {
+        let streams = call.head.streaming.then(|| {
+            let receiving =
+                || ReceivingStream::new(limits.stream_window, Reservation::new(&self.memory.items));
+            Box::new(CallStreams {
+                receiving: call.head.items_follow.then(receiving).unwrap_or_default(),
+                ..CallStreams::default()
+            })
         });
-        self.stream_count += u32::from(streams.is_some());
+        let IncomingCall { id, deadline, .. } = call;
         self.slots[id.slot()] =
             InboundSlot::Running(RunningCall { id, deadline, response_sent: false, streams });
-        InboundAction::Run(IncomingCall { id, head, deadline, payload })
+        InboundAction::Run(call)
     }
 
     /// Rejects a call and discards the arguments that are still to arrive.
@@ -390,7 +376,7 @@ impl InboundCalls {
         if end {
             self.free_slot(id);
         } else {
-            self.slots[id.slot()] = InboundSlot::Discarding(id);
+            self.discard_arguments(id);
         }
         InboundAction::Reject(id, status)
     }
@@ -407,12 +393,10 @@ impl InboundCalls {
     /// Replaces a slot and updates the counters.
     fn replace_slot(&mut self, id: StreamId, slot: InboundSlot) {
         match std::mem::replace(&mut self.slots[id.slot()], slot) {
-            InboundSlot::Receiving(call) => {
-                self.buffered_bytes -= call.message.len();
+            InboundSlot::Receiving(call, _) => {
                 self.stream_count -= u32::from(call.head.streaming);
             }
-            InboundSlot::Running(RunningCall { id, streams: Some(streams), .. }) => {
-                self.buffered_bytes -= streams.receiving.partial_len();
+            InboundSlot::Running(RunningCall { id, streams: Some(_), .. }) => {
                 self.stream_count -= 1;
                 self.closed_streams.push(id);
             }
@@ -421,21 +405,24 @@ impl InboundCalls {
     }
 }
 
-fn buffer_full_status(limits: &Limits) -> Status {
+fn check_arguments_len(length: usize, limits: &Limits) -> Result<(), Status> {
+    let max = limits.message_bytes_max;
+    if length <= max as usize {
+        return Ok(());
+    }
     let message = format!(
-        "incomplete messages on this connection exceed {} bytes (limit: the server's `Limits::buffered_bytes_max`)",
-        limits.buffered_bytes_max
+        "the arguments exceed the {max} bytes that the server accepts (limit: the server's `Limits::message_bytes_max`)"
     );
-    Status::new(Reason::Overloaded, Executed::Yes, message)
+    Err(Status::new(Reason::MessageTooLarge, Executed::No, message))
 }
 
 /// Decodes the head of a call. Returns an error if the call must not run.
-fn decode_call_head(frame: &Frame, admit: bool) -> Result<CallHead, Status> {
+fn decode_call_head(frame: &Frame<'_>, admit: bool) -> Result<CallHead, Status> {
     if !admit {
         let message = "the server is shutting down and accepts no new calls";
         return Err(Status::new(Reason::Draining, Executed::No, message));
     }
-    let head = CallHead::decode(frame.head(), frame.header.flags).ok_or_else(|| {
+    let head = CallHead::decode(frame.head, frame.header.flags).ok_or_else(|| {
         let message = "malformed call header: truncated or invalid field";
         Status::new(Reason::UndecodableArguments, Executed::No, message)
     })?;
@@ -461,13 +448,12 @@ impl InboundCalls {
         for slot in &self.slots {
             live += usize::from(!matches!(slot, InboundSlot::Free));
             match slot {
-                InboundSlot::Receiving(call) => {
+                InboundSlot::Receiving(call, arguments) => {
                     with_streams += u32::from(call.head.streaming);
-                    incomplete += call.message.len();
+                    incomplete += arguments.len();
                 }
                 InboundSlot::Running(RunningCall { streams: Some(streams), .. }) => {
                     with_streams += 1;
-                    incomplete += streams.receiving.partial_len();
                     usage.unread_bytes += streams.receiving.audit();
                 }
                 InboundSlot::Running(_) | InboundSlot::Discarding(_) | InboundSlot::Free => {}
@@ -475,7 +461,6 @@ impl InboundCalls {
         }
         assert_eq!(self.live_count, live, "calls that have not ended");
         assert_eq!(self.stream_count, with_streams, "calls with streams");
-        assert_eq!(self.buffered_bytes, incomplete, "bytes of incomplete messages");
         usage.inbound_calls += live;
         usage.incomplete_bytes += incomplete;
     }

@@ -4,15 +4,15 @@ use std::time::Instant;
 
 use crate::{
     status::{Executed, Reason, Status},
-    wire::{flow_control::CallStreams, head::CallHead, message_buffer::MessageBuffer, stream_id::StreamId},
+    wire::{flow_control::CallStreams, output::IncomingCall, stream_id::StreamId},
 };
 
 /// See the diagram of [`InboundCalls`](super::InboundCalls).
 #[derive(Debug)]
 pub(super) enum InboundSlot {
     Free,
-    /// Boxed because most calls have a single frame and are never in this state.
-    Receiving(Box<ReceivingCall>),
+    /// The call and the received part of its arguments. Boxed because most calls have a single frame and are never in this state.
+    Receiving(Box<IncomingCall>, Vec<u8>),
     Running(RunningCall),
     Discarding(StreamId),
 }
@@ -26,14 +26,6 @@ pub(super) struct RunningCall {
     pub(super) response_sent: bool,
     /// Present if the call has streams.
     pub(super) streams: Option<Box<CallStreams>>,
-}
-
-#[derive(Debug)]
-pub(super) struct ReceivingCall {
-    pub(super) id: StreamId,
-    pub(super) head: CallHead,
-    pub(super) deadline: Option<Instant>,
-    pub(super) message: MessageBuffer,
 }
 
 /// A call whose deadline has passed.
@@ -50,7 +42,7 @@ impl InboundSlot {
     pub(super) fn id(&self) -> Option<StreamId> {
         match self {
             InboundSlot::Free => None,
-            InboundSlot::Receiving(call) => Some(call.id),
+            InboundSlot::Receiving(call, _) => Some(call.id),
             InboundSlot::Running(RunningCall { id, .. }) | InboundSlot::Discarding(id) => Some(*id),
         }
     }
@@ -61,7 +53,7 @@ impl InboundSlot {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         match self {
-            InboundSlot::Receiving(call) => call.deadline,
+            InboundSlot::Receiving(call, _) => call.deadline,
             InboundSlot::Running(RunningCall { deadline, .. }) => *deadline,
             InboundSlot::Free | InboundSlot::Discarding(_) => None,
         }

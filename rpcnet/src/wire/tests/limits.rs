@@ -1,7 +1,5 @@
 //! Each exceeded limit fails a single call where possible, and its error names the limit.
 
-use uuid::Uuid;
-
 use super::*;
 
 fn small_limits() -> Limits {
@@ -52,7 +50,7 @@ fn limits_the_incomplete_messages_of_a_connection() {
     let mut pair = ConnectionPair::with_limits(Limits::default(), small_limits());
     let (first, second) = (pair.open_call(vec![0; 90_000]), pair.open_call(vec![0; 90_000]));
     pair.exchange();
-    // The first frames have 65 536 bytes each. The limit of 100 000 bytes allows only one of them.
+    // The first frames have 66 560 bytes each. The limit of 100 000 bytes allows only one of them.
     assert_eq!(pair.server.take_calls().iter().map(|call| call.id).collect::<Vec<_>>(), [first]);
     let responses = pair.client.take_responses();
     assert_eq!(
@@ -152,23 +150,4 @@ fn stops_reading_from_a_client_that_does_not_read() {
     assert!(!pair.server.connection.wants_read());
     pair.exchange();
     assert!(pair.server.connection.wants_read());
-}
-
-#[test]
-fn sends_no_more_long_arguments_than_the_server_can_buffer() {
-    let mut pair = ConnectionPair::with_limits(Limits::default(), small_limits());
-    let now = pair.now;
-    let ids = ServerIds { process: Uuid::from_u128(1), records: Uuid::from_u128(2) };
-    pair.server = TestEndpoint::new(Role::Acceptor, small_limits(), now);
-    pair.server.connection = pair.server.connection.with_server_ids(ids);
-    pair.client = TestEndpoint::new(Role::Connector, Limits::default(), now);
-    pair.exchange();
-    pair.open_call(vec![0; 90_000]);
-    let rejected = pair.client.connection.open(now, &new_call(vec![0; 90_000], None)).unwrap_err();
-    assert_eq!((rejected.reason(), rejected.executed()), (Reason::TooManyCalls, Executed::No));
-    assert!(rejected.message().contains("buffered_bytes_max"), "{rejected}");
-    pair.exchange();
-    pair.open_call(vec![0; 90_000]);
-    pair.exchange();
-    assert_eq!(pair.server.take_calls().len(), 2);
 }

@@ -37,9 +37,9 @@ fn detects_other_protocols_by_their_first_bytes() {
 #[test]
 fn sends_its_version_to_an_incompatible_peer() {
     let mut server = TestEndpoint::new(Role::Acceptor, Limits::default(), Instant::now());
-    server.receive(Instant::now(), b"RpcN\x02\x09");
-    assert_eq!(server.take_close_reason(), Some(CloseReason::VersionMismatch { theirs: (2, 9), ours: 1 }));
-    assert!(server.transmit().starts_with(b"RpcN\x01\x01"), "the hello contains the supported versions");
+    server.receive(Instant::now(), b"RpcN\x03\x09");
+    assert_eq!(server.take_close_reason(), Some(CloseReason::VersionMismatch { theirs: (3, 9), ours: 2 }));
+    assert!(server.transmit().starts_with(b"RpcN\x02\x02"), "the hello contains the supported versions");
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn checks_frame_lengths_before_the_frame_is_complete() {
         FrameHeader::without_body(FrameKind::Data, StreamId::from_bits(call_id_bits(1, 0))).encode();
     header[0..4].copy_from_slice(&u32::MAX.to_le_bytes());
     assert!(
-        matches!(serve_frames(&[&header]).1, Some(CloseReason::ProtocolViolation(what)) if what.contains("65536"))
+        matches!(serve_frames(&[&header]).1, Some(CloseReason::ProtocolViolation(what)) if what.contains("66560"))
     );
     header[0..4].copy_from_slice(&3u32.to_le_bytes());
     header[6..8].copy_from_slice(&4u16.to_le_bytes());

@@ -150,7 +150,7 @@ fn an_unexpected_pack_is_a_protocol_violation() {
     let call = TestCall { head, payload: vec![1; 70_000].into() };
     let id = pair.client.connection.open(pair.now, &call).unwrap();
     let first = pair.client.transmit();
-    pair.server.receive(pair.now, &first[..16 + 20 + 65_536]);
+    pair.server.receive(pair.now, &first[..16 + 20 + 66_560]);
     pair.server.receive(pair.now, &pack_frame(id, b"\x01\0a"));
     assert!(
         matches!(pair.server.take_close_reason(), Some(CloseReason::ProtocolViolation(_))),

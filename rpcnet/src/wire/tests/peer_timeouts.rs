@@ -20,7 +20,7 @@ fn a_slow_hello_does_not_extend_the_handshake_timeout() {
     let start = Instant::now();
     let mut endpoint = TestEndpoint::new(Role::Acceptor, Limits::default(), start);
     let limit = Limits::default().handshake_timeout;
-    for (second, byte) in (0..).zip(&b"RpcN\x01\x01\x01\0\0\0\0"[..]) {
+    for (second, byte) in (0..).zip(&b"RpcN\x02\x02\x01\0\0\0\0"[..]) {
         let now = start + Duration::from_secs(second);
         endpoint.receive(now, std::slice::from_ref(byte));
         endpoint.connection.handle_timeout(now);

@@ -343,24 +343,6 @@ fn an_excessive_credit_is_a_protocol_violation() {
     assert!(matches!(streams.pair.server.take_close_reason(), Some(CloseReason::ProtocolViolation(_))));
 }
 
-#[test]
-fn limits_the_incomplete_items_of_all_streams() {
-    let limits = Limits { buffered_bytes_max: 100_000, ..Limits::default() };
-    let mut streams = StreamPair::with_limits(limits);
-    streams.write(EndpointRole::Client, [Bytes::from(vec![0; 200_000])]);
-    let (read, end) = streams.read(EndpointRole::Server);
-    assert_eq!((read.len(), end), (0, Some(Err(Reason::Overloaded))));
-    assert!(
-        streams
-            .pair
-            .client
-            .drain_outputs()
-            .iter()
-            .any(|output| matches!(output, ConnectionOutput::StreamWritable(_))),
-        "the client stops writing"
-    );
-}
-
 /// Opens a call with a stream and with arguments that need several frames.
 fn open_with_long_arguments(pair: &mut ConnectionPair) -> StreamId {
     let head = CallHead { streaming: true, items_follow: true, ..call_head(None) };

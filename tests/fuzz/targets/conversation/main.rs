@@ -64,7 +64,7 @@ struct Hello {
 
 impl Hello {
     fn encode(&self) -> BytesMut {
-        let mut bytes = BytesMut::from(&b"RpcN\x01\x01\x01\0"[..]);
+        let mut bytes = BytesMut::from(&b"RpcN\x02\x02\x01\0"[..]);
         let limits = [self.message_bytes_max, self.calls_max.into(), self.streams_max.into()];
         limits.iter().for_each(|limit| bytes.extend_from_slice(&limit.to_le_bytes()));
         bytes.extend_from_slice(&self.window.max(4 << 10).to_le_bytes());

@@ -33,9 +33,9 @@ pub(crate) const HELLO_BYTES: usize = 26;
 /// The length of a server's hello, which has an extension.
 pub(crate) const SERVER_HELLO_BYTES: usize = 62;
 
-/// Returns the hello of a client: version 1, the codec, messages of up to 16 MiB, no inbound calls, a stream window of 256 KiB.
+/// Returns the hello of a client: version 2, the codec, messages of up to 16 MiB, no inbound calls, a stream window of 256 KiB.
 pub(crate) fn hello(codec: u8) -> [u8; HELLO_BYTES] {
-    let mut hello = *b"RpcN\x01\x01\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
+    let mut hello = *b"RpcN\x02\x02\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
     hello[6] = codec;
     hello
 }

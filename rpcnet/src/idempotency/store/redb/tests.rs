@@ -12,7 +12,7 @@ use super::{RedbStore, StoreError};
 use crate::{
     client::response::{Response, ResponseKind},
     codec::Codec,
-    context::{Context, RequestParts},
+    context::Context,
     idempotency::{
         CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, RetryHistory,
         store::{
@@ -24,6 +24,7 @@ use crate::{
         },
     },
     status::{Executed, Reason, Status},
+    wire::CallHead,
 };
 
 /// A temporary directory that is deleted on drop.
@@ -161,7 +162,7 @@ const BALANCES: TableDefinition<'_, &str, u64> = TableDefinition::new("balances"
 
 /// Returns the context of the handler that runs with this lease.
 fn handler_context(lease: &ExecutionLease) -> Context {
-    let context = Context::new(RequestParts::default(), None);
+    let context = Context::new(CallHead::plain("Bank/pay"), None, &Default::default());
     context.set_running_request(lease.running_request());
     context
 }
@@ -250,7 +251,7 @@ async fn complete_rejects_the_context_of_another_call_or_store() {
     let temp_dir = TempDir::new();
     let store = temp_dir.open_store().expect("a new file");
     let transaction = store.database().begin_write().expect("a transaction");
-    let unkeyed = Context::new(RequestParts::default(), None);
+    let unkeyed = Context::new(CallHead::plain("Bank/pay"), None, &Default::default());
     let error = store.complete(&unkeyed, &transaction, &5_u64).expect_err("the context has no record");
     assert!(matches!(error, StoreError::ForeignContext), "{error}");
     drop(transaction);

@@ -117,6 +117,8 @@ fn run_operations(operations: Vec<Operation>) {
                 pair.now += Duration::from_millis(millis.into());
                 pair.client.connection.handle_timeout(pair.now);
                 pair.server.connection.handle_timeout(pair.now);
+                pair.client.connection.release_buffers();
+                pair.server.connection.release_buffers();
             }
             Operation::GoAway => pair.server.connection.go_away("test"),
         }
