@@ -58,15 +58,19 @@ impl PendingClaim {
     ///
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
     pub(crate) async fn resolve(self) -> KeyedCallAction {
-        let Self { lease, claim } = self;
+        let Self { lease, mut claim } = self;
         loop {
             let store_lease = lease.store_lease.as_ref().expect("a pending claim has a store");
             match store_lease.store.claim(&claim).await {
-                Ok(ClaimResult::InFlight { retry_after }) => tokio::time::sleep(retry_after).await,
+                Ok(ClaimResult::InFlight { retry_after }) => {
+                    // The call is now known to be a retry. It must not run if the store loses the record meanwhile.
+                    claim.age_at_arrival.get_or_insert_default();
+                    tokio::time::sleep(retry_after).await;
+                }
                 Ok(claim_result) => return lease.handle_claim_result(claim_result),
                 Err(error) => {
                     tracing::warn!(%error, "keyed call rejected: cannot look up its record");
-                    let may_have_run = claim.first_attempt_age.is_some();
+                    let may_have_run = claim.first_attempt_age().is_some();
                     let executed = if may_have_run { Executed::Unknown } else { Executed::No };
                     let status = statuses::records_unavailable(error, executed);
                     return lease.finish_without_running(Err(status), true);

@@ -4,6 +4,10 @@ use std::time::Instant;
 
 use crate::wire::RetryHead;
 
+/// The client's clock can be slower than this one by a thousandth: NTP changes the rate of each by up to 500 ppm. An age
+/// that is too short by a few milliseconds can hide that the record of the request has expired.
+const CLOCK_DRIFT_DIVISOR: u32 = 1000;
+
 /// Information about the earlier attempts of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RetryHistory {
@@ -24,7 +28,7 @@ impl RetryHistory {
     /// apart on a long connection, `now` can be the better reference. The earlier of both results is used.
     pub(crate) fn from_header(head: RetryHead, accepted: Instant, now: Instant) -> Self {
         let RetryHead { first_attempt_age: age, connection_age, may_have_run_elsewhere } = head;
-        let Some(by_arrival) = now.checked_sub(age) else {
+        let Some(by_arrival) = now.checked_sub(age.saturating_add(age / CLOCK_DRIFT_DIVISOR)) else {
             // An attempt before the start of the clock is older than this process.
             return Self {
                 first_attempt_at: accepted,
@@ -111,8 +115,20 @@ mod tests {
         };
         assert_eq!(
             RetryHistory::from_header(head, now, now).first_attempt_at,
-            now - SECOND,
+            now - SECOND - SECOND / CLOCK_DRIFT_DIVISOR,
             "an impossible connection age does not make the attempt younger"
         );
+    }
+
+    #[test]
+    fn slow_clock_of_the_client_does_not_make_a_retry_look_younger() {
+        let sent_at = Instant::now() + 1000 * SECOND;
+        let now = sent_at + 3600 * SECOND;
+        let head = RetryHead {
+            first_attempt_age: 3599 * SECOND,
+            connection_age: Duration::ZERO,
+            may_have_run_elsewhere: false,
+        };
+        assert!(RetryHistory::from_header(head, now, now).first_attempt_at <= sent_at);
     }
 }

@@ -27,6 +27,8 @@ mod redis;
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
+use tokio::time::Instant;
+
 #[cfg(feature = "redb")]
 pub use self::redb::RedbStore;
 #[cfg(feature = "redis")]
@@ -144,12 +146,24 @@ pub struct Claim {
     pub caller: CallerId,
     /// The fingerprint of the arguments. It must equal that of the existing record.
     pub fingerprint: Fingerprint,
-    /// For a retry: the time since the first attempt. Can be longer than the actual time, but not shorter.
-    pub first_attempt_age: Option<Duration>,
+    /// For a retry: the time from the first attempt to `received_at`.
+    pub(super) age_at_arrival: Option<Duration>,
+    pub(super) received_at: Instant,
     /// For a retry: whether an earlier attempt may have reached another process.
     pub may_have_run_elsewhere: bool,
     /// Whether the request may run again if the outcome of an earlier run is not known.
     pub rerun_on_unknown: bool,
+}
+
+impl Claim {
+    /// Returns the time from the first attempt until now, or `None` if the call is not a retry. Can be longer than the
+    /// actual time, but not shorter.
+    ///
+    /// Call this after you have read the store's clock. An earlier result makes the first attempt look younger than a
+    /// record that the store has removed, and the request runs twice.
+    pub fn first_attempt_age(&self) -> Option<Duration> {
+        self.age_at_arrival.map(|age| age.saturating_add(self.received_at.elapsed()))
+    }
 }
 
 /// The response of a store to a [`Claim`].

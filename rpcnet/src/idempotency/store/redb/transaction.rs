@@ -183,10 +183,10 @@ impl<'t> RecordTransaction<'t> {
         let first_attempt_at = if claim.may_have_run_elsewhere {
             0
         } else {
-            self.now.saturating_sub(millis(claim.first_attempt_age.unwrap_or_default()))
+            self.now.saturating_sub(millis(claim.first_attempt_age().unwrap_or_default()))
         };
         let may_have_run =
-            claim.first_attempt_age.is_some() && first_attempt_at <= self.header.forgotten_until;
+            claim.first_attempt_age().is_some() && first_attempt_at <= self.header.forgotten_until;
         if may_have_run && !claim.rerun_on_unknown {
             return Ok(ClaimResult::MaybeForgotten);
         }
@@ -269,6 +269,7 @@ fn caller_key(caller: Option<u64>) -> u64 {
     caller.map_or(0, |caller| caller.max(1))
 }
 
+/// Converts to milliseconds. Rounds up, so that neither the window nor the age of a retry is too short.
 pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -30,8 +30,8 @@ struct QueueState {
 }
 
 impl WriteQueue {
-    /// The maximum number of waiting operations: a slow disk needs some seconds for them. Further operations fail
-    /// immediately.
+    /// The maximum number of waiting operations: a slow disk needs some seconds for them. Further claims fail
+    /// immediately. Outcomes are still accepted: each follows a claim, and its record would otherwise never expire.
     const WAITING_MAX: usize = 16_384;
     /// The maximum number of operations per commit: enough to make the cost of a commit per operation small, and few
     /// enough to keep the transaction short.
@@ -59,7 +59,7 @@ pub(super) async fn submit_write(
     let (result_sender, result) = oneshot::channel();
     let needs_writer = {
         let mut state = inner.write_queue.state.lock();
-        if state.waiting.len() >= WriteQueue::WAITING_MAX {
+        if matches!(write, StoreWrite::Claim(_)) && state.waiting.len() >= WriteQueue::WAITING_MAX {
             return Err(StoreError::QueueFull(WriteQueue::WAITING_MAX));
         }
         state.waiting.push((write, result_sender));
@@ -117,6 +117,31 @@ impl Drop for Writer {
             let mut state = inner.write_queue.state.lock();
             state.has_writer = false;
             state.waiting.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Waker},
+    };
+
+    use super::*;
+    use crate::{CacheLimits, store::RedbStore};
+
+    #[tokio::test]
+    async fn full_queue_accepts_outcomes() {
+        let database =
+            redb::Builder::new().create_with_backend(redb::backends::InMemoryBackend::new()).unwrap();
+        let store = RedbStore::with_database(Arc::new(database), CacheLimits::default()).unwrap();
+        // Simulates a writer that waits for the disk.
+        store.inner.write_queue.state.lock().has_writer = true;
+        for fence in 0..=WriteQueue::WAITING_MAX as u64 {
+            let write = StoreWrite::Finish(RecordId([fence, 0]), fence, RequestOutcome::Unknown);
+            let poll = pin!(submit_write(&store.inner, write)).poll(&mut Context::from_waker(Waker::noop()));
+            assert!(poll.is_pending(), "{poll:?}");
         }
     }
 }

@@ -14,8 +14,8 @@ use super::RecordId;
 pub(super) struct LostClaims(Mutex<BTreeMap<RecordId, String>>);
 
 impl LostClaims {
-    /// The maximum number of tokens. Further lost claims are not remembered: their requests become `OutcomeUnknown`
-    /// when the lease expires.
+    /// The maximum number of tokens. Above it, a new token replaces another one, whose request becomes
+    /// `OutcomeUnknown` when the lease expires.
     const TOKENS_MAX: usize = 16_384;
 
     /// Returns the token for a claim. A stored token is returned only once, so that only one of two concurrent claims
@@ -26,8 +26,24 @@ impl LostClaims {
 
     pub(super) fn remember_token(&self, record: RecordId, token: String) {
         let mut lost = self.0.lock();
-        if lost.len() < Self::TOKENS_MAX {
-            lost.insert(record, token);
+        // The tokens of requests that are never retried would otherwise fill the table permanently.
+        if lost.len() >= Self::TOKENS_MAX {
+            let next = lost.range(record..).chain(&*lost).next().map(|(next, _)| *next);
+            next.map(|next| lost.remove(&next));
         }
+        lost.insert(record, token);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_table_accepts_a_new_token() {
+        let (lost, max) = (LostClaims::default(), LostClaims::TOKENS_MAX);
+        (0..=max as u64).for_each(|id| lost.remember_token(RecordId([id, 0]), "lost".to_owned()));
+        assert_eq!(lost.0.lock().len(), max);
+        assert_eq!(lost.take_or_create_token(RecordId([max as u64, 0])), "lost");
     }
 }

@@ -1,5 +1,6 @@
 //! Stores the records of keyed calls in Redis, where several servers share them.
 
+mod connection;
 mod lost_claims;
 mod settings;
 #[cfg(test)]
@@ -7,14 +8,11 @@ mod tests;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use redis::{
-    Client, IntoConnectionInfo, Script, Value,
-    aio::{ConnectionManager, ConnectionManagerConfig},
-};
+use redis::{Script, Value, aio::ConnectionManager};
 use uuid::Uuid;
 
-use self::lost_claims::LostClaims;
 pub use self::settings::{RedisSettings, WhenUnavailable};
+use self::{connection::RedisConnection, lost_claims::LostClaims};
 use super::{Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture};
 use crate::idempotency::outcome::StoredResponse;
 
@@ -42,7 +40,7 @@ use crate::idempotency::outcome::StoredResponse;
 /// | Redis is restored from a backup | requests that ran after the backup can run twice. [`mark_restored`](Self::mark_restored) prevents this for retries |
 /// | failover to a replica that lacks the last writes | requests of that time can run twice, without an error. Redis confirms a write *before* it copies it: `min-replicas-to-write` makes this less likely, but not impossible |
 /// | the clock of Redis is set back | leases and records last longer by the difference |
-/// | the clock of Redis jumps ahead | leases and records expire too early. After a jump by more than the window, requests can run twice |
+/// | the clock of Redis jumps ahead | leases and records expire too early. A request from before the jump can run twice after its record has expired |
 /// | Redis can evict keys (`maxmemory` is set, and the policy is not `noeviction`) | [`connect`](Self::connect) returns an error |
 ///
 /// If this is not sufficient, store the request id together with the data that the handler changes, in one transaction.
@@ -69,7 +67,7 @@ pub struct RedisStore {
 }
 
 struct RedisInner {
-    connection: ConnectionManager,
+    connection: RedisConnection,
     script: Script,
     settings: RedisSettings,
     secret: u128,
@@ -115,12 +113,8 @@ impl RedisInner {
     async fn connect(url: &str, mut settings: RedisSettings) -> Result<Self, String> {
         // A lease that expires before it is renewed would let a request run twice.
         settings.lease = settings.lease.max(RedisSettings::LEASE_MIN);
-        let to_message = |error: redis::RedisError| error.to_string();
-        let client = Client::open(url.into_connection_info().map_err(to_message)?).map_err(to_message)?;
-        let mut connection = ConnectionManager::new_with_config(client, connection_config(&settings))
-            .await
-            .map_err(to_message)?;
-        check_no_eviction(&mut connection).await?;
+        let connection = RedisConnection::new(url, &settings).map_err(|error| error.to_string())?;
+        check_no_eviction(&mut connection.current()).await?;
         let mut inner = Self {
             connection,
             script: Script::new(include_str!("records.lua")),
@@ -139,7 +133,7 @@ impl RedisInner {
         Ok(inner)
     }
 
-    /// Runs the script, and repeats it once if the connection was dropped. All operations can safely run twice.
+    /// Runs the script. The connection can repeat it, so all operations must be safe to run twice.
     async fn invoke(
         &self,
         operation: &str,
@@ -162,12 +156,7 @@ impl RedisInner {
         for argument in arguments {
             script.arg(*argument);
         }
-        let mut connection = self.connection.clone();
-        let reply = match script.invoke_async(&mut connection).await {
-            Err(error) if error.is_connection_dropped() => script.invoke_async(&mut connection).await,
-            reply => reply,
-        };
-        let reply: Vec<Value> = reply.map_err(StoreError::unavailable)?;
+        let reply = self.connection.invoke(&script).await.map_err(StoreError::unavailable)?;
         match reply_text(&reply, 0) {
             Some("secret_mismatch") => Err(unavailable_error(
                 "the records in Redis were deleted, and another server has created a new store: restart this process",
@@ -195,12 +184,12 @@ impl RedisInner {
         let token = self.lost_claims.take_or_create_token(claim.record);
         let fingerprint = format!("{:032x}", claim.fingerprint.to_bits());
         let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
-        let age = claim.first_attempt_age.map(|age| millis(age).to_string()).unwrap_or_default();
+        let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
         let rerun_on_unknown: &[u8] = if claim.rerun_on_unknown { b"1" } else { b"0" };
         let arguments: [&[u8]; 5] =
             [caller.as_bytes(), fingerprint.as_bytes(), age.as_bytes(), rerun_on_unknown, token.as_bytes()];
         match self.invoke("claim", Some(claim.record), &arguments).await {
-            Ok(reply) => parse_claim_result(&reply),
+            Ok(reply) => self.check_claim_reply(claim, &reply).await,
             Err(error) => {
                 let fallback = self.settings.when_unavailable.fallback_claim(claim, error);
                 if !matches!(fallback, Ok(ClaimResult::Run { .. })) {
@@ -211,6 +200,32 @@ impl RedisInner {
                 fallback
             }
         }
+    }
+
+    /// Returns the age of a retry in milliseconds.
+    fn first_attempt_age(&self, claim: &Claim) -> Option<u64> {
+        let age = claim.first_attempt_age()?;
+        Some(millis(match self.settings.when_unavailable {
+            WhenUnavailable::Reject => age,
+            // Any server may have run the first attempt without a record, so it counts as older than all records.
+            WhenUnavailable::RunUnrecorded => Duration::MAX,
+        }))
+    }
+
+    /// Checks the age of a retry that Redis has accepted as new. The age that Redis got lacks the time that the command
+    /// was in transit.
+    async fn check_claim_reply(&self, claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
+        let result = parse_claim_result(reply)?;
+        let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(result) };
+        let complete_for = reply_number(reply, 3)?;
+        if self.first_attempt_age(claim).is_none_or(|age| age < complete_for) {
+            return Ok(result);
+        }
+        if claim.rerun_on_unknown {
+            return Ok(ClaimResult::Run { fence, is_rerun: true });
+        }
+        self.finish(claim.record, fence, &RequestOutcome::NotExecuted).await?;
+        Ok(ClaimResult::MaybeForgotten)
     }
 
     async fn finish(&self, record: RecordId, fence: u64, outcome: &RequestOutcome) -> Result<(), StoreError> {
@@ -237,18 +252,6 @@ impl RedisInner {
     }
 }
 
-fn connection_config(settings: &RedisSettings) -> ConnectionManagerConfig {
-    /// The number of retries to connect. It is low because a call is waiting, which can be rejected with an error.
-    const RETRIES: usize = 1;
-    let timeout = (!settings.timeout.is_zero()).then_some(settings.timeout);
-    ConnectionManagerConfig::new()
-        .set_number_of_retries(RETRIES)
-        .set_min_delay(Duration::from_millis(20))
-        .set_max_delay(Duration::from_millis(200))
-        .set_connection_timeout(timeout)
-        .set_response_timeout(timeout)
-}
-
 /// Returns an error if Redis can evict keys when its memory is full: it would remove records without notice.
 async fn check_no_eviction(connection: &mut ConnectionManager) -> Result<(), String> {
     let info: Result<String, _> = redis::cmd("INFO").arg("memory").query_async(connection).await;
@@ -266,9 +269,7 @@ async fn check_no_eviction(connection: &mut ConnectionManager) -> Result<(), Str
 fn parse_claim_result(reply: &[Value]) -> Result<ClaimResult, StoreError> {
     /// The longest time between two polls for a request that is running in another process.
     const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
-    let number = |index| {
-        reply_text(reply, index).and_then(|text| text.parse::<u64>().ok()).ok_or(StoreError::UnknownFormat)
-    };
+    let number = |index| reply_number(reply, index);
     Ok(match reply_text(reply, 0).ok_or(StoreError::UnknownFormat)? {
         "run" => ClaimResult::Run { fence: number(1)?, is_rerun: reply_text(reply, 2) == Some("1") },
         "in_flight" => {
@@ -299,6 +300,10 @@ fn check_not_fenced(reply: &[Value]) -> Result<(), StoreError> {
     }
 }
 
+fn reply_number(reply: &[Value], index: usize) -> Result<u64, StoreError> {
+    reply_text(reply, index).and_then(|text| text.parse::<u64>().ok()).ok_or(StoreError::UnknownFormat)
+}
+
 fn reply_text(reply: &[Value], index: usize) -> Option<&str> {
     match reply.get(index)? {
         Value::BulkString(bytes) => std::str::from_utf8(bytes).ok(),
@@ -310,9 +315,9 @@ fn unavailable_error(message: &'static str) -> StoreError {
     StoreError::unavailable(std::io::Error::other(message))
 }
 
-/// Converts to milliseconds. The limit of 4,000 years keeps the numbers exact in Lua, which uses floating point.
+/// Rounds up to milliseconds. The limit of 4,000 years keeps the numbers exact in Lua, which uses floating point.
 fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).min(1 << 47)
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).min(1 << 47)
 }
 
 impl RecordStore for RedisStore {

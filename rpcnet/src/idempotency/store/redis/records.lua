@@ -138,11 +138,14 @@ local function make_room(caller)
     return nil
 end
 
+-- The last element is the time span for which the records are complete.
+local function run_reply(fence, is_rerun) return { 'run', fence, is_rerun, integer(now - forgotten) } end
+
 local function set_running(caller, fingerprint, token, is_rerun)
     local fence = integer(redis.call('HINCRBY', meta, 'fence', 1))
     redis.call('HSET', key('r:' .. id), 's', RUNNING, 'f', fingerprint, 'c', caller, 'n', fence, 't', token, 'g', is_rerun)
     redis.call('ZADD', key('running'), integer(now + lease), id)
-    return { 'run', fence, is_rerun }
+    return run_reply(fence, is_rerun)
 end
 
 local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token)
@@ -154,7 +157,11 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
         if state == RUNNING then
             local lease_left = tonumber(redis.call('ZSCORE', key('running'), id) or 0) - now
             -- The same token: the response to the first claim was lost, and the server tries again.
-            if lease_left > 0 and row[5] == token then return { 'run', row[4], row[6] } end
+            -- The lease starts again, because the server first renews it after a third of its duration.
+            if lease_left > 0 and row[5] == token then
+                redis.call('ZADD', key('running'), integer(now + lease), id)
+                return run_reply(row[4], row[6])
+            end
             if lease_left > 0 then return { 'in_flight', integer(lease_left) } end
             set_ended(id, row[3], OUTCOME_UNKNOWN)
             state = OUTCOME_UNKNOWN

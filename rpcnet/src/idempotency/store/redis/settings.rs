@@ -24,7 +24,8 @@ pub struct RedisSettings {
     /// The time for which a claim is valid without being renewed. It is renewed three times in this period while the
     /// handler runs. At least 1 s.
     pub lease: Duration,
-    /// The timeout for connecting to Redis, and for each response. Zero turns it off.
+    /// The timeout for connecting to Redis, and for each response. After a timeout, the command is repeated once on a
+    /// new connection. Zero turns it off.
     pub timeout: Duration,
     /// The behavior for keyed calls while Redis is unavailable.
     pub when_unavailable: WhenUnavailable,
@@ -56,7 +57,7 @@ pub enum WhenUnavailable {
     Reject,
     /// Runs new requests without a record. **A repeat can then run the request again**, unless it is marked as a retry:
     /// retries are rejected with [`Reason::DedupWindowExceeded`](crate::Reason::DedupWindowExceeded), or run again if
-    /// the method has `on_unknown = "rerun"`.
+    /// the method has `on_unknown = "rerun"`. This applies to all retries without a record, also while Redis is available.
     RunUnrecorded,
 }
 
@@ -68,14 +69,14 @@ impl WhenUnavailable {
     pub(super) fn fallback_claim(self, claim: &Claim, error: StoreError) -> Result<ClaimResult, StoreError> {
         match self {
             Self::Reject => Err(error),
-            Self::RunUnrecorded if claim.first_attempt_age.is_some() && !claim.rerun_on_unknown => {
+            Self::RunUnrecorded if claim.first_attempt_age().is_some() && !claim.rerun_on_unknown => {
                 Ok(ClaimResult::MaybeForgotten)
             }
             Self::RunUnrecorded => {
                 tracing::warn!(%error, "running a keyed call without a record: a repeat can run it again");
                 Ok(ClaimResult::Run {
                     fence: Self::UNRECORDED_FENCE,
-                    is_rerun: claim.first_attempt_age.is_some(),
+                    is_rerun: claim.first_attempt_age().is_some(),
                 })
             }
         }

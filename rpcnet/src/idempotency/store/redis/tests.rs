@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use redis::Script;
 
-use super::{LostClaims, RedisInner, RedisSettings, RedisStore, WhenUnavailable};
+use super::{LostClaims, RedisConnection, RedisInner, RedisSettings, RedisStore, WhenUnavailable};
 use crate::{
     idempotency::{
         CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, RetryHistory,
@@ -130,7 +130,7 @@ async fn redis_conforms() {
     let open = |limits| {
         let prefix = Uuid::new_v4().to_string();
         let inner = RedisInner {
-            connection: store.inner.connection.clone(),
+            connection: RedisConnection::new(&redis.url(), &store.inner.settings).expect("a valid URL"),
             script: Script::new(include_str!("records.lua")),
             settings: RedisSettings { limits, prefix, ..RedisSettings::default() },
             secret: store.inner.secret,
@@ -275,7 +275,7 @@ async fn flushed_redis_rejects_retries_and_servers_with_the_old_secret() {
     let cache = cache_over(&store);
     begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
     tokio::time::advance(Duration::from_secs(5)).await;
-    let mut connection = store.inner.connection.clone();
+    let mut connection = store.inner.connection.current();
     let _: () = ::redis::cmd("FLUSHALL").query_async(&mut connection).await.expect("Redis is available");
     let forgotten = Err((Reason::DedupWindowExceeded, Executed::Unknown));
     assert_eq!(replay(&cache, &retry_call(Duration::from_secs(5))).await, forgotten);
@@ -326,4 +326,80 @@ async fn retry_older_than_the_clock_is_rejected() {
     assert_eq!(replay(&cache, &KeyedCall { retry: Some(ancient), ..keyed_call(1, b"") }).await, forgotten);
     // The records are shared, so an attempt in another process does not cause a rejection.
     drop(begin_call(&cache, &retry_call(Duration::ZERO)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn claim_that_is_taken_over_gets_a_full_lease() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let claim = claim_for(&cache_over(&store), &KeyedCall { rerun_on_unknown: true, ..keyed_call(1, b"") });
+    for _ in 0..2 {
+        store.inner.lost_claims.remember_token(claim.record, "lost".to_owned());
+        claim_execution(&store, &claim).await;
+        tokio::time::advance(LEASE - Duration::from_secs(1)).await;
+    }
+    let result = store.claim(&claim).await.expect("Redis is available");
+    assert!(matches!(result, ClaimResult::InFlight { .. }), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_of_a_call_that_may_have_run_unrecorded_is_rejected_while_redis_is_available() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let settings =
+        RedisSettings { when_unavailable: WhenUnavailable::RunUnrecorded, ..RedisSettings::default() };
+    let cache = cache_over(&redis.connect_store(settings).await);
+    let retry = retry_call(Duration::from_secs(1));
+    assert_eq!(replay(&cache, &retry).await, Err((Reason::DedupWindowExceeded, Executed::Unknown)));
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    assert_eq!(replay(&cache, &retry).await, Ok(response(1)), "a retry with a record gets its response");
+}
+
+#[tokio::test(start_paused = true)]
+async fn transit_time_to_redis_does_not_make_a_retry_look_younger() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let store = redis.connect_store(RedisSettings::default()).await;
+    store.mark_restored().await.expect("Redis is available");
+    tokio::time::advance(Duration::from_millis(500)).await;
+    let claim = claim_for(&cache_over(&store), &retry_call(Duration::from_millis(400)));
+    // The clock of Redis is 500 ms past the restore when the command arrives, which can be up to 200 ms after it was sent.
+    let (result, ()) = tokio::join!(store.claim(&claim), tokio::time::advance(Duration::from_millis(200)));
+    assert_eq!(result.expect("Redis is available"), ClaimResult::MaybeForgotten);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeat_that_waits_for_another_server_does_not_run_if_redis_loses_the_record() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let cache = cache_over(&store);
+    let call = keyed_call(1, b"");
+    claim_execution(&store, &claim_for(&cache, &call)).await;
+    let flush = async {
+        wait_for_pending_commands(&store).await;
+        ::redis::cmd("FLUSHALL")
+            .exec_async(&mut store.inner.connection.current())
+            .await
+            .expect("Redis is available");
+        tokio::time::advance(Duration::from_millis(200)).await;
+    };
+    let (result, ()) = tokio::join!(replay(&cache, &call), flush);
+    assert_eq!(result, Err((Reason::DedupWindowExceeded, Executed::Unknown)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_that_does_not_respond_is_replaced() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let claim = claim_for(&cache_over(&store), &keyed_call(1, b""));
+    // Redis processes no further commands of a connection while it waits for an element of a list.
+    let block = async {
+        ::redis::cmd("BLPOP").arg("empty").arg(0).exec_async(&mut store.inner.connection.current()).await
+    };
+    let timeout = tokio::time::advance(2 * store.inner.settings.timeout);
+    let (blocked, ..) = tokio::join!(block, claim_execution(&store, &claim), timeout);
+    assert!(blocked.is_err());
 }
