@@ -120,8 +120,9 @@ impl Context {
     /// Creates the context of a call that arrives now.
     #[inline]
     pub(crate) fn new(head: CallHead, deadline: Option<Instant>, peer: &Arc<PeerInfo>) -> Self {
-        let retry = head.retry.as_deref().zip(peer.accepted_at).map(|(retry, accepted_at)| {
-            Box::new(RetryHistory::from_header(*retry, accepted_at, tokio::time::Instant::now().into_std()))
+        let retry = head.retry.as_deref().map(|retry| {
+            let now = tokio::time::Instant::now().into_std();
+            Box::new(RetryHistory::from_header(*retry, peer.accepted_at.unwrap_or(now), now))
         });
         Self {
             inner: Inner::new(head, deadline, retry, peer),

@@ -4,6 +4,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context as TaskContext, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use futures_core::Stream;
 use tokio::time::{Instant, Sleep};
 
 use crate::{
-    client::{invoker::CallInvoker, request::Request, response::Response},
+    client::{invoker::CallInvoker, request::Request, request_ids::RequestIdTracker, response::Response},
     context::Context,
     server::{
         builder::BindError,
@@ -23,6 +24,7 @@ use crate::{
     },
     status::{Executed, Reason, Status},
     streaming::Streaming,
+    wire::{CallHead, RetryHead},
 };
 
 /// Calls a service in the same process, without a network. The function `in_process` of every generated client creates one.
@@ -54,6 +56,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct InProcessChannel {
     dispatcher: Arc<RequestDispatcher>,
+    request_ids: Arc<RequestIdTracker<()>>,
 }
 
 impl InProcessChannel {
@@ -67,11 +70,14 @@ impl InProcessChannel {
     pub fn new(service: impl Service) -> Result<Self, BindError> {
         let mut router = Router::default();
         router.add_service(service)?;
-        Ok(Self::from_dispatcher(RequestDispatcher::new(router, ServerSettings::default())))
+        Ok(Self::from_router(router, ServerSettings::default()))
     }
 
-    pub(crate) fn from_dispatcher(dispatcher: Arc<RequestDispatcher>) -> Self {
-        Self { dispatcher }
+    pub(crate) fn from_router(router: Router, settings: ServerSettings) -> Self {
+        // The records must be older than the first call, even if the clock is paused. Otherwise its retries would be rejected.
+        let started_at = Instant::now() - Duration::from_micros(1);
+        let dispatcher = RequestDispatcher::new(router, settings, started_at.into_std());
+        Self { dispatcher, request_ids: Arc::default() }
     }
 
     /// Runs a call until the method has responded or the deadline has passed.
@@ -81,7 +87,8 @@ impl InProcessChannel {
             let message = "the deadline had passed before the call was sent";
             return Err(Status::new(Reason::DeadlineExceeded, Executed::No, message));
         }
-        let context = Context::new(request.head(None), deadline.map(Instant::into_std), &Arc::default());
+        let head = CallHead { retry: self.record_attempt(&request), ..request.head(None) };
+        let context = Context::new(head, deadline.map(Instant::into_std), &Arc::default());
         let Request { payload, items, .. } = request;
         let response = self
             .dispatcher
@@ -98,12 +105,28 @@ impl InProcessChannel {
         });
         Ok(Response { items, ..response })
     }
+
+    /// Records an attempt of a keyed call, and returns the earlier ones.
+    fn record_attempt(&self, request: &Request) -> Option<Box<RetryHead>> {
+        let (id, now) = (request.tracking_id()?, Instant::now().into_std());
+        let prior = self.request_ids.record_attempt(now, id, (), request.options.get_first_sent_at())?;
+        let age = now.saturating_duration_since(prior.first_sent_at);
+        Some(Box::new(RetryHead {
+            first_attempt_age: age,
+            connection_age: age,
+            may_have_run_elsewhere: false,
+        }))
+    }
 }
 
 impl CallInvoker for InProcessChannel {
     async fn invoke(&self, request: Request) -> Result<Response, Status> {
         let (name, options) = (request.name.clone(), (!request.streaming).then(|| request.options.clone()));
+        let new_id = request.tracking_id().filter(|id| self.request_ids.first_target(*id).is_none());
         self.run(request).await.map_err(|status| {
+            if let (Some(id), Executed::No) = (new_id, status.executed()) {
+                self.request_ids.forget(id);
+            }
             let status = match options {
                 Some(options) => options.explain_deadline(status),
                 None => status,

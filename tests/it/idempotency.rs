@@ -11,7 +11,7 @@ use std::{
 use rpcnet::{CacheLimits, CallError, CallOptions, Code, Codec, Executed, Reason, WhenFull, prelude::*};
 use tokio::sync::Notify;
 
-use crate::test_server::{BenchClient, TestServer, wait_for_delivery};
+use crate::test_server::{BenchClient, BenchHandler, TestServer, wait_for_delivery};
 
 const ID: Uuid = Uuid::from_u128(7);
 
@@ -420,4 +420,36 @@ async fn a_panic_while_the_arguments_are_decoded_means_that_the_method_did_not_r
         let error = fragiles.store(ID, Fragile).await.unwrap_err();
         assert_eq!((error.reason(), error.executed()), (Some(Reason::UndecodableArguments), Executed::No));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_in_the_same_process_is_rejected_after_the_window() {
+    let bench = BenchClient::in_process(BenchHandler::default());
+    bench.charge(ID, "alice".into(), 500).await.unwrap();
+    tokio::time::sleep(2 * CacheLimits::default().window).await;
+    let error = bench.charge(ID, "alice".into(), 500).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::DedupWindowExceeded));
+}
+
+#[rpc_trait]
+trait Shipping {
+    async fn ship(&self, request_id: Uuid) -> rpcnet::Result<()>;
+}
+
+struct ShippingHandler;
+
+impl Shipping for ShippingHandler {
+    async fn ship(&self, _request_id: Uuid) -> rpcnet::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_same_request_id_for_another_method_is_not_a_retry() {
+    let test_server =
+        TestServer::with_settings(|server| server.service(ShippingServer::new(ShippingHandler))).await;
+    let channel = test_server.channel().await;
+    BenchClient::new(channel.clone()).charge(ID, "alice".into(), 500).await.unwrap();
+    tokio::time::sleep(2 * CacheLimits::default().window).await;
+    ShippingClient::new(channel).ship(ID).await.unwrap();
 }

@@ -33,6 +33,8 @@ struct StoredRequest {
 }
 
 const LEASE_DURATION: Duration = Duration::from_secs(1);
+/// The time span for which the store has all records.
+const STORE_AGE: Duration = Duration::from_secs(86_400);
 
 impl RecordStore for SharedStore {
     fn secret(&self) -> [u8; 16] {
@@ -50,6 +52,9 @@ impl RecordStore for SharedStore {
                 ClaimResult::InFlight { retry_after: *lease_until - now }
             }
             Some(_) => ClaimResult::OutcomeUnknown,
+            None if claim.first_attempt_age().is_some_and(|age| age > STORE_AGE) => {
+                ClaimResult::MaybeForgotten
+            }
             None => {
                 let record = StoredRequest {
                     fingerprint: claim.fingerprint,
@@ -235,4 +240,43 @@ async fn failure_16_an_unfinished_call_of_a_crashed_worker_never_runs_again() {
     let error = client.charge(ID, 60_000).await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::OutcomeUnknown), "{error}");
     assert_eq!(*cluster.execution_log.lock(), [worker]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_with_a_shared_store_rejects_the_retry_of_a_call_that_was_recorded_in_memory() {
+    let mut payments = PaymentsCluster::with_store(None).await;
+    payments.client.charge(ID, 0).await.unwrap();
+    payments.store = Some(Arc::default());
+    let _upgraded = payments.start_worker(3).await;
+    for worker in &payments.workers {
+        worker.drain(Duration::from_secs(1)).await;
+    }
+    payments.cluster.converged().await;
+    let error = payments.client.charge(ID, 0).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::DedupWindowExceeded), "{error}");
+}
+
+/// The next version of the payment service.
+#[rpc_trait(name = "Payments")]
+trait RenamedPayments {
+    #[rpc(alias = "charge")]
+    async fn debit(&self, request_id: Uuid, millis: u64) -> rpcnet::Result<usize>;
+}
+
+impl RenamedPayments for PaymentsHandler {
+    async fn debit(&self, request_id: Uuid, millis: u64) -> rpcnet::Result<usize> {
+        self.charge(request_id, millis).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_method_finds_the_records_of_its_former_name() {
+    let store = Arc::new(SharedStore::default());
+    let builder = || rpcnet::Server::builder().store(Arc::clone(&store));
+    let handler = |worker_number| PaymentsHandler { worker_number, execution_log: Arc::default() };
+    let old = builder().service(PaymentsServer::new(handler(1))).in_process().unwrap();
+    let new = builder().service(RenamedPaymentsServer::new(handler(2))).in_process().unwrap();
+    assert_eq!(PaymentsClient::new(old).charge(ID, 0).await.unwrap(), 1);
+    assert_eq!(PaymentsClient::new(new.clone()).charge(ID, 0).await.unwrap(), 1);
+    assert_eq!(RenamedPaymentsClient::new(new).debit(ID, 0).await.unwrap(), 1);
 }

@@ -7,11 +7,14 @@
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::{Channel, ConnectError, Executed, Identity, Reason, Status, transport::Transport};
+use rpcnet::{
+    Channel, ConnectError, Executed, Identity, Reason, RequestIdTracker, Status, transport::Transport,
+};
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
+use uuid::Uuid;
 
 use super::{
     atomic_breaker_state::AtomicBreakerState,
@@ -28,12 +31,14 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct EndpointFactory {
     transport: Arc<dyn Transport>,
+    /// Shared by all channels, so that they detect a retry that goes to a worker with other records.
+    request_ids: Arc<RequestIdTracker<Uuid>>,
     node_reports: mpsc::Sender<NodeReport>,
 }
 
 impl EndpointFactory {
     pub(crate) fn new(transport: Arc<dyn Transport>, node_reports: mpsc::Sender<NodeReport>) -> Self {
-        Self { transport, node_reports }
+        Self { transport, request_ids: Arc::default(), node_reports }
     }
 
     /// Creates the endpoint of one process. Does not connect. If `identity` is set and the transport verifies identities, it
@@ -50,6 +55,7 @@ impl EndpointFactory {
         let channel = Channel::builder(addr)
             .transport(restricted.unwrap_or_else(|| Arc::clone(&self.transport)))
             .connect_timeout(Endpoint::CONNECT_TIMEOUT)
+            .request_ids(Arc::clone(&self.request_ids))
             .connect_lazy();
         let state = EndpointState::default();
         Arc::new(Endpoint {

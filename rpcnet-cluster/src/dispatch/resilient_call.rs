@@ -84,7 +84,7 @@ impl<'a> ResilientCall<'a> {
         };
         let deadline = deadline.unwrap_or_else(|| add_clamped(started_at.into_std(), Duration::MAX));
         // `None` for a call without request id, and for the first call with its request id.
-        let first_target = request.request_id.and_then(|id| shared.request_ids.first_target(id));
+        let first_target = request.tracking_id().and_then(|id| shared.request_ids.first_target(id));
         let schedule = RetrySchedule::new(started_at.into_std(), deadline, request.idempotency, retry_policy)
             .pin_to(first_target);
         shared.budget.lock().deposit(started_at.into_std());

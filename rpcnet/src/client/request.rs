@@ -93,6 +93,12 @@ impl Request {
         }
     }
 
+    /// Returns the id of a keyed call for a [`RequestIdTracker`](crate::RequestIdTracker). It includes the method, because the
+    /// same request id for another method is another request.
+    pub fn tracking_id(&self) -> Option<Uuid> {
+        self.request_id.map(|id| Uuid::from_u128(id.as_u128() ^ u128::from(self.method.to_bits()) << 64))
+    }
+
     /// Returns a copy without the client's stream, which can be read only once.
     #[must_use]
     pub fn clone_without_items(&self) -> Self {

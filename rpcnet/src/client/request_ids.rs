@@ -38,6 +38,8 @@ impl PriorAttempt {
 /// The tracker remembers the last [`IDS_MAX`](Self::IDS_MAX) ids. For a retry of an older request, or of a request that another
 /// client sent, the caller sets [`CallOptions::first_sent_at`](crate::CallOptions::first_sent_at).
 ///
+/// The id of a call is its [`Request::tracking_id`](crate::Request::tracking_id).
+///
 /// `T` identifies a server, for example by its node id. [`Channel`](crate::Channel) itself detects that another server process
 /// has the same address.
 ///

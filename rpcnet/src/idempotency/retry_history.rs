@@ -28,7 +28,9 @@ impl RetryHistory {
     /// apart on a long connection, `now` can be the better reference. The earlier of both results is used.
     pub(crate) fn from_header(head: RetryHead, accepted: Instant, now: Instant) -> Self {
         let RetryHead { first_attempt_age: age, connection_age, may_have_run_elsewhere } = head;
-        let Some(by_arrival) = now.checked_sub(age.saturating_add(age / CLOCK_DRIFT_DIVISOR)) else {
+        // Since the start of the connection, the two references below cover a slower and a faster clock.
+        let age = age.saturating_add(age.saturating_sub(connection_age) / CLOCK_DRIFT_DIVISOR);
+        let Some(by_arrival) = now.checked_sub(age) else {
             // An attempt before the start of the clock is older than this process.
             return Self {
                 first_attempt_at: accepted,
@@ -79,8 +81,9 @@ mod tests {
                     "first attempt at {first} s, {delay} s in transit"
                 );
                 assert!(
-                    sent_at - retry.first_attempt_at <= SECOND,
-                    "only the duration of the handshake is added"
+                    sent_at - retry.first_attempt_at
+                        <= SECOND + first.min(0).unsigned_abs() * SECOND / CLOCK_DRIFT_DIVISOR,
+                    "only the duration of the handshake and the possible drift before it are added"
                 );
             }
         }
@@ -115,7 +118,7 @@ mod tests {
         };
         assert_eq!(
             RetryHistory::from_header(head, now, now).first_attempt_at,
-            now - SECOND - SECOND / CLOCK_DRIFT_DIVISOR,
+            now - SECOND,
             "an impossible connection age does not make the attempt younger"
         );
     }

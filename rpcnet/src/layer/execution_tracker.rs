@@ -25,6 +25,9 @@ pub struct ExecutionTracker {
     method_name: Option<MethodName>,
 }
 
+/// Replaces the number of possible executions after the call has failed with [`Executed::No`].
+const REJECTED: usize = usize::MAX;
+
 impl ExecutionTracker {
     pub(super) fn new(method_name: Option<MethodName>) -> Self {
         Self { possible_executions: Arc::default(), started_at: Instant::now(), method_name }
@@ -40,7 +43,11 @@ impl ExecutionTracker {
         self,
         call: impl Future<Output = Result<Response, Status>>,
     ) -> Result<Response, Status> {
-        self.possible_executions.fetch_add(1, Ordering::AcqRel);
+        let increment = |count| (count != REJECTED).then(|| count + 1);
+        if self.possible_executions.fetch_update(Ordering::AcqRel, Ordering::Acquire, increment).is_err() {
+            let message = "call rejected: a layer passed it on after it had failed";
+            return Err(Status::with_code(Code::Cancelled, Reason::Unspecified, Executed::No, message));
+        }
         let result = call.await;
         if matches!(&result, Err(status) if status.executed() == Executed::No) {
             self.possible_executions.fetch_sub(1, Ordering::AcqRel);
@@ -48,10 +55,22 @@ impl ExecutionTracker {
         result
     }
 
+    /// Returns the final status of a call. If it has [`Executed::No`], the call cannot run any more, even if a layer has moved
+    /// it to another task.
+    pub(super) fn finish(&self, status: Status) -> Status {
+        if status.executed() != Executed::No {
+            return status;
+        }
+        match self.possible_executions.compare_exchange(0, REJECTED, Ordering::AcqRel, Ordering::Acquire) {
+            Ok(_) => status,
+            Err(_) => status.with_executed(Executed::Unknown),
+        }
+    }
+
     /// Returns whether the call ran, if no response has arrived.
     pub(super) fn executed(&self) -> Executed {
         match self.possible_executions.load(Ordering::Acquire) {
-            0 => Executed::No,
+            0 | REJECTED => Executed::No,
             _ => Executed::Unknown,
         }
     }

@@ -106,12 +106,13 @@ where
         let request = ClientRequest::new(request, &self.default_options);
         let (tracker, deadline) = (request.tracker.clone(), request.deadline());
         let response = ready_and_call(self.service.clone(), request, &tracker);
-        match deadline {
+        let result = match deadline {
             None => response.await,
             Some(deadline) => tokio::time::timeout_at(deadline, response)
                 .await
                 .unwrap_or_else(|_| Err(deadline_exceeded(&tracker))),
-        }
+        };
+        result.map_err(|status| tracker.finish(status))
     }
 
     fn codec(&self) -> Codec {

@@ -88,7 +88,7 @@ impl Future for LayeredCall {
         if poll.is_ready() {
             *response = None;
         }
-        poll
+        poll.map_err(|status| tracker.finish(status))
     }
 }
 

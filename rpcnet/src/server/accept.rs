@@ -48,7 +48,7 @@ pub(super) struct AcceptLoop {
 impl AcceptLoop {
     pub(super) fn new(listener: Box<dyn Listener>, router: Router, settings: ServerSettings) -> Self {
         let ServerSettings { connections_max, shutdown_timeout, .. } = settings;
-        let dispatcher = RequestDispatcher::new(router, settings);
+        let dispatcher = RequestDispatcher::new(router, settings, Instant::now().into_std());
         let (tasks, connections) = (JoinSet::new(), BTreeMap::new());
         let table = ConnectionTable::new(connections_max);
         Self { listener, dispatcher, shutdown_timeout, tasks, connections, table }

@@ -8,7 +8,6 @@ use super::{
     accept::AcceptLoop,
     access::AccessRule,
     admission::ServerLoad,
-    dispatcher::RequestDispatcher,
     drain::{ServerHandle, ShutdownSignal},
     handler::untyped_handler,
     router::{DuplicateMethod, Router},
@@ -479,7 +478,7 @@ impl ServerBuilder {
     /// Returns the same errors as [`bind`](Self::bind), except [`BindError::Listen`].
     pub fn in_process(self) -> Result<InProcessChannel, BindError> {
         let router = apply_access_rules(self.router, self.access_rules)?;
-        Ok(InProcessChannel::from_dispatcher(RequestDispatcher::new(router, self.settings)))
+        Ok(InProcessChannel::from_router(router, self.settings))
     }
 
     /// Binds the server to an address: `host:port`, or `unix:` and a path. With port 0 the system chooses a free port.

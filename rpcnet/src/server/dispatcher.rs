@@ -83,9 +83,9 @@ impl StartedCall {
 }
 
 impl RequestDispatcher {
-    pub(crate) fn new(router: Router, settings: ServerSettings) -> Arc<Self> {
+    pub(crate) fn new(router: Router, settings: ServerSettings, started_at: std::time::Instant) -> Arc<Self> {
         router.resolve_access_rules();
-        let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), now());
+        let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
         settings.keyed_gauge.set_cache(&cache);
         let ids = ServerIds { process: Uuid::new_v4(), records: cache.records_id() };
         Arc::new(Self {

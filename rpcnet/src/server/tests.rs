@@ -59,7 +59,8 @@ impl AsyncWrite for FloodingStream {
 #[tokio::test(start_paused = true)]
 async fn each_poll_reads_a_bounded_part_of_a_flood() {
     let bytes_sent = Arc::new(AtomicUsize::new(0));
-    let dispatcher = RequestDispatcher::new(Router::default(), ServerSettings::default());
+    let dispatcher =
+        RequestDispatcher::new(Router::default(), ServerSettings::default(), std::time::Instant::now());
     let flood = Box::new(FloodingStream { bytes_sent: Arc::clone(&bytes_sent) });
     let (_handle, serve) = ConnectionHandle::start(
         AcceptedConnection::new(flood, Peer::Process { pid: None, uid: None }),

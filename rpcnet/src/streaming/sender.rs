@@ -8,7 +8,7 @@ use std::{
 
 use futures_core::Stream;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::Streaming;
 use crate::status::{Executed, Reason, Status};
@@ -83,7 +83,7 @@ impl<T> StreamSender<T> {
 }
 
 pub(super) fn channel<T: Send + 'static>(capacity: usize) -> (StreamSender<T>, Streaming<T>) {
-    let (sender, receiver) = mpsc::channel(capacity.max(1));
+    let (sender, receiver) = mpsc::channel(capacity.clamp(1, Semaphore::MAX_PERMITS));
     let message = "the stream's sender was dropped before `finish`";
     let end = Arc::new(Mutex::new(Err(Status::new(Reason::StreamAborted, Executed::Yes, message))));
     let stream = ChannelStream { receiver, end: Arc::clone(&end) };

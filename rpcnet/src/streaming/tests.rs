@@ -69,3 +69,13 @@ async fn drops_the_source_at_the_end_of_the_stream() {
     assert!(stream.next().await.is_some() && stream.next().await.is_none());
     assert_eq!(std::sync::Arc::strong_count(&resource), 1);
 }
+
+#[tokio::test]
+async fn channel_accepts_zero_and_the_maximum_as_capacity() {
+    for capacity in [0, usize::MAX] {
+        let (sender, stream) = Streaming::channel(capacity);
+        sender.send(1).await.unwrap();
+        sender.finish();
+        assert_eq!(read_all(stream).await, (vec![1], None));
+    }
+}

@@ -3,6 +3,7 @@
 mod auth;
 mod client;
 mod server;
+mod spawning;
 mod streams;
 mod trace;
 

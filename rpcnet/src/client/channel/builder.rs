@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use uuid::Uuid;
+
 use super::{
     super::{
         connect::{ConnectError, Connector},
@@ -47,6 +49,7 @@ pub struct ChannelBuilder {
     connector: Connector,
     connections: NonZeroUsize,
     options: CallOptions,
+    request_ids: Option<Arc<RequestIdTracker<Uuid>>>,
 }
 
 /// The maximum of [`ChannelBuilder::connections`]. More would not use more cores, but memory at both ends.
@@ -61,7 +64,7 @@ impl ChannelBuilder {
             limits: Limits::default(),
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
         };
-        Self { connector, connections: NonZeroUsize::MIN, options: CallOptions::new() }
+        Self { connector, connections: NonZeroUsize::MIN, options: CallOptions::new(), request_ids: None }
     }
 
     /// Sets the transport, for example TLS or QUIC.
@@ -130,6 +133,15 @@ impl ChannelBuilder {
         self
     }
 
+    /// Sets the tracker of the keyed calls that were sent. By default, each channel has its own.
+    ///
+    /// Share one between the channels to all servers of a service. A retry over another channel is then rejected if its server
+    /// cannot know whether the call ran.
+    pub fn request_ids(mut self, tracker: Arc<RequestIdTracker<Uuid>>) -> Self {
+        self.request_ids = Some(tracker);
+        self
+    }
+
     /// Creates a channel that connects when the first call is made.
     #[must_use]
     pub fn connect_lazy(self) -> Channel {
@@ -142,7 +154,7 @@ impl ChannelBuilder {
             codec,
             connections,
             next_index: AtomicUsize::new(0),
-            request_ids: RequestIdTracker::new(),
+            request_ids: self.request_ids.unwrap_or_default(),
         };
         Channel { inner: Arc::new(inner), options: self.options }
     }

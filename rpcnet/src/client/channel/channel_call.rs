@@ -178,7 +178,7 @@ impl ChannelCall<'_> {
         let mut head =
             self.request.head(self.deadline.map(|deadline| deadline.saturating_duration_since(now)));
         if head.request_id.is_some() {
-            head.retry = build_retry_head(self.record_attempt(now, &connection), now);
+            head.retry = self.record_attempt(now, &connection);
         }
         self.is_in_other_runtime = connection.is_in_other_runtime();
         let result = connection.start_call(now, &mut head, &self.request.payload, cx.waker());
@@ -199,24 +199,34 @@ impl ChannelCall<'_> {
     ///
     /// Several servers can share an address, and a restarted server has lost its records unless it has a store. So an
     /// attempt belongs to the records of the server that the connection leads to, not to the address.
-    fn record_attempt(&mut self, now: Instant, connection: &ClientConnection) -> Option<PriorAttempt> {
+    fn record_attempt(&mut self, now: Instant, connection: &ClientConnection) -> Option<Box<RetryHead>> {
         let id = self.request.request_id?;
         let records = connection.server_ids().records;
-        let own = self.channel.inner.request_ids.record_attempt(now.into_std(), id, records, None);
+        let own = self.channel.inner.request_ids.record_attempt(
+            now.into_std(),
+            self.request.tracking_id()?,
+            records,
+            None,
+        );
         self.is_first_attempt = own.is_none();
         // It is not known where another client has sent the call. A client of one address assumes that it was the same server.
         let declared = self.request.options.get_first_sent_at();
         let declared =
             declared.map(|first_sent_at| PriorAttempt { first_sent_at, sent_to_other_target: false });
         // A client of several servers has added its attempts at the others.
-        let prior = PriorAttempt::merge(PriorAttempt::merge(own, declared), self.request.prior_attempt)?;
+        let prior = PriorAttempt::merge(PriorAttempt::merge(own, declared), self.request.prior_attempt);
+        let mut retry = build_retry_head(prior, now)?;
+        if own.is_some_and(|own| own.sent_to_other_target) {
+            // A shared store accepts retries from other processes, but not if they are older than its records.
+            retry.first_attempt_age = Duration::MAX;
+        }
         trace!(address = %self.channel.address(), method = %self.request.name, request_id = %id, "retrying keyed call");
-        Some(prior)
+        Some(retry)
     }
 
     /// Records that the attempt certainly did not run.
     fn forget_attempt(&mut self) {
-        if let Some(id) = self.request.request_id
+        if let Some(id) = self.request.tracking_id()
             && std::mem::take(&mut self.is_first_attempt)
         {
             self.channel.inner.request_ids.forget(id);
