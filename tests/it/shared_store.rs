@@ -213,13 +213,16 @@ async fn only_a_shared_store_prevents_duplicates_of_another_client_after_workers
 #[tokio::test(start_paused = true)]
 async fn each_worker_warns_once_if_it_records_keyed_calls_in_memory() {
     let warnings = WarningRecorder::default();
+    // With only one subscriber, `tracing` would disable the warning if another test reaches it first.
+    let _second_subscriber = tracing::Dispatch::new(WarningRecorder::default());
     let _guard = tracing::subscriber::set_default(warnings.clone());
     for (store, expected) in [(Some(Arc::default()), 0), (None, 3)] {
         let payments = PaymentsCluster::with_store(store).await;
         for id in 1..=40 {
             payments.client.charge(Uuid::from_u128(id), 0).await.unwrap();
         }
-        assert_eq!(warnings.0.lock().len(), expected, "{:?}", warnings.0.lock());
+        let logged = warnings.0.lock();
+        assert_eq!(logged.len(), expected, "{logged:?}");
     }
     assert!(warnings.0.lock()[0].contains("ServerBuilder::store"));
 }

@@ -11,12 +11,16 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
 
 use super::{connection::ClientConnection, response::ResponseKind};
 use crate::{
     codec::Codec,
     descriptor::MethodId,
+    driver::streams::ConnectionRef,
     transport::Address,
     wire::{CallHead, Connection, ConnectionOutput, Limits, Role},
 };
@@ -24,7 +28,7 @@ use crate::{
 /// The server's end of a connection.
 struct ScriptedServer {
     connection: Connection,
-    stream: DuplexStream,
+    stream: TcpStream,
     received: BytesMut,
 }
 
@@ -45,8 +49,12 @@ impl ScriptedServer {
     }
 }
 
-fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
-    let (client, server) = tokio::io::duplex(1 << 20);
+/// Uses TCP, because a socket reports received data only after the runtime has polled it.
+async fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (server, _) = listener.accept().await.unwrap();
+    server.set_nodelay(true).unwrap();
     let address = Address::from("10.0.0.1:80");
     let limits = Limits::default();
     let client = ClientConnection::start(Box::new(client), address, Codec::Bincode, limits);
@@ -54,14 +62,14 @@ fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
     (client, ScriptedServer { connection, stream: server, received: BytesMut::new() })
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was_busy() {
-    let (client, mut server) = connect();
+    let (client, mut server) = connect().await;
     server.read().await;
     poll_fn(|cx| client.poll_handshake(cx)).await.unwrap();
     let mut head = CallHead {
         method: MethodId::from_name("echo"),
-        timeout: Some(Duration::from_secs(1)),
+        timeout: Some(Duration::from_secs(60)),
         fingerprint: 0,
         request_id: None,
         retry: None,
@@ -70,6 +78,7 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
         streaming: false,
         items_follow: false,
     };
+    let other_caller = Arc::clone(&client);
     let response = tokio::spawn(async move {
         let mut client = Some(client);
         let now = tokio::time::Instant::now();
@@ -82,7 +91,10 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
     let [ConnectionOutput::CallReceived(call)] = &outputs[..] else { panic!("{outputs:?}") };
     server.connection.send_response(call.id, Ok((ResponseKind::Ok, "hello".into())), false);
     server.write().await;
+    tokio::time::pause();
     // The clock advances without a chance for the client to run.
-    let _ = poll_fn(|cx| Poll::Ready(pin!(tokio::time::advance(Duration::from_secs(5))).poll(cx))).await;
+    let _ = poll_fn(|cx| Poll::Ready(pin!(tokio::time::advance(Duration::from_secs(120))).poll(cx))).await;
+    // Another caller wakes the driver before the runtime polls the sockets.
+    other_caller.shared().wake_driver();
     assert_eq!(response.await.unwrap().unwrap().payload, "hello");
 }

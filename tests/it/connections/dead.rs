@@ -22,8 +22,11 @@ async fn connected_client() -> (TestServer, Gateway, BenchClient) {
 #[tokio::test(start_paused = true)]
 async fn the_call_after_a_timeout_uses_a_new_connection() {
     let (_server, gateway, bench) = connected_client().await;
+    wait_for_delivery().await;
     gateway.drop_connection_state();
-    let error = bench.echo("lost".into()).await.unwrap_err();
+    // Shorter than the keepalive interval, so that only the timeout can cause the ping.
+    let impatient = bench.with(CallOptions::new().timeout(Duration::from_secs(1)));
+    let error = impatient.echo("lost".into()).await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::DeadlineExceeded));
     let start = Instant::now();
     assert_eq!(bench.echo("next".into()).await.unwrap(), "next");

@@ -96,7 +96,8 @@ async fn retry_of_a_call_that_ran_after_the_backup_is_rejected() {
     begin_execution(&cache_over(&store), &keyed_call(3, b"")).await.finish(Ok(response(3))).await;
     drop(store);
     std::fs::copy(temp_dir.0.join("backup"), temp_dir.0.join("records.redb")).expect("cannot copy the file");
-    tokio::time::advance(Duration::from_secs(5)).await;
+    // Shorter than the store had been open at the backup, so that the retry is not rejected for its age alone.
+    tokio::time::advance(Duration::from_secs(1)).await;
 
     let store = temp_dir.open_store().expect("the restored file");
     store.mark_restored().expect("the disk is writable");
