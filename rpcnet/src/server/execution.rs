@@ -158,7 +158,7 @@ impl ItemSource<Bytes> for ResponseItems {
         let poll = self.run_in_context(|items| Pin::new(items).poll_next(cx));
         let poll = poll.unwrap_or_else(|status| Poll::Ready(Some(Err(status))));
         self.ended = !matches!(poll, Poll::Pending | Poll::Ready(Some(Ok(_))));
-        poll
+        poll.map_err(as_executed)
     }
 
     fn poll_fill(
@@ -170,7 +170,7 @@ impl ItemSource<Bytes> for ResponseItems {
         let poll = self.run_in_context(|items| items.poll_fill(cx, queue, bytes));
         let poll = poll.unwrap_or_else(|status| Poll::Ready(Some(Err(status))));
         self.ended = matches!(poll, Poll::Ready(Some(_)));
-        poll
+        poll.map_err(as_executed)
     }
 }
 
@@ -180,6 +180,11 @@ impl Drop for ResponseItems {
             self.context.cancel();
         }
     }
+}
+
+/// Corrects the error of a response stream, which can come from another call that did not run. This method has run.
+fn as_executed(status: Status) -> Status {
+    if status.executed() == Executed::No { status.with_executed(Executed::Yes) } else { status }
 }
 
 fn panicked_status(route: &Route, panic: Box<dyn Any + Send>) -> Status {

@@ -198,10 +198,12 @@ impl Outbox {
     /// Moves the bytes of the next write into `out`, which must be empty. Returns false if there is nothing to send.
     pub(crate) fn take_next_write(&mut self, out: &mut BytesMut) -> bool {
         debug_assert!(out.is_empty(), "the previous write is complete");
-        while self.ready_frames.len() < WRITE_BYTES_TARGET
-            && let Some(pending) = self.pending_data.pop_front()
-        {
+        // At least one frame, because streams can fill every write.
+        while let Some(pending) = self.pending_data.pop_front() {
             self.send_next_fragment(pending);
+            if self.ready_frames.len() >= WRITE_BYTES_TARGET {
+                break;
+            }
         }
         self.taken_total = self.queued_total;
         std::mem::swap(&mut self.ready_frames, out);

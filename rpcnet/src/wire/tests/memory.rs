@@ -98,3 +98,15 @@ fn unread_items_count_towards_the_limits_of_connection_and_server() {
         assert_eq!(memory.used(), 0);
     }
 }
+
+#[test]
+fn a_full_outbox_does_not_turn_a_rejection_into_an_executed_call() {
+    let mut pair =
+        connect(&ServerMemory::new(usize::MAX), Limits { queued_bytes_max: 100, ..Limits::default() });
+    let [first, second] = [(); 2].map(|()| send(&mut pair, 0).unwrap());
+    pair.respond(&first, vec![0; 1000]);
+    let rejected = Status::new(Reason::PermissionDenied, Executed::No, "denied");
+    pair.server.connection.send_response(second.id, Err(rejected), false);
+    pair.exchange();
+    assert_eq!(failure_reason(&pair.client.take_responses()[1].1), (Reason::PermissionDenied, Executed::No));
+}

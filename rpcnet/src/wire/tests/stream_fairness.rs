@@ -69,6 +69,22 @@ fn a_stream_continues_between_large_responses() {
     assert!(items.is_empty(), "no item was sent in {writes} writes with {sent_bytes} bytes");
 }
 
+#[test]
+fn a_large_call_continues_while_streams_fill_each_write() {
+    let mut pair = ConnectionPair::new();
+    let ids: Vec<_> = (0..8).map(|_| open_streaming_call(&mut pair, vec![])).collect();
+    let large = pair.open_call(vec![0; 200_000]);
+    for writers in ids.chunks(2) {
+        for id in writers {
+            pair.client
+                .connection
+                .write_items(*id, &mut ItemQueue::from_iter([Bytes::from(vec![0; 200_000])]));
+        }
+        pair.client.connection.poll_transmit(&mut BytesMut::new());
+    }
+    assert!(!pair.client.connection.outbox.has_pending_data(large));
+}
+
 /// A small CREDIT frame must not cause a copy of an entire item for each stream.
 #[test]
 fn credit_does_not_overfill_the_outbox() {
