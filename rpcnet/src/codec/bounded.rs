@@ -47,6 +47,25 @@ pub(super) struct FieldReads {
     pub(super) count: usize,
 }
 
+thread_local! {
+    /// The memory of the values that this thread has decoded, in bytes. Wraps around.
+    static DECODED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Also returns the memory of the lists, maps and boxes that `decode` has decoded, in bytes.
+#[inline]
+pub(crate) fn measure_decoded<T>(decode: impl FnOnce() -> T) -> (T, usize) {
+    let before = DECODED_BYTES.get();
+    (decode(), DECODED_BYTES.get().wrapping_sub(before))
+}
+
+impl Drop for DecodeBudget {
+    fn drop(&mut self) {
+        let used = Self::memory_max(self.message_len) - self.memory_left.get();
+        DECODED_BYTES.set(DECODED_BYTES.get().wrapping_add(used));
+    }
+}
+
 /// A limit that a message has exceeded.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 enum BudgetExceeded {
@@ -72,10 +91,14 @@ impl DecodeBudget {
     /// The memory that the value of any message may take, so that short lists can contain large elements.
     const MEMORY_MIN: usize = 1 << 20;
 
+    fn memory_max(message_len: usize) -> usize {
+        message_len.saturating_mul(Self::MEMORY_PER_BYTE).saturating_add(Self::MEMORY_MIN)
+    }
+
     pub(super) fn for_message_len(message_len: usize) -> Self {
         // Fields also count as elements, and a byte can be inside at most `NESTING_DEPTH_MAX` of them.
         let elements = message_len.saturating_mul(NESTING_DEPTH_MAX).saturating_add(Self::ELEMENTS_MIN);
-        let memory = message_len.saturating_mul(Self::MEMORY_PER_BYTE).saturating_add(Self::MEMORY_MIN);
+        let memory = Self::memory_max(message_len);
         Self {
             message_len,
             elements_left: Cell::new(elements),
@@ -90,12 +113,13 @@ impl DecodeBudget {
     }
 
     /// Also records the fields that are read.
-    pub(super) fn with_field_reads(self) -> Self {
-        Self { field_reads: Some(RefCell::default()), ..self }
+    pub(super) fn with_field_reads(mut self) -> Self {
+        self.field_reads = Some(RefCell::default());
+        self
     }
 
     pub(super) fn into_field_reads(self) -> Vec<FieldReads> {
-        self.field_reads.map(RefCell::into_inner).unwrap_or_default()
+        self.field_reads.as_ref().map(RefCell::take).unwrap_or_default()
     }
 
     /// Returns the exceeded limit as an error, or `error()` if no limit was exceeded.

@@ -15,6 +15,12 @@ const CALL_OVERHEAD_BYTES: usize = 1 << 10;
 /// [`Limits::buffered_bytes_max`], so that they never wait for large ones. [`Limits::calls_max`] limits them.
 pub(super) const SMALL_CALL_BYTES_MAX: usize = 4 << 10;
 
+/// The memory of a decoded pair of metadata besides its text: two allocations and an entry in a map.
+pub(super) const METADATA_PAIR_BYTES: usize = 128;
+
+/// The use of the server's memory above which it rejects large calls, in eighths.
+const LARGE_CALLS_EIGHTHS: usize = 6;
+
 /// Returns the number of bytes with which a call counts. Part of the protocol.
 pub(super) fn call_size(head_len: usize, payload_len: usize) -> usize {
     CALL_OVERHEAD_BYTES + head_len + payload_len
@@ -54,7 +60,7 @@ impl ConnectionMemory {
         };
         let windows = (limits.streams_max as usize).saturating_mul(limits.stream_window as usize);
         Self {
-            large_calls: budget(limits.buffered_bytes_max, 6),
+            large_calls: budget(limits.buffered_bytes_max, LARGE_CALLS_EIGHTHS),
             items: budget(limits.buffered_bytes_max.saturating_add(windows), 7),
             small_calls: budget(usize::MAX, 8),
         }
@@ -76,11 +82,13 @@ pub(super) struct MemoryBudget {
 pub(crate) struct Reservation {
     budget: Option<Arc<MemoryBudget>>,
     bytes: usize,
+    /// Counts only towards the server, because a client has to compute the use of its connection itself.
+    decoded_bytes: usize,
 }
 
 impl Reservation {
     pub(super) fn new(budget: &Arc<MemoryBudget>) -> Self {
-        Self { budget: Some(Arc::clone(budget)), bytes: 0 }
+        Self { budget: Some(Arc::clone(budget)), bytes: 0, decoded_bytes: 0 }
     }
 
     /// Reserves more bytes. The only user of a budget can exceed it, so that each message within
@@ -103,6 +111,26 @@ impl Reservation {
         Err(status)
     }
 
+    /// Reserves the memory that decoded data takes in addition to its encoded form. A call that is no longer small with it cannot
+    /// use the reserve of small calls.
+    pub(crate) fn grow_decoded(&mut self, bytes: usize) -> Result<(), Status> {
+        let Some(budget) = self.budget.as_ref().filter(|_| bytes > 0) else { return Ok(()) };
+        let (server, own) = (&budget.server, self.bytes + self.decoded_bytes);
+        let max = if own + bytes <= SMALL_CALL_BYTES_MAX {
+            budget.server_max
+        } else {
+            server.max / 8 * LARGE_CALLS_EIGHTHS
+        };
+        // A rejected amount can be large. If it counted even for a moment, other calls would be rejected too.
+        let add = |used| (used <= own || used + bytes <= max).then_some(used + bytes);
+        server
+            .used
+            .fetch_update(Relaxed, Relaxed, add)
+            .map_err(|used| overloaded(used, "all clients", "ServerBuilder::request_bytes_max"))?;
+        self.decoded_bytes += bytes;
+        Ok(())
+    }
+
     /// Releases a part of the reserved bytes.
     #[inline]
     pub(super) fn shrink(&mut self, bytes: usize) {
@@ -117,6 +145,11 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink(self.bytes);
+        if self.decoded_bytes > 0
+            && let Some(budget) = &self.budget
+        {
+            budget.server.used.fetch_sub(self.decoded_bytes, Relaxed);
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
     frame::{Frame, FrameKind, flags},
     head::CallHead,
     limits::{Limits, too_many_streams},
-    memory::{ConnectionMemory, Reservation, SMALL_CALL_BYTES_MAX, call_size},
+    memory::{ConnectionMemory, METADATA_PAIR_BYTES, Reservation, SMALL_CALL_BYTES_MAX, call_size},
     output::{CloseReason, IncomingCall},
     stream_id::StreamId,
 };
@@ -124,8 +124,8 @@ impl InboundCalls {
             self.slots_used = self.slots_used.max(self.slots.len());
         }
         self.live_count += 1;
-        let checked =
-            decode_call_head(frame, admit).and_then(|head| Ok((self.check_limits(frame, limits)?, head)));
+        let checked = decode_call_head(frame, admit)
+            .and_then(|head| Ok((self.check_limits(frame, &head, limits)?, head)));
         let (memory, head) = match checked {
             Ok(checked) => checked,
             Err(status) => return Ok(self.reject_call(id, end, status)),
@@ -341,7 +341,12 @@ impl InboundCalls {
     }
 
     /// Checks the first frame of a call against the limits, and reserves memory for it.
-    fn check_limits(&self, frame: &Frame<'_>, limits: &Limits) -> Result<Reservation, Status> {
+    fn check_limits(
+        &self,
+        frame: &Frame<'_>,
+        head: &CallHead,
+        limits: &Limits,
+    ) -> Result<Reservation, Status> {
         if frame.header.has_flag(flags::STREAMING) && self.stream_count >= limits.streams_max {
             return Err(too_many_streams(self.stream_count));
         }
@@ -351,6 +356,9 @@ impl InboundCalls {
         let mut memory =
             Reservation::new(if is_small { &self.memory.small_calls } else { &self.memory.large_calls });
         memory.grow(size)?;
+        if let Some(metadata) = &head.metadata {
+            memory.grow_decoded(metadata.iter().count() * METADATA_PAIR_BYTES)?;
+        }
         Ok(memory)
     }
 
