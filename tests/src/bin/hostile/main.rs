@@ -25,7 +25,9 @@
 //! | `ignored-cancel`, `ignored-cancel-blocking`, `unread-answers` | `tests/it/hostile.rs`, `rpcnet/src/wire/tests/limits.rs` |
 //! | `cancelled-keyed` | `tests/it/hostile.rs`, `tests/it/idempotency.rs` |
 //! | `unanswered` | `rpcnet/src/wire/tests/limits.rs` |
-//! | `padded-arguments` | `rpcnet/src/server/handler.rs` |
+//! | `padded-arguments`, `waiting-in-layer`, `idle-after-burst` | `tests/alloc/buffers.rs` |
+//! | `large-arguments`, `large-arguments-spread` | `rpcnet/src/wire/tests/memory.rs` |
+//! | `decoded-arguments` | `tests/it/decoded_memory.rs` |
 //! | `half-open`, `slow-hello` | `rpcnet/src/wire/tests/peer_timeouts.rs` |
 //! | `out-of-files` | `tests/it/accept_errors.rs` |
 //! | `idle-connections` | `tests/it/hostile.rs`, `rpcnet/src/server/connection_table.rs` |

@@ -1,11 +1,16 @@
-//! The server process that is attacked. It uses the default limits, except for the number of connections and of request ids.
+//! The server process that is attacked. It uses the default limits, except for connections, request ids and request bytes.
 
 use std::{
     error::Error,
     io::{self, Read, Write},
+    task::{self, Poll},
 };
 
-use rpcnet::{CacheLimits, Identity, Metadata, layer::AuthorizeLayer, prelude::*};
+use rpcnet::{
+    CacheLimits, Identity, Metadata, Response, Status,
+    layer::{AuthorizeLayer, ResponseFuture, RouterService, ServerRequest},
+    prelude::*,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
@@ -18,6 +23,12 @@ pub(crate) const CONNECTIONS_MAX: usize = 800;
 
 /// A limit for the stored request ids that attackers can reach within a second.
 pub(crate) const REQUEST_IDS_MAX: usize = 40_000;
+
+/// A limit for the memory of requests that attackers can reach within a second.
+pub(crate) const REQUEST_BYTES_MAX: usize = 256 << 20;
+
+/// The method whose calls wait in a layer forever.
+pub(crate) const WAITING_METHOD: &str = "wait_in_layer";
 
 /// The metadata with which the well-behaved client authenticates itself.
 const TOKEN: (&str, &str) = ("authorization", "Bearer customer-token");
@@ -48,7 +59,10 @@ async fn serve(handlers: RunningHandlers) -> Result<(), Box<dyn Error>> {
     let server = Server::builder()
         .service(TargetServer::new(TargetHandler(handlers)))
         .register("hold_bytes", hold_bytes)
+        .register(WAITING_METHOD, hold_bytes)
         .layer(authenticate)
+        .layer(tower::layer::layer_fn(WaitService))
+        .request_bytes_max(REQUEST_BYTES_MAX)
         .cache_limits(cache_limits)
         .connections_max(CONNECTIONS_MAX)
         .bind("127.0.0.1:0")
@@ -56,6 +70,30 @@ async fn serve(handlers: RunningHandlers) -> Result<(), Box<dyn Error>> {
     writeln!(io::stdout(), "{}", server.local_addr())?;
     server.serve().await;
     Ok(())
+}
+
+/// Keeps the calls of [`WAITING_METHOD`] with their encoded arguments, like a concurrency limit that is reached.
+#[derive(Clone)]
+struct WaitService(RouterService);
+
+impl tower::Service<ServerRequest> for WaitService {
+    type Response = Response;
+    type Error = Status;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, cx: &mut task::Context<'_>) -> Poll<Result<(), Status>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: ServerRequest) -> ResponseFuture {
+        if request.method() != WAITING_METHOD {
+            return self.0.call(request);
+        }
+        Box::pin(async {
+            let _request = request;
+            std::future::pending().await
+        })
+    }
 }
 
 /// Returns the metadata that authenticates the well-behaved client.

@@ -35,6 +35,9 @@ pub(crate) trait Target {
     /// Returns the number of changes.
     async fn changes(&self, changes: Vec<Change>) -> rpcnet::Result<usize>;
 
+    /// Never returns and keeps its argument in memory.
+    async fn hold_changes(&self, changes: Vec<Change>) -> rpcnet::Result<usize>;
+
     /// Reserves something, once per request id. The well-behaved client calls this method too.
     async fn reserve(&self, request_id: Uuid) -> rpcnet::Result<()>;
 
@@ -115,6 +118,11 @@ impl Target for TargetHandler {
     }
 
     async fn changes(&self, changes: Vec<Change>) -> rpcnet::Result<usize> {
+        Ok(changes.len())
+    }
+
+    async fn hold_changes(&self, changes: Vec<Change>) -> rpcnet::Result<usize> {
+        std::future::pending::<()>().await;
         Ok(changes.len())
     }
 

@@ -14,7 +14,7 @@ use crate::{
 const BATCH_CALLS: u64 = 100;
 
 /// The memory of a running call: its slot, task, handler and arguments, each of a few hundred bytes.
-const CALL_MEMORY_BYTES: usize = 4 << 10;
+pub(super) const CALL_MEMORY_BYTES: usize = 4 << 10;
 
 /// The memory of a completed request in the idempotency cache.
 const RECORD_MEMORY_BYTES: usize = 512;
@@ -122,21 +122,23 @@ async fn unanswered(target: Target) -> io::Result<AttackProgress> {
     .await
 }
 
+async fn padded_arguments(target: Target) -> io::Result<AttackProgress> {
+    send_padded_calls(target, "hold_bytes", &[7; PADDED_ARGUMENT_BYTES]).await
+}
+
 /// Sends arguments with padding. The server must copy each argument, because a slice of the read buffer would keep the whole
 /// buffer in memory.
-async fn padded_arguments(target: Target) -> io::Result<AttackProgress> {
+pub(super) async fn send_padded_calls(
+    target: Target,
+    method: &str,
+    arguments: &[u8],
+) -> io::Result<AttackProgress> {
     let mut connection = RawConnection::connect(&target, ReadMode::All).await?;
     let mut bytes = Vec::new();
     let mut calls = 0;
     while calls < u64::from(server_limits().calls_max) && Instant::now() < target.deadline {
         bytes.clear();
-        frames::put_call(
-            &mut bytes,
-            "hold_bytes",
-            0,
-            frames::call_id(calls + 1, calls),
-            &[7; PADDED_ARGUMENT_BYTES],
-        );
+        frames::put_call(&mut bytes, method, 0, frames::call_id(calls + 1, calls), arguments);
         frames::put_padding(&mut bytes, READ_BYTES);
         connection.send(&bytes, target.deadline).await?;
         calls += 1;

@@ -4,6 +4,7 @@ mod calls;
 mod connections;
 mod control;
 mod lengths;
+mod memory;
 mod streams;
 
 use std::{future::Future, io, net::SocketAddr, pin::Pin, time::Duration};
@@ -97,8 +98,15 @@ fn server_limits() -> Limits {
 }
 
 pub(crate) fn all_attacks() -> Vec<Attack> {
-    [calls::attacks(), connections::attacks(), lengths::attacks(), streams::attacks(), control::attacks()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        calls::attacks(),
+        connections::attacks(),
+        lengths::attacks(),
+        memory::attacks(),
+        streams::attacks(),
+        control::attacks(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
