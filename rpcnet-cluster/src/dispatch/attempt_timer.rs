@@ -54,6 +54,8 @@ fn failure_outcome(status: &Status) -> AttemptOutcome {
         FailureClass::NotSent
         | FailureClass::AtCapacity
         | FailureClass::Draining
+        | FailureClass::MissingMethod
+        | FailureClass::Incompatible
         | FailureClass::ClientError => AttemptOutcome::Ignored,
     }
 }

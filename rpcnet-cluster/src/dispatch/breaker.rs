@@ -17,6 +17,7 @@
 use std::time::{Duration, Instant};
 
 use super::success_rate::SuccessRateWindow;
+use crate::balance::ejected_max;
 
 #[cfg(test)]
 mod tests;
@@ -361,7 +362,7 @@ fn jittered_backoff(base: Duration, exponent: u32, max: Duration, random: f64) -
 pub(crate) fn max_ejection_override(failing: &[bool], otherwise_ejected: &[bool]) -> Vec<usize> {
     let failing_indexes: Vec<usize> = (0..failing.len()).filter(|index| failing[*index]).collect();
     let has_available = (0..failing.len()).any(|index| !failing[index] && !otherwise_ejected[index]);
-    let ejected_max = (failing.len() / 3).max(1);
+    let ejected_max = ejected_max(failing.len());
     let ejected =
         if has_available { ejected_max } else { ejected_max.min(failing_indexes.len().saturating_sub(1)) };
     failing_indexes.into_iter().skip(ejected).collect()

@@ -36,11 +36,33 @@ pub(crate) struct EligibleEndpoints {
 
 /// Returns the workers that can get the first attempt of a call, as indexes into `statuses`.
 pub(crate) fn eligible_endpoints(statuses: &[EndpointStatus]) -> Vec<usize> {
-    eligible_after_attempts(statuses, &AttemptCounts::new()).indexes
+    eligible_after_attempts(statuses, &AttemptCounts::default()).indexes
 }
 
 /// The number of attempts of a call per worker.
-pub(crate) type AttemptCounts = BTreeMap<Instance, u32>;
+#[derive(Debug, Default)]
+pub(crate) struct AttemptCounts {
+    /// The worker of the first attempt. It is not in the map, so that a call without retries allocates no memory.
+    first: Option<Instance>,
+    further: BTreeMap<Instance, u32>,
+}
+
+impl AttemptCounts {
+    pub(crate) fn add(&mut self, instance: Instance) {
+        match self.first {
+            None => self.first = Some(instance),
+            Some(_) => *self.further.entry(instance).or_default() += 1,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
+
+    pub(crate) fn get(&self, instance: Instance) -> u32 {
+        u32::from(self.first == Some(instance)) + self.further.get(&instance).copied().unwrap_or(0)
+    }
+}
 
 /// Returns the workers that can get the next attempt of a call. The result is empty only if `statuses` is empty.
 ///
@@ -55,7 +77,7 @@ pub(crate) fn eligible_after_attempts(
 ) -> EligibleEndpoints {
     let mut indexes: Vec<usize> = (0..statuses.len()).collect();
     apply_panic_threshold(statuses, &mut indexes);
-    let attempts_of = |index: usize| attempts.get(&statuses[index].instance).copied().unwrap_or(0);
+    let attempts_of = |index: usize| attempts.get(statuses[index].instance);
     let fewest = indexes.iter().map(|index| attempts_of(*index)).min().unwrap_or(0);
     retain_if_any(&mut indexes, |index| attempts_of(index) == fewest);
     retain_if_any(&mut indexes, |index| !statuses[index].suspected);
@@ -150,8 +172,11 @@ mod tests {
             ("sb.", &[], &[2], false),
             ("be", &[1, 1], &[1], true),
         ];
-        for (marks, attempts, indexes, all_tried) in table {
-            let attempts = (0..).map(instance).zip(attempts.iter().copied()).collect();
+        for (marks, counts, indexes, all_tried) in table {
+            let mut attempts = AttemptCounts::default();
+            for (number, count) in (0..).zip(counts) {
+                (0..*count).for_each(|_| attempts.add(instance(number)));
+            }
             let expected = EligibleEndpoints { indexes: indexes.to_vec(), all_tried };
             assert_eq!(
                 eligible_after_attempts(&parse_statuses(marks), &attempts),

@@ -3,12 +3,14 @@
 //! Each process has one connection, which the first call opens and all calls share. There is no table of connections: the
 //! [`Worker`](crate::Worker) values of the registry and the running calls hold the endpoint, and the connection closes when
 //! the last of them is dropped. A worker that leaves the registry therefore keeps its connection until its calls have ended.
+//! In a large cluster, the registry also closes idle connections.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use rpcnet::{
-    Channel, ConnectError, Executed, Identity, Reason, RequestIdTracker, Status, transport::Transport,
+    Channel, ConnectError, Executed, Identity, MethodId, Reason, RequestIdTracker, Status,
+    transport::Transport,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -20,6 +22,7 @@ use super::{
     atomic_breaker_state::AtomicBreakerState,
     breaker::{BreakerCore, BreakerEpoch, BreakerOutcome},
     circuit_breaker::CircuitBreaker,
+    missing_methods::MissingMethods,
 };
 use crate::{
     balance::WorkerLoad,
@@ -66,6 +69,7 @@ impl EndpointFactory {
             channel,
             load: WorkerLoad::new(now()),
             breaker_state: AtomicBreakerState::new(&state.breaker),
+            missing_methods: MissingMethods::default(),
             state: Mutex::new(state),
             node_reports: self.node_reports.clone(),
         })
@@ -82,6 +86,7 @@ pub(crate) struct Endpoint {
     identity: Option<Box<str>>,
     channel: Channel,
     load: WorkerLoad,
+    missing_methods: MissingMethods,
     state: Mutex<EndpointState>,
     /// A copy of the breaker's state that calls can read without a lock.
     breaker_state: AtomicBreakerState,
@@ -230,9 +235,29 @@ impl Endpoint {
         self.state.lock().last_error = Some(error.to_string().into());
     }
 
+    /// Returns whether the current process of the worker has rejected the method as unknown.
+    pub(crate) fn lacks_method(&self, method: MethodId) -> bool {
+        self.missing_methods.rejected_by(method).is_some_and(|rejected_by| {
+            match self.channel.server_process_id() {
+                Some(process_id) => process_id == rejected_by,
+                // A restarted member gets a new endpoint. For a static list, only a new connection shows a restart.
+                None => self.instance.generation != Instance::UNKNOWN_GENERATION,
+            }
+        })
+    }
+
+    /// Records a lost connection or a missing method. `process_id` is that of the server when the call started.
+    pub(crate) fn handle_call_failed(&self, method: MethodId, process_id: Option<Uuid>, error: &Status) {
+        match (error.reason(), error.executed(), process_id) {
+            (Reason::ConnectionLost, _, _) => self.handle_connection_lost(error),
+            (Reason::UnknownMethod, Executed::No, Some(id)) => self.missing_methods.insert(method, id),
+            _ => {}
+        }
+    }
+
     /// Records that the connection was lost during a call. One call then reconnects, and the others are sent to other
     /// workers.
-    pub(crate) fn handle_connection_lost(&self, error: &Status) {
+    fn handle_connection_lost(&self, error: &Status) {
         let mut state = self.state.lock();
         state.last_error = Some(error.to_string().into());
         // Another call may already have reconnected, or this call is one of many that used the lost connection.
@@ -242,21 +267,21 @@ impl Endpoint {
         self.report_failure(&mut state);
     }
 
-    /// Returns whether the connection is open.
-    pub(crate) fn is_ready(&self) -> bool {
-        let connected = self.channel.is_connected();
-        if connected && self.breaker_state.epoch_if_closed().is_none() {
+    /// Returns the id of the server process if the connection is open.
+    pub(crate) fn connected_process(&self) -> Option<Uuid> {
+        let process_id = self.channel.server_process_id();
+        if process_id.is_some() && self.breaker_state.epoch_if_closed().is_none() {
             // The breaker does not know yet that the channel has reconnected by itself.
             self.update_breaker(&mut self.state.lock(), BreakerCore::handle_connected);
         }
-        connected
+        process_id
     }
 
     /// Waits until the connection is open, at most until `deadline`.
     ///
     /// All waiting calls share one connection attempt, which continues when a call is cancelled.
     pub(crate) async fn ready(self: &Arc<Self>, deadline: Instant) -> Result<(), Status> {
-        if self.is_ready() {
+        if self.connected_process().is_some() {
             return Ok(());
         }
         let mut result = self.connect_or_join()?;

@@ -120,6 +120,7 @@ impl FailedAttempts {
             GiveUpReason::StreamConsumed => {
                 "not retried: part of the request stream was already sent: ".into()
             }
+            GiveUpReason::MissingMethod => "no worker has the method: ".into(),
             GiveUpReason::AttemptsExhausted => format!("gave up after {attempts} attempts: "),
             GiveUpReason::BudgetExhausted => {
                 "not retried: this client already retries too many calls (retry_budget_exhausted): ".into()

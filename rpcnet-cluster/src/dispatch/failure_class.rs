@@ -14,10 +14,12 @@ use super::breaker::BreakerOutcome;
 /// | [`NotSent`](Self::NotSent) | connection refused, connect timeout | always, on another worker, without delay | no |
 /// | [`AtCapacity`](Self::AtCapacity) | too many calls on the connection | like `NotSent`, but until the deadline | no |
 /// | [`Draining`](Self::Draining) | the server shuts down | like `NotSent` | no |
+/// | [`MissingMethod`](Self::MissingMethod) | the worker has an older version | like `NotSent`, while a worker may have the method | no |
+/// | [`Incompatible`](Self::Incompatible) | the worker cannot decode the arguments | on workers that were not tried, unless the call is keyed | yes |
 /// | [`Rejected`](Self::Rejected) | overloaded, quorum lost | always, on another worker; the same worker only after its `retry_after` | yes |
 /// | [`Unknown`](Self::Unknown) | connection lost, attempt timed out | if it is safe: see [`retry_target`] | yes |
 /// | [`ServerError`](Self::ServerError) | the handler panicked | if it is safe: see [`retry_target`] | yes |
-/// | [`ClientError`](Self::ClientError) | unknown method, message too large, access denied | never | no |
+/// | [`ClientError`](Self::ClientError) | message too large, access denied | never | no |
 ///
 /// An error that the method itself returns is a response, not a failure.
 ///
@@ -28,6 +30,8 @@ pub(crate) enum FailureClass {
     NotSent,
     AtCapacity,
     Draining,
+    MissingMethod,
+    Incompatible,
     Rejected,
     Unknown,
     ServerError,
@@ -48,6 +52,12 @@ impl FailureClass {
                 Self::unknown_if_executed(status, FailureClass::Rejected)
             }
             Reason::Panicked => FailureClass::ServerError,
+            Reason::UnknownMethod if status.executed() == Executed::No => FailureClass::MissingMethod,
+            Reason::IncompatibleMethod | Reason::UndecodableArguments
+                if status.executed() == Executed::No =>
+            {
+                FailureClass::Incompatible
+            }
             Reason::UnknownMethod
             | Reason::UndecodableArguments
             | Reason::UndecodableResponse
@@ -95,14 +105,22 @@ impl FailureClass {
             | FailureClass::Draining
             | FailureClass::Rejected => BreakerOutcome::Ignored,
             FailureClass::Unknown | FailureClass::ServerError => BreakerOutcome::Failure,
-            FailureClass::ClientError => BreakerOutcome::Success,
+            FailureClass::MissingMethod | FailureClass::Incompatible | FailureClass::ClientError => {
+                BreakerOutcome::Success
+            }
         }
     }
 
     /// Returns whether the attempt reached a worker. Only then does it count as an attempt and does its retry use the retry
-    /// budget.
+    /// budget. A missing method does not count, because each worker rejects it only once.
     pub(crate) fn was_sent(self) -> bool {
-        !matches!(self, FailureClass::NotSent | FailureClass::AtCapacity | FailureClass::Draining)
+        !matches!(
+            self,
+            FailureClass::NotSent
+                | FailureClass::AtCapacity
+                | FailureClass::Draining
+                | FailureClass::MissingMethod
+        )
     }
 }
 
@@ -123,9 +141,13 @@ pub(crate) enum RetryTarget {
 /// the server has stored that its outcome is unknown.
 pub(crate) fn retry_target(class: FailureClass, idempotency: Idempotency) -> RetryTarget {
     match class {
+        // The worker may have run this request id for a client of another version.
+        FailureClass::Incompatible if idempotency == Idempotency::Keyed => RetryTarget::Never,
         FailureClass::NotSent
         | FailureClass::AtCapacity
         | FailureClass::Draining
+        | FailureClass::MissingMethod
+        | FailureClass::Incompatible
         | FailureClass::Rejected => RetryTarget::AnyWorker,
         FailureClass::Unknown | FailureClass::ServerError if idempotency.is_idempotent() => {
             RetryTarget::AnyWorker
@@ -167,8 +189,10 @@ mod tests {
             (Reason::Overloaded, YES, FailureClass::Unknown),
             (crate::reason::QUORUM_LOST, NO, FailureClass::Rejected),
             (Reason::Panicked, YES, FailureClass::ServerError),
-            (Reason::UnknownMethod, NO, FailureClass::ClientError),
-            (Reason::UndecodableArguments, NO, FailureClass::ClientError),
+            (Reason::UnknownMethod, NO, FailureClass::MissingMethod),
+            (Reason::UnknownMethod, YES, FailureClass::ClientError),
+            (Reason::IncompatibleMethod, NO, FailureClass::Incompatible),
+            (Reason::UndecodableArguments, NO, FailureClass::Incompatible),
             (Reason::UndecodableResponse, YES, FailureClass::ClientError),
             (Reason::Unencodable, YES, FailureClass::ClientError),
             (Reason::MessageTooLarge, NO, FailureClass::ClientError),
@@ -194,6 +218,8 @@ mod tests {
             (FailureClass::AtCapacity, [AnyWorker, AnyWorker, AnyWorker]),
             (FailureClass::Draining, [AnyWorker, AnyWorker, AnyWorker]),
             (FailureClass::Rejected, [AnyWorker, AnyWorker, AnyWorker]),
+            (FailureClass::MissingMethod, [AnyWorker, AnyWorker, AnyWorker]),
+            (FailureClass::Incompatible, [AnyWorker, AnyWorker, Never]),
             (FailureClass::Unknown, [Never, AnyWorker, SameInstance]),
             (FailureClass::ServerError, [Never, AnyWorker, Never]),
             (FailureClass::ClientError, [Never, Never, Never]),

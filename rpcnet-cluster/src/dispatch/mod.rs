@@ -5,7 +5,7 @@
 //! | module | decides |
 //! |---|---|
 //! | `failure_class` | whether a failed attempt can be retried, and on which worker |
-//! | `eligibility`, `selection`, `load_shedding` | which workers can get the call |
+//! | `eligibility`, `selection`, `load_shedding`, `missing_methods` | which workers can get the call |
 //! | `retry` with `backoff` and `retry_budget` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
 //! | `breaker` with `success_rate` | which workers are ejected |
@@ -13,13 +13,14 @@
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
 //! attempts, `attempt` sends one of them, and `endpoint` owns the connection to a worker. `attempt_timer` records the load
-//! of workers. `call_report`, `failed_attempts` and `span` describe what happened.
+//! of workers. `call_report`, `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
 
 mod atomic_breaker_state;
 mod attempt;
 mod attempt_timer;
 mod backoff;
 mod breaker;
+mod broadcast;
 mod call_report;
 mod circuit_breaker;
 mod eligibility;
@@ -29,6 +30,7 @@ mod failure_class;
 mod hedge;
 mod latency_histogram;
 mod load_shedding;
+mod missing_methods;
 mod race;
 mod replayable_body;
 mod resilient_call;
@@ -44,6 +46,7 @@ mod tests;
 mod throttle;
 
 pub use breaker::CircuitState;
+pub use broadcast::Broadcast;
 pub use call_report::{AttemptEnd, AttemptReport, CallReport};
 pub use circuit_breaker::{CircuitBreaker, CircuitBreakerBuilder, CircuitError};
 pub use failed_attempts::{FailedAttempt, FailedAttempts};

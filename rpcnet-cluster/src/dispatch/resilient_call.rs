@@ -20,7 +20,7 @@ use super::{
     span,
 };
 use crate::{
-    balance::{hash_key, pick_by_request_id},
+    balance::{PickScope, hash_key, pick_by_request_id},
     metrics,
     registry::{Snapshot, Worker},
 };
@@ -28,7 +28,7 @@ use crate::{
 /// A running call.
 pub(super) struct ResilientCall<'a> {
     pub(super) shared: &'a ClientShared,
-    pub(super) request: Request,
+    pub(super) request: &'a mut Request,
     started_at: Instant,
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
@@ -50,10 +50,20 @@ pub(super) struct StreamingParts {
     pub(super) deadline: Option<Instant>,
 }
 
-/// The error for a call if all available workers have reached `load_max`.
-pub(super) struct AllWorkersBusy {
-    worker_count: usize,
-    ejected_count: usize,
+/// The workers that can get the next attempt of a call.
+#[derive(Default)]
+pub(super) struct AvailableWorkers<'a> {
+    workers: Vec<&'a Worker>,
+    pub(super) statuses: Vec<EndpointStatus>,
+    is_subset: bool,
+}
+
+/// Why none of the matching workers can get a call.
+pub(super) enum Unavailable {
+    /// All workers that are not ejected have reached `load_max`.
+    Busy { worker_count: usize, ejected_count: usize },
+    /// All workers have rejected the method as unknown.
+    MissingMethod,
 }
 
 /// The next step of a call, with the selected worker.
@@ -65,9 +75,10 @@ enum CallStep {
 
 impl<'a> ResilientCall<'a> {
     /// Starts a call and its deadline.
+    #[inline]
     pub(super) fn new(
         shared: &'a ClientShared,
-        mut request: Request,
+        request: &'a mut Request,
         started_at: Instant,
         policy: &'a CallPolicy,
         report_builder: Option<&'a mut ReportBuilder>,
@@ -89,7 +100,7 @@ impl<'a> ResilientCall<'a> {
             .pin_to(first_target);
         shared.budget.lock().deposit(started_at.into_std());
         let failed_attempts = FailedAttempts::default();
-        let span = span::call_span(&request);
+        let span = span::call_span(request);
         Self {
             shared,
             request,
@@ -106,7 +117,7 @@ impl<'a> ResilientCall<'a> {
     }
 
     /// Runs the call to its end.
-    pub(super) async fn run(mut self) -> Result<Response, Status> {
+    pub(super) async fn run(&mut self) -> Result<Response, Status> {
         let mut now = self.started_at;
         loop {
             // Read for each step: the registry may have changed since the last one.
@@ -142,16 +153,23 @@ impl<'a> ResilientCall<'a> {
     }
 
     fn next_step(&mut self, now: std::time::Instant, snapshot: &Arc<Snapshot>) -> CallStep {
-        let indexes = self.shared.selection.worker_indexes(snapshot);
-        let (indexes, statuses) = match self.available_workers(now, snapshot, &indexes) {
-            Ok(available) => available,
-            Err(busy) => return CallStep::Fail(self.shed_error(busy)),
+        if let Some(worker) = self.pick_first_worker(now, snapshot) {
+            let deadline = Instant::from_std(self.schedule.attempt_deadline(now));
+            return CallStep::Attempt { endpoint: Arc::clone(worker.endpoint()), deadline };
+        }
+        let workers = match self.available_workers(now, snapshot) {
+            Ok(workers) => workers,
+            Err(Unavailable::Busy { worker_count, ejected_count }) => {
+                return CallStep::Fail(self.shed_error(worker_count, ejected_count));
+            }
+            Err(Unavailable::MissingMethod) => {
+                self.schedule.handle_method_missing();
+                AvailableWorkers::default()
+            }
         };
-        match self.schedule.next_decision(now, &statuses) {
-            RetryDecision::Attempt { indexes: candidates, deadline } => {
-                let candidates: Vec<_> =
-                    candidates.iter().map(|index| &snapshot.workers[indexes[*index]]).collect();
-                let endpoint = Arc::clone(self.pick_worker(now, &candidates).endpoint());
+        match self.schedule.next_decision(now, &workers.statuses) {
+            RetryDecision::Attempt { indexes, deadline } => {
+                let endpoint = self.pick_endpoint(now, &workers, &indexes);
                 CallStep::Attempt { endpoint, deadline: Instant::from_std(deadline) }
             }
             RetryDecision::Wait { until } => CallStep::Wait { until: Instant::from_std(until) },
@@ -159,42 +177,100 @@ impl<'a> ResilientCall<'a> {
         }
     }
 
-    /// Returns the workers below `load_max`, as indexes into the snapshot and with their status. Returns an error if at
-    /// least one worker is not ejected and all such workers have reached `load_max`.
-    ///
-    /// A keyed call gets all workers if any of them is below `load_max`, because only one worker may know the result of its
-    /// earlier attempt.
-    pub(super) fn available_workers(
+    /// Selects a healthy worker in constant time for a call that starts now. Returns `None` if the call needs a list of workers.
+    fn pick_first_worker<'w>(
         &self,
         now: std::time::Instant,
-        snapshot: &Snapshot,
-        indexes: &Arc<[usize]>,
-    ) -> Result<(Arc<[usize]>, Vec<EndpointStatus>), AllWorkersBusy> {
-        let statuses = endpoint_statuses(now, snapshot, indexes);
-        let Some(load_max) = self.policy.load_max else {
-            return Ok((Arc::clone(indexes), statuses));
-        };
-        let has_room = |index: &usize| {
-            let worker = &snapshot.workers[*index];
-            is_below_max_load(worker.in_flight(), worker.capacity, load_max)
-        };
-        let has_room: Vec<bool> = indexes.iter().map(has_room).collect();
-        let mut admitted = statuses.iter().zip(&has_room).filter(|(status, _)| !status.ejected).peekable();
-        if admitted.peek().is_some() && admitted.all(|(_, has_room)| !*has_room) {
-            let ejected_count = statuses.iter().filter(|status| status.ejected).count();
-            return Err(AllWorkersBusy { worker_count: indexes.len(), ejected_count });
+        snapshot: &'w Arc<Snapshot>,
+    ) -> Option<&'w Worker> {
+        if !self.schedule.can_start_first_attempt(now) || self.scope() != PickScope::Sample {
+            return None;
         }
-        if self.request.idempotency == Idempotency::Keyed {
-            return Ok((Arc::clone(indexes), statuses));
+        let is_suitable = |worker: &Worker| self.may_have_method(worker) && self.has_room(worker);
+        self.shared.selection.pick_by_sampling(now, snapshot, self.request.method, is_suitable)
+    }
+
+    fn scope(&self) -> PickScope {
+        match self.request.request_id {
+            // All clients must select the same worker for a request id.
+            Some(_) => PickScope::All,
+            None => self.shared.registry.balancer().scope(self.policy.affinity.is_some()),
         }
-        let workers = indexes.iter().zip(statuses).zip(has_room);
-        let available = workers.filter(|(_, has_room)| *has_room).map(|(worker, _)| worker);
-        let (indexes, statuses): (Vec<usize>, Vec<EndpointStatus>) = available.unzip();
-        Ok((indexes.into(), statuses))
+    }
+
+    fn may_have_method(&self, worker: &Worker) -> bool {
+        !worker.endpoint().lacks_method(self.request.method)
+    }
+
+    fn has_room(&self, worker: &Worker) -> bool {
+        self.policy
+            .load_max
+            .is_none_or(|load_max| is_below_max_load(worker.in_flight(), worker.capacity, load_max))
+    }
+
+    /// Returns the workers that may have the method and are below `load_max`. In a large cluster, returns a subset of those that
+    /// are healthy and untried, if there are any.
+    pub(super) fn available_workers<'w>(
+        &self,
+        now: std::time::Instant,
+        snapshot: &'w Arc<Snapshot>,
+    ) -> Result<AvailableWorkers<'w>, Unavailable> {
+        let (selection, worker_at) = (&self.shared.selection, |index: &usize| &snapshot.workers[*index]);
+        let is_suitable = |worker: &Worker| {
+            !self.schedule.has_tried(worker.instance())
+                && self.may_have_method(worker)
+                && self.has_room(worker)
+        };
+        if self.scope() != PickScope::All
+            && let Some(subset) = selection.subset_indexes(now, snapshot, is_suitable)
+        {
+            let workers: Vec<_> = subset.iter().map(worker_at).collect();
+            return Ok(AvailableWorkers {
+                statuses: endpoint_statuses(now, &workers),
+                workers,
+                is_subset: true,
+            });
+        }
+        let matching = selection.matching_indexes(now, snapshot);
+        let mut workers: Vec<_> = matching.iter().map(worker_at).collect();
+        workers.retain(|worker| self.may_have_method(worker));
+        if workers.is_empty() && !matching.is_empty() {
+            return Err(Unavailable::MissingMethod);
+        }
+        self.apply_load_max(AvailableWorkers {
+            statuses: endpoint_statuses(now, &workers),
+            workers,
+            is_subset: false,
+        })
+    }
+
+    /// Removes the workers that have reached `load_max`. Returns an error if at least one worker is not ejected and all such
+    /// workers have reached it.
+    ///
+    /// A keyed call keeps all workers if any of them is below `load_max`, because only one worker may know the result of its
+    /// earlier attempt.
+    fn apply_load_max<'w>(
+        &self,
+        mut available: AvailableWorkers<'w>,
+    ) -> Result<AvailableWorkers<'w>, Unavailable> {
+        if self.policy.load_max.is_none() {
+            return Ok(available);
+        }
+        let AvailableWorkers { workers, statuses, .. } = &available;
+        let (with_room, their_statuses): (Vec<&Worker>, Vec<EndpointStatus>) =
+            workers.iter().zip(statuses).filter(|(worker, _)| self.has_room(worker)).unzip();
+        let ejected_count = statuses.iter().filter(|status| status.ejected).count();
+        if ejected_count < workers.len() && their_statuses.iter().all(|status| status.ejected) {
+            return Err(Unavailable::Busy { worker_count: workers.len(), ejected_count });
+        }
+        if self.request.idempotency != Idempotency::Keyed {
+            (available.workers, available.statuses) = (with_room, their_statuses);
+        }
+        Ok(available)
     }
 
     /// Returns the error of a call that is not sent, or not retried, because all workers have reached `load_max`.
-    fn shed_error(&mut self, AllWorkersBusy { worker_count, ejected_count }: AllWorkersBusy) -> Status {
+    fn shed_error(&mut self, worker_count: usize, ejected_count: usize) -> Status {
         metrics::record_load_shed();
         let load_max = self.policy.load_max.unwrap_or_default();
         let failed = std::mem::take(&mut self.failed_attempts);
@@ -208,13 +284,21 @@ impl<'a> ResilientCall<'a> {
         Status::new(Reason::Overloaded, self.schedule.executed(), message).caused_by(failed)
     }
 
-    pub(super) fn pick_worker<'w>(&self, now: std::time::Instant, workers: &[&'w Worker]) -> &'w Worker {
-        let candidates: Vec<_> = workers.iter().map(|worker| worker.candidate(now)).collect();
+    /// Selects one of the available workers with these indexes.
+    pub(super) fn pick_endpoint(
+        &self,
+        now: std::time::Instant,
+        available: &AvailableWorkers<'_>,
+        indexes: &[usize],
+    ) -> Arc<Endpoint> {
+        let candidates: Vec<_> =
+            indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
         let picked = match (self.request.idempotency, self.request.request_id) {
             (Idempotency::Keyed, Some(id)) => pick_by_request_id(id, &candidates),
-            _ => self.shared.picker.lock().pick(&candidates, self.affinity_key()),
+            _ if available.is_subset => self.shared.selection.lock().picker.pick_in_subset(&candidates),
+            _ => self.shared.selection.lock().picker.pick(&candidates, self.affinity_key()),
         };
-        workers[picked]
+        Arc::clone(available.workers[indexes[picked]].endpoint())
     }
 
     /// Returns the key for load balancing: that of the client, or the hash of the request id.
@@ -234,6 +318,13 @@ impl<'a> ResilientCall<'a> {
         let failed = std::mem::take(&mut self.failed_attempts);
         if reason == GiveUpReason::DeadlineExceeded && now() >= self.schedule.deadline() {
             return failed.into_deadline_status(call, executed);
+        }
+        if reason == GiveUpReason::MissingMethod && failed.count() == 0 {
+            let message = format!(
+                "{call}: no worker has the method: each has rejected an earlier call; check its name and the selector, or \
+                 update the workers"
+            );
+            return Status::new(Reason::UnknownMethod, Executed::No, message);
         }
         let no_workers = || {
             Status::with_code(
@@ -279,14 +370,13 @@ pub(super) fn now() -> std::time::Instant {
 }
 
 /// Returns the status of each worker. At most a third of them stays ejected because of failed calls.
-fn endpoint_statuses(now: std::time::Instant, snapshot: &Snapshot, indexes: &[usize]) -> Vec<EndpointStatus> {
-    let status = |index: &usize| snapshot.workers[*index].endpoint_status(now);
-    let mut statuses: Vec<EndpointStatus> = indexes.iter().map(status).collect();
+fn endpoint_statuses(now: std::time::Instant, workers: &[&Worker]) -> Vec<EndpointStatus> {
+    let mut statuses: Vec<EndpointStatus> =
+        workers.iter().map(|worker| worker.endpoint_status(now)).collect();
     if statuses.iter().any(|status| status.ejected) {
-        let is_failing = |(index, status): (&usize, &EndpointStatus)| {
-            status.ejected && snapshot.workers[*index].endpoint().is_failing()
-        };
-        let failing: Vec<bool> = indexes.iter().zip(&statuses).map(is_failing).collect();
+        let is_failing =
+            |(worker, status): (&&Worker, &EndpointStatus)| status.ejected && worker.endpoint().is_failing();
+        let failing: Vec<bool> = workers.iter().zip(&statuses).map(is_failing).collect();
         let otherwise_ejected: Vec<bool> =
             statuses.iter().zip(&failing).map(|(status, failing)| status.ejected && !failing).collect();
         max_ejection_override(&failing, &otherwise_ejected)

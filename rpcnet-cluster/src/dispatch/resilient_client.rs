@@ -19,9 +19,9 @@ use super::{
     throttle::Throttle,
 };
 use crate::{
-    balance::{Picker, hash_key},
+    balance::hash_key,
     metrics,
-    registry::{Instance, SelectorError, WorkerRegistry},
+    registry::{Instance, Selector, SelectorError, WorkerRegistry},
 };
 
 /// A client that sends each call to one of the workers of a registry, and retries it on another worker where that is safe.
@@ -70,15 +70,20 @@ use crate::{
 /// |---|---|---|---|
 /// | the worker is unreachable or shuts down | another worker | another worker | another worker |
 /// | the worker rejected the call as overloaded | another worker | another worker | another worker |
+/// | the worker lacks the method | another worker | another worker | another worker |
+/// | the worker cannot decode the arguments | another worker | no retry | another worker |
 /// | the connection was lost or the attempt timed out | another worker | the same process | no retry: [`CallError::OutcomeUnknown`] |
 /// | the handler panicked | another worker | no retry | no retry |
-/// | the method returned an error, or the request is invalid | no retry | no retry | no retry |
+/// | the method returned an error, the request is too large, or access is denied | no retry | no retry | no retry |
 ///
 /// The first retry starts immediately if there is a worker that the call has not tried. Each further retry waits for a
 /// random time of up to 50 ms, doubled each time, at most 2 s. A worker is tried again only after all others.
 ///
 /// Over all calls, retries and hedges are limited to 20 % of the calls of the last 10 s, plus 3 per second. Above that
 /// limit, the client returns the error of the last attempt, and its message contains `retry_budget_exhausted`.
+///
+/// A worker that lacks a method gets no further calls to it until it restarts. Such attempts do not count against
+/// `attempts_max` or the limit for retries.
 ///
 /// A call with streams is retried only until the method has responded, and only if no item of the request stream was sent.
 /// If a stream breaks later, the program must decide where to continue.
@@ -96,13 +101,14 @@ use crate::{
 ///
 /// The client narrows down the workers in this order. All steps but the first two keep all workers if none would remain.
 ///
-/// 1. Workers that match the selector and are not [draining](crate::Worker::is_draining).
+/// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method.
 /// 2. Workers below [`load_max`](Self::load_max), if it is set. If there are none, the call fails with
 ///    [`Reason::Overloaded`].
 /// 3. Workers that are not ejected.
 /// 4. Workers that the call has tried least often.
 /// 5. Workers that are neither suspected by the cluster nor degraded.
-/// 6. The registry's [`Balancer`](crate::Balancer) selects one of them, or the request id if the call is keyed.
+/// 6. In a large cluster: the workers of the client's [subset](crate::Balancer::subset_size), unless the call is keyed.
+/// 7. The registry's [`Balancer`](crate::Balancer) selects one of them, or the request id if the call is keyed.
 ///
 /// A worker is ejected by its circuit breaker:
 ///
@@ -141,9 +147,9 @@ use crate::{
 ///   for successful calls.
 #[derive(Debug, Clone)]
 pub struct ResilientClient {
-    shared: Arc<ClientShared>,
-    options: CallOptions,
-    policy: CallPolicy,
+    pub(super) shared: Arc<ClientShared>,
+    pub(super) options: CallOptions,
+    pub(super) policy: CallPolicy,
     report_callback: Option<ReportCallback>,
 }
 
@@ -152,7 +158,6 @@ pub struct ResilientClient {
 pub(super) struct ClientShared {
     pub(super) registry: WorkerRegistry,
     pub(super) selection: WorkerSelection,
-    pub(super) picker: Mutex<Picker>,
     pub(super) budget: Mutex<Budget>,
     pub(super) hedging: Mutex<HedgeController>,
     pub(super) throttle: Mutex<Throttle>,
@@ -173,7 +178,7 @@ impl ResilientClient {
 
     /// Creates a client for all workers of the registry.
     pub fn new(registry: WorkerRegistry) -> Self {
-        let shared = ClientShared::new(registry, WorkerSelection::new(None), Resilience::default());
+        let shared = ClientShared::new(registry, None, Resilience::default());
         let (options, policy) = (CallOptions::new(), CallPolicy::default());
         Self { shared: Arc::new(shared), options, policy, report_callback: None }
     }
@@ -185,8 +190,7 @@ impl ResilientClient {
     ///
     /// Returns an error with the position of the first syntax error if the selector is invalid.
     pub fn select(&self, selector: &str) -> Result<Self, SelectorError> {
-        let selection = WorkerSelection::new(Some(selector.parse()?));
-        Ok(self.with_shared(selection, self.shared.settings))
+        Ok(self.with_shared(Some(selector.parse()?), self.shared.settings))
     }
 
     /// Sets how long a call waits while there is no worker or none can be reached, within the deadline of the call. Default:
@@ -251,7 +255,7 @@ impl ResilientClient {
     /// The returned client has its own retry budget, hedging budget and throttle.
     #[must_use]
     pub fn resilience(&self, settings: Resilience) -> Self {
-        self.with_shared(WorkerSelection::new(self.shared.selection.selector().cloned()), settings)
+        self.with_shared(self.shared.selection.selector().cloned(), settings)
     }
 
     /// Sets options for all calls, such as the timeout. Options that a call sets itself have priority.
@@ -321,10 +325,14 @@ impl ResilientClient {
         Self { report_callback: Some(ReportCallback(Arc::new(callback))), ..self.clone() }
     }
 
-    async fn run_with_report(&self, request: Request) -> (Result<Response, Status>, CallReport) {
+    async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
         let mut report_builder = ReportBuilder::new(&request);
-        let result = match self.start_call(request, Some(&mut report_builder)) {
-            Ok(call) => call.run().await,
+        let result = match self.admit_call(&mut request) {
+            Ok(now) => {
+                ResilientCall::new(&self.shared, &mut request, now, &self.policy, Some(&mut report_builder))
+                    .run()
+                    .await
+            }
             Err(status) => Err(status),
         };
         let report = report_builder.finish(result.as_ref().err());
@@ -341,18 +349,14 @@ impl ResilientClient {
         result
     }
 
-    /// Prepares a call, or rejects it if the client is throttled.
-    fn start_call<'a>(
-        &'a self,
-        mut request: Request,
-        report_builder: Option<&'a mut ReportBuilder>,
-    ) -> Result<ResilientCall<'a>, Status> {
+    /// Adds the options of the client to a call and returns its start time, or rejects it if the client is throttled.
+    fn admit_call(&self, request: &mut Request) -> Result<Instant, Status> {
         request.options = std::mem::take(&mut request.options).or(&self.options);
         let now = Instant::now();
         if !self.shared.throttle_admits(now) {
-            return Err(throttled_error(&request));
+            return Err(throttled_error(request));
         }
-        Ok(ResilientCall::new(&self.shared, request, now, &self.policy, report_builder))
+        Ok(now)
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {
@@ -366,22 +370,21 @@ impl ResilientClient {
         &self.shared.throttle
     }
 
-    fn with_shared(&self, selection: WorkerSelection, settings: Resilience) -> Self {
-        let shared = ClientShared::new(self.shared.registry.clone(), selection, settings);
+    fn with_shared(&self, selector: Option<Selector>, settings: Resilience) -> Self {
+        let shared = ClientShared::new(self.shared.registry.clone(), selector, settings);
         let shared = ClientShared { request_ids: Arc::clone(&self.shared.request_ids), ..shared };
         Self { shared: Arc::new(shared), ..self.clone() }
     }
 }
 
 impl ClientShared {
-    fn new(registry: WorkerRegistry, selection: WorkerSelection, settings: Resilience) -> Self {
-        let picker = Picker::new(registry.balancer(), fastrand::Rng::new());
+    fn new(registry: WorkerRegistry, selector: Option<Selector>, settings: Resilience) -> Self {
+        let selection = WorkerSelection::new(registry.clone(), selector);
         let now = Instant::now().into_std();
         let budget = Budget::new(now, settings.retry_ratio, settings.retries_per_second_min);
         Self {
             registry,
             selection,
-            picker: Mutex::new(picker),
             budget: Mutex::new(budget),
             hedging: Mutex::new(HedgeController::new()),
             throttle: Mutex::new(Throttle::new(now)),
@@ -405,11 +408,19 @@ fn throttled_error(request: &Request) -> Status {
 }
 
 impl CallInvoker for ResilientClient {
-    async fn invoke(&self, request: Request) -> Result<Response, Status> {
-        match &self.report_callback {
-            None => self.start_call(request, None)?.run().await,
-            // Boxed, because most clients have no callback.
-            Some(callback) => Box::pin(self.run_and_report(callback, request)).await,
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the future of an `async fn` would reserve memory for the request twice"
+    )]
+    #[inline]
+    fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
+        async move {
+            if let Some(callback) = &self.report_callback {
+                // Boxed, because most clients have no callback.
+                return Box::pin(self.run_and_report(callback, request)).await;
+            }
+            let now = self.admit_call(&mut request)?;
+            ResilientCall::new(&self.shared, &mut request, now, &self.policy, None).run().await
         }
     }
 

@@ -1,55 +1,171 @@
-//! The workers that match the selector of a client, cached per snapshot of the registry.
+//! The workers that match the selector of a client, and its subset of them. Cached per snapshot of the registry.
 
-use std::sync::{Arc, Weak};
+use std::{
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use rpcnet::MethodId;
 
-use crate::registry::{Selector, Snapshot};
+use crate::{
+    balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, needs_subset},
+    registry::{Selector, Snapshot, Worker, WorkerRegistry},
+};
 
-/// The selector of a client and its cached result.
+/// The selector of a client, and its state of load balancing.
 #[derive(Debug)]
-pub(crate) struct WorkerSelection {
+pub(super) struct WorkerSelection {
+    registry: WorkerRegistry,
     /// `None` selects all workers.
     selector: Option<Selector>,
-    cached: Mutex<CachedIndexes>,
+    state: Mutex<SelectionState>,
 }
 
-/// Indexes into the workers of a snapshot.
-///
-/// Holds only a weak reference, so that an idle client does not keep the connections to workers that have left.
-#[derive(Debug, Default)]
-struct CachedIndexes {
+/// All indexes refer to the workers of `snapshot`.
+#[derive(Debug)]
+pub(super) struct SelectionState {
+    /// A weak reference, so that an idle client does not keep the connections to workers that have left.
     snapshot: Weak<Snapshot>,
-    indexes: Arc<[usize]>,
+    /// The workers that match the selector and are not draining.
+    matching: Arc<[usize]>,
+    /// The order of the matching workers that are neither suspected nor degraded.
+    order: Arc<SubsetOrder>,
+    /// A recent subset, for first attempts.
+    subset: Subset,
+    /// For how many more picks, and until when, `subset` is used.
+    subset_lifetime: Option<(usize, Instant)>,
+    pub(super) picker: Picker,
+    pub(super) bursts: Bursts,
 }
 
 impl WorkerSelection {
-    pub(crate) fn new(selector: Option<Selector>) -> Self {
-        Self { selector, cached: Mutex::default() }
+    pub(super) fn new(registry: WorkerRegistry, selector: Option<Selector>) -> Self {
+        let state = SelectionState {
+            snapshot: Weak::new(),
+            matching: Arc::default(),
+            order: Arc::default(),
+            subset: Subset::default(),
+            subset_lifetime: None,
+            picker: Picker::new(registry.balancer(), fastrand::Rng::new()),
+            bursts: Bursts::default(),
+        };
+        Self { registry, selector, state: Mutex::new(state) }
     }
 
-    pub(crate) fn selector(&self) -> Option<&Selector> {
+    pub(super) fn selector(&self) -> Option<&Selector> {
         self.selector.as_ref()
     }
 
-    /// Returns the indexes of the matching workers in `snapshot.workers`. Draining workers are excluded.
-    pub(crate) fn worker_indexes(&self, snapshot: &Arc<Snapshot>) -> Arc<[usize]> {
-        let mut cached = self.cached.lock();
-        if !std::ptr::eq(cached.snapshot.as_ptr(), Arc::as_ptr(snapshot)) {
-            *cached = CachedIndexes {
-                snapshot: Arc::downgrade(snapshot),
-                indexes: self.matching_indexes(snapshot),
-            };
-        }
-        Arc::clone(&cached.indexes)
+    pub(super) fn lock(&self) -> MutexGuard<'_, SelectionState> {
+        self.state.lock()
     }
 
-    fn matching_indexes(&self, snapshot: &Snapshot) -> Arc<[usize]> {
-        let is_selected = |index: &usize| {
-            let worker = &snapshot.workers[*index];
-            !worker.is_draining()
-                && self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
-        };
-        (0..snapshot.workers.len()).filter(is_selected).collect()
+    /// Returns whether the worker matches the selector and is not draining.
+    pub(super) fn matches(&self, worker: &Worker) -> bool {
+        !worker.is_draining() && self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
+    }
+
+    /// Returns the indexes of all matching workers in `snapshot.workers`.
+    pub(super) fn matching_indexes(&self, now: Instant, snapshot: &Arc<Snapshot>) -> Arc<[usize]> {
+        Arc::clone(&self.state_for(now, snapshot).matching)
+    }
+
+    /// Returns the sorted indexes of a subset of the healthy workers for which `is_suitable` is true. Returns `None` if the
+    /// caller must consider all workers, because the cluster is small or has too few healthy workers.
+    pub(super) fn subset_indexes(
+        &self,
+        now: Instant,
+        snapshot: &Arc<Snapshot>,
+        is_suitable: impl Fn(&Worker) -> bool,
+    ) -> Option<Vec<usize>> {
+        let state = self.state_for(now, snapshot);
+        if !needs_subset(state.matching.len(), self.registry.balancer().subset_size) {
+            return None;
+        }
+        let (order, mut subset) = (Arc::clone(&state.order), Subset::default());
+        drop(state);
+        order.find_subset(&mut subset, |index| check_worker(now, &snapshot.workers[index], &is_suitable));
+        subset.indexes.sort_unstable();
+        Some(subset.indexes).filter(|indexes| !indexes.is_empty())
+    }
+
+    /// Selects a healthy worker for which `is_suitable` is true: the worker of the current burst, or the better of two random
+    /// ones. Takes constant time on average. Returns `None` if it finds too few such workers.
+    pub(super) fn pick_by_sampling<'a>(
+        &self,
+        now: Instant,
+        snapshot: &'a Arc<Snapshot>,
+        method: MethodId,
+        is_suitable: impl Fn(&Worker) -> bool,
+    ) -> Option<&'a Worker> {
+        let check = |index: usize| check_worker(now, &snapshot.workers[index], &is_suitable);
+        let state = &mut *self.state_for(now, snapshot);
+        if let Some(index) = state.bursts.join(now, method)
+            && check(index).is_ok_and(|worker| worker.can_extend_burst())
+        {
+            return Some(&snapshot.workers[index]);
+        }
+        state.refresh_subset(now, snapshot);
+        let index = state.picker.pick_by_sampling(&state.subset, check)?;
+        state.bursts.start(now, index);
+        Some(&snapshot.workers[index])
+    }
+
+    /// Locks the state, and rebuilds it if it belongs to another snapshot.
+    fn state_for(&self, now: Instant, snapshot: &Arc<Snapshot>) -> MutexGuard<'_, SelectionState> {
+        let mut state = self.state.lock();
+        if !std::ptr::eq(state.snapshot.as_ptr(), Arc::as_ptr(snapshot)) {
+            self.rebuild(&mut state, now, snapshot);
+        }
+        state
+    }
+
+    fn rebuild(&self, state: &mut SelectionState, now: Instant, snapshot: &Arc<Snapshot>) {
+        let workers = &snapshot.workers;
+        state.snapshot = Arc::downgrade(snapshot);
+        state.matching = (0..workers.len()).filter(|index| self.matches(&workers[*index])).collect();
+        let unsuspected = state.matching.iter().filter(|index| !workers[**index].is_suspect_or_degraded());
+        state.order = Arc::new(SubsetOrder::new(
+            unsuspected.map(|index| (*index, workers[*index].candidate(now))),
+            self.registry.subset_position(snapshot),
+            self.registry.balancer().subset_size,
+        ));
+        state.subset_lifetime = None;
+        state.bursts.end();
+    }
+}
+
+impl SelectionState {
+    /// The average number of workers that a pick checks to keep the subset up to date. Half of a subset is idle, so it is
+    /// replaced before all its workers are busy.
+    const CHECKS_PER_PICK: usize = 4;
+    /// The maximum age of a subset. It limits how late a client with few calls notices that an ejection or a peak has ended.
+    const SUBSET_AGE_MAX: Duration = Duration::from_millis(100);
+
+    fn refresh_subset(&mut self, now: Instant, snapshot: &Snapshot) {
+        match &mut self.subset_lifetime {
+            Some((picks @ 1.., until)) if now < *until => *picks -= 1,
+            lifetime => {
+                let check = |index: usize| check_worker(now, &snapshot.workers[index], |_| true);
+                self.order.find_subset(&mut self.subset, check);
+                *lifetime =
+                    Some((self.subset.checked_count / Self::CHECKS_PER_PICK, now + Self::SUBSET_AGE_MAX));
+            }
+        }
+    }
+}
+
+fn check_worker(
+    now: Instant,
+    worker: &Worker,
+    is_suitable: impl Fn(&Worker) -> bool,
+) -> Result<Candidate<'_>, Unusable> {
+    if worker.endpoint_status(now).ejected {
+        Err(Unusable::Ejected)
+    } else if is_suitable(worker) {
+        Ok(worker.candidate(now))
+    } else {
+        Err(Unusable::ForThisCall)
     }
 }

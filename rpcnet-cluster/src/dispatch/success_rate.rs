@@ -37,14 +37,16 @@ impl SuccessRateWindow {
 
     /// Returns whether the circuit breaker should open.
     pub(crate) fn exceeds_limits(&mut self, now: Instant, limits: &BreakerLimits) -> bool {
+        // A success never opens the breaker, even if the success rate is still low.
+        if self.consecutive_failures == 0 {
+            return false;
+        }
         self.counts_at(now);
         let successes: u32 = self.slots.iter().map(|slot| slot.successes).sum();
         let calls = successes + self.slots.iter().map(|slot| slot.failures).sum::<u32>();
         let is_rate_low = f64::from(successes) < limits.success_rate_min * f64::from(calls);
-        // A success never opens the breaker, even if the success rate is still low.
-        self.consecutive_failures > 0
-            && (self.consecutive_failures >= limits.consecutive_failures_max
-                || calls >= limits.calls_min && is_rate_low)
+        self.consecutive_failures >= limits.consecutive_failures_max
+            || calls >= limits.calls_min && is_rate_low
     }
 
     /// Returns the current slot, after clearing the slots that have expired.

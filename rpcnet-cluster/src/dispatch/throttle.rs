@@ -39,7 +39,7 @@ impl Throttle {
     pub(crate) fn reject_probability(&mut self, now: Instant) -> f64 {
         self.counts_at(now);
         let sum = |count: fn(&RequestCounts) -> u32| {
-            self.seconds.iter().map(|second| f64::from(count(second))).sum::<f64>()
+            self.seconds.iter().map(|second| u64::from(count(second))).sum::<u64>() as f64
         };
         let (requests, accepts) = (sum(|second| second.requests), sum(|second| second.accepts));
         if requests < Self::REQUESTS_PER_SECOND_MIN * Self::SECONDS as f64 {

@@ -79,6 +79,11 @@ impl RegistryPublisher {
         }
     }
 
+    /// Returns the last published snapshot.
+    pub(super) fn snapshot(&self) -> Arc<Snapshot> {
+        Arc::clone(&self.snapshots.borrow())
+    }
+
     /// Waits until there are no readers.
     pub(super) async fn closed(&self) {
         self.snapshots.closed().await;

@@ -72,7 +72,7 @@ async fn failure_5_retries_only_calls_that_are_safe_to_retry() {
         (FailureMode::Hangs, 1, 2, true),
         (FailureMode::ReturnsError, 1, 1, true),
         (FailureMode::Panics, 1, 3, true),
-        (FailureMode::UnknownMethod, 1, 1, false),
+        (FailureMode::UnknownMethod, 3, 3, false),
     ];
     for (failure, once, repeatable, runs) in table {
         for (options, attempts) in [

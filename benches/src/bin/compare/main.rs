@@ -26,6 +26,7 @@ mod report;
 mod rpc;
 mod streams;
 mod subject;
+mod workers;
 
 use std::{collections::BTreeSet, error::Error, path::Path};
 
@@ -49,9 +50,10 @@ fn main() -> Result<(), BoxError> {
             Subject::from_name(subject)?.run(Role::Client(address.parse()?), Path::new(folder))
         }
         ["compare", ref rest @ ..] => compare(&Args::parse(rest)?),
+        ["workers", ref rest @ ..] => workers::run(&Args::parse(rest)?),
         _ => {
             Err("usage: rpcnet-bench compare [rounds=5] [millis=500] [systems=a,b] [points=64x1,64x512] [table=FILE] \
-             [plot=FILE]"
+             [plot=FILE]\n       rpcnet-bench workers [rounds=5] [millis=500] [points=64x64]"
                 .into())
         }
     }

@@ -65,6 +65,8 @@ pub(crate) enum GiveUpReason {
     StreamConsumed,
     /// No worker matched, or none could be reached, for as long as the call could wait.
     NoWorkers,
+    /// All matching workers have rejected the method as unknown.
+    MissingMethod,
 }
 
 /// A failed attempt, as the schedule sees it.
@@ -131,6 +133,8 @@ pub(crate) struct RetrySchedule {
     not_before: AttemptNotBefore,
     /// Whether the last attempt reached its worker.
     reached_worker: bool,
+    /// Whether the last worker could not decode the call. Only an untried worker can then have another result.
+    was_incompatible: bool,
     /// Since when there is no worker, or none of the tried workers can be reached.
     unavailable_since: Option<Instant>,
     /// Whether there was no worker at the last decision. The first workers to appear then get the full waiting time.
@@ -159,7 +163,7 @@ impl RetrySchedule {
             idempotency,
             deadline,
             attempt_timeout: deadline.saturating_duration_since(now) / 2,
-            attempt_counts: AttemptCounts::new(),
+            attempt_counts: AttemptCounts::default(),
             pinned_to: None,
             sent_failures: 0,
             in_flight: 0,
@@ -167,6 +171,7 @@ impl RetrySchedule {
             executed: Executed::No,
             not_before: AttemptNotBefore { untried_worker: now, tried_worker: now },
             reached_worker: false,
+            was_incompatible: false,
             unavailable_since: None,
             had_no_workers: false,
             give_up_reason: None,
@@ -186,6 +191,11 @@ impl RetrySchedule {
     /// Returns whether the call ran in any of its attempts.
     pub(crate) fn executed(&self) -> Executed {
         self.executed
+    }
+
+    /// Returns whether the call is new and has time left. It can then start on any healthy worker, without a decision.
+    pub(crate) fn can_start_first_attempt(&self, now: Instant) -> bool {
+        self.attempt_counts.is_empty() && !self.had_no_workers && now < self.deadline
     }
 
     /// Decides about the next step, given the current status of the workers.
@@ -211,6 +221,8 @@ impl RetrySchedule {
         }
         if eligible.indexes.is_empty() {
             self.wait_for_workers(now)
+        } else if eligible.all_tried && self.was_incompatible {
+            self.give_up(GiveUpReason::NotRetryable)
         } else if eligible.all_tried {
             self.retry_tried_workers(now, eligible.indexes)
         } else {
@@ -243,10 +255,19 @@ impl RetrySchedule {
 
     /// Records that an attempt starts on this worker. Returns whether it is the first one there.
     pub(crate) fn handle_started(&mut self, instance: Instance) -> bool {
-        let attempts = self.attempt_counts.entry(instance).or_default();
-        *attempts += 1;
+        self.attempt_counts.add(instance);
         self.in_flight += 1;
-        *attempts == 1
+        self.attempt_counts.get(instance) == 1
+    }
+
+    /// Returns whether an attempt has started on this worker.
+    pub(crate) fn has_tried(&self, instance: Instance) -> bool {
+        self.attempt_counts.get(instance) > 0
+    }
+
+    /// Records that all workers lack the method. The call then fails without waiting.
+    pub(crate) fn handle_method_missing(&mut self) {
+        self.give_up_reason.get_or_insert(GiveUpReason::MissingMethod);
     }
 
     /// Returns whether the running attempt may be hedged.
@@ -294,6 +315,7 @@ impl RetrySchedule {
     ) {
         self.executed = combine_executed(self.executed, failure.executed);
         self.in_flight = self.in_flight.saturating_sub(1);
+        self.was_incompatible = failure.class == FailureClass::Incompatible;
         match retry_target(failure.class, self.idempotency) {
             RetryTarget::Never => return self.stop_retrying(failure.class),
             RetryTarget::SameInstance => self.pinned_to = Some(instance),
@@ -338,7 +360,7 @@ impl RetrySchedule {
     fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, class: FailureClass, random: f64) {
         // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
         self.reached_worker = class == FailureClass::AtCapacity;
-        let earlier_attempts = self.attempt_counts.get(&instance).map_or(0, |attempts| attempts - 1);
+        let earlier_attempts = self.attempt_counts.get(instance).saturating_sub(1);
         self.not_before = AttemptNotBefore {
             untried_worker: now,
             tried_worker: now + self.policy.backoff.delay(earlier_attempts, random),
@@ -389,7 +411,7 @@ impl RetrySchedule {
     ///
     /// If another worker can be tried after it, the attempt gets at most half of the call's total time, so that the next one
     /// has enough. Otherwise it gets all the remaining time.
-    fn attempt_deadline(&self, now: Instant) -> Instant {
+    pub(crate) fn attempt_deadline(&self, now: Instant) -> Instant {
         let is_idempotent = self.idempotency.is_idempotent();
         if is_idempotent && self.sent_failures + self.in_flight + 1 < self.policy.attempts_max {
             self.deadline.min(now + self.attempt_timeout)

@@ -141,13 +141,16 @@ fn a_call_that_may_have_run_is_retried_only_if_it_is_idempotent() {
 }
 
 #[test]
+fn a_call_that_workers_cannot_decode_is_sent_once_to_each() {
+    assert_eq!(
+        TestCall::with_workers(2, AtMostOnce).run_script(&[(Reason::UndecodableArguments, No); 2]),
+        ["0ns try [0, 1] for 10s", "1ms try [1] for 9.999s", "2ms give up: NotRetryable"]
+    );
+}
+
+#[test]
 fn an_invalid_call_is_not_retried() {
-    for reason in [
-        Reason::UnknownMethod,
-        Reason::UndecodableArguments,
-        Reason::MessageTooLarge,
-        crate::reason::NO_WORKERS,
-    ] {
+    for reason in [Reason::PermissionDenied, Reason::MessageTooLarge, crate::reason::NO_WORKERS] {
         assert_eq!(
             TestCall::with_workers(3, Idempotent).run_script(&[(reason, No)]),
             ["0ns try [0, 1, 2] for 5s", "1ms give up: NotRetryable"],
@@ -373,6 +376,8 @@ fn any_failure() -> impl Strategy<Value = (u64, Reason, Executed)> {
         (Reason::TooManyCalls, No),
         (Reason::Unspecified, No),
         (Reason::UnknownMethod, No),
+        (Reason::UndecodableArguments, No),
+        (Reason::MessageTooLarge, No),
     ]);
     (0..3_000_u64, kinds).prop_map(|(millis, (reason, executed))| (millis, reason, executed))
 }

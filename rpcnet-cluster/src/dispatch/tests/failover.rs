@@ -255,7 +255,7 @@ async fn an_invalid_selector_is_rejected_with_its_position() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_invalid_call_is_not_retried() {
+async fn a_call_to_an_unknown_method_is_sent_once_to_each_worker() {
     let workers = TestWorkers::with_workers(1..=3, LoadBalancing::RoundRobin).await;
     let error = workers
         .client()
@@ -263,7 +263,7 @@ async fn an_invalid_call_is_not_retried() {
         .call("unknown", vec![])
         .await
         .expect_err("the method does not exist");
-    assert_eq!((tried_labels(&error).len(), error.reason()), (1, Some(Reason::UnknownMethod)));
+    assert_eq!((tried_labels(&error).len(), error.reason()), (3, Some(Reason::UnknownMethod)));
 }
 
 #[tokio::test(start_paused = true)]

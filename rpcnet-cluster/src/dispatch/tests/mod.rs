@@ -2,6 +2,7 @@
 
 mod accounting;
 mod balancing;
+mod broadcast;
 mod capacity;
 mod ejection;
 mod extreme_settings;
@@ -9,7 +10,9 @@ mod failover;
 mod generated_client;
 mod hedging;
 mod keyed;
+mod missing_methods;
 mod pooling;
 mod reporting;
 mod shedding;
+mod subsetting;
 mod test_workers;

@@ -66,7 +66,7 @@ async fn the_callback_gets_a_report_of_each_call() {
     client.call("no such method", vec![]).await.expect_err("the method does not exist");
     let reports = reports.lock();
     assert_eq!(attempt_ends(&reports[0]), [("responded", false)]);
-    assert_eq!(attempt_ends(&reports[1]), [("failed", false)]);
+    assert_eq!(attempt_ends(&reports[1]), [("failed", false); 2]);
     let failure = reports[1].failure.as_ref().expect("the call failed");
     assert_eq!(failure.reason(), Reason::UnknownMethod);
 }

@@ -11,17 +11,17 @@ use std::{
 use tokio::{task::JoinSet, time::Instant};
 use uuid::Uuid;
 
-use super::super::source::EventSource;
+use super::super::{Instance, source::EventSource};
 use crate::{
     agent::{
         resolver::{BoundedResolver, ResolveResult, Resolver},
         seeds::Seeds,
     },
-    membership::{ClusterEvent, Generation, Incarnation, Node, NodeId},
+    membership::{ClusterEvent, Incarnation, Node, NodeId},
 };
 
-/// The maximum number of workers. Each call checks all workers, and a DNS name can have any number of addresses.
-pub(super) const WORKERS_MAX: usize = 4_096;
+/// The maximum number of workers. Each needs memory, and a DNS name can have any number of addresses.
+pub(super) const WORKERS_MAX: usize = 10_000;
 
 pub(super) struct StaticSource {
     seeds: Seeds,
@@ -110,7 +110,7 @@ impl StaticSource {
             rpc_addr: Some(addr),
             capacity: self.capacity,
             tags: Arc::clone(&self.tags),
-            generation: Generation(0),
+            generation: Instance::UNKNOWN_GENERATION,
             incarnation: Incarnation::default(),
             degraded: false,
         }

@@ -169,7 +169,7 @@ async fn too_many_addresses_are_truncated_and_known_workers_stay() {
     let (network, resolver) = (MemoryNetwork::new(7), TestResolver::default());
     let addresses_from = |from: u32| {
         let addr = |number: u32| SocketAddr::from(((0x0a01_0000 + number).to_be_bytes(), 80));
-        Some((from..10_000).map(addr).collect())
+        Some((from..16_000).map(addr).collect())
     };
     *resolver.0.lock() = addresses_from(5_000);
     let registry = start_registry(&network, &[NAME], &resolver);

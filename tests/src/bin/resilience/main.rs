@@ -70,5 +70,5 @@ fn print_report(name: &str, description: &str, seed: u64, report: &Report) -> bo
 }
 
 fn list_scenarios() -> String {
-    SCENARIOS.iter().map(|scenario| format!("  {:12} {}\n", scenario.name, scenario.description)).collect()
+    SCENARIOS.iter().map(|scenario| format!("  {:14} {}\n", scenario.name, scenario.description)).collect()
 }

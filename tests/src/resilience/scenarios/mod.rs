@@ -9,6 +9,8 @@ mod overload;
 mod restart;
 mod rolling;
 mod slow_worker;
+mod subset_failure;
+mod uneven_workers;
 
 use std::time::Duration;
 
@@ -27,6 +29,8 @@ pub const SCENARIOS: &[Scenario] = &[
     restart::SCENARIO,
     rolling::SCENARIO,
     slow_worker::SCENARIO,
+    subset_failure::SCENARIO,
+    uneven_workers::SCENARIO,
 ];
 
 /// The load-balancing strategies that are compared, with the names of their metrics.

@@ -1,0 +1,176 @@
+//! Calls to all workers that match a selector.
+
+use std::{fmt, pin::Pin, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use rpcnet::{CallError, CallOptions, Executed, Reason, Request, Status};
+use tokio::time::{Instant, timeout_at};
+
+use super::{resilient_client::ResilientClient, retry::add_clamped};
+use crate::registry::{Selector, SelectorError, Worker};
+
+/// The default of [`Broadcast::concurrency_max`]. With 10 ms per call, a thousand workers take 160 ms.
+const CONCURRENCY_MAX_DEFAULT: usize = 64;
+
+impl ResilientClient {
+    /// Runs `call` once for each worker that matches `selector`, for example to invalidate a cache. Await the returned
+    /// [`Broadcast`] to get one result per worker, sorted by node id.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use rpcnet::prelude::*;
+    /// # use rpcnet_cluster::prelude::*;
+    /// #[rpc_trait]
+    /// trait Cache {
+    ///     async fn invalidate(&self, key: String) -> rpcnet::Result<()>;
+    /// }
+    /// # struct EmptyCache;
+    /// # impl Cache for EmptyCache {
+    /// #     async fn invalidate(&self, _: String) -> rpcnet::Result<()> { Ok(()) }
+    /// # }
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let server = Server::builder().service(CacheServer::new(EmptyCache)).bind("127.0.0.1:0").await?;
+    /// # let registry = WorkerRegistry::static_list([server.local_addr().to_string()]).tag("role", "cache").build();
+    /// # tokio::spawn(server.serve());
+    /// # let client = ResilientClient::new(registry);
+    ///
+    /// let results = client
+    ///     .broadcast("role=cache", |worker| async { CacheClient::new(worker).invalidate("user-17".into()).await })?
+    ///     .timeout(Duration::from_secs(2))
+    ///     .await;
+    /// for (worker, result) in &results {
+    ///     if let Err(error) = result {
+    ///         eprintln!("{worker} may still have the old value: {error}");
+    ///     }
+    /// }
+    /// # assert!(matches!(results[..], [(_, Ok(()))]));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// **Delivery is at most once, and nothing is stored.** Calls are not retried. A worker that joins later, or that the
+    /// cluster has marked as failed, gets no call and has no result. If each worker must get each message, use a durable log
+    /// such as NATS JetStream, Kafka or Redis Streams.
+    ///
+    /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
+    /// draining ones are not. If no worker matches, the broadcast waits for up to [`ready_timeout`](Self::ready_timeout) and
+    /// then returns an empty list.
+    ///
+    /// The calls have the client's [options](Self::with), such as its metadata. Dropping the future cancels them. A keyed
+    /// method needs a different request id for each worker.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the selector is invalid.
+    pub fn broadcast<F, Fut, T, E>(&self, selector: &str, call: F) -> Result<Broadcast<'_, F>, SelectorError>
+    where
+        F: FnMut(Worker) -> Fut,
+        Fut: Future<Output = Result<T, CallError<E>>>,
+    {
+        let (selector, options) = (selector.parse()?, self.options.clone());
+        Ok(Broadcast { client: self, selector, options, concurrency_max: CONCURRENCY_MAX_DEFAULT, call })
+    }
+
+    /// Returns the workers of a broadcast. Waits while there are none, because a new registry can still be empty.
+    async fn wait_for_workers(&self, selector: &Selector, deadline: Instant) -> Vec<Worker> {
+        let matches =
+            |worker: &Worker| self.shared.selection.matches(worker) && selector.matches(&worker.tags);
+        let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
+        let mut snapshots = self.registry().watch();
+        match timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await
+        {
+            Ok(Ok(snapshot)) => snapshot.workers.iter().filter(|worker| matches(worker)).cloned().collect(),
+            Ok(Err(_)) | Err(_) => Vec::new(),
+        }
+    }
+}
+
+/// A call to all matching workers, which starts when it is awaited. See [`ResilientClient::broadcast`] for an example.
+#[must_use = "a broadcast starts when it is awaited"]
+pub struct Broadcast<'a, F> {
+    client: &'a ResilientClient,
+    selector: Selector,
+    options: CallOptions,
+    concurrency_max: usize,
+    call: F,
+}
+
+impl<F> Broadcast<'_, F> {
+    /// Limits the time of the whole broadcast. Default: the timeout of the client, or 10 s. In a handler, the deadline of its
+    /// call also applies.
+    ///
+    /// At the deadline, running calls fail with [`CallError::OutcomeUnknown`]. Workers that were not called yet get
+    /// [`Reason::DeadlineExceeded`] with [`Executed::No`].
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.options = self.options.timeout(timeout);
+        self
+    }
+
+    /// Sets how many workers are called at the same time; at least 1. Default: 64.
+    pub fn concurrency_max(mut self, workers: usize) -> Self {
+        self.concurrency_max = workers.max(1);
+        self
+    }
+}
+
+impl<'a, F, Fut, T, E> IntoFuture for Broadcast<'a, F>
+where
+    F: FnMut(Worker) -> Fut + Send + 'a,
+    Fut: Future<Output = Result<T, CallError<E>>> + Send + 'a,
+    T: Send + 'a,
+    E: Send + 'a,
+{
+    type Output = Vec<(Worker, Result<T, CallError<E>>)>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
+
+    fn into_future(mut self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let deadline = Request::untyped("", "", self.options.clone()).deadline(Instant::now().into_std());
+            let deadline = Instant::from_std(deadline.expect("a call without streams has a deadline"));
+            let mut workers = self.client.wait_for_workers(&self.selector, deadline).await;
+            // Healthy workers first: unresponsive ones can occupy all concurrent calls until the deadline.
+            workers.sort_by_cached_key(Worker::is_degraded);
+            let (mut running, mut results) = (FuturesUnordered::new(), Vec::with_capacity(workers.len()));
+            for worker in workers {
+                if running.len() == self.concurrency_max {
+                    results.extend(running.next().await);
+                }
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                if remaining.is_zero() {
+                    let error = deadline_error(&worker, Executed::No);
+                    results.push((worker, Err(error)));
+                    continue;
+                }
+                let call = (self.call)(worker.with_options(self.options.clone().timeout(remaining)));
+                running.push(async move {
+                    let result = timeout_at(deadline, call).await;
+                    let result = result.unwrap_or_else(|_| Err(deadline_error(&worker, Executed::Unknown)));
+                    (worker, result)
+                });
+            }
+            while let Some(result) = running.next().await {
+                results.push(result);
+            }
+            results.sort_by_key(|(worker, _)| worker.id);
+            results
+        })
+    }
+}
+
+fn deadline_error<E>(worker: &Worker, executed: Executed) -> CallError<E> {
+    let detail = match executed {
+        Executed::No => "was called; raise `timeout` or `concurrency_max`",
+        Executed::Unknown | Executed::Yes => "responded; check the worker or raise `timeout`",
+    };
+    let message = format!("the deadline of the broadcast passed before {worker} {detail}");
+    Status::new(Reason::DeadlineExceeded, executed, message).into()
+}
+
+impl<F> fmt::Debug for Broadcast<'_, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Broadcast")
+            .field("selector", &self.selector)
+            .field("timeout", &self.options.get_timeout())
+            .field("concurrency_max", &self.concurrency_max)
+            .finish_non_exhaustive()
+    }
+}
