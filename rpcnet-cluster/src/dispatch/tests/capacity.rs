@@ -1,5 +1,7 @@
 //! More calls than the connections to the workers accept at the same time.
 
+use std::time::Duration;
+
 use rpcnet::Executed;
 use tokio::task::JoinSet;
 
@@ -9,7 +11,8 @@ use crate::LoadBalancing;
 #[tokio::test(start_paused = true)]
 async fn calls_wait_when_the_connections_to_all_workers_have_reached_their_limits() {
     let workers = TestWorkers::with_workers([1, 2], LoadBalancing::RoundRobin).await;
-    let client = workers.client();
+    // The wait for capacity must not depend on the time that a call waits for unreachable workers.
+    let client = workers.client().ready_timeout(Duration::ZERO);
     for (calls, argument_bytes) in [(10_000, 1), (300, 1 << 20)] {
         let mut running = JoinSet::new();
         for _ in 0..calls {
