@@ -15,6 +15,7 @@ test:
 bless:
     TRYBUILD=overwrite cargo test --package rpcnet-tests --test ui
     BLESS=1 cargo test --package rpcnet-macros
+    BLESS=1 cargo test --package rpcnet-guide --lib changing
     BLESS=1 cargo test --package rpcnet-tests --test tidy includes
 
 # Builds the book in book/book.

@@ -55,7 +55,7 @@ pub(crate) fn method_id(path: &str) -> u64 {
 /// Formats a type like rustfmt: `Result<Vec<u8>, Error>`.
 ///
 /// `TokenStream::to_string` places spaces differently in each version of the compiler. The text of a type is part of the
-/// method's fingerprint, which client and server compare, and must not depend on that.
+/// method's descriptor and of error messages, and must not depend on that.
 pub(crate) fn type_text(tokens: TokenStream) -> String {
     let mut text = String::new();
     write_type(tokens, &mut text);

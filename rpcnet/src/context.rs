@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use crate::{
-    codec::Codec,
     idempotency::{RetryHistory, RunningRequest},
     metadata::Metadata,
     server::drain::DrainNotice,
@@ -105,7 +104,6 @@ impl Inner {
 pub(crate) struct PeerInfo {
     pub(crate) address: Option<SocketAddr>,
     pub(crate) identity: Option<Identity>,
-    pub(crate) codec: Codec,
     pub(crate) accepted_at: Option<Instant>,
     pub(crate) drain_notice: Option<DrainNotice>,
 }
@@ -143,10 +141,6 @@ impl Context {
 
     pub(crate) fn head(&self) -> &CallHead {
         &self.inner.head
-    }
-
-    pub(crate) fn codec(&self) -> Codec {
-        self.inner.peer.codec
     }
 
     pub(crate) fn retry(&self) -> Option<RetryHistory> {

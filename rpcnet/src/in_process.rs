@@ -81,18 +81,25 @@ impl InProcessChannel {
     }
 
     /// Runs a call until the method has responded or the deadline has passed.
-    async fn run(&self, request: Request) -> Result<Response, Status> {
+    async fn run(&self, mut request: Request) -> Result<Response, Status> {
         let deadline = request.deadline(Instant::now().into_std()).map(Instant::from_std);
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             let message = "the deadline had passed before the call was sent";
             return Err(Status::new(Reason::DeadlineExceeded, Executed::No, message));
         }
+        request.adapt_to(&self.dispatcher.methods)?;
         let head = CallHead { retry: self.record_attempt(&request), ..request.head(None) };
         let context = Context::new(head, deadline.map(Instant::into_std), &Arc::default());
         let Request { payload, items, .. } = request;
         let response = self
             .dispatcher
-            .dispatch(ReceivedRequest { context, payload, items, permits: CallPermits::default() })?
+            .dispatch(ReceivedRequest {
+                context,
+                payload,
+                responds_in_json: false,
+                items,
+                permits: CallPermits::default(),
+            })?
             .response();
         let Some(deadline) = deadline else { return response.await };
         let response = tokio::time::timeout_at(deadline, response).await.map_err(|_| {

@@ -225,17 +225,17 @@ pub enum Reason {
     /// The server could not decode the header or the arguments of the call, or a keyed call has no unique request id: none, or the
     /// nil or max UUID.
     ///
-    /// The method did not run. Build both ends from the same trait, and create an id for each request.
+    /// The method did not run. Send arguments of the method's types, and create an id for each request.
     UndecodableArguments,
     /// The client could not decode the response.
     ///
-    /// The method ran. This is unknown ([`Executed::Unknown`]) if even the header of the response could not be decoded. Build both
-    /// ends from the same trait.
+    /// The method ran. This is unknown ([`Executed::Unknown`]) if even the header of the response could not be decoded. Compare
+    /// the versions of both ends with [`schema::check`](crate::schema::check).
     UndecodableResponse,
-    /// The codec cannot encode a value, such as a JSON map whose keys are not strings.
+    /// A value cannot be encoded: its `Serialize` fails, it is nested too deeply, or its type reads other names than it writes.
     ///
     /// The method did not run if the value is an argument. It ran if the value is its response or an item of a stream. Change
-    /// the value or the codec.
+    /// the value or its type.
     Unencodable,
     /// A message is larger than the receiving end accepts (limit: [`Limits::message_bytes_max`](crate::Limits)).
     ///
@@ -274,11 +274,11 @@ pub enum Reason {
     StreamAborted,
     /// An item of a stream could not be decoded.
     ///
-    /// The method ran. Build both ends from the same trait.
+    /// The method ran. Compare the versions of both ends with [`schema::check`](crate::schema::check).
     UndecodableItem,
-    /// The client and the server have methods with the same name and different signatures.
+    /// The server has another version of the method, and cannot read this call.
     ///
-    /// The method did not run. Build both ends from the same trait.
+    /// The method did not run. Compare the versions of both ends with [`schema::check`](crate::schema::check).
     IncompatibleMethod,
     /// The method requires an authenticated client, and the call has no valid identity or credentials.
     ///

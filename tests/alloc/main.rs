@@ -94,7 +94,7 @@ fn corrupt(valid: &[u8], rng: &mut fastrand::Rng) -> Vec<u8> {
     let mut bytes = valid.to_vec();
     for _ in 0..rng.usize(1..8) {
         let index = rng.usize(..bytes.len());
-        // In bincode, 251 to 254 introduce integers of 2 to 16 bytes. In postcard, the high bit means that more bytes follow.
+        // In bincode, 251 to 254 introduce integers of 2 to 16 bytes.
         bytes[index] = *rng.choice([0xfb, 0xfc, 0xfd, 0xfe, 0xff, 0x80, b'[', b'"', b'9'].iter()).unwrap();
     }
     bytes.truncate(rng.usize(1..=bytes.len()));
@@ -104,7 +104,7 @@ fn corrupt(valid: &[u8], rng: &mut fastrand::Rng) -> Vec<u8> {
 #[test]
 fn decoding_allocates_at_most_a_constant_times_the_input() {
     let mut rng = fastrand::Rng::with_seed(7);
-    let codecs = [Codec::Bincode, Codec::Postcard, Codec::Json];
+    let codecs = [Codec::Bincode, Codec::Json];
     for codec in codecs {
         // The length 2⁶², alone and followed by other bytes.
         for huge_length in

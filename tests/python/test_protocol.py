@@ -23,7 +23,6 @@ GOLDEN = ROOT / "rpcnet/src/wire/tests/golden"
 PEER = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/protocol_peer"
 MIB = 1 << 20
 TEST_SECONDS_MAX = 120  # about thirty times the duration of the slowest test
-SERVER_HELLO = 62  # the length of a server's hello
 FIRST = 1 << 24  # the stream id of the first call of a client
 
 
@@ -33,9 +32,10 @@ def golden(name):
     return bytes.fromhex(" ".join(line.split("|")[0] for line in lines))
 
 
-def with_json(hello):
-    """Sets the codec of a hello to JSON."""
-    return hello[:6] + bytes([wire.JSON]) + hello[7:]
+async def read_hello(reader):
+    """Reads the bytes of a hello with its extension."""
+    fixed = await reader.readexactly(26)
+    return fixed + await reader.readexactly(int.from_bytes(fixed[24:], "little"))
 
 
 class Encoding(unittest.TestCase):
@@ -48,13 +48,13 @@ class Encoding(unittest.TestCase):
         streams = Flag.STREAMING | Flag.ITEMS
         frames = {
             "hello-client": wire.Hello(16 * MIB, 0, 0, 256 << 10).encode(),
-            "call": call(b'["Ann"]', method="Greeter/hello", micros=1_000_000),
+            "call": call(wire.encode(["Ann"]), method="Greeter/hello", micros=1_000_000),
             "call-keyed": call(b"hi", method="echo", micros=1000, fingerprint=0x04030201, request_id=b"\xab" * 16),
             "call-repeat": call(b"hi", method="echo", request_id=b"\xab" * 16, retry=(2000 | 1 << 63, 1000)),
             "call-traced": call(b"hi", method="echo", trace=trace, metadata={"tenant": "acme"}),
-            "call-stream": call(b"[1]", streams, method="Sums/add"),
-            "item": frame(Kind.DATA, FIRST, Flag.END, payload=b"42"),
-            "pack": frame(Kind.PACK, FIRST, payload=b"\2\x0042\1\x007"),
+            "call-stream": call(wire.encode([1]), streams, method="Sums/add"),
+            "item": frame(Kind.DATA, FIRST, Flag.END, payload=wire.encode(42)),
+            "pack": frame(Kind.PACK, FIRST, payload=b"\7\0" + wire.encode(42) + b"\6\0" + wire.encode(7)),
             "finish": frame(Kind.FINISH, FIRST),
             "cancel": frame(Kind.CANCEL, FIRST),
             "credit": frame(Kind.CREDIT, FIRST, head=(4096).to_bytes(4, "little")),
@@ -63,8 +63,7 @@ class Encoding(unittest.TestCase):
         }
         for name, encoded in frames.items():
             with self.subTest(name):
-                dump = golden(name)
-                self.assertEqual(encoded, with_json(dump) if name == "hello-client" else dump)
+                self.assertEqual(encoded, golden(name))
 
     def test_enums_match_the_tables(self):
         def name_in_table(number):
@@ -302,19 +301,20 @@ class Server(Case):
         self.stack.callback(self.writer.close)
 
     async def exchange_hellos(self):
-        self.writer.write(with_json(golden("hello-client")))
-        self.assert_server_hello(await self.reader.readexactly(SERVER_HELLO), with_json(golden("hello-server")))
+        self.writer.write(golden("hello-client"))
+        self.assert_server_hello(await read_hello(self.reader), golden("hello-server"))
 
     def assert_server_hello(self, hello, expected):
-        """Compares two hellos without the random ids of the server."""
-        self.assertEqual((len(hello), hello[:26], hello[58:]), (SERVER_HELLO, expected[:26], expected[58:]))
+        """Compares two hellos without the random ids and the methods of the server."""
+        self.assertEqual((hello[:24], hello[58:62]), (expected[:24], expected[58:62]))
+        self.assertEqual(len(hello), 64 + 4 * int.from_bytes(hello[62:64], "little"))
 
     async def test_an_incompatible_hello_receives_the_hello_of_the_server(self):
         hello, server_hello = golden("hello-client"), golden("hello-server")
         self.writer.write(hello[:4] + bytes([2, 3]))
         self.assert_server_hello(await self.reader.read(), server_hello)
         host, _, port = self.tcp.rpartition(":")
-        for sent, expected in ((hello[:6] + bytes([77]) + hello[7:], server_hello), (b"GET / HTTP/1.1\r\n\r\n", b"")):
+        for sent, expected in ((hello[:20] + bytes(6), server_hello), (b"GET / HTTP/1.1\r\n\r\n", b"")):
             reader, writer = await asyncio.open_connection(host, port)
             writer.write(sent)
             # The system can reset the connection if the server closes it before it has read all bytes.
@@ -330,19 +330,19 @@ class Server(Case):
             writer.close()
 
     async def test_additions_of_later_versions_are_skipped(self):
-        hello = with_json(golden("hello-client"))
+        hello = golden("hello-client")
         self.writer.write(hello[:24] + (3).to_bytes(2, "little") + b"abc")
-        await self.reader.readexactly(SERVER_HELLO)
+        await read_hello(self.reader)
         self.writer.write(frame(200, 99, 0xFF, b"head", b"payload"))
         head, _ = wire.call_head("Peer/echo")
-        self.writer.write(frame(Kind.CALL, FIRST, Flag.END | 0x80, head + b"more", b'["hi"]'))
-        self.assertEqual(await wire.read_frame(self.reader), (Kind.REPLY, Flag.END, FIRST, b"\0", b'"hi"'))
+        self.writer.write(frame(Kind.CALL, FIRST, Flag.END | 0x80, head + b"more", wire.encode({"text": "hi"})))
+        self.assertEqual(await wire.read_frame(self.reader), (Kind.REPLY, Flag.END, FIRST, b"\0", wire.encode("hi")))
 
     async def test_the_server_enforces_the_deadline_and_cancels_the_method(self):
         await self.exchange_hellos()
         for micros, executed in ((0, Executed.NO), (1000, Executed.UNKNOWN)):
             head, _ = wire.call_head("Peer/hang", micros)
-            self.writer.write(frame(Kind.CALL, FIRST + micros * FIRST, Flag.END, head, b"[]"))
+            self.writer.write(frame(Kind.CALL, FIRST + micros * FIRST, Flag.END, head, wire.encode([])))
             _, _, _, head, payload = await wire.read_frame(self.reader)
             status = wire.status(head, payload)
             self.assertEqual((status.reason, status.executed), (Reason.DEADLINE_EXCEEDED, executed))
@@ -361,7 +361,7 @@ class Server(Case):
         head, _ = wire.call_head("Peer/hang")
 
         def call(stream):
-            return frame(Kind.CALL, stream, Flag.END, head, b"[]")
+            return frame(Kind.CALL, stream, Flag.END, head, wire.encode([]))
 
         for name, sent in {
             "a head that is longer than its frame": b"\0\0\0\0\1\0\1\0" + bytes(8),
@@ -380,8 +380,8 @@ class Server(Case):
         }.items():
             with self.subTest(name):
                 reader, writer = await asyncio.open_unix_connection(self.unix[5:])
-                writer.write(with_json(golden("hello-client")))
-                await reader.readexactly(SERVER_HELLO)
+                writer.write(golden("hello-client"))
+                await read_hello(reader)
                 writer.write(sent)
                 self.assertEqual(await reader.read(), b"")
                 writer.close()
@@ -393,7 +393,7 @@ class ScriptedServer(Case):
     async def connect_to_server_with(self, *frames, **options):
         async def serve(reader, writer):
             await reader.readexactly(26)
-            writer.write(with_json(golden("hello-server")))
+            writer.write(golden("hello-server"))
             await wire.read_frame(reader)
             writer.write(b"".join(frames))
             await reader.read()

@@ -6,7 +6,8 @@ from collections import deque
 from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
-JSON, VERSION = 3, 2
+VERSION = 2
+JSON_PREFIX = b"\xffJSON"
 FRAME_PAYLOAD_MAX, FRAME_HEAD_MAX, EXTENSION_MAX, WINDOW_MIN = 66_560, 16_384, 4096, 4096
 NO_TIMEOUT, CREDIT_MAX = 2**64 - 1, 2**32 - 1
 HEADER, HELLO, STATUS = struct.Struct("<IBBHQ"), struct.Struct("<4sBBBBIIIIH"), struct.Struct("<BBBBI")
@@ -64,16 +65,14 @@ class Hello(NamedTuple):
     window: int
 
     def encode(self):
-        return HELLO.pack(b"RpcN", VERSION, VERSION, JSON, 0, *self, 0)
+        return HELLO.pack(b"RpcN", VERSION, VERSION, 0, 0, *self, 0)
 
     @classmethod
     async def read(cls, reader):
-        magic, version_min, version_max, codec, _, *limits, extension = HELLO.unpack(await reader.readexactly(HELLO.size))
+        magic, version_min, version_max, _, _, *limits, extension = HELLO.unpack(await reader.readexactly(HELLO.size))
         hello = cls(*limits)
         if magic != b"RpcN" or not version_min <= VERSION <= version_max:
             raise ProtocolViolation(f"unsupported protocol: {magic!r}, versions {version_min} to {version_max}")
-        if codec != JSON:
-            raise ProtocolViolation("the server does not support JSON")
         if hello.window < WINDOW_MIN or extension > EXTENSION_MAX:
             raise ProtocolViolation("invalid hello: the window is too small or the extension too long")
         await reader.readexactly(extension)
@@ -131,12 +130,12 @@ def status(head, text):
 
 
 def encode(value):
-    return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+    return JSON_PREFIX + json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
 
 
 def decode(text, reason):
     try:
-        return json.loads(text)
+        return json.loads(text.removeprefix(JSON_PREFIX))
     except ValueError as error:
         raise Status(reason, Executed.YES, str(error)) from error
 

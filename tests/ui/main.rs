@@ -1,4 +1,4 @@
-//! Compiles programs that use `#[rpc_trait]` and `#[derive(Schema)]`: those in `pass/` must run, those in `fail/` must cause the
+//! Compiles programs that use `#[rpc_trait]`: those in `pass/` must run, those in `fail/` must cause the
 //! errors in their `.stderr` file.
 //!
 //! `TRYBUILD=overwrite cargo test -p rpcnet-tests --test ui` overwrites the `.stderr` files with the current errors. Review the

@@ -7,6 +7,8 @@ mod attributes;
 #[cfg(test)]
 mod bind;
 #[cfg(test)]
+mod changing;
+#[cfg(test)]
 mod context;
 #[cfg(test)]
 mod failure;

@@ -1,7 +1,6 @@
 //! Compatible and incompatible changes of a trait.
 
-use rpcnet::{Codec, MethodId, Reason, Service, prelude::*};
-use serde::{Deserialize, Serialize};
+use rpcnet::{MethodId, Reason, Service, prelude::*};
 
 // ANCHOR: versions
 mod v1 {
@@ -70,28 +69,6 @@ fn the_id_of_a_method_depends_only_on_its_name() {
     assert!(old.iter().all(|method| new.contains(method)));
 }
 
-#[test]
-fn reordered_fields_decode_to_wrong_values() {
-    /// The version of the client.
-    #[derive(Serialize)]
-    struct Order {
-        count: u32,
-        price: u64,
-    }
-
-    /// The version of the server: the fields are reordered.
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct ReorderedOrder {
-        price: u64,
-        count: u32,
-    }
-
-    let codec = Codec::default();
-    let bytes = codec.encode(&Order { count: 2, price: 950 }).unwrap();
-    let decoded: ReorderedOrder = codec.decode(&bytes).unwrap();
-    assert_eq!(decoded, ReorderedOrder { price: 2, count: 950 });
-}
-
 mod v1_reordered {
     use rpcnet::prelude::*;
 
@@ -101,14 +78,6 @@ mod v1_reordered {
         #[rpc(idempotent, timeout = "5s")]
         async fn close(&self, account: String) -> rpcnet::Result<()>;
     }
-}
-
-#[test]
-fn the_fingerprint_detects_reordered_arguments() {
-    let old = v1::BillingServer::new(BillingService).descriptor().methods;
-    let new = v1_reordered::BillingServer::new(BillingService).descriptor().methods;
-    assert_ne!(old[0].fingerprint(), new[0].fingerprint());
-    assert_eq!(old[1].fingerprint(), new[1].fingerprint());
 }
 
 impl v1_reordered::Billing for BillingService {
@@ -175,79 +144,5 @@ async fn incompatible_versions_are_rejected_before_anything_runs() -> Result<(),
     let new_client = v1_streaming::BillingClient::new(old_server);
     let error = new_client.charge("ann".into(), 1).await.map(drop).unwrap_err();
     assert_eq!(rejected(error), (Reason::IncompatibleMethod, Executed::No));
-    Ok(())
-}
-
-/// `#[serde(default)]` has no effect, because the encoding contains no field names.
-#[test]
-fn a_new_field_or_variant_changes_the_encoding() {
-    #[derive(Serialize)]
-    enum StatusV1 {
-        Paid,
-    }
-
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    enum StatusV2 {
-        Open,
-        Paid,
-    }
-
-    #[derive(Debug, Deserialize)]
-    struct OrderWithNote {
-        _state: StatusV2,
-        #[serde(default)]
-        _note: String,
-    }
-
-    let codec = Codec::default();
-    let bytes = codec.encode(&StatusV1::Paid).unwrap();
-    assert_eq!(codec.decode::<StatusV2>(&bytes).unwrap(), StatusV2::Open);
-    assert!(codec.decode::<OrderWithNote>(&bytes).is_err());
-}
-
-// ANCHOR: schema
-#[derive(Serialize, Deserialize, rpcnet::Schema)]
-struct Order {
-    count: u32,
-    price: u64,
-}
-
-#[rpc_trait]
-trait Orders {
-    async fn place(&self, order: Order) -> rpcnet::Result<()>;
-}
-// ANCHOR_END: schema
-
-mod reordered {
-    use rpcnet::prelude::*;
-    use serde::{Deserialize, Serialize};
-
-    #[derive(Serialize, Deserialize, rpcnet::Schema)]
-    pub(crate) struct Order {
-        pub(crate) price: u64,
-        pub(crate) count: u32,
-    }
-
-    #[rpc_trait]
-    pub(crate) trait Orders {
-        async fn place(&self, order: Order) -> rpcnet::Result<()>;
-    }
-}
-
-struct OrderService;
-
-impl Orders for OrderService {
-    async fn place(&self, _order: Order) -> rpcnet::Result<()> {
-        Ok(())
-    }
-}
-
-#[tokio::test]
-async fn a_schema_detects_reordered_fields() -> rpcnet::Result<()> {
-    let server = rpcnet::InProcessChannel::new(OrdersServer::new(OrderService))?;
-    OrdersClient::new(server.clone()).place(Order { count: 2, price: 950 }).await?;
-    let order = reordered::Order { count: 2, price: 950 };
-    let error = reordered::OrdersClient::new(server).place(order).await.unwrap_err();
-    assert_eq!(error.reason(), Some(Reason::IncompatibleMethod));
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::{
-    CallError, CallInvoker, CallOptions, Codec, Executed, Reason, Request, RequestIdTracker, Response, Status,
+    CallError, CallInvoker, CallOptions, Executed, Reason, Request, RequestIdTracker, Response, Status,
 };
 use tokio::time::Instant;
 
@@ -280,7 +280,7 @@ impl ResilientClient {
     /// failed call.
     pub async fn call(&self, name: &str, payload: impl Into<Bytes>) -> Result<Bytes, CallError> {
         let response = self.invoke(Request::untyped(name, payload, self.options.clone())).await?;
-        response.into_result(self.codec())
+        response.into_result()
     }
 
     /// Calls a method like [`call`](Self::call) and also returns a report of its attempts.
@@ -301,7 +301,7 @@ impl ResilientClient {
     ) -> (Result<Bytes, CallError>, CallReport) {
         let request = Request::untyped(name, payload, self.options.clone());
         let (outcome, report) = self.run_with_report(request).await;
-        let result = outcome.map_err(CallError::from).and_then(|response| response.into_result(self.codec()));
+        let result = outcome.map_err(CallError::from).and_then(Response::into_result);
         (result, report)
     }
 
@@ -422,10 +422,6 @@ impl CallInvoker for ResilientClient {
             let now = self.admit_call(&mut request)?;
             ResilientCall::new(&self.shared, &mut request, now, &self.policy, None).run().await
         }
-    }
-
-    fn codec(&self) -> Codec {
-        Codec::default()
     }
 
     fn default_options(&self) -> CallOptions {

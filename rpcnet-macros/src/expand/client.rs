@@ -50,6 +50,10 @@ impl Expansion<'_> {
             true => Some(self.client_method(method)),
             false => self.rejected_client_method(method),
         });
+        let layouts = self.valid_methods().map(|method| {
+            let (cfgs, typed_method) = (method.cfg_attrs(), self.typed_method_call(method));
+            quote!(#(#cfgs)* #typed_method.layout())
+        });
         quote! {
             #connect
 
@@ -73,6 +77,12 @@ impl Expansion<'_> {
                 }
 
                 #(#methods)*
+            }
+
+            impl #impl_generics #private::HasSchema for #client #args #where_clause {
+                fn service_layout() -> (&'static #private::ServiceDescriptor, #private::Vec<&'static #private::MethodLayout>) {
+                    (&__RPCNET_SERVICE, #private::Into::into([#(#layouts),*]))
+                }
             }
 
             #traits

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use super::connection::ClientConnection;
 use crate::{
-    codec::Codec,
     status::{Executed, Reason, Status},
     transport::{Address, Transport, resolver::is_resolving},
     wire::{CloseReason, Limits},
@@ -86,7 +85,6 @@ fn resolve_timeout_error(address: Address, timeout: Duration) -> ConnectError {
 pub(super) struct Connector {
     pub(super) address: Address,
     pub(super) transport: Arc<dyn Transport>,
-    pub(super) codec: Codec,
     pub(super) limits: Limits,
     pub(super) timeout: Duration,
 }
@@ -113,7 +111,7 @@ impl Connector {
         let dial_error = |error| ConnectError::Dial { address: address(), cause: Arc::new(error) };
         self.address.check_connectable().map_err(dial_error)?;
         let stream = self.transport.connect(&self.address).await.map_err(dial_error)?;
-        let connection = ClientConnection::start(stream, address(), self.codec, self.limits);
+        let connection = ClientConnection::start(stream, address(), self.limits);
         match std::future::poll_fn(|cx| connection.poll_handshake(cx)).await {
             Ok(()) => Ok(connection),
             Err(reason) => Err(ConnectError::Handshake { address: address(), reason }),

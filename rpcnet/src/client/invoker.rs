@@ -1,7 +1,7 @@
 //! The interface between a generated client and the channel that sends its calls.
 
 use super::{options::CallOptions, request::Request, response::Response};
-use crate::{codec::Codec, status::Status};
+use crate::status::Status;
 
 /// Sends encoded calls and returns their responses.
 ///
@@ -17,7 +17,7 @@ use crate::{codec::Codec, status::Status};
 /// The future completes with the response of the method. The streams of the call can continue after that.
 ///
 /// ```
-/// use rpcnet::{CallInvoker, Request, Response, ResponseKind, Status, rpc_trait};
+/// use rpcnet::{CallInvoker, Codec, Request, Response, ResponseKind, Status, rpc_trait};
 ///
 /// #[rpc_trait]
 /// trait Stock {
@@ -30,7 +30,7 @@ use crate::{codec::Codec, status::Status};
 ///
 /// impl CallInvoker for FixedResponse {
 ///     async fn invoke(&self, _: Request) -> Result<Response, Status> {
-///         Ok(Response::new(ResponseKind::Ok, self.codec().encode(&7_u64).unwrap()))
+///         Ok(Response::new(ResponseKind::Ok, Codec::Bincode.encode(&7_u64).unwrap()))
 ///     }
 /// }
 ///
@@ -41,11 +41,6 @@ use crate::{codec::Codec, status::Status};
 pub trait CallInvoker: Clone + Send + Sync + 'static {
     /// Sends a call and returns its response.
     fn invoke(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send;
-
-    /// Returns the codec of the arguments and responses.
-    fn codec(&self) -> Codec {
-        Codec::Bincode
-    }
 
     /// Returns the options that apply where a call sets none. Layers need them to compute the deadline of a call.
     fn default_options(&self) -> CallOptions {

@@ -8,14 +8,16 @@ use std::{
 };
 
 use bytes::Bytes;
+use tracing::debug;
 use uuid::Uuid;
 
 use super::{options::CallOptions, request_ids::PriorAttempt};
 use crate::{
-    descriptor::{Idempotency, MethodDescriptor, MethodId},
+    descriptor::{Idempotency, MethodId, MethodLayout},
+    status::{Executed, Reason, Status},
     streaming::Streaming,
     time::saturating_add,
-    wire::CallHead,
+    wire::{CallHead, MethodVersions},
 };
 
 /// An encoded call. It is encoded once, even if it is sent several times.
@@ -27,9 +29,12 @@ pub struct Request {
     pub method: MethodId,
     /// Whether the call can be retried if it is not known whether it ran.
     pub idempotency: Idempotency,
-    /// The lower half of the method's [fingerprint](MethodDescriptor::fingerprint). The server compares it with its own, and
-    /// rejects the call if the signatures differ. 0 if the types are not known, in which case nothing is compared.
+    /// The [fingerprint](MethodLayout::fingerprint) of the client's version of the method. A server with another version
+    /// accepts the call only in JSON. 0 if the types are not known, in which case nothing is compared.
     pub fingerprint: u32,
+    /// The types with which a channel converts the call to JSON for a server with another version. With `None`, the call is sent
+    /// as it is.
+    pub layout: Option<&'static MethodLayout>,
     /// The request id (idempotency key) of a keyed call.
     pub request_id: Option<Uuid>,
     /// The earlier attempts, if this is a retry of a keyed call. Set by the [`CallInvoker`](crate::CallInvoker) that sends the
@@ -53,17 +58,19 @@ pub struct Request {
 impl Request {
     /// Creates a call to a method of a typed service.
     #[inline]
-    pub fn typed(
-        method: &'static MethodDescriptor,
+    pub(crate) fn typed(
+        layout: &'static MethodLayout,
         request_id: Option<Uuid>,
         payload: Bytes,
         options: CallOptions,
     ) -> Self {
+        let method = layout.descriptor;
         Self {
             name: MethodName::Static(method.path),
             method: method.id,
             idempotency: method.idempotency,
-            fingerprint: method.short_fingerprint(),
+            fingerprint: layout.fingerprint,
+            layout: Some(layout),
             request_id,
             prior_attempt: None,
             hedge: method.hedge,
@@ -82,6 +89,7 @@ impl Request {
             method: MethodId::from_name(name),
             idempotency: options.untyped_idempotency(),
             fingerprint: 0,
+            layout: None,
             request_id: None,
             prior_attempt: None,
             hedge: false,
@@ -109,6 +117,33 @@ impl Request {
             options: self.options.clone(),
             ..*self
         }
+    }
+
+    /// Converts the call to JSON unless the server has the same version of the method.
+    #[inline]
+    pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
+        match self.layout {
+            Some(layout) if !server.contains(self.method, self.fingerprint) => self.convert_to_json(layout),
+            _ => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn convert_to_json(&mut self, layout: &'static MethodLayout) -> Result<(), Status> {
+        debug!(method = %self.name, reason = "the server does not have this version of the method", "a call is sent as JSON");
+        let unencodable = |executed, error| {
+            let message =
+                format!("cannot convert a value to JSON for a server with another version: {error}");
+            Status::new(Reason::Unencodable, executed, message)
+        };
+        let payload = layout.arguments.to_json(&self.payload, self.request_id.is_some());
+        self.payload = payload.map_err(|error| unencodable(Executed::No, error))?;
+        let convert = move |item| {
+            layout.request_item.to_json(&item, false).map_err(|error| unencodable(Executed::Yes, error))
+        };
+        self.items = self.items.take().map(|items| items.try_map(convert));
+        self.layout = None;
+        Ok(())
     }
 
     /// Returns the head of the call's first frame, without the earlier attempts.

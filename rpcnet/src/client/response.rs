@@ -40,12 +40,16 @@ impl Response {
     ///
     /// # Errors
     ///
-    /// Returns the error of the method as [`CallError::App`]. If it is not an [`AppError`], the message only contains its size.
-    pub fn into_result(self, codec: Codec) -> Result<Bytes, CallError> {
+    /// Returns the error of the method as [`CallError::App`]. If it is not an [`AppError`], the message contains its JSON, or
+    /// only its size if it is in bincode.
+    pub fn into_result(self) -> Result<Bytes, CallError> {
         match self.kind {
             ResponseKind::Ok => Ok(self.payload),
-            ResponseKind::AppError => {
-                Err(CallError::App(codec.decode(&self.payload).unwrap_or_else(AppError::from)))
+            ResponseKind::AppError => Err(CallError::App(
+                Codec::of_message(&self.payload).decode(&self.payload).unwrap_or_else(AppError::from),
+            )),
+            ResponseKind::TypedError if let Some(json) = self.payload.strip_prefix(Codec::JSON_PREFIX) => {
+                Err(CallError::App(AppError::msg(String::from_utf8_lossy(json))))
             }
             ResponseKind::TypedError => {
                 let size = self.payload.len();

@@ -18,7 +18,6 @@ use tokio::{
 
 use super::{connection::ClientConnection, response::ResponseKind};
 use crate::{
-    codec::Codec,
     descriptor::MethodId,
     driver::streams::ConnectionRef,
     transport::Address,
@@ -57,8 +56,8 @@ async fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
     server.set_nodelay(true).unwrap();
     let address = Address::from("10.0.0.1:80");
     let limits = Limits::default();
-    let client = ClientConnection::start(Box::new(client), address, Codec::Bincode, limits);
-    let connection = Connection::new(Role::Acceptor, Codec::Bincode, limits, Instant::now());
+    let client = ClientConnection::start(Box::new(client), address, limits);
+    let connection = Connection::new(Role::Acceptor, limits, Instant::now());
     (client, ScriptedServer { connection, stream: server, received: BytesMut::new() })
 }
 

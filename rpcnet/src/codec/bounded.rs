@@ -10,7 +10,7 @@
 //!
 //! Everything else is passed through.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -27,24 +27,8 @@ pub(super) struct DecodeBudget {
     depth_left: Cell<usize>,
     /// The size of the value that contains the next one. If the next one is larger, it is behind a pointer.
     outer_size: Cell<usize>,
-    /// The name for serde of the enum whose variant is decoded next.
-    enum_name: Cell<&'static str>,
-    /// The number of elements that were read from the current struct, list or map.
-    elements_read: Cell<usize>,
-    /// The fields that were read. Recorded only if the sender verifies a value.
-    field_reads: Option<RefCell<Vec<FieldReads>>>,
     /// The exceeded limit. It is stored here because some deserializers discard the message of an error.
     exceeded: Cell<Option<BudgetExceeded>>,
-}
-
-/// The fields that the `Deserialize` of a struct or variant reads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FieldReads {
-    /// The name of the struct or enum for serde.
-    pub(super) container: &'static str,
-    /// The names of the fields with their aliases, or nothing if they have no names.
-    pub(super) names: &'static [&'static str],
-    pub(super) count: usize,
 }
 
 thread_local! {
@@ -105,21 +89,8 @@ impl DecodeBudget {
             memory_left: Cell::new(memory),
             depth_left: Cell::new(NESTING_DEPTH_MAX),
             outer_size: Cell::new(0),
-            enum_name: Cell::new(""),
-            elements_read: Cell::new(0),
-            field_reads: None,
             exceeded: Cell::new(None),
         }
-    }
-
-    /// Also records the fields that are read.
-    pub(super) fn with_field_reads(mut self) -> Self {
-        self.field_reads = Some(RefCell::default());
-        self
-    }
-
-    pub(super) fn into_field_reads(self) -> Vec<FieldReads> {
-        self.field_reads.as_ref().map(RefCell::take).unwrap_or_default()
     }
 
     /// Returns the exceeded limit as an error, or `error()` if no limit was exceeded.
@@ -138,7 +109,7 @@ impl DecodeBudget {
         Ok(())
     }
 
-    fn consume_memory<E: Error>(&self, bytes: usize) -> Result<(), E> {
+    pub(super) fn consume_memory<E: Error>(&self, bytes: usize) -> Result<(), E> {
         let memory_left = self.memory_left.get().checked_sub(bytes);
         self.memory_left.set(memory_left.ok_or_else(|| self.exceeded_error(BudgetExceeded::Memory))?);
         Ok(())
@@ -150,28 +121,8 @@ impl DecodeBudget {
         let depth = self.depth_left.get();
         let inner_depth = depth.checked_sub(1);
         self.depth_left.set(inner_depth.ok_or_else(|| self.exceeded_error(BudgetExceeded::Depth))?);
-        let elements_read = self.elements_read.replace(0);
         let result = level();
-        self.elements_read.set(elements_read);
         self.depth_left.set(depth);
-        result
-    }
-
-    /// Records the fields that `read` reads, if this is enabled.
-    fn with_fields<T>(
-        &self,
-        container: &'static str,
-        names: &'static [&'static str],
-        read: impl FnOnce() -> T,
-    ) -> T {
-        let result = read();
-        if let Some(field_reads) = &self.field_reads {
-            let fields = FieldReads { container, names, count: self.elements_read.get() };
-            let mut field_reads = field_reads.borrow_mut();
-            if !field_reads.contains(&fields) {
-                field_reads.push(fields);
-            }
-        }
         result
     }
 
@@ -204,7 +155,6 @@ impl<'b, T> Bounded<'b, T> {
     /// Counts an element, unless the end was reached.
     fn count_element<V, E: Error>(&self, element: Option<V>) -> Result<Option<V>, E> {
         if element.is_some() {
-            self.budget.elements_read.set(self.budget.elements_read.get() + 1);
             self.consume_memory::<V, E>()?;
         }
         Ok(element)
@@ -291,11 +241,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'_, D> {
         visitor: V,
     ) -> Result<V::Value, D::Error> {
         let Self { inner, budget, .. } = self;
-        budget.with_nesting(|| {
-            budget.with_fields(name, &[], || {
-                inner.deserialize_tuple_struct(name, len, Bounded::new(visitor, budget))
-            })
-        })
+        budget.with_nesting(|| inner.deserialize_tuple_struct(name, len, Bounded::new(visitor, budget)))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
@@ -310,11 +256,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'_, D> {
         visitor: V,
     ) -> Result<V::Value, D::Error> {
         let Self { inner, budget, .. } = self;
-        budget.with_nesting(|| {
-            budget.with_fields(name, fields, || {
-                inner.deserialize_struct(name, fields, Bounded::new(visitor, budget))
-            })
-        })
+        budget.with_nesting(|| inner.deserialize_struct(name, fields, Bounded::new(visitor, budget)))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -324,7 +266,6 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'_, D> {
         visitor: V,
     ) -> Result<V::Value, D::Error> {
         let Self { inner, budget, .. } = self;
-        budget.enum_name.set(name);
         budget.with_nesting(|| inner.deserialize_enum(name, variants, Bounded::new(visitor, budget)))
     }
 
@@ -455,9 +396,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Bounded<'_, A> {
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
         let Self { inner, budget, .. } = self;
-        budget.with_fields(budget.enum_name.get(), &[], || {
-            inner.tuple_variant(len, Bounded::new(visitor, budget))
-        })
+        inner.tuple_variant(len, Bounded::new(visitor, budget))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -466,8 +405,6 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Bounded<'_, A> {
         visitor: V,
     ) -> Result<V::Value, A::Error> {
         let Self { inner, budget, .. } = self;
-        budget.with_fields(budget.enum_name.get(), fields, || {
-            inner.struct_variant(fields, Bounded::new(visitor, budget))
-        })
+        inner.struct_variant(fields, Bounded::new(visitor, budget))
     }
 }

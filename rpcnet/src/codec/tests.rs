@@ -1,6 +1,7 @@
 //! Tests that run with every codec.
 
 mod malicious_input;
+mod random_types;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +18,7 @@ use self::malicious_input::NestedOption;
 use super::*;
 use crate::AppError;
 
-/// The enabled codecs, ordered by their number in the handshake.
-const CODECS: &[Codec] = &[
-    Codec::Bincode,
-    #[cfg(feature = "postcard")]
-    Codec::Postcard,
-    #[cfg(feature = "json")]
-    Codec::Json,
-];
+const CODECS: &[Codec] = &[Codec::Bincode, Codec::Json];
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum Shape {
@@ -149,10 +143,13 @@ fn negative_zero_keeps_its_sign() {
 }
 
 #[test]
-fn wire_numbers_match_the_enabled_codecs() {
-    let known: Vec<_> = (0..=u8::MAX).filter_map(Codec::from_wire).collect();
-    assert_eq!(known, CODECS);
-    assert!(CODECS.iter().all(|&codec| Codec::from_wire(codec.to_wire()) == Some(codec)));
+fn encoder_writes_the_bytes_of_the_bincode_crate() {
+    let limits = (0..128).flat_map(|bit| [(1_u128 << bit) - 1, 1 << bit]).chain([125, 126, 250, 251]);
+    let numbers = limits
+        .map(|n| (n, n as i128, !n as i128, n as u64, !n as i64, n as u32, n as i32, n as u16, n as i16));
+    let value = (all_types(), numbers.collect::<Vec<_>>());
+    let expected = ::bincode::serde::encode_to_vec(&value, ::bincode::config::standard()).unwrap();
+    assert_eq!(Codec::Bincode.encode(&value).unwrap(), expected);
 }
 
 /// The value whose encoding is fixed in the tests below.
@@ -179,28 +176,14 @@ fn bincode_encoding_is_stable() {
     assert_golden(Codec::Bincode, &expected);
 }
 
-#[cfg(feature = "postcard")]
-#[test]
-fn postcard_encoding_is_stable() {
-    let expected: [&[u8]; 6] = [
-        &[3, 2, 1, b'a', 0],                         // variant, names
-        &[1, 1, b'x', 0, 0, 0, 0, 0, 0, 0xe0, 0x3f], // by_name
-        &[2, 0, 255, 0],                             // raw, none
-        &[2, 255, 2, 0xc3, 0xa9],                    // variant, a byte, a text
-        &[1, 0xac, 2],                               // some, 300 in groups of 7 bits
-        &[1, 7, 1],                                  // the map
-    ];
-    assert_golden(Codec::Postcard, &expected);
-}
-
-#[cfg(feature = "json")]
 #[test]
 fn json_encoding_is_stable() {
-    let expected: [&[u8]; 4] = [
-        br#"[{"Struct":{"names":["a",""],"by_name":{"x":0.5},"raw":[0,255],"none":null}},"#,
+    let expected: [&[u8]; 5] = [
+        Codec::JSON_PREFIX,
+        br#"[{"Struct":{"names":["a",""],"by_name":{"x":0.5},"raw":{"$bytes":"AP8="},"none":null}},"#,
         "{\"Tuple\":[-1,\"é\"]},".as_bytes(),
         b"300,",
-        br#"{"7":true}]"#,
+        br#"{"$map":[[7,true]]}]"#,
     ];
     assert_golden(Codec::Json, &expected);
 }
@@ -223,23 +206,17 @@ fn truncated_values_and_trailing_bytes_are_errors() {
 
 #[test]
 fn error_contains_the_number_of_trailing_bytes() {
-    for codec in binary_codecs() {
-        let error = codec.decode::<u8>(&[1, 2, 3]).unwrap_err();
-        assert_eq!(error.to_string(), "unexpected data: 2 bytes after the value");
-    }
+    let codec = Codec::Bincode;
+    let error = codec.decode::<u8>(&[1, 2, 3]).unwrap_err();
+    assert_eq!(error.to_string(), "unexpected data: 2 bytes after the value");
 }
 
-fn binary_codecs() -> impl Iterator<Item = Codec> {
-    CODECS.iter().copied().filter(|codec| codec.encode(&()).unwrap().is_empty())
-}
-
-#[cfg(feature = "json")]
 mod json {
     use super::*;
 
     fn to_json<T: Serialize>(value: T) -> Result<String, String> {
         let text = Codec::Json.encode(&value).map_err(|error| error.to_string())?;
-        Ok(String::from_utf8(text.to_vec()).unwrap())
+        Ok(String::from_utf8(text[Codec::JSON_PREFIX.len()..].to_vec()).unwrap())
     }
 
     fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, String> {
@@ -296,29 +273,66 @@ mod json {
         let json = r#"[{"kind":"Circle","radius":0.5},{"a":18446744073709551615,"b":"x"}]"#;
         assert_eq!(to_json(&value).unwrap(), json);
         assert_eq!(from_json::<(Tagged, Flat)>(json).unwrap(), value);
-        for codec in binary_codecs() {
-            assert!(codec.decode::<Tagged>(&codec.encode(&value.0).unwrap()).is_err());
-            assert!(codec.decode::<Untagged>(&codec.encode(&Untagged::Number(1)).unwrap()).is_err());
-            assert!(codec.encode(&value.1).is_err());
-        }
+        let codec = Codec::Bincode;
+        assert!(codec.decode::<Tagged>(&codec.encode(&value.0).unwrap()).is_err());
+        assert!(codec.decode::<Untagged>(&codec.encode(&Untagged::Number(1)).unwrap()).is_err());
+        assert!(codec.encode(&value.1).is_err());
     }
 
     #[test]
-    fn json_rejects_values_that_would_change() {
-        assert_eq!(to_json(f64::NAN).unwrap_err(), "cannot encode NaN as JSON");
-        assert_eq!(to_json([f32::NEG_INFINITY]).unwrap_err(), "cannot encode -inf as JSON");
-        let ambiguous = "cannot encode a `Some` that contains `null` as JSON: it would be decoded as `None`";
-        assert_eq!(to_json(Some(None::<u8>)).unwrap_err(), ambiguous);
-        assert_eq!(to_json((1, Some(()))).unwrap_err(), ambiguous);
-        assert_eq!(to_json([Some(Marker)]).unwrap_err(), ambiguous);
-        assert_eq!(to_json(Some(NestedOption(None))).unwrap_err(), ambiguous);
-        assert_eq!(to_json(Some(Some(1))).unwrap(), "1");
-        assert_eq!(to_json(Some(Shape::Nothing(()))).unwrap(), r#"{"Nothing":null}"#);
-        assert_eq!(to_json(Some([None::<u8>])).unwrap(), "[null]");
-        let pairs: BTreeMap<(u8, u8), u8> = [((1, 2), 3)].into();
-        assert_eq!(to_json(pairs).unwrap_err(), "key must be a string");
-        let optional: BTreeMap<Option<u8>, u8> = [(None, 3)].into();
-        assert_eq!(to_json(optional).unwrap_err(), "key must be a string");
+    fn values_without_a_json_form_have_a_tag() {
+        fn assert_form<T: Serialize + DeserializeOwned + Debug>(value: T, json: &str) {
+            /// serde reads the content before it knows the type.
+            #[derive(Debug, Deserialize)]
+            #[serde(untagged)]
+            enum Buffered<T> {
+                Value(T),
+            }
+            assert_eq!(to_json(&value).unwrap(), json);
+            let Buffered::Value(buffered) = from_json::<Buffered<T>>(json).unwrap();
+            for decoded in [from_json::<T>(json).unwrap(), buffered] {
+                assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
+            }
+        }
+        assert_form(f64::NAN, r#"{"$float":"NaN"}"#);
+        assert_form([f32::NEG_INFINITY, 0.1], r#"[{"$float":"-inf"},0.1]"#);
+        assert_form(Bytes::from_static(&[0, 1, 2]), r#"{"$bytes":"AAEC"}"#);
+        assert_form(Some(None::<u8>), r#"{"$some":null}"#);
+        assert_form(Some(Some(Marker)), r#"{"$some":{"$some":null}}"#);
+        assert_form(Some(NestedOption(None)), r#"{"$some":null}"#);
+        assert_form(Some(Some(1)), "1");
+        assert_form(Some(Shape::Nothing(())), r#"{"Nothing":null}"#);
+        assert_form(Some([None::<u8>]), "[null]");
+        assert_form(BTreeMap::from([((1, 2), 3), ((4, 5), 6)]), r#"{"$map":[[[1,2],3],[[4,5],6]]}"#);
+        assert_form(BTreeMap::from([(None, 3), (Some('a'), 4)]), r#"{"$map":[[null,3],["a",4]]}"#);
+        assert_form(Some(BTreeMap::from([("$some".to_owned(), ())])), r#"{"$map":[["$some",null]]}"#);
+        assert_eq!(from_json(r#"{"7":true}"#), Ok(BTreeMap::from([(7, true)])));
+    }
+
+    #[test]
+    fn numbers_are_not_rounded_to_fit_their_type() {
+        for text in ["1e300", "1e-300", "0.123456789012", "16777217"] {
+            assert!(from_json::<f32>(text).unwrap_err().contains("without rounding"), "{text}");
+        }
+        assert!(from_json::<f64>("9007199254740993").is_err() && from_json::<u8>("1.5").is_err());
+        assert_eq!(from_json("[3,0.1,0.10000000149011612]"), Ok([3.0_f32, 0.1, 0.1]));
+        // Its shortest digits give another value if they are rounded to an `f64` first.
+        assert_round_trip(&7.038531e-26_f32);
+    }
+
+    #[test]
+    fn an_ignored_error_does_not_move_values_to_other_fields() {
+        fn or_zero<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+            Ok(u8::deserialize(deserializer).unwrap_or(0))
+        }
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct Order {
+            #[serde(deserialize_with = "or_zero")]
+            priority: u8,
+            count: u8,
+        }
+        assert_eq!(from_json(r#"{"priority":"high","count":2}"#), Ok(Order { priority: 0, count: 2 }));
+        assert!(from_json::<Order>(r#"{"priority":{"count":9},"count":2}"#).is_err());
     }
 
     #[test]
@@ -334,7 +348,7 @@ mod json {
         }
         assert!(Codec::Json.decode::<String>(b"\"\xff\"").is_err());
         assert!(Codec::Json.decode::<String>(b"\"\xed\xa0\x80\"").is_err());
-        assert_eq!(from_json::<(u8,)>("[1,2]").unwrap_err(), "trailing characters at line 1 column 4");
+        assert_eq!(from_json::<(u8,)>("[1,2]").unwrap_err(), "too many elements at `[1]`");
     }
 
     #[test]
@@ -348,7 +362,7 @@ mod json {
         }
         let nested = |depth| format!("{}null{}", "[".repeat(depth), "]".repeat(depth));
         assert!(from_json::<Any>(&nested(60)).is_ok());
-        for depth in [128, 100_000] {
+        for depth in [NESTING_DEPTH_MAX + 1, 100_000] {
             let error = from_json::<Any>(&nested(depth)).unwrap_err();
             assert!(malicious_input::is_too_deep(&CodecError::new(&error)), "{error}");
             assert!(from_json::<Any>(&"{\"\":".repeat(depth)).is_err());

@@ -1,5 +1,7 @@
 //! Whether a method can run twice, and whether it uses streams.
 
+use serde::{Deserialize, Serialize};
+
 /// Determines whether a call can be sent again if it is not known whether it ran.
 ///
 /// ```
@@ -23,7 +25,8 @@
 /// assert_eq!(methods[0].idempotency, Idempotency::Read);
 /// assert_eq!(methods[1].idempotency, Idempotency::AtMostOnce);
 /// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Idempotency {
     /// A call that may have run is never sent again. This is the default.
@@ -70,7 +73,8 @@ impl Idempotency {
 /// let methods = LogServer::new(Empty).descriptor().methods;
 /// assert_eq!(methods[0].kind, CallKind::ServerStreaming);
 /// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CallKind {
     /// One request and one response.
@@ -88,5 +92,13 @@ impl CallKind {
     /// Returns whether at least one direction is a stream.
     pub const fn is_streaming(self) -> bool {
         !matches!(self, CallKind::Unary)
+    }
+
+    pub(crate) const fn has_request_stream(self) -> bool {
+        matches!(self, CallKind::ClientStreaming | CallKind::Bidirectional)
+    }
+
+    pub(crate) const fn has_response_stream(self) -> bool {
+        matches!(self, CallKind::ServerStreaming | CallKind::Bidirectional)
     }
 }

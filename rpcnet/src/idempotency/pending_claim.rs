@@ -127,7 +127,6 @@ impl ExecutionLease {
         Some(StoreRecord {
             record: self.record,
             fence: store_lease.fence?,
-            codec: self.codec,
             store_secret: store_lease.store.secret(),
         })
     }

@@ -16,7 +16,6 @@ use super::{
     cache::{IdempotencyCache, SharedResult},
     key::RecordId,
 };
-use crate::codec::Codec;
 
 /// The request that a handler runs, for its [`Context`](crate::Context).
 #[derive(Debug)]
@@ -38,7 +37,6 @@ pub(crate) struct RunningRequest {
 pub(crate) struct StoreRecord {
     pub(crate) record: RecordId,
     pub(crate) fence: u64,
-    pub(crate) codec: Codec,
     /// Identifies the store that holds the record.
     pub(crate) store_secret: [u8; 16],
 }

@@ -35,7 +35,7 @@ pub(super) fn dedup_window_exceeded(id: Uuid) -> Status {
 
 pub(super) fn request_id_reused(id: Uuid) -> Status {
     let message = format!(
-        "request id {id} was already used with different arguments or another codec; nothing was run: use a new id for a new \
+        "request id {id} was already used with different arguments or another version of their types; nothing was run: use a new id for a new \
          request, and the same arguments for a retry"
     );
     Status::new(Reason::RequestIdReused, Executed::No, message)

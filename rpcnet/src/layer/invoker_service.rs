@@ -7,7 +7,6 @@ use tower::{Layer, Service};
 use super::{BoxError, ClientRequest, ResponseFuture, execution_tracker::ExecutionTracker};
 use crate::{
     client::{invoker::CallInvoker, options::CallOptions, request::Request, response::Response},
-    codec::Codec,
     status::{Reason, Status},
 };
 
@@ -31,8 +30,8 @@ pub trait CallInvokerExt: CallInvoker {
         L: Layer<InvokerService<Self>>,
         L::Service: Service<ClientRequest, Response = Response>,
     {
-        let (codec, default_options) = (self.codec(), self.default_options());
-        LayeredInvoker { service: layer.layer(InvokerService { invoker: self }), codec, default_options }
+        let default_options = self.default_options();
+        LayeredInvoker { service: layer.layer(InvokerService { invoker: self }), default_options }
     }
 }
 
@@ -68,7 +67,6 @@ impl<C: CallInvoker> Service<ClientRequest> for InvokerService<C> {
 #[derive(Debug, Clone)]
 pub struct LayeredInvoker<S> {
     service: S,
-    codec: Codec,
     /// The default options of the invoker inside the layers.
     default_options: CallOptions,
 }
@@ -113,10 +111,6 @@ where
                 .unwrap_or_else(|_| Err(deadline_exceeded(&tracker))),
         };
         result.map_err(|status| tracker.finish(status))
-    }
-
-    fn codec(&self) -> Codec {
-        self.codec
     }
 
     fn default_options(&self) -> CallOptions {

@@ -47,7 +47,7 @@ impl ServerRequest {
 
     /// Returns the description of the method, or `None` for an untyped handler.
     pub fn descriptor(&self) -> Option<&'static MethodDescriptor> {
-        self.route.method
+        self.route.method.map(|method| method.descriptor)
     }
 
     /// Returns the directions in which the method streams.
@@ -94,9 +94,9 @@ impl ServerRequest {
         &self.request.payload
     }
 
-    /// Returns the codec of the arguments and the response.
+    /// Returns the codec of the arguments.
     pub fn codec(&self) -> Codec {
-        self.request.context.codec()
+        Codec::of_message(self.payload())
     }
 
     /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.

@@ -1,107 +1,147 @@
-//! Text descriptions of encoded types, by which a client and a server detect that their versions of a type differ.
+//! Descriptions of services as data, and a check whether two versions are compatible.
+//!
+//! A [`Schema`] contains the methods of services with their documentation, and the form that their types have in
+//! [JSON](crate::Codec::Json). The types need no derive beyond serde's.
+//!
+//! ```
+//! use rpcnet::schema::{Effect, Schema, check};
+//!
+//! mod old {
+//!     #[rpcnet::rpc_trait]
+//!     pub trait Search {
+//!         async fn find(&self, text: String) -> rpcnet::Result<Vec<u64>>;
+//!     }
+//! }
+//! mod new {
+//!     #[rpcnet::rpc_trait]
+//!     pub trait Search {
+//!         async fn find(&self, text: String, limit: u32) -> rpcnet::Result<Vec<u64>>;
+//!     }
+//! }
+//!
+//! let report = check(&Schema::of::<old::SearchClient>(), &Schema::of::<new::SearchClient>());
+//! assert!(report.is_breaking());
+//! assert_eq!(report.changes[0].description, "required argument `limit` added");
+//! assert_eq!(report.changes[0].old_clients, Effect::AllFail);
+//! ```
+//!
+//! The command `rpcnet schema check OLD NEW` of the crate `rpcnet-cli` runs the same check on two files.
 
-mod impls;
-pub(crate) mod probe;
-#[cfg(test)]
-mod tests;
-mod writer;
+mod builder;
+mod check;
+mod report;
+mod types;
 
-pub use writer::SchemaWriter;
+use std::collections::BTreeMap;
 
-/// A type with a text description of its encoded form. Derive it with `#[derive(rpcnet::Schema)]`.
-///
-/// Encoded values do not contain their types. If a client and a server were built with different versions of a type,
-/// decoding can fail or, worse, return a plausible but wrong value. The macro on a trait sees only the *name* of a
-/// type, which is the same in both versions. The schema contains the *fields*, and is generated in each build.
-///
-/// ```
-/// use rpcnet::Schema;
-///
-/// #[derive(Schema)]
-/// struct Order {
-///     id: u64,
-///     lines: Vec<Line>,
-///     state: State,
-///     last: Option<Line>,
-/// }
-///
-/// #[derive(Schema)]
-/// struct Line {
-///     sku: String,
-///     count: u32,
-/// }
-///
-/// #[derive(Schema)]
-/// enum State {
-///     Open,
-///     Shipped(String),
-///     Lost { when: u64 },
-/// }
-///
-/// assert_eq!(
-///     rpcnet::schema_of::<Order>(),
-///     "Order { id: u64, lines: Vec<Line { sku: String, count: u32 }>, \
-///      state: State(Open | Shipped(String) | Lost { when: u64 }), last: Option<Line> }",
-/// );
-/// ```
-///
-/// # Changes that change the text
-///
-/// - A field or variant is added, removed, renamed or moved, or its type changes, at any depth.
-/// - A type that derives `Schema` is renamed. Its module does not matter.
-/// - An `#[serde(…)]` attribute that affects the encoding changes, on a type, variant or field.
-///
-/// # Types with the same text
-///
-/// Types with the same encoding have the same text, because one can replace the other: `Box<T>`, `Arc<T>`, `Cow<T>`,
-/// `Mutex<T>` and similar types are `T`; all lists, sets and heaps are `Vec<T>`, and `Bytes` is `Vec<u8>`; all maps are
-/// `Map<K, V>`; `usize` is `u64`; paths are `String`.
-///
-/// # Changes that are not detected
-///
-/// - **Types without a schema**: a field with `#[schema(opaque)]` is described only by the name of its type. The same
-///   applies to an argument of a method whose type has no schema.
-/// - **Code**: a manual implementation of `Serialize`, or a function in `#[serde(with = "…")]`. Such a field is
-///   described by the attribute and the name of its type.
-/// - **Meaning**: a price that changes from euros to cents.
-///
-/// # Manual implementation
-///
-/// For a type with a manual `Serialize`, describe the value that it writes:
-///
-/// ```
-/// use rpcnet::{SchemaWriter, Schema, schema_of};
-///
-/// /// Encoded as its value in degrees.
-/// struct Angle(f64);
-///
-/// impl Schema for Angle {
-///     fn describe(to: &mut SchemaWriter) {
-///         f64::describe(to);
-///     }
-/// }
-///
-/// assert_eq!(schema_of::<Vec<Angle>>(), "Vec<f64>");
-/// ```
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` does not implement `Schema`",
-    label = "the fields of this type are not known",
-    note = "derive `rpcnet::Schema` for it; mark a field with `#[schema(opaque)]` if its type is from another crate"
-)]
-pub trait Schema: 'static {
-    /// Writes the description of the type.
-    fn describe(to: &mut SchemaWriter);
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    check::check,
+    report::{Change, Effect, Report, Severity},
+    types::{Definition, Field, Presence, Type, Variant},
+};
+use crate::{
+    codec::CodecError,
+    descriptor::{CallKind, Idempotency, MethodLayout, ServiceDescriptor},
+};
+
+/// A service with the layouts of its methods.
+pub(crate) type ServiceLayout = (&'static ServiceDescriptor, Vec<&'static MethodLayout>);
+
+/// A generated client, whose service a [`Schema`] can describe. `#[rpc_trait]` implements it.
+pub trait HasSchema {
+    #[doc(hidden)]
+    fn service_layout() -> (&'static ServiceDescriptor, Vec<&'static MethodLayout>);
 }
 
-/// Returns the text description of a type's encoded form.
-///
-/// The text is the same on every machine and in every build, unless the types change.
-///
-/// ```
-/// assert_eq!(rpcnet::schema_of::<(u8, [Option<Box<str>>; 4])>(), "(u8, [Option<String>; 4])");
-/// ```
-pub fn schema_of<T: Schema + ?Sized>() -> String {
-    let mut writer = SchemaWriter::new();
-    T::describe(&mut writer);
-    writer.into_string()
+/// The methods and types of one or more services.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Schema {
+    /// The services by name.
+    pub services: BTreeMap<String, ServiceSchema>,
+}
+
+impl Schema {
+    /// The name of the untyped method that returns a server's schema as JSON. See
+    /// [`ServerBuilder::serve_schema`](crate::ServerBuilder::serve_schema).
+    pub const METHOD: &'static str = "rpcnet/schema";
+
+    /// Describes the service of the generated client `C`.
+    pub fn of<C: HasSchema>() -> Self {
+        Self::from_layouts(&[C::service_layout()])
+    }
+
+    /// Adds the service of the generated client `C`.
+    #[must_use]
+    pub fn and<C: HasSchema>(mut self) -> Self {
+        self.services.extend(Self::of::<C>().services);
+        self
+    }
+
+    pub(crate) fn from_layouts(services: &[ServiceLayout]) -> Self {
+        Self {
+            services: services
+                .iter()
+                .map(|service| (service.0.name.to_owned(), builder::build(service)))
+                .collect(),
+        }
+    }
+
+    /// Returns the schema as indented JSON. The same services always have the same text.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("all keys of a schema are strings") + "\n"
+    }
+
+    /// Reads the output of [`to_json`](Self::to_json).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with the line and column if `text` is not a schema.
+    pub fn from_json(text: &str) -> Result<Self, CodecError> {
+        serde_json::from_str(text).map_err(CodecError::new)
+    }
+}
+
+/// The methods and types of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ServiceSchema {
+    /// The trait's doc comment.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub docs: String,
+    /// The methods by name.
+    pub methods: BTreeMap<String, MethodSchema>,
+    /// The definitions for [`Type::Named`]. Further types with the same name get a number: `Page`, `Page_2`.
+    pub types: BTreeMap<String, Definition>,
+}
+
+/// The signature of a method.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MethodSchema {
+    /// The method's doc comment.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub docs: String,
+    /// Former names, under which the server still accepts calls.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub aliases: Vec<String>,
+    /// The directions in which the method streams.
+    pub kind: CallKind,
+    /// Whether a call can be retried.
+    pub idempotency: Idempotency,
+    /// The arguments in order, without the request id and the stream.
+    pub arguments: Vec<Field>,
+    /// The type of the items of the client's stream.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub request_item: Option<Type>,
+    /// The type of `Ok`, or of the items if the method returns a stream.
+    pub result: Type,
+    /// The type of `Err`.
+    pub error: Type,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

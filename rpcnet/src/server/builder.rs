@@ -290,6 +290,14 @@ impl ServerBuilder {
         self.update_router(|router| router.add_service(service))
     }
 
+    /// Adds the untyped method `rpcnet/schema`, which returns the [schema](crate::schema) of all services with their
+    /// documentation. The command `rpcnet schema fetch` calls it. Default: off.
+    ///
+    /// Access rules and layers apply to it as to other methods.
+    pub fn serve_schema(self) -> Self {
+        self.update_router(Router::add_schema_method)
+    }
+
     /// Adds an untyped method, whose arguments and response are bytes. Clients call it by its name, with
     /// [`Channel::call`](crate::Channel::call).
     ///

@@ -20,15 +20,16 @@ use super::{
 #[cfg(feature = "tower")]
 use crate::layer::{RouterService, ServerRequest, stack::LayeredCall};
 use crate::{
-    client::response::Response,
+    client::response::{Response, ResponseKind},
+    codec::original_message,
     context::Context,
-    descriptor::Idempotency,
+    descriptor::{Idempotency, MethodLayout},
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
         store::StoredResponse,
     },
     status::{Executed, Reason, Status},
-    wire::{Limits, Reservation, ServerIds},
+    wire::{Limits, MethodVersions, Reservation, ServerIds},
 };
 
 /// The services, records and limits of a server, shared by all its connections.
@@ -39,6 +40,7 @@ pub(crate) struct RequestDispatcher {
     pub(crate) limits: Limits,
     /// The ids that the server announces on each connection.
     pub(crate) ids: ServerIds,
+    pub(crate) methods: MethodVersions,
     pub(crate) admission: Arc<Admission>,
     /// The tower layers around every method, if the server has any.
     #[cfg(feature = "tower")]
@@ -89,6 +91,7 @@ impl RequestDispatcher {
         settings.keyed_gauge.set_cache(&cache);
         let ids = ServerIds { process: Uuid::new_v4(), records: cache.records_id() };
         Arc::new(Self {
+            methods: router.method_versions(),
             router,
             cache,
             limits: settings.limits,
@@ -132,12 +135,11 @@ impl RequestDispatcher {
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<StartedCall, Status> {
-        let head = request.context.head();
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
-        route.check_signature(head.streaming, head.fingerprint)?;
+        route.check_version(&mut request)?;
         match route.idempotency {
             Idempotency::Keyed => self.dispatch_keyed(route, request),
-            _ if head.request_id.is_some() => Err(not_keyed_error()),
+            _ if request.context.head().request_id.is_some() => Err(not_keyed_error()),
             _ if route.no_cancel => {
                 let context = remove_deadline(&mut request);
                 self.detach(route, context, Execution::admit(route, request, &self.admission)?)
@@ -159,11 +161,13 @@ impl RequestDispatcher {
         }
         let keyed = KeyedCall {
             key: RequestKey { caller: context.identity(), method: route.id, request_id },
-            codec: context.codec(),
-            arguments: &request.payload,
+            arguments: original_message(&request.payload),
             retry: context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
         };
+        // A stored response can be replayed by a server of another version, which could not convert it from bincode.
+        request.responds_in_json |= self.cache.has_store();
+        let convert_with = route.method.filter(|_| request.responds_in_json);
         match self.cache.begin(now(), &keyed) {
             // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
             KeyedCallAction::ClaimFromStore(claim) => {
@@ -179,10 +183,10 @@ impl RequestDispatcher {
                 )
             }
             KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
-                response: Box::pin(await_attached(response, request.permits.memory)),
+                response: Box::pin(await_attached(response, convert_with, request.permits.memory)),
                 may_block: false,
             }),
-            KeyedCallAction::Replay(result) => Ok(StartedCall::Completed(result?.to_response())),
+            KeyedCallAction::Replay(result) => replay(&result?, convert_with).map(StartedCall::Completed),
             KeyedCallAction::Reject(status) => Err(status),
         }
     }
@@ -244,13 +248,33 @@ impl Drop for DetachedResponse {
 }
 
 /// Waits for the response of a request that another call has started.
-async fn await_attached(response: AttachedCall, _memory: Reservation) -> Result<Response, Status> {
+async fn await_attached(
+    response: AttachedCall,
+    convert_with: Option<&MethodLayout>,
+    _memory: Reservation,
+) -> Result<Response, Status> {
     let aborted = |_| {
         let message = "the request was aborted while it ran, and it is not known what it did; check the data that the method \
                        changes before you send a new request id";
         Err(Status::new(Reason::OutcomeUnknown, Executed::Unknown, message))
     };
-    response.await.unwrap_or_else(aborted).map(|stored| stored.to_response())
+    replay(&response.await.unwrap_or_else(aborted)?, convert_with)
+}
+
+/// Returns a response that this server has recorded. `convert_with` is present if the client needs it in JSON: the first call
+/// can have come from a client of another version.
+fn replay(recorded: &StoredResponse, convert_with: Option<&MethodLayout>) -> Result<Response, Status> {
+    let response = recorded.to_response();
+    let Some(method) = convert_with else { return Ok(response) };
+    let layout = if response.kind == ResponseKind::Ok { &method.ok } else { &method.err };
+    let payload = layout.to_json(&response.payload, false).map_err(|error| {
+        Status::new(
+            Reason::Unencodable,
+            Executed::Yes,
+            format!("cannot convert the recorded response to JSON: {error}"),
+        )
+    })?;
+    Ok(Response::new(response.kind, payload))
 }
 
 /// Looks up a request in the store, and runs it if it is new.
@@ -264,7 +288,7 @@ async fn claim_and_run(
         KeyedCallAction::Run(lease) => run_keyed(Execution::admit(&route, request, &admission), lease).await,
         KeyedCallAction::Replay(result) => result.map(|stored| stored.to_response()),
         KeyedCallAction::Reject(status) => Err(status),
-        KeyedCallAction::Wait(response) => await_attached(response, request.permits.memory).await,
+        KeyedCallAction::Wait(response) => await_attached(response, None, request.permits.memory).await,
         KeyedCallAction::ClaimFromStore(_) => unreachable!("`resolve` has already asked the store"),
     }
 }

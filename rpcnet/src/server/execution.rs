@@ -255,7 +255,13 @@ mod tests {
 
     fn admit(route: &Arc<Route>, payload: Bytes) -> Execution {
         let context = Context::new(CallHead::plain("resize"), None, &Arc::default());
-        let request = ReceivedRequest { context, payload, items: None, permits: Default::default() };
+        let request = ReceivedRequest {
+            context,
+            payload,
+            responds_in_json: false,
+            items: None,
+            permits: Default::default(),
+        };
         Execution::admit(route, request, &Admission::new(1, 0, 0)).expect("no other call is running")
     }
 

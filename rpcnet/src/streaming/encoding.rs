@@ -11,23 +11,31 @@ use futures_core::Stream;
 
 use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
-    codec::{Codec, CodecError},
+    codec::{Codec, CodecError, Layout},
+    descriptor::VERSION_ADVICE,
     private::WireValue,
     status::{Executed, Reason, Status},
     wire::flow_control::ItemQueue,
 };
 
 /// Encodes the items of an outgoing stream.
-pub(crate) fn encode_items<T: WireValue>(codec: Codec, items: Streaming<T>) -> Streaming<Bytes> {
-    Streaming::from_source(ItemEncoder { codec, items })
+pub(crate) fn encode_items<T: WireValue>(
+    layout: &'static Layout,
+    codec: Codec,
+    items: Streaming<T>,
+) -> Streaming<Bytes> {
+    Streaming::from_source(ItemEncoder { layout, codec, items })
 }
 
 /// Decodes the items of an incoming stream. If the peer sent no stream, the result is an empty one.
-pub(crate) fn decode_items<T: WireValue>(codec: Codec, items: Option<Streaming<Bytes>>) -> Streaming<T> {
+pub(crate) fn decode_items<T: WireValue>(
+    layout: &'static Layout,
+    items: Option<Streaming<Bytes>>,
+) -> Streaming<T> {
     let items = items.unwrap_or_else(Streaming::empty);
     Streaming::from_source(ItemDecoder {
         item: PhantomData,
-        codec,
+        layout,
         items,
         batch: ItemQueue::default(),
         end: None,
@@ -35,13 +43,14 @@ pub(crate) fn decode_items<T: WireValue>(codec: Codec, items: Option<Streaming<B
 }
 
 struct ItemEncoder<T> {
+    layout: &'static Layout,
     codec: Codec,
     items: Streaming<T>,
 }
 
 impl<T: WireValue> ItemEncoder<T> {
     fn encode(&self, item: &T, out: &mut BytesMut) -> Result<(), Status> {
-        self.codec.encode_into(item, out).map_err(|error| {
+        self.layout.encode(self.codec, item, out).map_err(|error| {
             let message = format!("cannot encode an item of the stream: {error}");
             Status::new(Reason::Unencodable, Executed::Yes, message)
         })
@@ -75,7 +84,7 @@ impl<T: WireValue> ItemSource<Bytes> for ItemEncoder<T> {
 
 struct ItemDecoder<T> {
     item: PhantomData<fn() -> T>,
-    codec: Codec,
+    layout: &'static Layout,
     items: Streaming<Bytes>,
     batch: ItemQueue,
     /// The end of `items`, which follows the items in `batch`.
@@ -84,7 +93,7 @@ struct ItemDecoder<T> {
 
 impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
     fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
-        let Self { codec, items, batch, end, .. } = self.get_mut();
+        let Self { layout, items, batch, end, .. } = self.get_mut();
         // Asks for one byte, so that a source in this process produces only the item that is read.
         if batch.is_empty()
             && end.is_none()
@@ -93,7 +102,7 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
             *end = result;
         }
         match batch
-            .pop_with(|item| codec.decode(item).map_err(|error| undecodable_item::<T>(item.len(), &error)))
+            .pop_with(|item| layout.decode(item).map_err(|error| undecodable_item::<T>(item.len(), &error)))
         {
             Some(item) => Poll::Ready(Some(item)),
             None => end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err))),
@@ -103,7 +112,7 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
 
 fn undecodable_item<T>(length: usize, error: &CodecError) -> Status {
     let message = format!(
-        "cannot decode a stream item of {length} bytes as {}: {error}; check that both ends use the same trait",
+        "cannot decode a stream item of {length} bytes as {}: {error}; {VERSION_ADVICE}",
         std::any::type_name::<T>()
     );
     Status::new(Reason::UndecodableItem, Executed::Yes, message)

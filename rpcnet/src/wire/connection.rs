@@ -7,7 +7,7 @@ use tracing::{debug, trace};
 
 use super::{
     frame::{Frame, FrameKind},
-    hello::{Hello, ServerIds},
+    hello::{Hello, MethodVersions, ServerIds},
     inbound_calls::{InboundAction, InboundCalls},
     keepalive::{Keepalive, KeepaliveAction, KeepaliveMode},
     limits::{Limits, STREAM_WINDOW_MIN},
@@ -18,7 +18,6 @@ use super::{
     stream_id::StreamId,
 };
 use crate::{
-    codec::Codec,
     status::{Executed, Reason, Status},
     time::{saturating_add, timeout_or_never},
 };
@@ -34,9 +33,10 @@ pub(crate) enum Role {
 #[derive(Debug)]
 pub(crate) struct Connection {
     role: Role,
-    codec: Codec,
     /// The ids that this end announces if it is an acceptor.
     server_ids: Option<ServerIds>,
+    /// The methods of the acceptor. A connector has them after the handshake.
+    pub(crate) server_methods: MethodVersions,
     pub(super) limits: Limits,
     pub(super) state: ConnectionState,
     pub(super) outbound_calls: OutboundCalls,
@@ -74,7 +74,7 @@ pub(super) struct PeerState {
 }
 
 impl Connection {
-    pub(crate) fn new(role: Role, codec: Codec, limits: Limits, now: Instant) -> Self {
+    pub(crate) fn new(role: Role, limits: Limits, now: Instant) -> Self {
         // A call to a connector is a protocol violation.
         let calls_max = if role == Role::Connector { 0 } else { limits.calls_max.min(StreamId::SLOTS_MAX) };
         let streams_max = limits.streams_max.min(calls_max);
@@ -82,12 +82,12 @@ impl Connection {
         let limits = Limits { calls_max, streams_max, stream_window, ..limits };
         let mut outbox = Outbox::default();
         if role == Role::Connector {
-            outbox.write_with(|out| Hello::new(codec, &limits, None).encode(out));
+            outbox.write_with(|out| Hello::new(&limits, None).encode(&MethodVersions::default(), out));
         }
         Self {
             role,
-            codec,
             server_ids: None,
+            server_methods: MethodVersions::default(),
             state: ConnectionState::Handshaking {
                 deadline: saturating_add(now, timeout_or_never(limits.handshake_timeout)),
             },
@@ -108,10 +108,15 @@ impl Connection {
         }
     }
 
-    /// Sets the ids that an acceptor announces in its hello, and the memory that it shares with the server's other connections.
-    pub(crate) fn with_server(mut self, ids: ServerIds, memory: &Arc<ServerMemory>) -> Self {
+    /// Sets the ids and methods that an acceptor announces, and the memory that it shares with the server's other connections.
+    pub(crate) fn with_server(
+        mut self,
+        ids: ServerIds,
+        methods: MethodVersions,
+        memory: &Arc<ServerMemory>,
+    ) -> Self {
         self.inbound_calls.memory = ConnectionMemory::new(memory, &self.limits);
-        Self { server_ids: Some(ids), ..self }
+        Self { server_ids: Some(ids), server_methods: methods, ..self }
     }
 
     // ── input ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -335,7 +340,7 @@ impl Connection {
         if matches!(self.state, ConnectionState::Handshaking { .. }) {
             match Hello::decode(bytes) {
                 Ok(None) => return Ok(()),
-                Ok(Some(hello)) => self.handle_hello(hello)?,
+                Ok(Some((hello, methods))) => self.handle_hello(hello, methods),
                 Err(reason) => return Err(self.reject_peer(reason)),
             }
         }
@@ -349,29 +354,27 @@ impl Connection {
         Ok(())
     }
 
-    fn handle_hello(&mut self, hello: Hello) -> Result<(), CloseReason> {
+    fn handle_hello(&mut self, hello: Hello, methods: MethodVersions) {
         match self.role {
-            Role::Acceptor => {
-                self.codec = hello.codec;
-                let reply = Hello::new(self.codec, &self.limits, self.server_ids);
-                self.outbox.write_with(|out| reply.encode(out));
-            }
-            Role::Connector if hello.codec != self.codec => return Err(CloseReason::CodecMismatch),
-            Role::Connector => {}
+            Role::Acceptor => self.send_server_hello(),
+            Role::Connector => self.server_methods = methods,
         }
         let Hello { calls_max, message_bytes_max, .. } = hello;
-        debug!(role = ?self.role, codec = ?self.codec, calls_max, message_bytes_max, "handshake complete");
+        debug!(role = ?self.role, calls_max, message_bytes_max, "handshake complete");
         self.state = ConnectionState::Open(PeerState { hello, draining: false });
-        self.outputs.push_back(ConnectionOutput::Ready { codec: self.codec });
-        Ok(())
+        self.outputs.push_back(ConnectionOutput::Ready);
     }
 
-    /// Sends the hello of this end to a peer with an incompatible version, codec or limit, so that the peer can report
+    fn send_server_hello(&mut self) {
+        let hello = Hello::new(&self.limits, self.server_ids);
+        self.outbox.write_with(|out| hello.encode(&self.server_methods, out));
+    }
+
+    /// Sends the hello of this end to a peer with an incompatible version or limit, so that the peer can report
     /// the difference.
     fn reject_peer(&mut self, reason: CloseReason) -> CloseReason {
         if self.role == Role::Acceptor && reason != CloseReason::NotThisProtocol {
-            let hello = Hello::new(self.codec, &self.limits, self.server_ids);
-            self.outbox.write_with(|out| hello.encode(out));
+            self.send_server_hello();
         }
         reason
     }

@@ -1,36 +1,38 @@
-//! The hello: the first message of each end, with protocol versions, codec and limits.
+//! The hello: the first message of each end, with protocol versions and limits.
 //!
 //! ```text
 //!  0       4     5     6       7     8             12          16            20              24        26
 //! +-------+-----+-----+-------+-----+-------------+-----------+-------------+---------------+---------+-----------+
-//! | magic | min | max | codec | 0   | message max | calls max | streams max | stream window | ext len | extension |
+//! | magic | min | max | 0     | 0   | message max | calls max | streams max | stream window | ext len | extension |
 //! +-------+-----+-----+-------+-----+-------------+-----------+-------------+---------------+---------+-----------+
-//!   "RpcN"  u8    u8    u8            u32           u32         u32           u32             u16
+//!   "RpcN"  u8    u8                  u32           u32         u32           u32             u16
 //! ```
 //!
-//! `min` and `max` are the supported protocol versions. Both ends use the highest version that they have in common. The
-//! connector selects the codec, and the acceptor returns the same number. An acceptor that does not support the version
-//! or the codec sends its own hello and closes the connection. A connector accepts no calls and therefore sends 0 for
+//! `min` and `max` are the supported protocol versions. Both ends use the highest version that they have in common.
+//! An acceptor that supports none of them sends its own hello and closes the connection. A connector accepts no calls and therefore sends 0 for
 //! `calls max` and `streams max`.
 //!
 //! The extension of an acceptor identifies the server. The connector sends none:
 //!
 //! ```text
-//!  0            16           32             36
-//! +------------+------------+--------------+
-//! | process id | records id | buffered max |   unknown bytes at the end are skipped
-//! +------------+------------+--------------+
-//!   16 bytes     16 bytes     u32
+//!  0            16           32             36      38
+//! +------------+------------+--------------+-------+-----------------+
+//! | process id | records id | buffered max | count | method versions |   unknown bytes at the end are skipped
+//! +------------+------------+--------------+-------+-----------------+
+//!   16 bytes     16 bytes     u32            u16     u32 each
 //! ```
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, BytesMut};
+use tracing::warn;
 use uuid::Uuid;
 
 use super::{
     limits::{Limits, STREAM_WINDOW_MIN},
     output::CloseReason,
 };
-use crate::codec::Codec;
+use crate::descriptor::MethodId;
 
 /// The first four bytes from each end.
 pub(crate) const MAGIC: [u8; 4] = *b"RpcN";
@@ -40,8 +42,7 @@ pub(crate) const VERSION: u8 = 2;
 
 const FIXED_BYTES: usize = 26;
 
-/// The maximum size of a hello's extension, in bytes. Larger than needed, for later versions, and small because it is
-/// buffered for peers that are not authenticated yet.
+/// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
 /// The random ids of a server. A client compares them to find out whether two connections lead to the same server.
@@ -80,11 +81,62 @@ impl ServerInfo {
     }
 }
 
+/// The versions of a server's typed methods. A client sends a call in bincode only if its own version is among them.
+///
+/// An entry is the fingerprint XOR the lower half of the method id. If an entry matches by chance, the server still compares the
+/// fingerprint in the call.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct MethodVersions(Arc<[u32]>);
+
+impl MethodVersions {
+    /// The maximum number of entries, so that they fit into the extension.
+    const LEN_MAX: usize = 1000;
+
+    /// Creates the list from the ids and fingerprints of the methods.
+    pub(crate) fn new(methods: impl IntoIterator<Item = (MethodId, u32)>) -> Self {
+        let mut entries: Vec<_> =
+            methods.into_iter().map(|(id, fingerprint)| Self::entry(id, fingerprint)).collect();
+        if entries.len() > Self::LEN_MAX {
+            warn!(
+                methods = entries.len(),
+                limit = Self::LEN_MAX,
+                "the server has too many methods: calls to some of them use JSON"
+            );
+            entries.truncate(Self::LEN_MAX);
+        }
+        entries.sort_unstable();
+        Self(entries.into())
+    }
+
+    #[inline]
+    pub(crate) fn contains(&self, id: MethodId, fingerprint: u32) -> bool {
+        self.0.binary_search(&Self::entry(id, fingerprint)).is_ok()
+    }
+
+    fn entry(id: MethodId, fingerprint: u32) -> u32 {
+        id.to_bits() as u32 ^ fingerprint
+    }
+
+    fn encoded_len(&self) -> usize {
+        2 + 4 * self.0.len()
+    }
+
+    fn encode(&self, out: &mut BytesMut) {
+        out.put_u16_le(self.0.len() as u16);
+        self.0.iter().for_each(|entry| out.put_u32_le(*entry));
+    }
+
+    /// Returns `None` if the list is truncated. If it is not sorted, some calls use JSON without need.
+    fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let count = bytes.try_get_u16_le().ok()?;
+        (0..count).map(|_| bytes.try_get_u32_le().ok()).collect::<Option<_>>().map(Self)
+    }
+}
+
 /// The content of a hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) versions: (u8, u8),
-    pub(crate) codec: Codec,
     pub(crate) message_bytes_max: u32,
     pub(crate) calls_max: u32,
     /// The number of concurrent calls that can have streams.
@@ -96,11 +148,10 @@ pub(crate) struct Hello {
 
 impl Hello {
     /// Creates the hello of this end. `server` is present if this end is an acceptor.
-    pub(crate) fn new(codec: Codec, limits: &Limits, server: Option<ServerIds>) -> Self {
+    pub(crate) fn new(limits: &Limits, server: Option<ServerIds>) -> Self {
         let buffered_bytes_max = u32::try_from(limits.buffered_bytes_max).unwrap_or(u32::MAX);
         Self {
             versions: (VERSION, VERSION),
-            codec,
             message_bytes_max: limits.message_bytes_max,
             calls_max: limits.calls_max,
             streams_max: limits.streams_max,
@@ -109,22 +160,24 @@ impl Hello {
         }
     }
 
-    pub(crate) fn encode(&self, out: &mut BytesMut) {
+    /// Appends the hello to `out`. Only an acceptor sends `methods`.
+    pub(crate) fn encode(&self, methods: &MethodVersions, out: &mut BytesMut) {
         out.put_slice(&MAGIC);
-        out.put_slice(&[self.versions.0, self.versions.1, self.codec.to_wire(), 0]);
+        out.put_slice(&[self.versions.0, self.versions.1, 0, 0]);
         out.put_u32_le(self.message_bytes_max);
         out.put_u32_le(self.calls_max);
         out.put_u32_le(self.streams_max);
         out.put_u32_le(self.stream_window);
-        out.put_u16_le(self.server.map_or(0, |_| ServerInfo::BYTES as u16));
+        out.put_u16_le(self.server.map_or(0, |_| (ServerInfo::BYTES + methods.encoded_len()) as u16));
         if let Some(server) = &self.server {
             server.encode(out);
+            methods.encode(out);
         }
     }
 
     /// Removes a hello from the front of `bytes`. Returns `None` until it is complete, and an error as soon as a byte
     /// is wrong.
-    pub(crate) fn decode(bytes: &mut BytesMut) -> Result<Option<Self>, CloseReason> {
+    pub(crate) fn decode(bytes: &mut BytesMut) -> Result<Option<(Self, MethodVersions)>, CloseReason> {
         let magic = &bytes[..bytes.len().min(MAGIC.len())];
         if !MAGIC.starts_with(magic) {
             return Err(CloseReason::NotThisProtocol);
@@ -136,9 +189,7 @@ impl Hello {
         }
         let Some(fixed) = bytes.get(..FIXED_BYTES) else { return Ok(None) };
         let mut rest = &fixed[MAGIC.len() + 2..];
-        let codec = rest.get_u8();
-        let codec = Codec::from_wire(codec).ok_or(CloseReason::UnknownCodec(codec))?;
-        rest.advance(1);
+        rest.advance(2);
         let (message_bytes_max, calls_max) = (rest.get_u32_le(), rest.get_u32_le());
         let (streams_max, stream_window) = (rest.get_u32_le(), rest.get_u32_le());
         if stream_window < STREAM_WINDOW_MIN {
@@ -154,15 +205,10 @@ impl Hello {
         }
         let Some(extension) = bytes.get(FIXED_BYTES..FIXED_BYTES + extension) else { return Ok(None) };
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
+        let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
         bytes.advance(length);
-        Ok(Some(Self {
-            versions: (min, max),
-            codec,
-            message_bytes_max,
-            calls_max,
-            streams_max,
-            stream_window,
-            server,
-        }))
+        let hello =
+            Self { versions: (min, max), message_bytes_max, calls_max, streams_max, stream_window, server };
+        Ok(Some((hello, methods)))
     }
 }

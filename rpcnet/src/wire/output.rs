@@ -5,13 +5,13 @@ use std::{fmt, time::Instant};
 use bytes::Bytes;
 
 use super::{head::CallHead, memory::Reservation, stream_id::StreamId};
-use crate::{client::response::ResponseKind, codec::Codec, status::Status};
+use crate::{client::response::ResponseKind, status::Status};
 
 /// An event of a connection.
 #[derive(Debug)]
 pub(crate) enum ConnectionOutput {
     /// The handshake is complete: calls can be opened.
-    Ready { codec: Codec },
+    Ready,
     /// The peer sent a call, and its arguments are complete.
     CallReceived(IncomingCall),
     /// The peer cancelled its call, or the deadline passed: stop its handler. The connection has already sent any
@@ -78,10 +78,6 @@ pub enum CloseReason {
         /// The version that this end supports.
         ours: u8,
     },
-    /// The peer's hello has a codec number that this build does not support. Some codecs are cargo features.
-    UnknownCodec(u8),
-    /// The peer does not support the codec that this end requested.
-    CodecMismatch,
     /// The peer did not complete its hello within [`Limits::handshake_timeout`](crate::Limits::handshake_timeout).
     HandshakeTimeout,
     /// The peer stopped responding: it did not reply to a ping within
@@ -118,10 +114,6 @@ impl fmt::Display for CloseReason {
                     "the peer supports protocol versions {min} to {max}, but this end supports version {ours}"
                 )
             }
-            CloseReason::UnknownCodec(number) => {
-                write!(f, "the peer's hello has codec number {number}, which this build does not support")
-            }
-            CloseReason::CodecMismatch => f.write_str("the peer does not support the requested codec"),
             CloseReason::HandshakeTimeout => {
                 f.write_str("the peer did not complete the handshake in time (limit: `handshake_timeout`)")
             }

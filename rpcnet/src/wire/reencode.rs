@@ -76,10 +76,10 @@ fn check_reply_head_round_trip(bytes: &[u8]) {
 
 /// Checks that a hello is equal after re-encoding. Returns false if `bytes` does not start with a valid hello.
 pub fn check_hello_round_trip(bytes: &[u8]) -> bool {
-    let Ok(Some(hello)) = Hello::decode(&mut bytes.into()) else { return false };
+    let Ok(Some((hello, methods))) = Hello::decode(&mut bytes.into()) else { return false };
     let mut reencoded = BytesMut::new();
-    hello.encode(&mut reencoded);
-    assert_eq!(Hello::decode(&mut reencoded), Ok(Some(hello)));
+    hello.encode(&methods, &mut reencoded);
+    assert_eq!(Hello::decode(&mut reencoded), Ok(Some((hello, methods))));
     assert!(reencoded.is_empty(), "`decode` removes the entire hello");
     true
 }

@@ -62,7 +62,7 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
         bytes.len(),
         std::any::type_name::<T>()
     );
-    // The JSON codec returns an error for values that JSON cannot represent without loss.
+    // bincode returns an error for values that start like a JSON message.
     if let Ok(value) = value
         && let Ok(encoded) = codec.encode(&value)
     {
@@ -81,7 +81,7 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
 
 fuzz_target!(|data: &[u8]| {
     let Some((choice, bytes)) = data.split_first() else { return };
-    let codec = [Codec::Bincode, Codec::Postcard, Codec::Json][usize::from(choice % 3)];
+    let codec = if choice % 3 == 0 { Codec::Bincode } else { Codec::Json };
     match choice / 3 % 8 {
         0 | 1 => check_decode::<Order>(codec, bytes),
         2 => check_decode::<OrderLine>(codec, bytes),

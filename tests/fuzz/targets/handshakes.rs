@@ -11,14 +11,13 @@ use arbitrary::Arbitrary;
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
 use rpcnet::{
-    CloseReason, Codec, Limits,
+    CloseReason, Limits,
     fuzzing::{Event, FuzzConnection, HELLO_BYTES_MAX, check_hello_round_trip},
 };
 use rpcnet_fuzz::{drain_events, split_into_pieces, take_outgoing};
 
 #[derive(Debug, Arbitrary)]
 struct Settings {
-    codec: u8,
     message_bytes_max: u32,
     calls_max: u32,
     streams_max: u32,
@@ -27,12 +26,8 @@ struct Settings {
 
 #[derive(Debug, Arbitrary)]
 enum Input<'a> {
-    Hostile { connects: bool, codec: u8, data: &'a [u8] },
+    Hostile { connects: bool, data: &'a [u8] },
     Honest { connector: Settings, acceptor: Settings, data: &'a [u8] },
-}
-
-fn codec_from_number(number: u8) -> Codec {
-    [Codec::Bincode, Codec::Postcard, Codec::Json][usize::from(number % 3)]
 }
 
 impl Settings {
@@ -42,23 +37,27 @@ impl Settings {
         limits.calls_max = self.calls_max;
         limits.streams_max = self.streams_max;
         limits.stream_window = self.stream_window;
-        FuzzConnection::new(connects, codec_from_number(self.codec), limits, now)
+        FuzzConnection::new(connects, limits, now)
     }
 }
 
-/// Returns the negotiated codec if the connection became ready, and the reason if it is closed.
-fn handshake_outcome(connection: &mut FuzzConnection) -> (Option<Codec>, Option<CloseReason>) {
-    let (mut ready, mut closed) = (None, None);
+/// Returns whether the connection became ready, and the reason if it is closed.
+fn handshake_outcome(connection: &mut FuzzConnection) -> (bool, Option<CloseReason>) {
+    let (mut ready, mut closed) = (false, None);
     for event in drain_events(connection) {
         match event {
-            Event::Ready(codec) => {
-                assert_eq!((ready.replace(codec), &closed), (None, &None), "unexpected `Ready` event");
+            Event::Ready => {
+                assert_eq!(
+                    (std::mem::replace(&mut ready, true), &closed),
+                    (false, &None),
+                    "unexpected `Ready` event"
+                );
             }
             Event::Closed(reason) => {
                 assert_eq!(closed.replace(reason), None, "two `Closed` events");
             }
             event => {
-                assert!(closed.is_none() && ready.is_some(), "{event:?} on a connection that is not open")
+                assert!(closed.is_none() && ready, "{event:?} on a connection that is not open")
             }
         }
     }
@@ -67,24 +66,19 @@ fn handshake_outcome(connection: &mut FuzzConnection) -> (Option<Codec>, Option<
     (ready, closed)
 }
 
-fn check_hostile_handshake(connects: bool, codec: u8, data: &[u8]) {
+fn check_hostile_handshake(connects: bool, data: &[u8]) {
     let now = Instant::now();
-    let codec = codec_from_number(codec);
     let receive = |pieces: &mut dyn Iterator<Item = &[u8]>| {
-        let mut connection = FuzzConnection::new(connects, codec, Limits::default(), now);
+        let mut connection = FuzzConnection::new(connects, Limits::default(), now);
         let mut buffer = BytesMut::new();
         for piece in pieces {
             buffer.extend_from_slice(piece);
             connection.handle_bytes(now, &mut buffer);
         }
         let (ready, closed) = handshake_outcome(&mut connection);
-        if ready.is_none() && closed.is_none() {
+        if !ready && closed.is_none() {
             assert!(buffer.len() < HELLO_BYTES_MAX, "{} bytes are buffered for one hello", buffer.len());
         }
-        assert!(
-            ready.is_none() || !connects || ready == Some(codec),
-            "the connector accepted a codec that it did not request"
-        );
         take_outgoing(&mut connection);
         assert!(drain_events(&mut connection).is_empty(), "sending caused new events");
         (ready, closed)
@@ -96,7 +90,7 @@ fn check_hostile_handshake(connects: bool, codec: u8, data: &[u8]) {
         outcome,
         "the outcome depends on how the bytes are split"
     );
-    assert!(outcome.0.is_none() || check_hello_round_trip(&whole));
+    assert!(!outcome.0 || check_hello_round_trip(&whole));
 }
 
 fn check_honest_handshake(connector: &Settings, acceptor: &Settings) {
@@ -109,12 +103,12 @@ fn check_honest_handshake(connector: &Settings, acceptor: &Settings) {
         to_client.extend_from_slice(&take_outgoing(&mut server));
         client.handle_bytes(now, &mut to_client);
     }
-    let ready = (Some(codec_from_number(connector.codec)), None);
+    let ready = (true, None);
     assert_eq!((handshake_outcome(&mut client), handshake_outcome(&mut server)), (ready.clone(), ready));
 }
 
 fuzz_target!(|input: Input<'_>| match input {
-    Input::Hostile { connects, codec, data } => check_hostile_handshake(connects, codec, data),
+    Input::Hostile { connects, data } => check_hostile_handshake(connects, data),
     Input::Honest { connector, acceptor, data } => {
         check_hello_round_trip(data);
         check_honest_handshake(&connector, &acceptor);

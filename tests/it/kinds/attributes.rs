@@ -43,7 +43,7 @@ async fn generates_a_request_id_for_each_keyed_call(
 async fn accepts_calls_by_alias(TransportFixture { invoker, .. }: TransportFixture<impl CallInvoker>) {
     for name in ["Kinds/hello", "Kinds/greet", "Kinds/salute"] {
         let response = invoker.invoke(Request::untyped(name, vec![], CallOptions::new())).await.unwrap();
-        let text: String = invoker.codec().decode(&response.into_result(invoker.codec()).unwrap()).unwrap();
+        let text: String = rpcnet::Codec::Bincode.decode(&response.into_result().unwrap()).unwrap();
         assert_eq!(text, "hello", "{name}");
     }
 }

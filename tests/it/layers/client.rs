@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::{CallInvoker, Channel, Codec, Reason, layer::ClientRequest, prelude::*};
+use rpcnet::{Reason, layer::ClientRequest, prelude::*};
 use tower::{ServiceBuilder, retry::Policy};
 
 use super::{failure_outcome, ms, start_waiting_call};
@@ -57,17 +57,6 @@ async fn subtracts_the_time_spent_in_layers_from_the_deadline() {
     let (first, second, third) = tokio::join!(client.remaining(), client.remaining(), client.remaining());
     let left = [first, second, third].map(|left| left.unwrap().as_millis().div_ceil(1000));
     assert_eq!(left, [5, 4, 3], "the time spent in layers was not subtracted");
-}
-
-#[tokio::test(start_paused = true)]
-async fn keeps_the_codec_through_layers() {
-    let test_server = TestServer::new().await;
-    let channel =
-        Channel::builder(test_server.addr).transport(test_server.client_host.clone()).codec(Codec::Json);
-    let invoker = channel.connect().await.unwrap().layer(ServiceBuilder::new().timeout(ms(50)));
-    assert_eq!(invoker.codec(), Codec::Json);
-    let invoker = invoker.layer(ServiceBuilder::new().concurrency_limit(2));
-    assert_eq!(BenchClient::new(invoker).echo("text".into()).await.unwrap(), "text");
 }
 
 /// Retries calls that did not run, up to `self.0` times.

@@ -18,7 +18,6 @@ use super::{
     reconnecting::ReconnectingConnection,
 };
 use crate::{
-    codec::Codec,
     time::timeout_or_never,
     transport::{Address, Transport, system::SystemTransport},
     wire::Limits,
@@ -60,7 +59,6 @@ impl ChannelBuilder {
         let connector = Connector {
             address,
             transport: Arc::new(SystemTransport::loopback()),
-            codec: Codec::default(),
             limits: Limits::default(),
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
         };
@@ -87,27 +85,6 @@ impl ChannelBuilder {
     /// ([`Channel::CONNECT_TIMEOUT_DEFAULT`]). Zero turns the limit off; the deadlines of calls still apply.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connector.timeout = timeout_or_never(timeout);
-        self
-    }
-
-    /// Sets the codec of arguments and responses. Default: [`Codec::Bincode`].
-    ///
-    /// The server uses the codec that the client requests. If it was built without that codec, it closes the connection, and
-    /// connecting fails.
-    ///
-    /// ```
-    /// # use rpcnet::{Channel, Codec, Server};
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let server = Server::builder().bind("127.0.0.1:0").await?;
-    /// # let address = server.local_addr();
-    /// # tokio::spawn(server.serve());
-    /// # #[cfg(feature = "json")] {
-    /// let channel = Channel::builder(address).codec(Codec::Json).connect().await?;
-    /// # }
-    /// # Ok(()) }
-    /// ```
-    pub fn codec(mut self, codec: Codec) -> Self {
-        self.connector.codec = codec;
         self
     }
 
@@ -145,13 +122,12 @@ impl ChannelBuilder {
     /// Creates a channel that connects when the first call is made.
     #[must_use]
     pub fn connect_lazy(self) -> Channel {
-        let (address, codec) = (self.connector.address.clone(), self.connector.codec);
+        let address = self.connector.address.clone();
         let connections = (0..self.connections.get())
             .map(|_| ReconnectingConnection::new(self.connector.clone()))
             .collect();
         let inner = Inner {
             address,
-            codec,
             connections,
             next_index: AtomicUsize::new(0),
             request_ids: self.request_ids.unwrap_or_default(),

@@ -21,7 +21,6 @@ use super::{
     reconnecting::ReconnectingConnection,
 };
 use crate::{
-    codec::Codec,
     machine_sleep,
     status::{Executed, Reason, Status},
     wire::RetryHead,
@@ -69,10 +68,6 @@ impl CallInvoker for Channel {
             };
             result.map_err(|status| call.handle_failure(now, status))
         }
-    }
-
-    fn codec(&self) -> Codec {
-        self.inner.codec
     }
 
     fn default_options(&self) -> CallOptions {
@@ -175,6 +170,8 @@ impl ChannelCall<'_> {
         connection: Arc<ClientConnection>,
         cx: &std::task::Context<'_>,
     ) -> Result<InFlightCall, RejectedCall> {
+        let invalid = |status| RejectedCall { status, cause: RejectionCause::InvalidCall };
+        self.request.adapt_to(connection.server_methods()).map_err(invalid)?;
         let mut head =
             self.request.head(self.deadline.map(|deadline| deadline.saturating_duration_since(now)));
         if head.request_id.is_some() {

@@ -3,35 +3,29 @@
 use super::*;
 
 /// Returns an encoded length of 2⁶². A decoder that allocates this much memory aborts the process.
-fn huge_length_prefix(codec: Codec) -> Vec<u8> {
-    if codec == Codec::Bincode {
-        [&[253][..], &(1u64 << 62).to_le_bytes()].concat()
-    } else {
-        vec![0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x40]
-    }
+fn huge_length_prefix() -> Vec<u8> {
+    [&[253][..], &(1u64 << 62).to_le_bytes()].concat()
 }
 
 #[test]
 fn encoded_length_does_not_allocate_memory() {
-    for codec in binary_codecs() {
-        let bytes = [&huge_length_prefix(codec)[..], b"abc"].concat();
-        assert!(codec.decode::<String>(&bytes).is_err());
-        assert!(codec.decode::<Bytes>(&bytes).is_err());
-        assert!(codec.decode::<Vec<u64>>(&bytes).is_err());
-        assert!(codec.decode::<Vec<Vec<String>>>(&bytes).is_err());
-        assert!(codec.decode::<Vec<[u64; 32]>>(&bytes).is_err());
-        assert!(codec.decode::<BTreeMap<u8, String>>(&bytes).is_err());
-        assert!(codec.decode::<std::collections::HashMap<u64, [u64; 32]>>(&bytes).is_err());
-    }
+    let codec = Codec::Bincode;
+    let bytes = [&huge_length_prefix()[..], b"abc"].concat();
+    assert!(codec.decode::<String>(&bytes).is_err());
+    assert!(codec.decode::<Bytes>(&bytes).is_err());
+    assert!(codec.decode::<Vec<u64>>(&bytes).is_err());
+    assert!(codec.decode::<Vec<Vec<String>>>(&bytes).is_err());
+    assert!(codec.decode::<Vec<[u64; 32]>>(&bytes).is_err());
+    assert!(codec.decode::<BTreeMap<u8, String>>(&bytes).is_err());
+    assert!(codec.decode::<std::collections::HashMap<u64, [u64; 32]>>(&bytes).is_err());
 }
 
 #[test]
 fn elements_of_size_zero_are_limited() {
-    for codec in binary_codecs() {
-        let error = codec.decode::<Vec<()>>(&huge_length_prefix(codec)).unwrap_err();
-        assert_eq!(error.to_string(), "the number of elements exceeds the length of the message");
-        assert!(codec.decode::<BTreeMap<(), ()>>(&huge_length_prefix(codec)).is_err());
-    }
+    let codec = Codec::Bincode;
+    let error = codec.decode::<Vec<()>>(&huge_length_prefix()).unwrap_err();
+    assert_eq!(error.to_string(), "the number of elements exceeds the length of the message");
+    assert!(codec.decode::<BTreeMap<(), ()>>(&huge_length_prefix()).is_err());
 }
 
 /// An enum whose variants differ in size: `None` is encoded in one byte.
@@ -51,18 +45,37 @@ fn memory_of_decoded_values_is_limited() {
         bytes.resize(MESSAGE_LEN, 0);
         codec.decode::<T>(&bytes).map(drop).unwrap_err().to_string()
     }
-    for codec in binary_codecs() {
-        // The encoded length of a list that fills the message.
-        let len = &codec.encode(&(MESSAGE_LEN as u64 - 8)).unwrap();
-        let error = decode::<Vec<Sparse<Large>>>(codec, len.to_vec());
-        assert!(error.starts_with(too_large), "{codec:?}: {error}");
-        let error = decode::<Vec<Box<Sparse<Large>>>>(codec, len.to_vec());
-        assert!(error.starts_with(too_large), "{codec:?}: {error}");
-        let error = decode::<Vec<Option<Large>>>(codec, len.to_vec());
-        assert!(error.starts_with(too_large), "{codec:?}: {error}");
-        let error = decode::<Vec<(u8, Vec<Option<Large>>)>>(codec, [&[1, 1], &len[..]].concat());
-        assert!(error.starts_with(too_large), "{codec:?}: {error}");
+    let codec = Codec::Bincode;
+    // The encoded length of a list that fills the message.
+    let len = &codec.encode(&(MESSAGE_LEN as u64 - 8)).unwrap();
+    let error = decode::<Vec<Sparse<Large>>>(codec, len.to_vec());
+    assert!(error.starts_with(too_large), "{codec:?}: {error}");
+    let error = decode::<Vec<Box<Sparse<Large>>>>(codec, len.to_vec());
+    assert!(error.starts_with(too_large), "{codec:?}: {error}");
+    let error = decode::<Vec<Option<Large>>>(codec, len.to_vec());
+    assert!(error.starts_with(too_large), "{codec:?}: {error}");
+    let error = decode::<Vec<(u8, Vec<Option<Large>>)>>(codec, [&[1, 1], &len[..]].concat());
+    assert!(error.starts_with(too_large), "{codec:?}: {error}");
+}
+
+#[test]
+fn memory_of_values_decoded_from_json_is_limited() {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Defaults {
+        _large: Large,
     }
+    fn assert_too_large<T: DeserializeOwned>(element: &str) {
+        let text = format!("[{}]", vec![element; 20_000].join(","));
+        let error = Codec::Json.decode::<Vec<T>>(text.as_bytes()).map(drop).unwrap_err();
+        assert!(error.to_string().starts_with("the decoded value takes more than 32 times"), "{error}");
+    }
+    assert_too_large::<Sparse<Large>>(r#""None""#);
+    assert_too_large::<Box<Sparse<Large>>>(r#""None""#);
+    assert_too_large::<Option<Large>>("null");
+    assert_too_large::<Box<Option<Large>>>("null");
+    assert_too_large::<Option<Box<Defaults>>>("{}");
+    assert_too_large::<BTreeMap<String, Defaults>>(r#"{"":{}}"#);
 }
 
 #[test]
@@ -77,10 +90,8 @@ fn sparse_lists_within_the_memory_limit_are_decoded() {
     }
 }
 
-/// Returns whether the nesting limit of this crate or of serde_json was exceeded.
 pub(super) fn is_too_deep(error: &CodecError) -> bool {
-    let text = error.to_string();
-    text == "nested deeper than 128 levels" || text.starts_with("recursion limit exceeded")
+    error.to_string().starts_with("nested deeper than 128 levels")
 }
 
 #[test]
@@ -112,7 +123,7 @@ fn nesting_without_brackets_is_limited() {
         // Nested `Some` values. In JSON, a number is never `null`, so it is a `Some` at every level.
         let bytes: &[u8] = if codec.encode(&()).unwrap().is_empty() { &[1; 1_000] } else { b"1" };
         let error = codec.decode::<NestedOption>(bytes).unwrap_err();
-        assert_eq!(error.to_string(), "nested deeper than 128 levels", "{codec:?}");
+        assert!(is_too_deep(&error), "{codec:?}: {error}");
     }
 }
 

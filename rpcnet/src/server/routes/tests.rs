@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 
-use crate::{CallError, Channel, Codec, Executed, Reason, Server, Status, Streaming, rpc_trait};
+use crate::{CallError, Channel, Executed, Reason, Server, Status, Streaming, rpc_trait};
 
 /// Only a failing test waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,7 +109,7 @@ fn blocking_methods_do_not_occupy_all_threads_for_blocking_work() {
     });
 }
 
-/// Its encoded form depends on the value, so that bincode and postcard would decode another value.
+/// Its encoded form depends on the value, so that bincode would decode another value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
 #[error("{accounts:?}")]
 struct Transfer {
@@ -134,7 +134,8 @@ fn transfer() -> Transfer {
 }
 
 impl Transfers for TransferHandler {
-    async fn send(&self, _transfer: Transfer) -> crate::Result<()> {
+    async fn send(&self, received: Transfer) -> crate::Result<()> {
+        assert_eq!(received, transfer());
         Ok(())
     }
 
@@ -153,7 +154,7 @@ impl Transfers for TransferHandler {
     async fn send_all(&self, mut transfers: Streaming<Transfer>) -> crate::Result<usize> {
         let mut received = 0;
         while let Some(transfer) = transfers.next().await {
-            transfer?;
+            assert_eq!(transfer?, self::transfer());
             received += 1;
         }
         Ok(received)
@@ -161,33 +162,17 @@ impl Transfers for TransferHandler {
 }
 
 #[tokio::test]
-async fn a_value_that_would_change_in_transit_fails_at_its_sender() {
+async fn a_value_that_bincode_would_change_arrives_unchanged() {
     let server = Server::builder().service(TransfersServer::new(TransferHandler));
     let server = server.bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr();
     tokio::spawn(server.serve());
-    let assert_rejected = |status: &Status, executed| {
-        assert_eq!((status.reason(), status.executed()), (Reason::Unencodable, executed), "{status}");
-        assert!(
-            status.message().contains("the field `note` of `rpcnet::server::routes::tests::Transfer`"),
-            "{status}"
-        );
-    };
-    for codec in [
-        Codec::Bincode,
-        #[cfg(feature = "postcard")]
-        Codec::Postcard,
-    ] {
-        let channel = Channel::builder(address.clone()).codec(codec).connect().await.unwrap();
-        let transfers = TransfersClient::new(channel);
-        assert_rejected(transfers.send(transfer()).await.unwrap_err().status().unwrap(), Executed::No);
-        assert_rejected(transfers.last().await.unwrap_err().status().unwrap(), Executed::Yes);
-        let error: CallError<Transfer> = transfers.fail().await.unwrap_err();
-        assert_rejected(error.status().unwrap(), Executed::Yes);
-        let error = transfers.list().await.unwrap().next().await.unwrap().unwrap_err();
-        assert_rejected(&error, Executed::Yes);
-        transfers.send_all(Streaming::iter([transfer()])).await.unwrap_err();
-    }
+    let transfers = TransfersClient::connect(address).await.unwrap();
+    transfers.send(transfer()).await.unwrap();
+    assert_eq!(transfers.last().await.unwrap(), transfer());
+    assert!(matches!(transfers.fail().await, Err(CallError::App(error)) if error == transfer()));
+    assert_eq!(transfers.list().await.unwrap().next().await.unwrap().unwrap(), transfer());
+    assert_eq!(transfers.send_all(Streaming::iter([transfer()])).await.unwrap(), 1);
 }
 
 /// A service with the name of another one, and other types.

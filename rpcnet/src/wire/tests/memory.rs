@@ -10,8 +10,11 @@ use crate::wire::flow_control::{ItemQueue, ReadStatus};
 fn connect(memory: &Arc<ServerMemory>, limits: Limits) -> ConnectionPair {
     let now = Instant::now();
     let mut server = TestEndpoint::new(Role::Acceptor, limits, now);
-    server.connection =
-        server.connection.with_server(ServerIds { process: Uuid::nil(), records: Uuid::nil() }, memory);
+    server.connection = server.connection.with_server(
+        ServerIds { process: Uuid::nil(), records: Uuid::nil() },
+        MethodVersions::default(),
+        memory,
+    );
     let mut pair =
         ConnectionPair { now, client: TestEndpoint::new(Role::Connector, Limits::default(), now), server };
     pair.exchange();

@@ -18,10 +18,7 @@ use std::{
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use rpcnet::{
-    Codec,
-    fuzzing::{Event, FuzzConnection, NewCall},
-};
+use rpcnet::fuzzing::{Event, FuzzConnection, NewCall};
 use rpcnet_fuzz::{drain_events, small_limits, take_outgoing};
 use steps::Step;
 
@@ -76,10 +73,10 @@ impl Hello {
 impl ConnectionHarness {
     fn new(hello: &Hello) -> Self {
         let (now, connects) = (Instant::now(), hello.connects);
-        let mut connection = FuzzConnection::new(connects, Codec::Bincode, small_limits(), now);
+        let mut connection = FuzzConnection::new(connects, small_limits(), now);
         connection.handle_bytes(now, &mut hello.encode());
         take_outgoing(&mut connection);
-        assert!(matches!(drain_events(&mut connection)[..], [Event::Ready(Codec::Bincode)]));
+        assert!(matches!(drain_events(&mut connection)[..], [Event::Ready]));
         Self {
             now,
             connection,

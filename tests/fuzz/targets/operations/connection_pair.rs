@@ -7,7 +7,7 @@ use std::{
 
 use bytes::BytesMut;
 use rpcnet::{
-    CloseReason, Codec,
+    CloseReason,
     fuzzing::{Event, FuzzConnection, NewCall},
 };
 use rpcnet_fuzz::{drain_events, small_limits, take_outgoing};
@@ -37,7 +37,7 @@ pub(crate) struct ConnectionPair {
 impl ConnectionPair {
     pub(crate) fn new() -> Self {
         let now = Instant::now();
-        let connection = |connects| FuzzConnection::new(connects, Codec::Bincode, small_limits(), now);
+        let connection = |connects| FuzzConnection::new(connects, small_limits(), now);
         let mut pair = Self {
             now,
             connections: [connection(true), connection(false)],
@@ -50,7 +50,7 @@ impl ConnectionPair {
         pair.deliver(true, usize::MAX);
         pair.deliver(false, usize::MAX);
         for connection in &mut pair.connections {
-            assert!(matches!(drain_events(connection)[..], [Event::Ready(Codec::Bincode)]));
+            assert!(matches!(drain_events(connection)[..], [Event::Ready]));
         }
         pair
     }

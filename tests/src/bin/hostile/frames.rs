@@ -20,25 +20,14 @@ pub(crate) const STREAMING: u8 = 4;
 pub(crate) const ITEMS: u8 = 8;
 pub(crate) const METADATA: u8 = 32;
 
-pub(crate) const BINCODE: u8 = 1;
-pub(crate) const POSTCARD: u8 = 2;
-pub(crate) const JSON: u8 = 3;
-
 const HEADER_BYTES: usize = 16;
 const REPLY: u8 = 3;
 
 /// The length of a client's hello.
 pub(crate) const HELLO_BYTES: usize = 26;
 
-/// The length of a server's hello, which has an extension.
-pub(crate) const SERVER_HELLO_BYTES: usize = 62;
-
-/// Returns the hello of a client: version 2, the codec, messages of up to 16 MiB, no inbound calls, a stream window of 256 KiB.
-pub(crate) fn hello(codec: u8) -> [u8; HELLO_BYTES] {
-    let mut hello = *b"RpcN\x02\x02\x01\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
-    hello[6] = codec;
-    hello
-}
+/// The hello of a client: version 2, messages of up to 16 MiB, no inbound calls, a stream window of 256 KiB.
+pub(crate) const HELLO: [u8; HELLO_BYTES] = *b"RpcN\x02\x02\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x04\0\0\0";
 
 /// Returns the stream id of a call. A connection must use new slots in ascending order.
 pub(crate) fn call_id(sequence: u64, slot: u64) -> u64 {

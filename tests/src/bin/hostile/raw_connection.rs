@@ -19,7 +19,7 @@ use tokio::{
 
 use crate::{
     attacks::Target,
-    frames::{self, ResponseReader, SERVER_HELLO_BYTES, hello},
+    frames::{HELLO, HELLO_BYTES, ResponseReader},
 };
 
 /// The interval between two batches of a flood.
@@ -66,13 +66,11 @@ enum Reader {
 
 impl RawConnection {
     pub(crate) async fn connect(target: &Target, reading: ReadMode) -> io::Result<Self> {
-        Self::connect_with_codec(target, reading, frames::BINCODE).await
-    }
-
-    async fn connect_with_codec(target: &Target, reading: ReadMode, codec: u8) -> io::Result<Self> {
         let mut stream = TcpStream::connect(target.addr).await?;
-        stream.write_all(&hello(codec)).await?;
-        stream.read_exact(&mut [0; SERVER_HELLO_BYTES]).await?;
+        stream.write_all(&HELLO).await?;
+        stream.read_exact(&mut [0; HELLO_BYTES - 2]).await?;
+        let extension_len = stream.read_u16_le().await?;
+        stream.read_exact(&mut vec![0; extension_len.into()]).await?;
         let (reader, writer) = stream.into_split();
         let reader = match reading {
             ReadMode::All => {
@@ -132,23 +130,12 @@ pub(crate) async fn flood(
     target: &Target,
     reading: ReadMode,
     batch_units: u64,
-    put_batch: impl FnMut(u64, &mut Vec<u8>),
-) -> io::Result<AttackProgress> {
-    flood_with_codec(target, frames::BINCODE, reading, batch_units, put_batch).await
-}
-
-/// Like [`flood`], with a codec other than bincode.
-pub(crate) async fn flood_with_codec(
-    target: &Target,
-    codec: u8,
-    reading: ReadMode,
-    batch_units: u64,
     mut put_batch: impl FnMut(u64, &mut Vec<u8>),
 ) -> io::Result<AttackProgress> {
     let mut progress = AttackProgress::default();
     let mut bytes = Vec::new();
     while Instant::now() < target.deadline {
-        let mut connection = RawConnection::connect_with_codec(target, reading, codec).await?;
+        let mut connection = RawConnection::connect(target, reading).await?;
         progress.connections += 1;
         for batch in 0.. {
             bytes.clear();

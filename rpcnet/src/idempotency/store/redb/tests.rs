@@ -191,7 +191,7 @@ fn pay(store: &RedbStore, context: &Context, commit: bool) -> Result<(), StoreEr
 }
 
 fn payment_response() -> StoredResponse {
-    let encoded = Codec::default().encode(&5_u64).expect("a number");
+    let encoded = Codec::Json.encode(&5_u64).expect("a number");
     StoredResponse::new(&Response::new(ResponseKind::Ok, encoded))
 }
 

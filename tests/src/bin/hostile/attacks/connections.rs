@@ -7,7 +7,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
 use super::{Attack, Target, attack, server_limits};
 use crate::{
-    frames::{self, hello},
+    frames,
     raw_connection::{AttackProgress, RawConnection, ReadMode},
     serve::CONNECTIONS_MAX,
 };
@@ -91,7 +91,7 @@ async fn half_open(target: Target) -> io::Result<AttackProgress> {
 
 async fn slow_hello(target: Target) -> io::Result<AttackProgress> {
     let mut streams = open_connections(&target, SLOW_CONNECTIONS).await;
-    for byte in hello(frames::BINCODE) {
+    for byte in frames::HELLO {
         for stream in &mut streams {
             let _ = stream.write_all(&[byte]).await;
         }

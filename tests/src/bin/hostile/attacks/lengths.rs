@@ -4,8 +4,8 @@ use std::{io, time::Duration};
 
 use super::{Attack, Target, attack, server_limits};
 use crate::{
-    frames::{self, BINCODE, JSON, POSTCARD},
-    raw_connection::{AttackProgress, ReadMode, flood, flood_with_codec},
+    frames,
+    raw_connection::{AttackProgress, ReadMode, flood},
 };
 
 const BATCH_CALLS: u64 = 100;
@@ -66,15 +66,16 @@ async fn announced_lengths(target: Target) -> io::Result<AttackProgress> {
 
 /// Sends deeply nested sequences in each codec.
 async fn deep_nesting(target: Target) -> io::Result<AttackProgress> {
-    let nested = |codec, byte| {
-        let arguments = vec![byte; NESTING_DEPTH];
-        flood_with_codec(&target, codec, ReadMode::All, 1, move |batch, out| {
+    let nested = |arguments: Vec<u8>| {
+        flood(&target, ReadMode::All, 1, move |batch, out| {
             let id = frames::next_call_id(out, batch);
             frames::put_call(out, "Target/tree", 0, id, &arguments);
         })
     };
-    let (bincode, postcard, json) = tokio::join!(nested(BINCODE, 1), nested(POSTCARD, 1), nested(JSON, b'['));
-    Ok(bincode?.combine(postcard?).combine(json?))
+    let json =
+        [rpcnet::Codec::JSON_PREFIX, &b"[".repeat(NESTING_DEPTH), &b"]".repeat(NESTING_DEPTH)].concat();
+    let (bincode, json) = tokio::join!(nested(vec![1; NESTING_DEPTH]), nested(json));
+    Ok(bincode?.combine(json?))
 }
 
 /// Sends a list of 15 MiB that would take 3 GiB of memory.

@@ -1,0 +1,66 @@
+//! The commands `rpcnet schema check` and `rpcnet schema fetch`.
+
+use std::{
+    io::{Write, stdout},
+    process::ExitCode,
+};
+
+use clap::{ArgMatches, Command, arg};
+use rpcnet::{Reason, schema::Schema};
+
+use crate::connection;
+
+pub(crate) fn command() -> Command {
+    let check = Command::new("check")
+        .about("Lists the changes between two schemas with their effects on old and new clients")
+        .after_help(
+            "Exit status: 0 without a breaking change, 1 with a breaking change, 2 if a file cannot be read.",
+        )
+        .arg(arg!(<OLD> "The schema file of the deployed version"))
+        .arg(arg!(<NEW> "The schema file of the new version"));
+    let fetch =
+        Command::new("fetch").about("Prints the schema of a running server").args(connection::arguments());
+    Command::new("schema")
+        .about("Fetches and compares the schemas of services")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands([check, fetch])
+}
+
+pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+    match arguments.subcommand() {
+        Some(("check", arguments)) => check(arguments),
+        Some(("fetch", arguments)) => fetch(arguments).await,
+        _ => unreachable!("clap rejects other commands"),
+    }
+}
+
+fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+    let [old, new] =
+        ["OLD", "NEW"].map(|name| read(arguments.get_one::<String>(name).expect("clap requires both files")));
+    let report = rpcnet::schema::check(&old?, &new?);
+    writeln!(stdout(), "{report}")?;
+    Ok(ExitCode::from(u8::from(report.is_breaking())))
+}
+
+fn read(path: &str) -> Result<Schema, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?;
+    Schema::from_json(&text).map_err(|error| {
+        format!("{path} is not a schema: {error}; create it with `Schema::to_json` or `rpcnet schema fetch`")
+    })
+}
+
+async fn fetch(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+    let channel = connection::connect(arguments).await?;
+    let schema = channel.call(Schema::METHOD, "").await.map_err(|error| match error.reason() {
+        Some(Reason::UnknownMethod) => {
+            format!(
+                "the server at {} does not serve its schema; enable `ServerBuilder::serve_schema`",
+                channel.address()
+            )
+        }
+        _ => error.to_string(),
+    })?;
+    stdout().write_all(&schema)?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,282 @@
+//! An encoder for the standard configuration of bincode 2 that rejects values which would be decoded as different ones.
+//!
+//! bincode identifies fields by their position. If a value leaves out a field, the receiver reads the next field in its place.
+//! The encoder of the bincode crate does not detect this, and a wrapper around it would be compiled for every type.
+
+use bytes::BytesMut;
+use serde::ser::{self, Serialize, Serializer};
+
+use super::{CodecError, NESTING_DEPTH_MAX};
+use crate::descriptor::MethodId;
+
+type Result<T = ()> = std::result::Result<T, CodecError>;
+type Name = &'static str;
+
+/// A hash of the name of a struct or enum, the index of the variant, and the number of fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shape(u64);
+
+/// How an encoder treats the shapes in a value. A tuple struct or a handwritten `Serialize` can leave out a field without
+/// reporting it. Only the number of fields reveals this.
+pub(super) enum ShapeCheck<'s> {
+    Off,
+    Collect(&'s mut Vec<Shape>),
+    /// Rejects shapes that are not in this sorted list.
+    Allow(&'s [Shape]),
+}
+
+/// Appends a value to a buffer.
+pub(super) struct Encoder<'e> {
+    out: &'e mut BytesMut,
+    shapes: ShapeCheck<'e>,
+    depth: usize,
+}
+
+impl<'e> Encoder<'e> {
+    #[inline]
+    pub(super) fn new(out: &'e mut BytesMut, shapes: ShapeCheck<'e>) -> Self {
+        Self { out, shapes, depth: 0 }
+    }
+
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) -> Result {
+        self.out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn put_varint(&mut self, value: u64) -> Result {
+        let [a, b, c, d, e, f, g, h] = value.to_le_bytes();
+        match value {
+            0..=250 => self.put(&[a]),
+            251..=0xffff => self.put(&[251, a, b]),
+            0x1_0000..=0xffff_ffff => self.put(&[252, a, b, c, d]),
+            _ => self.put(&[253, a, b, c, d, e, f, g, h]),
+        }
+    }
+
+    /// Inlined, so that the compiler can compute the hash.
+    #[inline]
+    fn start_shape(&mut self, name: Name, variant: Option<u32>, fields: usize) -> Result {
+        let numbers = u64::from(variant.unwrap_or(u32::MAX)) << 32 | fields as u64;
+        self.check_shape(name, Shape(MethodId::from_name(name).to_bits() ^ numbers))?;
+        variant.map_or(Ok(()), |index| self.put_varint(index.into()))
+    }
+
+    fn check_shape(&mut self, name: Name, shape: Shape) -> Result {
+        match &mut self.shapes {
+            ShapeCheck::Allow(shapes) if shapes.binary_search(&shape).is_err() => {
+                return Err(CodecError::new(format_args!(
+                    "a value of `{name}` has other fields than its type reads"
+                )));
+            }
+            ShapeCheck::Collect(shapes) => shapes.push(shape),
+            ShapeCheck::Allow(_) | ShapeCheck::Off => {}
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn open(&mut self) -> Result<&mut Self> {
+        self.depth += 1;
+        if self.depth > NESTING_DEPTH_MAX { Err(CodecError::too_deep()) } else { Ok(self) }
+    }
+
+    #[inline]
+    fn close(&mut self) -> Result {
+        self.depth -= 1;
+        Ok(())
+    }
+
+    fn put_nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        value.serialize(self.open()?)?;
+        self.close()
+    }
+}
+
+macro_rules! serialize_as {
+    ($($method:ident($type:ty) => $wider:ident;)*) => {$(
+        #[inline]
+        fn $method(self, value: $type) -> Result {
+            self.$wider(value.into())
+        }
+    )*};
+}
+
+macro_rules! serialize_fixed {
+    ($($method:ident($type:ty);)*) => {$(
+        #[inline]
+        fn $method(self, value: $type) -> Result {
+            self.put(&value.to_le_bytes())
+        }
+    )*};
+}
+
+impl Serializer for &mut Encoder<'_> {
+    type Ok = ();
+    type Error = CodecError;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    serialize_fixed! {
+        serialize_u8(u8);
+        serialize_i8(i8);
+        serialize_f32(f32);
+        serialize_f64(f64);
+    }
+
+    serialize_as! {
+        serialize_bool(bool) => serialize_u8;
+        serialize_u16(u16) => put_varint;
+        serialize_u32(u32) => put_varint;
+        serialize_u64(u64) => put_varint;
+        serialize_i16(i16) => serialize_i64;
+        serialize_i32(i32) => serialize_i64;
+    }
+
+    #[inline]
+    fn serialize_i64(self, value: i64) -> Result {
+        self.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned())
+    }
+
+    fn serialize_i128(self, value: i128) -> Result {
+        self.serialize_u128(((value << 1) ^ (value >> 127)).cast_unsigned())
+    }
+
+    fn serialize_u128(self, value: u128) -> Result {
+        if let Ok(value) = u64::try_from(value) {
+            return self.put_varint(value);
+        }
+        self.put(&[254])?;
+        self.put(&value.to_le_bytes())
+    }
+
+    fn serialize_char(self, value: char) -> Result {
+        self.put(value.encode_utf8(&mut [0; 4]).as_bytes())
+    }
+
+    #[inline]
+    fn serialize_str(self, value: &str) -> Result {
+        self.serialize_bytes(value.as_bytes())
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Result {
+        self.put_varint(value.len() as u64)?;
+        self.put(value)
+    }
+
+    fn serialize_none(self) -> Result {
+        self.put(&[0])
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
+        self.put(&[1])?;
+        self.put_nested(value)
+    }
+
+    fn serialize_unit(self) -> Result {
+        Ok(())
+    }
+
+    fn serialize_unit_struct(self, _: Name) -> Result {
+        Ok(())
+    }
+
+    #[inline]
+    fn serialize_unit_variant(self, name: Name, index: u32, _: Name) -> Result {
+        self.start_shape(name, Some(index), 0)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result {
+        self.put_nested(value)
+    }
+
+    #[inline]
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        index: u32,
+        _: Name,
+        value: &T,
+    ) -> Result {
+        self.start_shape(name, Some(index), 1)?;
+        self.put_nested(value)
+    }
+
+    fn serialize_seq(self, len: Option<usize>) -> Result<Self> {
+        let unknown =
+            || CodecError::new("a list or map does not provide its length, as with `#[serde(flatten)]`");
+        self.put_varint(len.ok_or_else(unknown)? as u64)?;
+        self.open()
+    }
+
+    #[inline]
+    fn serialize_tuple(self, _: usize) -> Result<Self> {
+        self.open()
+    }
+
+    #[inline]
+    fn serialize_tuple_struct(self, name: Name, len: usize) -> Result<Self> {
+        self.serialize_struct(name, len)
+    }
+
+    #[inline]
+    fn serialize_tuple_variant(self, name: Name, index: u32, variant: Name, len: usize) -> Result<Self> {
+        self.serialize_struct_variant(name, index, variant, len)
+    }
+
+    fn serialize_map(self, len: Option<usize>) -> Result<Self> {
+        self.serialize_seq(len)
+    }
+
+    #[inline]
+    fn serialize_struct(self, name: Name, len: usize) -> Result<Self> {
+        self.start_shape(name, None, len)?;
+        self.open()
+    }
+
+    #[inline]
+    fn serialize_struct_variant(self, name: Name, index: u32, _: Name, len: usize) -> Result<Self> {
+        self.start_shape(name, Some(index), len)?;
+        self.open()
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+/// Implements a trait for the content of a container.
+macro_rules! serialize_content {
+    ($trait:ident, $($method:ident($($name:ty)?)),* $(; $skip_field:ident)?) => {
+        impl ser::$trait for &mut Encoder<'_> {
+            type Ok = ();
+            type Error = CodecError;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
+                value.serialize(&mut **self)
+            })*
+
+            $(fn $skip_field(&mut self, name: Name) -> Result {
+                Err(CodecError::new(format_args!("the field `{name}` is left out (`#[serde(skip_serializing_if)]`)")))
+            })?
+
+            #[inline]
+            fn end(self) -> Result {
+                self.close()
+            }
+        }
+    };
+}
+
+serialize_content!(SerializeSeq, serialize_element());
+serialize_content!(SerializeTuple, serialize_element());
+serialize_content!(SerializeTupleStruct, serialize_field());
+serialize_content!(SerializeTupleVariant, serialize_field());
+serialize_content!(SerializeMap, serialize_key(), serialize_value());
+serialize_content!(SerializeStruct, serialize_field(Name); skip_field);
+serialize_content!(SerializeStructVariant, serialize_field(Name); skip_field);

@@ -1,0 +1,239 @@
+//! A serializer that writes events to a [`Sink`].
+
+use serde::ser::{self, Serialize, Serializer};
+
+use crate::codec::{CodecError, NESTING_DEPTH_MAX};
+
+type Result<T = ()> = std::result::Result<T, CodecError>;
+type Name = &'static str;
+
+/// Receives the content of a value.
+pub(crate) trait Sink {
+    fn write(&mut self, event: Event<'_>);
+
+    fn is_human_readable(&self) -> bool;
+}
+
+/// A part of a value. A newtype has no event of its own.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Event<'v> {
+    Unit,
+    Bool(bool),
+    Unsigned {
+        bits: u32,
+        value: u128,
+    },
+    Signed {
+        bits: u32,
+        value: i128,
+    },
+    F32(f32),
+    F64(f64),
+    Char(char),
+    String(&'v str),
+    Bytes(&'v [u8]),
+    None,
+    UnitVariant(u32, Name),
+    /// The name of the next value in a struct.
+    Field(Name),
+    /// A field that is left out.
+    SkippedField(Name),
+    // The following events start a container.
+    Some,
+    List,
+    Tuple,
+    Map,
+    Struct,
+    Variant(u32, Name),
+    /// Ends the innermost container.
+    End,
+}
+
+/// `Serialize` as a trait object.
+pub(crate) trait ErasedSerialize {
+    fn serialize_erased(&self, serializer: &mut ErasedSerializer<'_>) -> Result;
+}
+
+impl<T: Serialize> ErasedSerialize for T {
+    fn serialize_erased(&self, serializer: &mut ErasedSerializer<'_>) -> Result {
+        self.serialize(serializer)
+    }
+}
+
+impl dyn ErasedSerialize + '_ {
+    pub(crate) fn write_to(&self, sink: &mut dyn Sink) -> Result {
+        self.serialize_erased(&mut ErasedSerializer { sink, depth: 0 })
+    }
+}
+
+/// Serializes a value to a [`Sink`].
+pub(crate) struct ErasedSerializer<'s> {
+    sink: &'s mut dyn Sink,
+    depth: usize,
+}
+
+impl ErasedSerializer<'_> {
+    fn write(&mut self, event: Event<'_>) -> Result {
+        self.sink.write(event);
+        Ok(())
+    }
+
+    fn open(&mut self, event: Event<'_>) -> Result<&mut Self> {
+        self.sink.write(event);
+        Ok(self)
+    }
+
+    fn write_nested(&mut self, value: &dyn ErasedSerialize) -> Result {
+        if self.depth == NESTING_DEPTH_MAX {
+            return Err(CodecError::too_deep());
+        }
+        self.depth += 1;
+        let result = value.serialize_erased(self);
+        self.depth -= 1;
+        result
+    }
+
+    fn write_field(&mut self, name: Name, value: &dyn ErasedSerialize) -> Result {
+        self.open(Event::Field(name))?.write_nested(value)
+    }
+
+    fn write_wrapped(&mut self, wrapper: Event<'_>, value: &dyn ErasedSerialize) -> Result {
+        self.open(wrapper)?.write_nested(value)?;
+        self.write(Event::End)
+    }
+}
+
+macro_rules! serialize_integer {
+    ($sign:ident: $($method:ident $type:ty),*) => {$(
+        fn $method(self, value: $type) -> Result {
+            self.write(Event::$sign { bits: <$type>::BITS, value: value.into() })
+        }
+    )*};
+}
+
+macro_rules! serialize_scalar {
+    ($($method:ident $event:ident $type:ty;)*) => {$(
+        fn $method(self, value: $type) -> Result {
+            self.write(Event::$event(value))
+        }
+    )*};
+}
+
+impl Serializer for &mut ErasedSerializer<'_> {
+    type Ok = ();
+    type Error = CodecError;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    serialize_integer!(Unsigned: serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64, serialize_u128 u128);
+    serialize_integer!(Signed: serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64, serialize_i128 i128);
+    serialize_scalar! {
+        serialize_bool Bool bool;
+        serialize_f32 F32 f32;
+        serialize_f64 F64 f64;
+        serialize_char Char char;
+        serialize_str String &str;
+        serialize_bytes Bytes &[u8];
+    }
+
+    fn serialize_none(self) -> Result {
+        self.write(Event::None)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
+        self.write_wrapped(Event::Some, &value)
+    }
+
+    fn serialize_unit(self) -> Result {
+        self.write(Event::Unit)
+    }
+
+    fn serialize_unit_struct(self, _: Name) -> Result {
+        self.write(Event::Unit)
+    }
+
+    fn serialize_unit_variant(self, _: Name, index: u32, variant: Name) -> Result {
+        self.write(Event::UnitVariant(index, variant))
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result {
+        self.write_nested(&value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: Name,
+        index: u32,
+        variant: Name,
+        value: &T,
+    ) -> Result {
+        self.write_wrapped(Event::Variant(index, variant), &value)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Self> {
+        self.open(Event::List)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Self> {
+        self.open(Event::Tuple)
+    }
+
+    fn serialize_tuple_struct(self, _: Name, _: usize) -> Result<Self> {
+        self.open(Event::Tuple)
+    }
+
+    fn serialize_tuple_variant(self, _: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
+        self.open(Event::Variant(index, variant))?.open(Event::Tuple)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Self> {
+        self.open(Event::Map)
+    }
+
+    fn serialize_struct(self, _: Name, _: usize) -> Result<Self> {
+        self.open(Event::Struct)
+    }
+
+    fn serialize_struct_variant(self, _: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
+        self.open(Event::Variant(index, variant))?.open(Event::Struct)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.sink.is_human_readable()
+    }
+}
+
+/// Implements a trait for the content of a container. `$containers` is the number of containers that end with it.
+macro_rules! serialize_content {
+    ($trait:ident, $containers:literal, $($method:ident($($name:ident)?) => $write:ident),* $(; $skip_field:ident)?) => {
+        impl ser::$trait for &mut ErasedSerializer<'_> {
+            type Ok = ();
+            type Error = CodecError;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
+                self.$write($($name,)? &value)
+            })*
+
+            $(fn $skip_field(&mut self, name: Name) -> Result {
+                self.write(Event::SkippedField(name))
+            })?
+
+            fn end(self) -> Result {
+                (0..$containers).try_for_each(|_| self.write(Event::End))
+            }
+        }
+    };
+}
+
+serialize_content!(SerializeSeq, 1, serialize_element() => write_nested);
+serialize_content!(SerializeTuple, 1, serialize_element() => write_nested);
+serialize_content!(SerializeTupleStruct, 1, serialize_field() => write_nested);
+serialize_content!(SerializeTupleVariant, 2, serialize_field() => write_nested);
+serialize_content!(SerializeMap, 1, serialize_key() => write_nested, serialize_value() => write_nested);
+serialize_content!(SerializeStruct, 1, serialize_field(name) => write_field; skip_field);
+serialize_content!(SerializeStructVariant, 2, serialize_field(name) => write_field; skip_field);

@@ -1,0 +1,83 @@
+//! The error of encoding and decoding.
+
+use std::fmt::Display;
+
+use serde::{de, ser};
+
+use super::NESTING_DEPTH_MAX;
+
+/// An error that occurred while a value was encoded or decoded.
+///
+/// ```
+/// use rpcnet::Codec;
+///
+/// let truncated = Codec::Bincode.decode::<String>(&[5, b'h', b'i']);
+/// println!("{}", truncated.unwrap_err());
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct CodecError(Box<Details>);
+
+/// Boxed, so that a result fits into a register. This shortens the code that is compiled for each type.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Details {
+    message: String,
+    field: Option<FieldError>,
+}
+
+/// An error about a field of a struct. A trace finds required fields and aliases through these errors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FieldError {
+    Missing(&'static str),
+    Duplicate(&'static str),
+}
+
+impl CodecError {
+    /// The maximum length of a message. Some messages quote text of the peer, which can be long.
+    pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 10;
+
+    #[cold]
+    pub(crate) fn new(message: impl Display) -> Self {
+        Self::with_field(message.to_string(), None)
+    }
+
+    fn with_field(mut message: String, field: Option<FieldError>) -> Self {
+        if message.len() > Self::MESSAGE_BYTES_MAX {
+            message = format!("{}…", &message[..message.floor_char_boundary(Self::MESSAGE_BYTES_MAX)]);
+        }
+        Self(Box::new(Details { message, field }))
+    }
+
+    pub(super) fn trailing_bytes(bytes: usize) -> Self {
+        Self::new(format_args!("unexpected data: {bytes} bytes after the value"))
+    }
+
+    #[cold]
+    pub(super) fn too_deep() -> Self {
+        Self::new(format_args!("nested deeper than {NESTING_DEPTH_MAX} levels"))
+    }
+
+    pub(super) fn field_error(&self) -> Option<FieldError> {
+        self.0.field
+    }
+}
+
+impl ser::Error for CodecError {
+    fn custom<T: Display>(message: T) -> Self {
+        Self::new(message)
+    }
+}
+
+impl de::Error for CodecError {
+    fn custom<T: Display>(message: T) -> Self {
+        Self::new(message)
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Self::with_field(format!("missing field `{field}`"), Some(FieldError::Missing(field)))
+    }
+
+    fn duplicate_field(field: &'static str) -> Self {
+        Self::with_field(format!("duplicate field `{field}`"), Some(FieldError::Duplicate(field)))
+    }
+}

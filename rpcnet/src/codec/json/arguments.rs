@@ -1,0 +1,118 @@
+//! Converts between the tuple of a method's arguments and a JSON object with their names.
+
+use super::{
+    cursor::{Cursor, unquote},
+    reader::Reader,
+};
+use crate::codec::CodecError;
+
+/// The length of the longest tuple that serde supports. The generated code puts more arguments into a tuple of tuples.
+const TUPLE_LEN_MAX: usize = 16;
+
+/// Returns the number of tuples around each of `count` arguments.
+pub(crate) fn tuple_depth(count: usize) -> usize {
+    count.saturating_sub(1).max(1).ilog(TUPLE_LEN_MAX) as usize + 1
+}
+
+/// Converts the text of a tuple of arguments to an object.
+pub(super) fn to_object(names: &[&str], tuple: &[u8]) -> Result<Vec<u8>, CodecError> {
+    if names.is_empty() {
+        return Ok(b"{}".to_vec());
+    }
+    let mut values = vec![str::from_utf8(tuple).map_err(CodecError::new)?];
+    for _ in 0..tuple_depth(names.len()) {
+        for tuple in std::mem::take(&mut values) {
+            let mut cursor = Cursor::new(tuple);
+            cursor.expect("[")?;
+            while !cursor.take("]") {
+                values.push(cursor.take_value()?);
+            }
+        }
+    }
+    // The names are identifiers, which need no escapes.
+    let mut parts: Vec<_> =
+        names.iter().zip(values).flat_map(|(name, value)| [",\"", name, "\":", value]).collect();
+    parts.splice(..1, ["{\""]);
+    parts.push("}");
+    Ok(parts.concat().into_bytes())
+}
+
+/// The received arguments, in the order of the method's parameters.
+pub(super) struct Arguments<'a> {
+    names: &'a [&'static str],
+    values: Vec<Option<&'a str>>,
+}
+
+impl<'a> Arguments<'a> {
+    /// Reads the arguments by name from an object, or by position from an array.
+    pub(super) fn parse(names: &'a [&'static str], text: &'a str) -> Result<Self, CodecError> {
+        let (mut arguments, mut cursor) =
+            (Self { names, values: vec![None; names.len()] }, Cursor::new(text));
+        if cursor.take("{") {
+            arguments.read_object(cursor)?;
+        } else if cursor.take("[") {
+            arguments.values.fill_with(|| cursor.take_value().ok());
+            if !cursor.take("]") {
+                return Err(CodecError::new(format_args!(
+                    "too many arguments: the method takes {}",
+                    names.len()
+                )));
+            }
+        } else {
+            return Err(CodecError::new("the arguments must be an object or an array"));
+        }
+        Ok(arguments)
+    }
+
+    fn read_object(&mut self, mut cursor: Cursor<'a>) -> Result<(), CodecError> {
+        let (mut unknown, mut count) = (vec![None; self.names.len()], 0);
+        while !cursor.take("}") {
+            let (name, value) = (unquote(cursor.take_value()?)?, cursor.take_value()?);
+            let slot = match self.names.iter().position(|known| *known == name) {
+                Some(index) => self.values.get_mut(index),
+                None => unknown.get_mut(count),
+            };
+            if slot.and_then(|slot| slot.replace(value)).is_some() {
+                return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
+            }
+            count += 1;
+        }
+        // An unknown argument at the position of a missing one was renamed.
+        if count == self.names.len() {
+            self.values.iter_mut().zip(unknown).for_each(|(value, unknown)| *value = value.or(unknown));
+        }
+        Ok(())
+    }
+
+    /// Returns the text of the tuple. A missing argument is `null`, which an `Option` reads as `None`.
+    pub(super) fn to_tuple(&self) -> String {
+        let mut text = String::new();
+        match self.values.len() {
+            0 => text.push_str("null"),
+            count => write_tuple(&self.values, tuple_depth(count), &mut text),
+        }
+        text
+    }
+
+    /// Adds the position of `reader` to an error, starting with the name of the argument.
+    pub(super) fn locate_error(&self, reader: &Reader<'_>, error: CodecError) -> CodecError {
+        let depth = tuple_depth(self.names.len());
+        let index = reader.indices().take(depth).fold(0, |outer, index| outer * TUPLE_LEN_MAX + index);
+        match self.names.get(index).zip(self.values.get(index)) {
+            Some((name, Some(_))) => reader.locate_error(name, depth, error),
+            Some((name, None)) => CodecError::new(format_args!("missing argument `{name}`")),
+            None => error,
+        }
+    }
+}
+
+fn write_tuple(values: &[Option<&str>], depth: usize, text: &mut String) {
+    for (index, chunk) in values.chunks(TUPLE_LEN_MAX.pow(depth as u32 - 1)).enumerate() {
+        text.push(if index == 0 { '[' } else { ',' });
+        match depth {
+            1 => text.push_str(chunk[0].unwrap_or("null")),
+            _ => write_tuple(chunk, depth - 1, text),
+        }
+    }
+    text.push(']');
+}

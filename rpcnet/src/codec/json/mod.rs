@@ -1,0 +1,90 @@
+//! The JSON codec. [`Codec::Json`](super::Codec::Json) describes the format.
+//!
+//! serde_json checks the syntax and converts strings and numbers. Its serializer and deserializer are not used for the types of
+//! a method: they change some values, such as NaN and `Some(None)`, and would be compiled for every type.
+//!
+//! A value for which JSON has no form is an object with a tag. A plain string would not be enough: `#[serde(flatten)]` and
+//! `untagged` read a value before its type is known, and would take the base64 text of bytes for the bytes themselves.
+
+mod arguments;
+mod cursor;
+mod reader;
+mod writer;
+
+use bytes::BytesMut;
+use serde::de::DeserializeOwned;
+
+use self::{arguments::Arguments, cursor::Cursor, reader::Reader, writer::Writer};
+use super::{
+    Codec, CodecError,
+    erased::{ErasedDeserializer, ErasedSerialize},
+};
+
+pub(crate) use arguments::tuple_depth;
+
+const BYTES_TAG: &str = r#""$bytes""#;
+const FLOAT_TAG: &str = r#""$float""#;
+const MAP_TAG: &str = r#""$map""#;
+const SOME_TAG: &str = r#""$some""#;
+const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
+
+/// Separates the text of a message from its original form in bincode. UTF-8 never contains this byte.
+pub(super) const ORIGINAL_SEPARATOR: u8 = 0xff;
+
+/// The names of the arguments, if a value is the tuple of a method's arguments.
+pub(super) type ArgumentNames<'n> = Option<&'n [&'static str]>;
+
+/// Appends a message to `out`. Leaves `out` unchanged if this fails.
+pub(super) fn encode(
+    value: &dyn ErasedSerialize,
+    names: ArgumentNames<'_>,
+    out: &mut BytesMut,
+) -> Result<(), CodecError> {
+    let mut writer = Writer::default();
+    value.write_to(&mut writer)?;
+    let mut text = writer.into_text();
+    if let Some(names) = names {
+        text = arguments::to_object(names, &text)?;
+    }
+    out.extend_from_slice(Codec::JSON_PREFIX);
+    out.extend_from_slice(&text);
+    Ok(())
+}
+
+#[inline(never)]
+pub(super) fn decode<T: DeserializeOwned>(message: &[u8], names: ArgumentNames<'_>) -> Result<T, CodecError> {
+    let mut value = None;
+    decode_with(message, names, &mut |deserializer| {
+        value = Some(T::deserialize(deserializer)?);
+        Ok(())
+    })?;
+    Ok(value.expect("`decode_with` succeeds only if the function has succeeded"))
+}
+
+fn decode_with(
+    message: &[u8],
+    names: ArgumentNames<'_>,
+    deserialize: &mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>,
+) -> Result<(), CodecError> {
+    // Only arguments can be followed by their original form.
+    let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
+    let text = cursor::validate(if names.is_some() { split(message).0 } else { content })?;
+    let arguments = names.map(|names| Arguments::parse(names, text)).transpose()?;
+    let tuple = arguments.as_ref().map(Arguments::to_tuple);
+    let text = tuple.as_deref().unwrap_or(text);
+    let needs_buffer = text.contains('\\') || text.contains(BYTES_TAG);
+    let mut buffer = vec![0; if needs_buffer { text.len() } else { 0 }];
+    let mut reader = Reader::new(Cursor::new(text), &mut buffer);
+    let result = deserialize(&mut ErasedDeserializer::new(&mut reader, message.len()));
+    result.map_err(|error| match &arguments {
+        Some(arguments) => arguments.locate_error(&reader, error),
+        None => reader.locate_error("", 0, error),
+    })
+}
+
+/// Returns the text of a message, and its original form if it has one.
+pub(super) fn split(message: &[u8]) -> (&[u8], Option<&[u8]>) {
+    let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
+    let mut parts = content.splitn(2, |byte| *byte == ORIGINAL_SEPARATOR);
+    (parts.next().unwrap_or_default(), parts.next())
+}

@@ -1,0 +1,251 @@
+//! Reads the tokens of a value from a JSON text.
+
+use std::borrow::Cow;
+
+use data_encoding::BASE64;
+
+use super::{
+    BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG,
+    cursor::{Cursor, unquote},
+};
+use crate::codec::{
+    CodecError,
+    erased::{Hint, Scalar, Source, Token},
+};
+
+/// The source of a value that is decoded from JSON.
+pub(super) struct Reader<'t> {
+    cursor: Cursor<'t>,
+    /// Free space for decoded strings and bytes. A `Deserialize` can borrow them, as it can from bincode.
+    buffer: &'t mut [u8],
+    containers: Vec<Container<'t>>,
+    /// Whether the next string is the key of an object.
+    is_at_key: bool,
+}
+
+/// An open container.
+struct Container<'t> {
+    syntax: Syntax<'t>,
+    hint: Hint,
+    /// The number of elements or entries that were started.
+    count: usize,
+    /// The key of the current entry, for errors.
+    key: Option<&'t str>,
+    has_ended: bool,
+}
+
+/// How a container is written.
+#[derive(Clone, Copy, PartialEq)]
+enum Syntax<'t> {
+    /// Only its content: a newtype, or most values of `Some`.
+    Transparent,
+    /// `{"$some":…}`
+    TaggedSome,
+    Array,
+    Object,
+    /// `{"$map":[[key,value],…]}`
+    Pairs,
+    /// Bytes that are read as a list of numbers.
+    Bytes(&'t [u8]),
+    /// The name of a variant without content.
+    UnitVariant,
+}
+
+impl<'t> Reader<'t> {
+    /// Creates a reader. If the text contains escapes or bytes, `buffer` must be as long as the text.
+    pub(super) fn new(cursor: Cursor<'t>, buffer: &'t mut [u8]) -> Self {
+        Self { cursor, buffer, containers: Vec::new(), is_at_key: false }
+    }
+
+    /// Returns the index of the current element of each open container, starting with the outermost.
+    pub(super) fn indices(&self) -> impl Iterator<Item = usize> {
+        self.containers.iter().map(|container| container.count.saturating_sub(1))
+    }
+
+    /// Adds the current type and path to an error. In the path, `root` replaces the outer `depth` containers.
+    pub(super) fn locate_error(&self, root: &str, depth: usize, error: CodecError) -> CodecError {
+        let mut path = root.to_owned();
+        for container in self.containers.iter().skip(depth).filter(|container| !container.has_ended) {
+            match (container.key, container.count.checked_sub(1)) {
+                (Some(key), _) => path += &format!(".{}", key.escape_debug().take(64).collect::<String>()),
+                (None, Some(index)) => path += &format!("[{index}]"),
+                (None, None) => {}
+            }
+        }
+        let mut keys = self.containers.iter().filter_map(|container| container.hint.type_key());
+        let in_type = keys.rfind(|key| !key.name.is_empty()).map(|key| format!(" in `{}`", key.name));
+        let at_path = (!path.is_empty()).then(|| format!(" at `{}`", path.trim_start_matches('.')));
+        CodecError::new(format_args!("{error}{}{}", in_type.unwrap_or_default(), at_path.unwrap_or_default()))
+    }
+
+    fn open(&mut self, syntax: Syntax<'t>, hint: &Hint) -> Token<'t> {
+        self.containers.push(Container { syntax, hint: *hint, count: 0, key: None, has_ended: false });
+        match syntax {
+            Syntax::Transparent | Syntax::TaggedSome => Token::Wrapper,
+            Syntax::Array | Syntax::Bytes(_) => Token::List,
+            Syntax::Object | Syntax::Pairs | Syntax::UnitVariant => Token::Map,
+        }
+    }
+
+    /// Returns the next value if it is not in the text: an element of bytes, or the content of a unit variant.
+    fn implied_value(&self) -> Option<Token<'t>> {
+        let container = self.containers.iter().rfind(|container| container.syntax != Syntax::Transparent)?;
+        match container.syntax {
+            Syntax::Bytes(bytes) => {
+                Some(Token::Unsigned((*bytes.get(container.count.checked_sub(1)?)?).into()))
+            }
+            Syntax::UnitVariant if !self.is_at_key => Some(Token::Unit),
+            _ => None,
+        }
+    }
+
+    fn read_object(&mut self, hint: &Hint) -> Result<Token<'t>, CodecError> {
+        if self.cursor.take_tag(BYTES_TAG) {
+            let bytes = BASE64.decode(self.read_tagged_string()?.as_bytes());
+            let bytes = self
+                .store(&bytes.map_err(|error| CodecError::new(format_args!("invalid base64: {error}")))?)?;
+            let is_list = matches!(hint, Hint::List | Hint::Tuple(..));
+            Ok(if is_list { self.open(Syntax::Bytes(bytes), hint) } else { Token::Bytes(bytes) })
+        } else if self.cursor.take_tag(FLOAT_TAG) {
+            match &*self.read_tagged_string()? {
+                "NaN" => Ok(Token::Float(f64::NAN)),
+                "inf" => Ok(Token::Float(f64::INFINITY)),
+                "-inf" => Ok(Token::Float(f64::NEG_INFINITY)),
+                _ => Err(CodecError::new("`$float` must be \"NaN\", \"inf\" or \"-inf\"")),
+            }
+        } else if self.cursor.take_tag(MAP_TAG) {
+            self.cursor.expect("[")?;
+            Ok(self.open(Syntax::Pairs, hint))
+        } else {
+            self.cursor.expect("{")?;
+            Ok(self.open(Syntax::Object, hint))
+        }
+    }
+
+    fn read_tagged_string(&mut self) -> Result<Cow<'t, str>, CodecError> {
+        let string = unquote(self.cursor.take_value()?)?;
+        self.cursor.expect("}")?;
+        Ok(string)
+    }
+
+    fn read_string(&mut self, hint: &Hint) -> Result<Token<'t>, CodecError> {
+        let string = match unquote(self.cursor.take_value()?)? {
+            Cow::Borrowed(string) => string,
+            Cow::Owned(string) => str::from_utf8(self.store(string.as_bytes())?).map_err(CodecError::new)?,
+        };
+        if !std::mem::take(&mut self.is_at_key) {
+            return Ok(Token::String(string));
+        }
+        if let Some(container) = self.containers.last_mut() {
+            container.key = Some(string);
+        }
+        // Other JSON libraries write all keys as strings.
+        let is_integer = || string.parse::<i128>().is_ok_and(|number| number.to_string() == string);
+        match hint {
+            Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) if is_integer() => {
+                parse_number(string, hint)
+            }
+            _ => Ok(Token::String(string)),
+        }
+    }
+
+    fn store(&mut self, bytes: &[u8]) -> Result<&'t [u8], CodecError> {
+        let stored = self.buffer.split_off_mut(..bytes.len());
+        let stored = stored.ok_or_else(|| CodecError::new("a decoded string is longer than its message"))?;
+        stored.copy_from_slice(bytes);
+        Ok(stored)
+    }
+}
+
+impl<'t> Source<'t> for Reader<'t> {
+    fn read(&mut self, hint: &Hint) -> Result<Token<'t>, CodecError> {
+        match (hint, self.implied_value()) {
+            (Hint::Newtype(_), _) | (Hint::Option, Some(Token::Unsigned(_))) => {
+                Ok(self.open(Syntax::Transparent, hint))
+            }
+            (_, Some(token)) => Ok(token),
+            (Hint::Ignored, _) => {
+                self.is_at_key = false;
+                self.cursor.take_value().map(|_| Token::Unit)
+            }
+            _ if self.cursor.take("null") => Ok(Token::Unit),
+            _ if self.cursor.take_tag(SOME_TAG) => Ok(self.open(Syntax::TaggedSome, hint)),
+            (Hint::Option, _) => Ok(self.open(Syntax::Transparent, hint)),
+            (Hint::Enum(..), _) if self.cursor.is_at("\"") => Ok(self.open(Syntax::UnitVariant, hint)),
+            _ if self.cursor.is_at("\"") => self.read_string(hint),
+            _ if self.cursor.is_at("{") => self.read_object(hint),
+            _ if self.cursor.take("[") => Ok(self.open(Syntax::Array, hint)),
+            _ if self.cursor.take("true") => Ok(Token::Bool(true)),
+            _ if self.cursor.take("false") => Ok(Token::Bool(false)),
+            _ => parse_number(self.cursor.take_value()?, hint),
+        }
+    }
+
+    fn advance(&mut self) -> Result<bool, CodecError> {
+        let Some(container) = self.containers.last_mut().filter(|container| !container.has_ended) else {
+            return Ok(false);
+        };
+        container.has_ended = match container.syntax {
+            Syntax::Transparent => true,
+            Syntax::Array => self.cursor.take("]"),
+            Syntax::Object | Syntax::TaggedSome => self.cursor.take("}"),
+            Syntax::Bytes(bytes) => container.count == bytes.len(),
+            Syntax::UnitVariant => container.count == 1,
+            Syntax::Pairs => {
+                if container.count > 0 {
+                    self.cursor.expect("]")?;
+                }
+                let has_ended = self.cursor.take("]");
+                self.cursor.expect(if has_ended { "}" } else { "[" })?;
+                has_ended
+            }
+        };
+        container.key = None;
+        container.count += usize::from(!container.has_ended);
+        self.is_at_key =
+            !container.has_ended && matches!(container.syntax, Syntax::Object | Syntax::UnitVariant);
+        Ok(!container.has_ended)
+    }
+
+    fn close(&mut self) -> Result<(), CodecError> {
+        if self.advance()? {
+            return Err(CodecError::new("too many elements"));
+        }
+        // serde can fill a short tuple with defaults. But the sender may have left out any element, not only the last.
+        if let Some(Container { hint: Hint::Tuple(_, len), count, .. }) = self.containers.last()
+            && count < len
+        {
+            return Err(CodecError::new(format_args!("expected {len} elements, found {count}")));
+        }
+        self.containers.pop();
+        Ok(())
+    }
+
+    fn is_human_readable(&self) -> bool {
+        true
+    }
+}
+
+/// Parses a number. Rejects an integer that a float would round, and an `f64` that an `f32` would round.
+fn parse_number<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
+    let integer = text.parse().map(Token::Unsigned).or_else(|_| text.parse().map(Token::Negative)).ok();
+    let (is_f32, is_f64) = (*hint == Hint::Scalar(Scalar::F32), *hint == Hint::Scalar(Scalar::F64));
+    if let Some(integer) = integer.filter(|_| !is_f32 && !is_f64) {
+        return Ok(integer);
+    }
+    let float: f64 = text.parse().map_err(CodecError::new)?;
+    let narrow = float as f32;
+    let fits = match (integer, is_f32) {
+        (Some(_), true) => format!("{narrow:.0}") == text,
+        (Some(_), false) => format!("{float:.0}") == text,
+        (None, true) => f64::from(narrow) == float || super::writer::widen(narrow) == float,
+        (None, false) => true,
+    };
+    if !fits || !float.is_finite() {
+        let name = if is_f32 { "f32" } else { "f64" };
+        return Err(CodecError::new(format_args!(
+            "the number {text:.64} does not fit into an `{name}` without rounding"
+        )));
+    }
+    Ok(Token::Float(float))
+}

@@ -1,0 +1,165 @@
+//! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise JSON.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Serialize, de::DeserializeOwned};
+use tracing::debug;
+
+use super::{
+    Codec, CodecError, bincode,
+    encoder::{Shape, ShapeCheck},
+    erased::ErasedSerialize,
+    json,
+    trace::{Trace, Traceable},
+};
+
+/// The type of a message, for code that is not generic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MessageType {
+    /// The type itself, or the elements of a tuple of arguments.
+    pub(crate) parts: &'static [Traceable],
+    /// Decodes a message and encodes it as JSON.
+    convert: fn(&Layout, &[u8], &mut BytesMut) -> Result<(), CodecError>,
+}
+
+impl MessageType {
+    pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
+        Self::with_parts::<T>(const { &[Traceable::of::<T>()] })
+    }
+
+    pub(crate) const fn with_parts<T: Serialize + DeserializeOwned + 'static>(
+        parts: &'static [Traceable],
+    ) -> Self {
+        Self {
+            parts,
+            convert: |layout, message, out| layout.encode_json(&bincode::decode::<T>(message)?, out),
+        }
+    }
+}
+
+/// The traced type of a message. It encodes and decodes the values of this type.
+#[derive(Debug)]
+pub(crate) struct Layout {
+    pub(crate) message_type: MessageType,
+    /// The full name of the method, for logs.
+    method: &'static str,
+    argument_names: Option<Vec<&'static str>>,
+    support: Support,
+    /// The input of the fingerprint: equal for two types only if one can decode the bincode of the other.
+    pub(crate) description: String,
+}
+
+/// The best codec for a type.
+#[derive(Debug)]
+enum Support {
+    /// bincode for values with these sorted shapes.
+    Bincode(Vec<Shape>),
+    Json,
+    /// Both codecs would change a value.
+    None(CodecError),
+}
+
+impl Layout {
+    /// Traces a type. `argument_names` is present if it is a tuple of arguments.
+    pub(crate) fn new(
+        method: &'static str,
+        message_type: MessageType,
+        argument_names: Option<Vec<&'static str>>,
+    ) -> Self {
+        let mut description = argument_names.as_deref().unwrap_or_default().join(",");
+        let (mut shapes, mut needs_json, mut rejection) = (Vec::new(), false, None);
+        for part in message_type.parts {
+            let trace = Trace::binary(*part);
+            if let Some(reason) = &trace.json_reason {
+                debug!(method, r#type = (part.name)(), reason, "a type is always sent as JSON");
+                needs_json = true;
+            }
+            description += &format!(":{}", trace.graph.describe());
+            rejection = rejection.or(trace.rejection);
+            shapes.extend(trace.shapes);
+        }
+        shapes.sort_unstable();
+        shapes.dedup();
+        shapes.shrink_to_fit();
+        let support = match rejection {
+            Some(reason) => Support::None(CodecError::new(reason)),
+            None if needs_json => Support::Json,
+            None => Support::Bincode(shapes),
+        };
+        if !matches!(support, Support::Bincode(_)) {
+            description += ":json";
+        }
+        Self { message_type, method, argument_names, support, description }
+    }
+
+    /// Appends a message to `out`, in bincode only if `codec` and the value allow it. Leaves `out` unchanged if this fails.
+    #[inline]
+    pub(crate) fn encode<T: Serialize + 'static>(
+        &self,
+        codec: Codec,
+        value: &T,
+        out: &mut BytesMut,
+    ) -> Result<(), CodecError> {
+        match (codec, &self.support) {
+            (Codec::Bincode, Support::Bincode(shapes)) => {
+                match bincode::encode(value, ShapeCheck::Allow(shapes), out) {
+                    Ok(()) => Ok(()),
+                    Err(reason) => self.fall_back_to_json(reason, value, out),
+                }
+            }
+            _ => self.encode_json(value, out),
+        }
+    }
+
+    #[cold]
+    fn fall_back_to_json(
+        &self,
+        reason: CodecError,
+        value: &dyn ErasedSerialize,
+        out: &mut BytesMut,
+    ) -> Result<(), CodecError> {
+        debug!(method = self.method, %reason, "a value is sent as JSON");
+        self.encode_json(value, out)
+    }
+
+    fn encode_json(&self, value: &dyn ErasedSerialize, out: &mut BytesMut) -> Result<(), CodecError> {
+        match &self.support {
+            Support::None(error) => Err(error.clone()),
+            _ => json::encode(value, self.argument_names.as_deref(), out),
+        }
+    }
+
+    /// Decodes a message of either codec.
+    #[inline]
+    pub(crate) fn decode<T: DeserializeOwned + 'static>(&self, message: &[u8]) -> Result<T, CodecError> {
+        match Codec::of_message(message) {
+            Codec::Bincode => bincode::decode(message),
+            Codec::Json => json::decode(message, self.argument_names.as_deref()),
+        }
+    }
+
+    /// Converts a message of this version of the type to JSON. With `keep_original`, [`original_message`] restores it.
+    pub(crate) fn to_json(&self, message: &Bytes, keep_original: bool) -> Result<Bytes, CodecError> {
+        if Codec::of_message(message) == Codec::Json {
+            return Ok(message.clone());
+        }
+        let mut out = BytesMut::new();
+        (self.message_type.convert)(self, message, &mut out)?;
+        if keep_original {
+            out.put_u8(json::ORIGINAL_SEPARATOR);
+            out.extend_from_slice(message);
+        }
+        Ok(out.freeze())
+    }
+}
+
+/// Returns the arguments of a keyed call as the client encoded them first. They are the same for all attempts, even if some of
+/// the attempts go to servers of another version.
+pub(crate) fn original_message(message: &[u8]) -> &[u8] {
+    match Codec::of_message(message) {
+        Codec::Bincode => message,
+        Codec::Json => json::split(message).1.unwrap_or(message),
+    }
+}
+
+#[cfg(test)]
+mod tests;

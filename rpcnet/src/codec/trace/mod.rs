@@ -1,0 +1,261 @@
+//! Finds the structure of a type by running its `Deserialize` on invented values, as the crate serde-reflection does.
+//!
+//! A `Deserialize` requests what it needs: a struct with these fields, a 32-bit number, one of these variants. The trace records
+//! the requests in a [`Graph`]. Each *sample* is a small value that contains one part of the type that no earlier sample had.
+//! Each sample is also serialized, to compare what the type writes with what it reads.
+
+mod graph;
+mod sampler;
+mod written;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::BytesMut;
+use serde::{Serialize, de::DeserializeOwned};
+
+pub(crate) use self::graph::{Graph, Member, Node, SlotId};
+use self::{
+    sampler::{Probe, Run, Sampler},
+    written::{Mismatch, Written},
+};
+use super::{
+    CodecError, bincode,
+    encoder::{Encoder, Shape, ShapeCheck},
+    erased::{ErasedDeserializer, ErasedSerialize, Hint},
+    error::FieldError,
+};
+
+/// The maximum number of values in all samples of a type. It limits a trace to a fraction of a second.
+const VALUES_MAX: usize = 1_000_000;
+
+/// The number of values before an error for which a trace tries other samples.
+const SUSPECTS_MAX: usize = 8;
+
+/// A type that can be traced.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Traceable {
+    pub(crate) name: fn() -> &'static str,
+    deserialize: fn(&mut ErasedDeserializer<'_, '_>) -> SampleResult,
+}
+
+impl Traceable {
+    pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
+        Self {
+            name: std::any::type_name::<T>,
+            deserialize: |deserializer| Ok(Box::new(T::deserialize(deserializer)?)),
+        }
+    }
+}
+
+type SampleResult = Result<Box<dyn Sample>, CodecError>;
+
+/// A value of the traced type.
+trait Sample: ErasedSerialize {
+    fn encode(&self, encoder: &mut Encoder<'_>) -> Result<(), CodecError>;
+
+    /// Decodes another value of the same type from bincode.
+    fn decode(&self, bytes: &[u8]) -> SampleResult;
+}
+
+impl<T: Serialize + DeserializeOwned + 'static> Sample for T {
+    fn encode(&self, encoder: &mut Encoder<'_>) -> Result<(), CodecError> {
+        self.serialize(encoder)
+    }
+
+    fn decode(&self, bytes: &[u8]) -> SampleResult {
+        Ok(Box::new(bincode::decode::<T>(bytes)?))
+    }
+}
+
+/// The structure of a type.
+pub(crate) struct Trace {
+    traced: Traceable,
+    is_human_readable: bool,
+    values_left: usize,
+    pub(crate) graph: Graph,
+    /// The shapes in the samples.
+    pub(super) shapes: Vec<Shape>,
+    /// The first reason why bincode may change a value of the type.
+    pub(super) json_reason: Option<String>,
+    /// The reason why JSON would lose a field too.
+    pub(super) rejection: Option<String>,
+}
+
+impl Trace {
+    /// Traces the form that a type has in bincode.
+    pub(super) fn binary(traced: Traceable) -> Self {
+        Self::new(traced, false)
+    }
+
+    /// Traces the form that a type has in JSON. Also finds out which fields it requires, and whether it accepts unknown names.
+    pub(crate) fn human_readable(traced: Traceable) -> Self {
+        let mut trace = Self::new(traced, true);
+        for node in 0..trace.graph.nodes.len() {
+            let Node { hint, slot, .. } = trace.graph.nodes[node];
+            if matches!(hint, Hint::Struct(..) | Hint::Enum(..)) {
+                trace.graph.nodes[node].accepts_unknown =
+                    trace.run(slot, Probe::UnknownName).1.has_passed_probe;
+            }
+            if matches!(hint, Hint::Struct(..)) {
+                trace.find_required_fields(node);
+            }
+        }
+        trace
+    }
+
+    fn new(traced: Traceable, is_human_readable: bool) -> Self {
+        let (graph, shapes) = (Graph::new(), Vec::new());
+        let mut trace = Self {
+            traced,
+            is_human_readable,
+            values_left: VALUES_MAX,
+            graph,
+            shapes,
+            json_reason: None,
+            rejection: None,
+        };
+        let mut slot = Graph::ROOT;
+        // Samples add further slots.
+        while slot < trace.graph.slots.len() {
+            if trace.graph.needs_sample(slot) {
+                trace.explore(slot);
+            }
+            slot += 1;
+        }
+        if trace.graph.has_dynamic_parts() {
+            let reason = "its structure depends on the value, as with `untagged`, `tag`, `flatten` and `serde_json::Value`";
+            trace.json_reason = Some(reason.to_owned());
+        }
+        trace
+    }
+
+    /// Creates and checks a sample that contains `target`.
+    fn explore(&mut self, target: SlotId) {
+        let result = match self.find_sample(target) {
+            (Ok(sample), run) => {
+                run.slots.iter().for_each(|slot| self.graph.slots[*slot].is_sampled = true);
+                self.catch_panic(|trace| trace.check_sample(&*sample, &run))
+            }
+            (Err(error), run) => {
+                run.open_slots.iter().for_each(|slot| self.graph.slots[*slot].has_failed = true);
+                Err(CodecError::new(format_args!(
+                    "its `Deserialize` accepts none of the sample values: {error}"
+                )))
+            }
+        };
+        if let Err(error) = result {
+            self.json_reason.get_or_insert_with(|| error.to_string());
+        } else if self.graph.needs_sample(target) {
+            self.json_reason
+                .get_or_insert_with(|| "its `Deserialize` does not read all of its parts".to_owned());
+        }
+    }
+
+    /// Repeats a run for as long as it gets further.
+    fn find_sample(&mut self, target: SlotId) -> (SampleResult, Run) {
+        loop {
+            let (result, run) = self.run(target, Probe::None);
+            let Err(error) = &result else { return (result, run) };
+            if let (Some(FieldError::Duplicate(field)), Some(slot)) = (error.field_error(), run.last_named)
+                && self.graph.slots[slot].duplicate_of.replace(field).is_none()
+            {
+                continue;
+            }
+            let is_known = run.open_slots.last().is_some_and(|slot| self.graph.slots[*slot].is_unreadable());
+            if is_known || !self.replace_rejected_value(target, &run) {
+                return (result, run);
+            }
+        }
+    }
+
+    /// Tries other samples for the last values of a failed run. Returns true if one of them lets the run get further.
+    fn replace_rejected_value(&mut self, target: SlotId, failed: &Run) -> bool {
+        for &(slot, choices) in failed.choices.iter().rev().take(SUSPECTS_MAX) {
+            let rejected = self.graph.slots[slot].choice;
+            for choice in rejected + 1..choices {
+                self.graph.slots[slot].choice = choice;
+                let (result, run) = self.run(target, Probe::None);
+                if result.is_ok() || run.progress > failed.progress {
+                    return true;
+                }
+            }
+            self.graph.slots[slot].choice = rejected;
+        }
+        false
+    }
+
+    /// Starts with a struct without fields, and adds each field that the type reports as missing.
+    fn find_required_fields(&mut self, node: usize) {
+        let (slot, fields) = (self.graph.nodes[node].slot, self.graph.members(&self.graph.nodes[node]));
+        let mut required = Vec::new();
+        loop {
+            let (result, run) = self.run(slot, Probe::Fields(&required));
+            let missing = result.err().and_then(|error| error.field_error());
+            let missing = fields.iter().position(|field| missing == Some(FieldError::Missing(field.name)));
+            let missing =
+                missing.filter(|index| run.is_at_target && !required.contains(&fields[*index].slot));
+            required.extend(missing.map(|index| fields[index].slot));
+            // serde reports the first missing field, so the earlier ones are known too.
+            let known =
+                if run.has_passed_probe { fields.len() } else { missing.map_or(0, |index| index + 1) };
+            for field in &fields[..known] {
+                self.graph.slots[field.slot].is_required = Some(required.contains(&field.slot));
+            }
+            if missing.is_none() {
+                return;
+            }
+        }
+    }
+
+    fn run(&mut self, target: SlotId, probe: Probe<'_>) -> (SampleResult, Run) {
+        let mut run = Run::default();
+        if self.values_left == 0 {
+            return (Err(sampler::too_many_parts()), run);
+        }
+        let result = self.catch_panic(|trace| {
+            let mut sampler =
+                Sampler::new(&mut trace.graph, target, probe, trace.is_human_readable, trace.values_left);
+            let result = (trace.traced.deserialize)(&mut ErasedDeserializer::new(&mut sampler, VALUES_MAX));
+            run = sampler.finish();
+            result
+        });
+        self.values_left = self.values_left.saturating_sub(run.slots.len() + 1);
+        (result, run)
+    }
+
+    /// Ends the trace at the first panic, because each panic prints a message.
+    fn catch_panic<T>(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Result<T, CodecError>,
+    ) -> Result<T, CodecError> {
+        catch_unwind(AssertUnwindSafe(|| run(self))).unwrap_or_else(|_| {
+            self.values_left = 0;
+            Err(CodecError::new("a sample value caused a panic"))
+        })
+    }
+
+    /// Checks that the type writes what it reads, and that the sample passes through bincode unchanged.
+    fn check_sample(&mut self, sample: &dyn Sample, run: &Run) -> Result<(), CodecError> {
+        let mismatches = Written::record(sample, self.is_human_readable)?.compare(&mut self.graph, &run.path);
+        for mismatch in mismatches {
+            match mismatch {
+                Mismatch::Positions(reason) => self.json_reason.get_or_insert(reason),
+                Mismatch::Names(reason) => self.rejection.get_or_insert(reason),
+            };
+        }
+        if self.is_human_readable || self.json_reason.is_some() {
+            return Ok(());
+        }
+        let (mut sent, mut received) = (BytesMut::new(), BytesMut::new());
+        sample.encode(&mut Encoder::new(&mut sent, ShapeCheck::Collect(&mut self.shapes)))?;
+        let decoded = sample.decode(&sent);
+        let result =
+            decoded.and_then(|value| value.encode(&mut Encoder::new(&mut received, ShapeCheck::Off)));
+        if result.is_err() || sent != received {
+            return Err(CodecError::new(
+                "bincode changes a sample value, as with `#[serde(skip)]` on a variant before others",
+            ));
+        }
+        Ok(())
+    }
+}

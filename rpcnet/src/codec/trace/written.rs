@@ -1,0 +1,204 @@
+//! Compares what the `Serialize` of a sample writes with what its `Deserialize` reads.
+
+use super::graph::{Graph, Node, SlotId};
+use crate::codec::{
+    CodecError,
+    erased::{ErasedSerialize, Event, Hint, Scalar, Sink},
+};
+
+/// The structure of a serialized value.
+pub(super) struct Written {
+    kind: Kind,
+    /// The name of the value, if it is a field.
+    field: &'static str,
+    children: Vec<Written>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Scalar(Scalar),
+    Option,
+    List,
+    Tuple,
+    Map,
+    Struct,
+    Variant(u32, &'static str),
+    /// A field that `skip_serializing_if` has left out. The bincode encoder rejects such a sample.
+    Skipped,
+}
+
+/// A difference between writing and reading, with its description.
+pub(super) enum Mismatch {
+    /// bincode could read a value at the wrong position.
+    Positions(String),
+    /// JSON would lose a value too.
+    Names(String),
+}
+
+impl Written {
+    pub(super) fn record(value: &dyn ErasedSerialize, is_human_readable: bool) -> Result<Self, CodecError> {
+        let mut recorder = Recorder { open: Vec::new(), field: "", result: None, is_human_readable };
+        value.write_to(&mut recorder)?;
+        recorder.result.ok_or_else(|| CodecError::new("its `Serialize` writes an incomplete value"))
+    }
+
+    /// Compares the sample for the slot at the end of `path` with the graph, and records there how its members are written.
+    pub(super) fn compare(&self, graph: &mut Graph, path: &[SlotId]) -> Vec<Mismatch> {
+        let mut comparison = Comparison { graph, mismatches: Vec::new() };
+        comparison.compare(self, Graph::ROOT, path);
+        comparison.mismatches
+    }
+}
+
+struct Comparison<'g> {
+    graph: &'g mut Graph,
+    mismatches: Vec<Mismatch>,
+}
+
+impl Comparison<'_> {
+    /// `path` is the rest of the path to the target. It contains `slot` if the value is on that path.
+    fn compare(&mut self, written: &Written, slot: SlotId, path: &[SlotId]) {
+        const BYTE: Scalar = Scalar::Unsigned { bits: 8 };
+        let Some(node) = self.graph.inner_node(slot).cloned() else { return };
+        let path = path.iter().position(|step| *step == slot).map_or(&[][..], |index| &path[index + 1..]);
+        let is_same = match (written.kind, node.hint) {
+            (Kind::Struct, Hint::Struct(key, _)) => {
+                return self.compare_struct(written, &node, key.name, path);
+            }
+            (Kind::Variant(index, name), Hint::Enum(..)) => {
+                return self.compare_variant(written, &node, (index, name), path);
+            }
+            (Kind::Scalar(written), Hint::Scalar(read)) => written == read,
+            (Kind::Scalar(Scalar::Bytes), Hint::List) => self
+                .graph
+                .inner_node(node.children.start)
+                .is_none_or(|element| element.hint == Hint::Scalar(BYTE)),
+            (Kind::List, Hint::Scalar(Scalar::Bytes)) => {
+                written.children.iter().all(|element| element.kind == Kind::Scalar(BYTE))
+            }
+            (Kind::Tuple, Hint::Tuple(_, len)) => written.children.len() == len,
+            (Kind::Option, Hint::Option) | (Kind::List, Hint::List) | (Kind::Map, Hint::Map) => true,
+            _ => false,
+        };
+        if !is_same {
+            let reason = "its `Serialize` writes another structure than its `Deserialize` reads";
+            return self.mismatches.push(Mismatch::Positions(reason.to_owned()));
+        }
+        for (child, slot) in written.children.iter().zip(node.children.cycle()) {
+            self.compare(child, slot, path);
+        }
+    }
+
+    fn compare_struct(&mut self, written: &Written, node: &Node, name: &str, path: &[SlotId]) {
+        let fields = self.graph.members(node);
+        let mut omitted = None;
+        for field in &fields {
+            match written.children.iter().find(|child| field.has_name(child.field)) {
+                Some(child) if child.kind == Kind::Skipped => self.graph.slots[field.slot].is_omitted = true,
+                Some(child) => self.compare(child, field.slot, path),
+                None => {
+                    self.graph.slots[field.slot].is_omitted = true;
+                    omitted = Some(field.name);
+                }
+            }
+        }
+        let unread =
+            written.children.iter().map(|child| child.field).find(|name| !node.names().contains(name));
+        let is_in_order =
+            fields.iter().zip(&written.children).all(|(field, child)| field.has_name(child.field));
+        let name = if name.is_empty() { "a variant".to_owned() } else { format!("`{name}`") };
+        self.mismatches.push(match (omitted, unread) {
+            (Some(omitted), Some(unread)) => Mismatch::Names(format!(
+                "{name} writes the field `{unread}`, but reads `{omitted}` instead; use the same `rename` and `skip` attributes \
+                 for both directions"
+            )),
+            (Some(field), _) => Mismatch::Positions(format!("{name} can leave out the field `{field}`")),
+            (_, Some(field)) => Mismatch::Positions(format!("{name} writes the field `{field}`, but does not read it")),
+            _ if is_in_order => return,
+            _ => Mismatch::Positions(format!("{name} writes its fields in another order than it reads them")),
+        });
+    }
+
+    fn compare_variant(
+        &mut self,
+        written: &Written,
+        node: &Node,
+        (index, name): (u32, &'static str),
+        path: &[SlotId],
+    ) {
+        let Some(position) = node.names().iter().position(|known| *known == name) else {
+            return self.mismatches.push(Mismatch::Names(format!(
+                "an enum writes the variant `{name}`, but does not read it; use the same `rename` attributes for both directions"
+            )));
+        };
+        let on_path = path.iter().copied().find(|slot| node.children.contains(slot));
+        if let Some(slot) = on_path {
+            self.graph.slots[slot].written_as = Some((index, name));
+        }
+        for content in &written.children {
+            self.compare(content, on_path.unwrap_or(node.children.start + position), path);
+        }
+    }
+}
+
+/// Builds a [`Written`].
+struct Recorder {
+    open: Vec<Written>,
+    /// The name of the next value.
+    field: &'static str,
+    result: Option<Written>,
+    is_human_readable: bool,
+}
+
+impl Recorder {
+    fn open(&mut self, kind: Kind) {
+        self.open.push(Written { kind, field: std::mem::take(&mut self.field), children: Vec::new() });
+    }
+
+    fn close(&mut self) {
+        let value = self.open.pop();
+        match self.open.last_mut() {
+            Some(outer) => outer.children.extend(value),
+            None => self.result = value,
+        }
+    }
+
+    fn add(&mut self, kind: Kind) {
+        self.open(kind);
+        self.close();
+    }
+}
+
+impl Sink for Recorder {
+    fn write(&mut self, event: Event<'_>) {
+        match event {
+            Event::Unit => self.add(Kind::Scalar(Scalar::Unit)),
+            Event::Bool(_) => self.add(Kind::Scalar(Scalar::Bool)),
+            Event::Unsigned { bits, .. } => self.add(Kind::Scalar(Scalar::Unsigned { bits })),
+            Event::Signed { bits, .. } => self.add(Kind::Scalar(Scalar::Signed { bits })),
+            Event::F32(_) => self.add(Kind::Scalar(Scalar::F32)),
+            Event::F64(_) => self.add(Kind::Scalar(Scalar::F64)),
+            Event::Char(_) => self.add(Kind::Scalar(Scalar::Char)),
+            Event::String(_) => self.add(Kind::Scalar(Scalar::String)),
+            Event::Bytes(_) => self.add(Kind::Scalar(Scalar::Bytes)),
+            Event::None => self.add(Kind::Option),
+            Event::UnitVariant(index, name) => self.add(Kind::Variant(index, name)),
+            Event::Field(name) => self.field = name,
+            Event::SkippedField(name) => {
+                self.field = name;
+                self.add(Kind::Skipped);
+            }
+            Event::Some => self.open(Kind::Option),
+            Event::List => self.open(Kind::List),
+            Event::Tuple => self.open(Kind::Tuple),
+            Event::Map => self.open(Kind::Map),
+            Event::Struct => self.open(Kind::Struct),
+            Event::Variant(index, name) => self.open(Kind::Variant(index, name)),
+            Event::End => self.close(),
+        }
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.is_human_readable
+    }
+}

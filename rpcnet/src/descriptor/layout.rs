@@ -1,0 +1,108 @@
+//! The traced types of a method, and their fingerprint.
+
+use std::{any::TypeId, fmt, sync::OnceLock};
+
+use super::{MethodDescriptor, MethodId};
+use crate::codec::{Layout, MessageType};
+
+/// The end of errors that different versions of a method can cause.
+pub(crate) const VERSION_ADVICE: &str = "compare the versions of both ends with `rpcnet schema check`";
+
+/// The types of a method's messages in this program. Generated code creates it when the method is first used.
+///
+/// A [`Request`](crate::Request) refers to it, so that a channel can convert the call to JSON for a server of another version.
+pub struct MethodLayout {
+    pub(crate) descriptor: &'static MethodDescriptor,
+    pub(crate) fingerprint: u32,
+    pub(crate) arguments: Layout,
+    /// The items of the client's stream, or `()` without one.
+    pub(crate) request_item: Layout,
+    /// The value of `Ok`, or the items of the stream that the method returns.
+    pub(crate) ok: Layout,
+    pub(crate) err: Layout,
+}
+
+/// The types of the arguments and of the request items, or of `Ok` and `Err`.
+pub(crate) type TypePair = &'static [MessageType; 2];
+
+impl MethodLayout {
+    fn new(descriptor: &'static MethodDescriptor, [arguments, item]: TypePair, [ok, err]: TypePair) -> Self {
+        let arguments = Layout::new(descriptor.path, *arguments, Some(descriptor.argument_names()));
+        let [request_item, ok, err] =
+            [item, ok, err].map(|message| Layout::new(descriptor.path, *message, None));
+        let description =
+            [&arguments, &request_item, &ok, &err].map(|layout| &*layout.description).join("\n");
+        let hash = MethodId::from_name(&description).to_bits();
+        let streams = u32::from(descriptor.kind.has_request_stream())
+            | u32::from(descriptor.kind.has_response_stream()) << 1;
+        let fingerprint = ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams;
+        Self { descriptor, fingerprint, arguments, request_item, ok, err }
+    }
+
+    /// The bits of a fingerprint that contain the directions of the streams. JSON cannot bridge a difference in them.
+    pub(crate) const STREAM_BITS: u32 = 0b11;
+
+    /// Returns a hash of the structure of the method's types, with the names of arguments, fields and variants. It does not
+    /// depend on the names of types, and is never 0.
+    pub fn fingerprint(&self) -> u32 {
+        self.fingerprint
+    }
+}
+
+/// Formats the signature and the fingerprint, which identify a version of the method in errors.
+impl fmt::Display for MethodLayout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}` (fingerprint {:08x})", self.descriptor.signature(), self.fingerprint)
+    }
+}
+
+impl fmt::Debug for MethodLayout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "MethodLayout({self})")
+    }
+}
+
+/// The layouts of a method, as a linked list. A generic trait has one for each set of types that the program uses.
+#[derive(Debug)]
+pub(super) struct LayoutCache(OnceLock<&'static (TypeId, MethodLayout, LayoutCache)>);
+
+impl LayoutCache {
+    pub(super) const fn new() -> Self {
+        Self(OnceLock::new())
+    }
+}
+
+impl MethodDescriptor {
+    /// Returns the layout for the types with the id `types`. Traces them at the first call.
+    #[inline]
+    pub(crate) fn layout(
+        &'static self,
+        types: TypeId,
+        request: TypePair,
+        response: TypePair,
+    ) -> &'static MethodLayout {
+        match self.layouts.0.get() {
+            Some((id, layout, _)) if *id == types => layout,
+            _ => self.find_layout(types, request, response),
+        }
+    }
+
+    #[cold]
+    fn find_layout(
+        &'static self,
+        types: TypeId,
+        request: TypePair,
+        response: TypePair,
+    ) -> &'static MethodLayout {
+        let mut cache = &self.layouts;
+        loop {
+            let create = || {
+                &*Box::leak(Box::new((types, MethodLayout::new(self, request, response), LayoutCache::new())))
+            };
+            match cache.0.get_or_init(create) {
+                (id, layout, _) if *id == types => return layout,
+                (_, _, next) => cache = next,
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Creates the schema of a service from the traces of its types.
+
+use std::collections::BTreeMap;
+
+use super::{Definition, Field, MethodSchema, Presence, ServiceLayout, ServiceSchema, Type, Variant};
+use crate::{
+    codec::{
+        Layout,
+        erased::{Hint, Scalar},
+        trace::{Graph, Member, Node, SlotId, Trace},
+        tuple_depth,
+    },
+    descriptor::MethodLayout,
+};
+
+pub(super) fn build((service, methods): &ServiceLayout) -> ServiceSchema {
+    let schema = ServiceSchema { docs: service.docs.to_owned(), ..ServiceSchema::default() };
+    let mut builder = Builder { schema, names: BTreeMap::new() };
+    for method in methods {
+        let schema = builder.describe_method(method);
+        builder.schema.methods.insert(method.descriptor.name.to_owned(), schema);
+    }
+    builder.schema
+}
+
+struct Builder {
+    schema: ServiceSchema,
+    /// The names of the types that are defined in the schema.
+    names: BTreeMap<Hint, String>,
+}
+
+impl Builder {
+    fn describe_method(&mut self, layout: &MethodLayout) -> MethodSchema {
+        let method = layout.descriptor;
+        let service_len = method.path.len() - method.name.len();
+        MethodSchema {
+            docs: method.docs.to_owned(),
+            aliases: method
+                .aliases
+                .iter()
+                .map(|path| path.get(service_len..).unwrap_or(path).to_owned())
+                .collect(),
+            kind: method.kind,
+            idempotency: method.idempotency,
+            arguments: self.describe_arguments(layout),
+            request_item: method
+                .kind
+                .has_request_stream()
+                .then(|| self.describe_parts(&layout.request_item).remove(0)),
+            result: self.describe_parts(&layout.ok).remove(0),
+            error: self.describe_parts(&layout.err).remove(0),
+        }
+    }
+
+    fn describe_arguments(&mut self, layout: &MethodLayout) -> Vec<Field> {
+        let (names, mut types) = (layout.descriptor.argument_names(), self.describe_parts(&layout.arguments));
+        for _ in 1..tuple_depth(names.len()) {
+            let elements = |tuple| if let Type::Tuple(elements) = tuple { elements } else { vec![tuple] };
+            types = types.into_iter().flat_map(elements).collect();
+        }
+        let argument = |(name, value): (&str, Type)| {
+            let presence = match self.schema.resolve(&value) {
+                Type::Option(_) | Type::Unit => Presence::Optional,
+                _ => Presence::Required,
+            };
+            Field { name: name.to_owned(), aliases: Vec::new(), value, presence, may_be_omitted: false }
+        };
+        names.into_iter().zip(types).map(argument).collect()
+    }
+
+    fn describe_parts(&mut self, layout: &Layout) -> Vec<Type> {
+        let traces = layout.message_type.parts.iter().map(|part| Trace::human_readable(*part));
+        traces.map(|trace| self.describe(&trace.graph, Graph::ROOT, "")).collect()
+    }
+
+    /// Returns the type in a slot. `variant` is the name for the content of a struct variant.
+    fn describe(&mut self, graph: &Graph, slot: SlotId, variant: &str) -> Type {
+        let Some(node) = graph.node(slot) else { return Type::Any };
+        let Some(key) = node.hint.type_key() else { return self.describe_content(graph, node) };
+        if let Some(name) = self.names.get(&node.hint) {
+            return Type::Named(name.clone());
+        }
+        let base = if key.name.is_empty() { variant } else { key.name };
+        let mut names =
+            std::iter::once(base.to_owned()).chain((2..).map(|number| format!("{base}_{number}")));
+        let name = names
+            .find(|name| !self.schema.types.contains_key(name))
+            .expect("there are more numbers than types");
+        // Reserves the name first, because the type can contain itself.
+        self.names.insert(node.hint, name.clone());
+        self.schema.types.insert(name.clone(), Definition::Newtype(Type::Any));
+        let definition = self.define(graph, node, &name);
+        self.schema.types.insert(name.clone(), definition);
+        Type::Named(name)
+    }
+
+    fn define(&mut self, graph: &Graph, node: &Node, name: &str) -> Definition {
+        let (members, accepts_unknown) = (graph.members(node).into_iter(), node.accepts_unknown);
+        match node.hint {
+            Hint::Struct(..) => {
+                let fields = members.map(|field| self.describe_field(graph, field)).collect();
+                Definition::Struct { fields, rejects_unknown: !accepts_unknown }
+            }
+            Hint::Enum(..) => {
+                let variants = members.map(|variant| self.describe_variant(graph, variant, name)).collect();
+                Definition::Enum { variants, accepts_unknown }
+            }
+            _ => Definition::Newtype(self.describe_content(graph, node)),
+        }
+    }
+
+    fn describe_field(&mut self, graph: &Graph, Member { name, aliases, slot }: Member) -> Field {
+        let value = self.describe(graph, slot, "");
+        let presence = match (graph.slots[slot].is_required, &value) {
+            (Some(true), _) => Presence::Required,
+            (Some(false), _) | (None, Type::Option(_)) => Presence::Optional,
+            (None, _) => Presence::Unknown,
+        };
+        let aliases = aliases.into_iter().map(str::to_owned).collect();
+        Field {
+            name: name.to_owned(),
+            aliases,
+            value,
+            presence,
+            may_be_omitted: graph.slots[slot].is_omitted,
+        }
+    }
+
+    fn describe_variant(
+        &mut self,
+        graph: &Graph,
+        Member { name, aliases, slot }: Member,
+        enum_name: &str,
+    ) -> Variant {
+        let has_content = graph.node(slot).is_none_or(|node| node.hint != Hint::NoContent);
+        let content = has_content.then(|| self.describe(graph, slot, &format!("{enum_name}.{name}")));
+        Variant { name: name.to_owned(), aliases: aliases.into_iter().map(str::to_owned).collect(), content }
+    }
+
+    fn describe_content(&mut self, graph: &Graph, node: &Node) -> Type {
+        let mut child = |index| self.describe(graph, node.children.start + index, "");
+        match node.hint {
+            Hint::Scalar(Scalar::Unit) => Type::Unit,
+            Hint::Scalar(Scalar::Bool) => Type::Bool,
+            Hint::Scalar(Scalar::Unsigned { bits }) => Type::Unsigned(bits),
+            Hint::Scalar(Scalar::Signed { bits }) => Type::Signed(bits),
+            Hint::Scalar(Scalar::F32) => Type::Float(32),
+            Hint::Scalar(Scalar::F64) => Type::Float(64),
+            Hint::Scalar(Scalar::Char) => Type::Char,
+            Hint::Scalar(Scalar::String) => Type::String,
+            Hint::Scalar(Scalar::Bytes) => Type::Bytes,
+            Hint::Newtype(_) => child(0),
+            Hint::Option => Type::Option(child(0).into()),
+            Hint::List => Type::List(child(0).into()),
+            Hint::Map => Type::Map(child(0).into(), child(1).into()),
+            Hint::Tuple(_, len) => Type::Tuple((0..len).map(child).collect()),
+            _ => Type::Any,
+        }
+    }
+}

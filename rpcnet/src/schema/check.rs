@@ -1,0 +1,357 @@
+//! Compares two schemas.
+//!
+//! A change of a type has two effects. *Forward*, the old version writes a value and the new one reads it. *Backward*, the new
+//! version writes and the old one reads. For an old client, arguments travel forward and results backward.
+
+use std::collections::BTreeSet;
+
+use super::{
+    Change, Definition,
+    Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
+    Field, MethodSchema, Presence, Report, Schema, ServiceSchema, Severity, Type, Variant,
+};
+use crate::{codec::NESTING_DEPTH_MAX, descriptor::Idempotency};
+
+/// Lists the changes from `old` to `new` with their effects on calls between the two versions.
+///
+/// It does not list changes without an effect, such as renamed types or reordered fields. It does not detect a changed meaning
+/// or validation of a value: a `String` that becomes a `Uuid` is a string in both schemas. See the [module](super) for an example.
+pub fn check(old: &Schema, new: &Schema) -> Report {
+    let (mut report, empty) = (Report::default(), ServiceSchema::default());
+    for name in old.services.keys().chain(new.services.keys()).collect::<BTreeSet<_>>() {
+        let [old, new] = [old, new].map(|schema| schema.services.get(name).unwrap_or(&empty));
+        Comparison { old, new, report: &mut report, is_response: false, visited: BTreeSet::new(), depth: 0 }
+            .compare_services(name);
+    }
+    report
+}
+
+struct Comparison<'s> {
+    old: &'s ServiceSchema,
+    new: &'s ServiceSchema,
+    report: &'s mut Report,
+    is_response: bool,
+    /// The named types that were compared for the current request or response.
+    visited: BTreeSet<(&'s Type, &'s Type)>,
+    depth: usize,
+}
+
+impl<'s> Comparison<'s> {
+    fn add(&mut self, at: &str, description: String, forward: Effect, backward: Effect) -> &mut Change {
+        let (old_clients, new_clients) =
+            if self.is_response { (backward, forward) } else { (forward, backward) };
+        let severity = match (old_clients, forward, backward) {
+            (AllFail, ..) => Severity::Breaking,
+            (_, Works, Works | Ignored) => Severity::Info,
+            _ => Severity::Warning,
+        };
+        self.report.changes.push_mut(Change {
+            location: at.to_owned(),
+            description,
+            old_clients,
+            new_clients,
+            severity,
+        })
+    }
+
+    fn start_message(&mut self, is_response: bool) {
+        self.is_response = is_response;
+        self.visited.clear();
+    }
+
+    fn compare_services(&mut self, service: &str) {
+        let [old, new] = [self.old, self.new].map(|service| Vec::from_iter(&service.methods));
+        for pair in pair_by_name(&old, &new, |(name, method)| (name, &method.aliases)) {
+            self.start_message(false);
+            match pair {
+                Pair::Removed((name, _)) => {
+                    _ = self.add(&format!("{service}/{name}"), "method removed".into(), AllFail, Works)
+                }
+                Pair::Added((name, _)) => {
+                    self.add(&format!("{service}/{name}"), "method added".into(), Works, AllFail).severity =
+                        Severity::Info;
+                }
+                Pair::Kept((old_name, old), (new_name, new), is_read) => {
+                    let at = format!("{service}/{new_name}");
+                    if old_name != new_name {
+                        let [forward, backward] =
+                            is_read.map(|is_read| if is_read { Works } else { AllFail });
+                        self.add(&at, format!("method renamed from `{old_name}`"), forward, backward);
+                    }
+                    self.compare_methods(&at, old, new);
+                }
+            }
+        }
+    }
+
+    fn compare_methods(&mut self, at: &str, old: &'s MethodSchema, new: &'s MethodSchema) {
+        if old.kind != new.kind {
+            self.add(at, format!("kind changed from {:?} to {:?}", old.kind, new.kind), AllFail, AllFail);
+            return;
+        }
+        let (before, after) = (old.idempotency, new.idempotency);
+        if before != after && [before, after].contains(&Idempotency::Keyed) {
+            let verb = if after == Idempotency::Keyed { "added" } else { "removed" };
+            self.add(at, format!("parameter `request_id` {verb}"), AllFail, AllFail);
+        } else if before.is_idempotent() != after.is_idempotent() {
+            let description = format!(
+                "idempotency changed from {before:?} to {after:?}; clients retry according to their own version"
+            );
+            self.add(at, description, Works, Works).severity = Severity::Warning;
+        }
+        self.compare_arguments(&format!("{at} arguments"), &old.arguments, &new.arguments);
+        if let (Some(old), Some(new)) = (&old.request_item, &new.request_item) {
+            self.compare_types(&format!("{at} request item"), old, new);
+        }
+        self.start_message(true);
+        self.compare_types(&format!("{at} result"), &old.result, &new.result);
+        self.compare_types(&format!("{at} error"), &old.error, &new.error);
+    }
+
+    /// Matches arguments as a server does: by name, and with equal counts also by position.
+    fn compare_arguments(&mut self, at: &str, old: &'s [Field], new: &'s [Field]) {
+        let lacks = |fields: &[Field], field: &Field| fields.iter().all(|other| other.name != field.name);
+        let is_renamed = |(before, after): &(&Field, &Field)| {
+            old.len() == new.len() && lacks(new, before) && lacks(old, after)
+        };
+        let (mut other_old, mut other_new) = (Vec::from_iter(old), Vec::from_iter(new));
+        for (before, after) in old.iter().zip(new).filter(is_renamed) {
+            let description = format!(
+                "argument `{}` renamed to `{}`; it must have the same meaning",
+                before.name, after.name
+            );
+            self.add(at, description, Works, Works).severity = Severity::Warning;
+            self.compare_types(&format!("{at}.{}", after.name), &before.value, &after.value);
+            other_old.retain(|field| *field != before);
+            other_new.retain(|field| *field != after);
+        }
+        self.compare_fields(
+            at,
+            &|name| format!("argument `{name}`"),
+            (&other_old, Ignored),
+            (&other_new, Ignored),
+        );
+    }
+
+    fn compare_types(&mut self, at: &str, old: &'s Type, new: &'s Type) {
+        let is_named = matches!(old, Type::Named(_)) || matches!(new, Type::Named(_));
+        if self.depth == 2 * NESTING_DEPTH_MAX {
+            self.report.unchecked.push(at.to_owned());
+        } else if !is_named || self.visited.insert((old, new)) {
+            self.depth += 1;
+            let (old, new) = (self.old.resolve(old), self.new.resolve(new));
+            if let Some((forward, backward)) = self.compare_content(at, old, new) {
+                self.add(at, format!("type changed from `{old}` to `{new}`"), forward, backward);
+            }
+            self.depth -= 1;
+        }
+    }
+
+    /// Compares the parts of two types. Returns the effects if the types themselves differ.
+    fn compare_content(&mut self, at: &str, old: &'s Type, new: &'s Type) -> Option<(Effect, Effect)> {
+        const BYTE: &Type = &Type::Unsigned(8);
+        match (old, new) {
+            (Type::Any, Type::Any) => self.report.unchecked.push(at.to_owned()),
+            (Type::Any, _) | (_, Type::Any) => return Some((Unknown, Unknown)),
+            (Type::Option(old), Type::Option(new)) => self.compare_types(at, old, new),
+            (_, Type::Option(new)) => {
+                self.compare_types(at, old, new);
+                return Some((Works, SomeFail));
+            }
+            (Type::Option(old), _) => {
+                self.compare_types(at, old, new);
+                return Some((SomeFail, Works));
+            }
+            (Type::List(old), Type::List(new)) => self.compare_types(&format!("{at}[]"), old, new),
+            (Type::Bytes, Type::List(new)) => self.compare_types(&format!("{at}[]"), BYTE, new),
+            (Type::List(old), Type::Bytes) => self.compare_types(&format!("{at}[]"), old, BYTE),
+            (Type::Map(old_key, old), Type::Map(new_key, new)) => {
+                self.compare_types(&format!("{at}[key]"), old_key, new_key);
+                self.compare_types(&format!("{at}[]"), old, new);
+            }
+            (Type::Tuple(old), Type::Tuple(new)) if old.len() == new.len() => {
+                for (index, (old, new)) in old.iter().zip(new).enumerate() {
+                    self.compare_types(&format!("{at}.{index}"), old, new);
+                }
+            }
+            (Type::Named(old), Type::Named(new)) => return self.compare_definitions(at, old, new),
+            _ if old == new => {}
+            _ => return Some((conversion_effect(old, new), conversion_effect(new, old))),
+        }
+        None
+    }
+
+    fn compare_definitions(&mut self, at: &str, old_name: &str, name: &str) -> Option<(Effect, Effect)> {
+        match (self.old.types.get(old_name)?, self.new.types.get(name)?) {
+            (
+                Definition::Struct { fields: old, rejects_unknown: old_rejects },
+                Definition::Struct { fields: new, rejects_unknown: new_rejects },
+            ) => {
+                let [old_unknown, new_unknown] =
+                    [old_rejects, new_rejects].map(|rejects| if *rejects { AllFail } else { Ignored });
+                let (old, new) = (Vec::from_iter(old), Vec::from_iter(new));
+                self.compare_fields(
+                    at,
+                    &|field| format!("field `{name}.{field}`"),
+                    (&old, old_unknown),
+                    (&new, new_unknown),
+                );
+            }
+            (
+                Definition::Enum { variants: old, accepts_unknown: old_accepts },
+                Definition::Enum { variants: new, accepts_unknown: new_accepts },
+            ) => self.compare_variants(at, name, (old, *old_accepts), (new, *new_accepts)),
+            _ => return Some((AllFail, AllFail)),
+        }
+        None
+    }
+
+    /// Compares two lists of fields. Each comes with the effect of a field that its version does not know.
+    fn compare_fields(
+        &mut self,
+        at: &str,
+        label: &dyn Fn(&str) -> String,
+        (old, old_unknown): (&[&'s Field], Effect),
+        (new, new_unknown): (&[&'s Field], Effect),
+    ) {
+        let describe = |field: &Field, verb| match field.presence {
+            Presence::Required => format!("required {} {verb}", label(&field.name)),
+            Presence::Optional => format!("optional {} {verb}", label(&field.name)),
+            Presence::Unknown => format!("{} {verb}", label(&field.name)),
+        };
+        for pair in pair_by_name(old, new, |field| (&field.name, &field.aliases)) {
+            match pair {
+                Pair::Added(new) => {
+                    _ = self.add(at, describe(new, "added"), missing_effect(new), old_unknown)
+                }
+                Pair::Removed(old) => {
+                    _ = self.add(at, describe(old, "removed"), new_unknown, missing_effect(old))
+                }
+                Pair::Kept(old, new, [new_reads, old_reads]) => {
+                    let forward = if new_reads {
+                        omission_effect(old, new)
+                    } else {
+                        missing_effect(new).max(new_unknown)
+                    };
+                    let backward = if old_reads {
+                        omission_effect(new, old)
+                    } else {
+                        missing_effect(old).max(old_unknown)
+                    };
+                    if old.name != new.name {
+                        let change = self.add(
+                            at,
+                            format!("{} renamed from `{}`", label(&new.name), old.name),
+                            forward,
+                            backward,
+                        );
+                        if backward == Ignored {
+                            change.severity = change.severity.max(Severity::Warning);
+                        }
+                    } else if old.presence != new.presence && (forward, backward) != (Works, Works) {
+                        let description = format!(
+                            "{} can be omitted by one version, but the other requires it",
+                            label(&new.name)
+                        );
+                        self.add(at, description, forward, backward);
+                    }
+                    self.compare_types(&format!("{at}.{}", new.name), &old.value, &new.value);
+                }
+            }
+        }
+    }
+
+    /// Compares two lists of variants. Each comes with whether its version accepts unknown variants.
+    fn compare_variants(
+        &mut self,
+        at: &str,
+        name: &str,
+        (old, old_accepts): (&'s [Variant], bool),
+        (new, new_accepts): (&'s [Variant], bool),
+    ) {
+        let unknown = |variant: &Variant, accepts| {
+            if accepts && variant.content.is_none() { Ignored } else { SomeFail }
+        };
+        let describe = |variant: &Variant, verb: &str| format!("variant `{name}::{}` {verb}", variant.name);
+        let content = |variant: &'s Variant| variant.content.as_ref().unwrap_or(&Type::Unit);
+        for pair in pair_by_name(&Vec::from_iter(old), &Vec::from_iter(new), |variant| {
+            (&variant.name, &variant.aliases)
+        }) {
+            match pair {
+                Pair::Added(new) => {
+                    _ = self.add(at, describe(new, "added"), Works, unknown(new, old_accepts))
+                }
+                Pair::Removed(old) => {
+                    _ = self.add(at, describe(old, "removed"), unknown(old, new_accepts), Works)
+                }
+                Pair::Kept(old, new, [new_reads, old_reads]) => {
+                    if old.name != new.name {
+                        let forward = if new_reads { Works } else { unknown(old, new_accepts) };
+                        let backward = if old_reads { Works } else { unknown(new, old_accepts) };
+                        self.add(
+                            at,
+                            describe(new, &format!("renamed from `{}`", old.name)),
+                            forward,
+                            backward,
+                        );
+                    }
+                    self.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
+                }
+            }
+        }
+    }
+}
+
+/// A method, field or variant in two versions.
+enum Pair<T> {
+    Added(T),
+    Removed(T),
+    /// The old and the new item, and whether the receiver knows the sender's name forward and backward.
+    Kept(T, T, [bool; 2]),
+}
+
+/// Pairs the items of which one version reads the other. `names` returns the name and the aliases of an item.
+fn pair_by_name<'s, T: Copy>(
+    old: &[T],
+    new: &[T],
+    names: impl Fn(T) -> (&'s String, &'s Vec<String>),
+) -> Vec<Pair<T>> {
+    let reads = |receiver, sender| {
+        names(receiver).0 == names(sender).0 || names(receiver).1.contains(names(sender).0)
+    };
+    let pair = |old, new| {
+        let is_read = [reads(new, old), reads(old, new)];
+        is_read.contains(&true).then_some(Pair::Kept(old, new, is_read))
+    };
+    let kept = old.iter().flat_map(|old| new.iter().filter_map(|new| pair(*old, *new)));
+    let removed = old.iter().filter(|old| new.iter().all(|new| pair(**old, *new).is_none()));
+    let added = new.iter().filter(|new| old.iter().all(|old| pair(*old, **new).is_none()));
+    kept.chain(removed.copied().map(Pair::Removed)).chain(added.copied().map(Pair::Added)).collect()
+}
+
+/// Returns the effect of a message without this field on a receiver that has it.
+fn missing_effect(field: &Field) -> Effect {
+    match field.presence {
+        Presence::Required => AllFail,
+        Presence::Optional => Works,
+        Presence::Unknown => Unknown,
+    }
+}
+
+/// Returns the effect of `skip_serializing_if` on a field that both versions have.
+fn omission_effect(written: &Field, read: &Field) -> Effect {
+    if written.may_be_omitted { missing_effect(read).min(SomeFail) } else { Works }
+}
+
+/// Returns the effect of reading a value as another type. Conversions that are not listed count as failures.
+fn conversion_effect(written: &Type, read: &Type) -> Effect {
+    use Type::{Bytes, Char, Float, Signed, String, Unsigned};
+    let all_values_fit = match (written, read) {
+        (Unsigned(from), Unsigned(to)) | (Signed(from), Signed(to)) | (Float(from), Float(to)) => from <= to,
+        (Unsigned(from), Signed(to) | Float(to)) | (Signed(from), Float(to)) => from < to,
+        (Char, String) | (String, Bytes) => true,
+        (Signed(_), Unsigned(_)) | (String, Char) | (Bytes, String) => false,
+        _ => return AllFail,
+    };
+    if all_values_fit { Works } else { SomeFail }
+}

@@ -1,0 +1,103 @@
+//! The result of a compatibility check.
+
+use std::fmt;
+
+/// The differences between two schemas. `Display` prints them as `rpcnet schema check` does.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The changes, ordered by method. A change of a type is listed for each method that uses the type.
+    pub changes: Vec<Change>,
+    /// The locations that have the type [`Any`](super::Type::Any) in both schemas. Changes there are not detected.
+    pub unchecked: Vec<String>,
+}
+
+impl Report {
+    /// Returns whether a change is [`Severity::Breaking`].
+    pub fn is_breaking(&self) -> bool {
+        self.count(Severity::Breaking) > 0
+    }
+
+    fn count(&self, severity: Severity) -> usize {
+        self.changes.iter().filter(|change| change.severity == severity).count()
+    }
+}
+
+/// A difference between two schemas.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change {
+    /// The method and the path to the value, such as `Orders/place arguments.order`.
+    pub location: String,
+    /// The difference, such as ``required field `Order.price` added``.
+    pub description: String,
+    /// The effect on calls of an old client to a new server.
+    pub old_clients: Effect,
+    /// The effect on calls of a new client to an old server.
+    pub new_clients: Effect,
+    /// Whether the change needs attention.
+    pub severity: Severity,
+}
+
+/// The effect of a change on the calls between two versions, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// The calls succeed.
+    Works,
+    /// The calls succeed, but the receiver ignores the value.
+    Ignored,
+    /// The schemas do not show the effect.
+    Unknown,
+    /// The calls fail for some values, such as a new variant.
+    SomeFail,
+    /// All calls fail whose messages contain the changed part.
+    AllFail,
+}
+
+/// How much attention a change needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// A new method, or a change with which all calls succeed and the new version reads all values of the old one.
+    Info,
+    /// Some calls can fail, a value is no longer read, or the servers must be upgraded first.
+    Warning,
+    /// The effect on old clients is [`Effect::AllFail`].
+    Breaking,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Change { location, description, old_clients, new_clients, severity } in &self.changes {
+            writeln!(f, "{severity}: {location}: {description}")?;
+            writeln!(f, "    old client, new server: {old_clients}")?;
+            writeln!(f, "    new client, old server: {new_clients}")?;
+        }
+        for location in &self.unchecked {
+            writeln!(f, "not checked: {location}: the structure of the type is unknown")?;
+        }
+        let (breaking, warnings) = (self.count(Severity::Breaking), self.count(Severity::Warning));
+        write!(f, "summary: changes={} breaking={breaking} warnings={warnings}", self.changes.len())
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Effect::Works => "calls succeed",
+            Effect::Ignored => "calls succeed, the value is ignored",
+            Effect::Unknown => "unknown",
+            Effect::SomeFail => "calls fail for some values",
+            Effect::AllFail => "calls fail",
+        })
+    }
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Severity::Info => "info",
+            Severity::Warning => "warning",
+            Severity::Breaking => "breaking",
+        })
+    }
+}

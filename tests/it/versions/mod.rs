@@ -1,0 +1,11 @@
+//! Calls between different versions of a service.
+
+/// Derives the traits of a message for each item.
+macro_rules! messages {
+    ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)] $item)* };
+}
+
+mod calls;
+mod foreign_types;
+mod rules;
+mod schemas;

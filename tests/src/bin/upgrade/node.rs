@@ -1,0 +1,103 @@
+//! The part of a worker or client that both versions share: `upgrade-vN worker|client [SEED]...`.
+//!
+//! The process prints its gossip address. It prints and resets its counts for each line of input, and at the end of the input.
+
+use std::{
+    fmt::Debug,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use rpcnet::{Codec, Result, Service, layer::AuthorizeLayer, prelude::*};
+use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
+use rpcnet_tests::print_line;
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    task::JoinSet,
+};
+
+const CONCURRENT_CALLS: u64 = 8;
+
+static CALLS: AtomicU64 = AtomicU64::new(0);
+static FAILED: AtomicU64 = AtomicU64::new(0);
+static WRONG: AtomicU64 = AtomicU64::new(0);
+static JSON: AtomicU64 = AtomicU64::new(0);
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Runs a worker with `service`, or a client that repeats `make_calls` with increasing numbers.
+pub(crate) async fn run<F>(service: impl Service, make_calls: fn(ResilientClient, u64) -> F) -> Result<()>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let node = ClusterMembership::builder().bind_addr("127.0.0.1:0").seeds(std::env::args().skip(2));
+    if std::env::args().nth(1).as_deref() == Some("worker") {
+        let count_json = AuthorizeLayer::new(|request| {
+            JSON.fetch_add((request.codec() == Codec::Json).into(), Relaxed);
+            Ok(())
+        });
+        let server = Server::builder().service(service).layer(count_json).bind("127.0.0.1:0").await?;
+        let cluster = node.tag("role", "worker").advertise(server.local_addr()).join().await?;
+        let shutdown = async {
+            report_until_stopped(&cluster).await;
+            cluster.leave().await;
+        };
+        server.serve_with_shutdown(shutdown).await;
+    } else {
+        let cluster = node.join().await?;
+        let client = ResilientClient::new(WorkerRegistry::new(&cluster, LoadBalancing::RoundRobin))
+            .select("role=worker")?;
+        let callers: JoinSet<()> =
+            (0..CONCURRENT_CALLS).map(|caller| repeat(client.clone(), caller, make_calls)).collect();
+        report_until_stopped(&cluster).await;
+        IS_STOPPING.store(true, Relaxed);
+        callers.join_all().await;
+        cluster.leave().await;
+    }
+    print_counts();
+    Ok(())
+}
+
+async fn repeat<F: Future<Output = ()>>(
+    client: ResilientClient,
+    mut number: u64,
+    make_calls: fn(ResilientClient, u64) -> F,
+) {
+    while !IS_STOPPING.load(Relaxed) {
+        make_calls(client.clone(), number).await;
+        number += CONCURRENT_CALLS;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn report_until_stopped(cluster: &ClusterMembership) {
+    print_line!("{}", cluster.local_addr());
+    let mut input = BufReader::new(tokio::io::stdin()).lines();
+    while let Ok(Some(_)) = input.next_line().await {
+        print_counts();
+    }
+}
+
+fn print_counts() {
+    print_line!(
+        "{}",
+        [&CALLS, &FAILED, &WRONG, &JSON].map(|count| count.swap(0, Relaxed).to_string()).join(" ")
+    );
+}
+
+/// Counts the result of a call.
+pub(crate) fn record<T: PartialEq + Debug>(result: Result<T, CallError>, expected: &T) {
+    CALLS.fetch_add(1, Relaxed);
+    if result.as_ref().ok() != Some(expected) {
+        eprintln!("expected {expected:?}, got {result:?}");
+        (if result.is_ok() { &WRONG } else { &FAILED }).fetch_add(1, Relaxed);
+    }
+}
+
+/// Returns all items of a response.
+pub(crate) async fn collect<T>(response: Result<Streaming<T>, CallError>) -> Result<Vec<T>, CallError> {
+    let (mut stream, mut items) = (response?, Vec::new());
+    while let Some(item) = stream.next().await {
+        items.push(item?);
+    }
+    Ok(items)
+}

@@ -1,9 +1,0 @@
-use rpcnet::Schema;
-
-#[derive(Schema)]
-#[schema(version = 2)]
-pub struct Order {
-    id: u64,
-}
-
-fn main() {}
