@@ -48,11 +48,6 @@ pub struct ComputeServer<S> {
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use ::rpcnet::private::NoSchemaFallback as _;
     static __RPCNET_square: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "square",
             "Compute/square",
@@ -60,14 +55,7 @@ const _: () = {
         .idempotency(::rpcnet::private::Idempotency::Idempotent)
         .arguments(&[("n", "i64")])
         .response("Result<i64, ComputeError>")
-        .docs("Returns the square of `n`.")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<i64>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<i64>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<ComputeError>::__RPCNET_SCHEMA,
-            ],
-        );
+        .docs("Returns the square of `n`.");
     static __RPCNET_charge: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "charge",
             "Compute/charge",
@@ -77,27 +65,13 @@ const _: () = {
         .response("Result<Receipt, ComputeError>")
         .docs(
             "Charges an account. A retry with the same request id does not charge it again.",
-        )
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<String>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u64>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Receipt>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<ComputeError>::__RPCNET_SCHEMA,
-            ],
         );
     static __RPCNET_launch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "launch",
             "Compute/launch",
         )
         .arguments(&[("target", "String")])
-        .response("rpcnet::Result<()>")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<String>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<rpcnet::Result<()>>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("rpcnet::Result<()>");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "Compute",
         &[&__RPCNET_square, &__RPCNET_charge, &__RPCNET_launch],
@@ -229,6 +203,22 @@ const _: () = {
                 (target,),
             );
             call.await
+        }
+    }
+    impl<C: ::rpcnet::private::CallInvoker> ::rpcnet::private::HasSchema
+    for ComputeClient<C> {
+        fn service_layout() -> (
+            &'static ::rpcnet::private::ServiceDescriptor,
+            ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
+        ) {
+            (
+                &__RPCNET_SERVICE,
+                ::rpcnet::private::Into::into([
+                    __rpcnet_square().layout(),
+                    __rpcnet_charge().layout(),
+                    __rpcnet_launch().layout(),
+                ]),
+            )
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for ComputeClient<C> {

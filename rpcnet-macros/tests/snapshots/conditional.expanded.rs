@@ -52,68 +52,32 @@ struct ShapesServer<S> {
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use crate::vendored::rpcnet::private::NoSchemaFallback as _;
     #[cfg(unix)]
     static __RPCNET_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "area",
             "Shapes/area",
         )
         .arguments(&[("shape", "Shape")])
-        .response("Result<f64, Error>")
-        .schemas(
-            &[
-                crate::vendored::rpcnet::private::SchemaProbe::<Shape>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<f64>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<Error>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("Result<f64, Error>");
     #[cfg(not(unix))]
     static __RPCNET_area: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "area",
             "Shapes/area",
         )
         .arguments(&[("shape", "Shape"), ("scale", "f64")])
-        .response("Result<f64, Error>")
-        .schemas(
-            &[
-                crate::vendored::rpcnet::private::SchemaProbe::<Shape>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<f64>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<f64>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<Error>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("Result<f64, Error>");
     static __RPCNET_type: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "type",
             "Shapes/type",
         )
         .arguments(&[("struct", "u8")])
-        .response("ShapeResult")
-        .schemas(
-            &[
-                crate::vendored::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<
-                    ShapeResult,
-                >::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("ShapeResult");
     static __RPCNET_twice: crate::vendored::rpcnet::private::MethodDescriptor = crate::vendored::rpcnet::private::MethodDescriptor::new(
             "twice",
             "Shapes/twice",
         )
         .arguments(&[("n", "u8")])
-        .response("ShapeResult")
-        .schemas(
-            &[
-                crate::vendored::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                crate::vendored::rpcnet::private::SchemaProbe::<
-                    ShapeResult,
-                >::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("ShapeResult");
     static __RPCNET_SERVICE: crate::vendored::rpcnet::private::ServiceDescriptor = crate::vendored::rpcnet::private::ServiceDescriptor::new(
         "Shapes",
         &[
@@ -306,6 +270,28 @@ const _: () = {
                 (n,),
             );
             call.await
+        }
+    }
+    impl<
+        C: crate::vendored::rpcnet::private::CallInvoker,
+    > crate::vendored::rpcnet::private::HasSchema for ShapesClient<C> {
+        fn service_layout() -> (
+            &'static crate::vendored::rpcnet::private::ServiceDescriptor,
+            crate::vendored::rpcnet::private::Vec<
+                &'static crate::vendored::rpcnet::private::MethodLayout,
+            >,
+        ) {
+            (
+                &__RPCNET_SERVICE,
+                crate::vendored::rpcnet::private::Into::into([
+                    #[cfg(unix)]
+                    __rpcnet_area().layout(),
+                    #[cfg(not(unix))]
+                    __rpcnet_area().layout(),
+                    __rpcnet_type().layout(),
+                    __rpcnet_twice().layout(),
+                ]),
+            )
         }
     }
     impl<

@@ -47,11 +47,6 @@ where
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use ::rpcnet::private::NoSchemaFallback as _;
     static __RPCNET_get: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "fetch",
             "kv.v2/fetch",
@@ -159,6 +154,27 @@ const _: () = {
                 (key,),
             );
             call.await
+        }
+    }
+    impl<
+        K,
+        V,
+        const N: usize,
+        C: ::rpcnet::private::CallInvoker,
+    > ::rpcnet::private::HasSchema for StoreClient<K, V, N, C>
+    where
+        K: Ord,
+        K: ::rpcnet::private::WireValue,
+        V: ::rpcnet::private::WireValue,
+    {
+        fn service_layout() -> (
+            &'static ::rpcnet::private::ServiceDescriptor,
+            ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
+        ) {
+            (
+                &__RPCNET_SERVICE,
+                ::rpcnet::private::Into::into([__rpcnet_get::<K, V, N>().layout()]),
+            )
         }
     }
     impl<K, V, const N: usize, C: ::rpcnet::private::Clone> ::rpcnet::private::Clone

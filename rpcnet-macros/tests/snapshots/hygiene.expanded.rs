@@ -40,11 +40,6 @@ struct ArgumentNamesServer<S2> {
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use ::rpcnet::private::NoSchemaFallback as _;
     static __RPCNET_all: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "all",
             "ArgumentNames/all",
@@ -63,23 +58,7 @@ const _: () = {
                 ("ctx", "u8"),
             ],
         )
-        .response("Result<(), Error>")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<S>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<C>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Option<Vec<u8>>>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<String>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<()>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Error>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("Result<(), Error>");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "ArgumentNames",
         &[&__RPCNET_all],
@@ -187,6 +166,15 @@ const _: () = {
                 ),
             );
             call.await
+        }
+    }
+    impl<C2: ::rpcnet::private::CallInvoker> ::rpcnet::private::HasSchema
+    for ArgumentNamesClient<C2> {
+        fn service_layout() -> (
+            &'static ::rpcnet::private::ServiceDescriptor,
+            ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
+        ) {
+            (&__RPCNET_SERVICE, ::rpcnet::private::Into::into([__rpcnet_all().layout()]))
         }
     }
     impl<C2: ::rpcnet::private::Clone> ::rpcnet::private::Clone

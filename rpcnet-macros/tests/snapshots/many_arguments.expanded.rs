@@ -42,11 +42,6 @@ struct ManyServer<S> {
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use ::rpcnet::private::NoSchemaFallback as _;
     static __RPCNET_seventeen: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "seventeen",
             "Many/seventeen",
@@ -72,30 +67,7 @@ const _: () = {
                 ("c1", "String"),
             ],
         )
-        .response("Result<u8, Error>")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<String>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Error>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("Result<u8, Error>");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "Many",
         &[&__RPCNET_seventeen],
@@ -189,6 +161,18 @@ const _: () = {
                 ((a1, a2, a3, a4, a5, a6, a7, a8, b1, b2, b3, b4, b5, b6, b7, b8), (c1,)),
             );
             call.await
+        }
+    }
+    impl<C: ::rpcnet::private::CallInvoker> ::rpcnet::private::HasSchema
+    for ManyClient<C> {
+        fn service_layout() -> (
+            &'static ::rpcnet::private::ServiceDescriptor,
+            ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
+        ) {
+            (
+                &__RPCNET_SERVICE,
+                ::rpcnet::private::Into::into([__rpcnet_seventeen().layout()]),
+            )
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for ManyClient<C> {

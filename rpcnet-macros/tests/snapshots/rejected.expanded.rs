@@ -32,24 +32,12 @@ pub struct RejectedServer<S> {
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use ::rpcnet::private::NoSchemaFallback as _;
     static __RPCNET_valid: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "valid",
             "Rejected/valid",
         )
         .arguments(&[("n", "u8")])
-        .response("Result<u8, Error>")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<u8>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Error>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("Result<u8, Error>");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "Rejected",
         &[&__RPCNET_valid],
@@ -132,6 +120,18 @@ const _: () = {
             name: &str,
         ) -> ::rpcnet::private::Result<u8, ::rpcnet::private::CallError<Error>> {
             ::rpcnet::private::invalid_trait()
+        }
+    }
+    impl<C: ::rpcnet::private::CallInvoker> ::rpcnet::private::HasSchema
+    for RejectedClient<C> {
+        fn service_layout() -> (
+            &'static ::rpcnet::private::ServiceDescriptor,
+            ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
+        ) {
+            (
+                &__RPCNET_SERVICE,
+                ::rpcnet::private::Into::into([__rpcnet_valid().layout()]),
+            )
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for RejectedClient<C> {

@@ -50,11 +50,6 @@ pub struct FeedServer<S> {
     reason = "generated code: these lints are for code written by hand"
 )]
 const _: () = {
-    #[allow(
-        unused_imports,
-        reason = "generated code: unused if all types implement `Schema`"
-    )]
-    use ::rpcnet::private::NoSchemaFallback as _;
     static __RPCNET_watch: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "watch",
             "feed.v1/watch",
@@ -64,29 +59,15 @@ const _: () = {
         .timeout(::rpcnet::private::Duration::from_secs(60))
         .arguments(&[("prefix", "String")])
         .response("Result<Streaming<Change>, FeedError>")
-        .docs("Streams all changes from now on.")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<String>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Change>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<FeedError>::__RPCNET_SCHEMA,
-            ],
-        );
+        .docs("Streams all changes from now on.");
     static __RPCNET_upload: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "upload",
             "feed.v1/upload",
         )
         .kind(::rpcnet::private::CallKind::ClientStreaming)
         .arguments(&[("name", "String"), ("parts", "Streaming<Bytes>")])
-        .response("Result<Digest, FeedError>")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<String>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Bytes>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Digest>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<FeedError>::__RPCNET_SCHEMA,
-            ],
-        );
+        .stream_argument(1)
+        .response("Result<Digest, FeedError>");
     static __RPCNET_chat: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "chat",
             "feed.v1/chat",
@@ -94,14 +75,9 @@ const _: () = {
         .kind(::rpcnet::private::CallKind::Bidirectional)
         .aliases(&["feed.v1/talk"])
         .arguments(&[("lines", "Streaming<Line>")])
+        .stream_argument(0)
         .response("FeedResult<Streaming<Line>>")
-        .docs("Bidirectional streaming with an alias of `Result`.")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<Line>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Line>::__RPCNET_SCHEMA,
-            ],
-        );
+        .docs("Bidirectional streaming with an alias of `Result`.");
     static __RPCNET_publish: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "publish",
             "feed.v1/publish",
@@ -109,14 +85,7 @@ const _: () = {
         .idempotency(::rpcnet::private::Idempotency::Keyed)
         .no_cancel()
         .arguments(&[("change", "Change")])
-        .response("Result<(), FeedError>")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<Change>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<()>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<FeedError>::__RPCNET_SCHEMA,
-            ],
-        );
+        .response("Result<(), FeedError>");
     static __RPCNET_hash: ::rpcnet::private::MethodDescriptor = ::rpcnet::private::MethodDescriptor::new(
             "hash",
             "feed.v1/hash",
@@ -125,14 +94,7 @@ const _: () = {
         .blocking()
         .arguments(&[("data", "Bytes")])
         .response("Result<Digest, FeedError>")
-        .docs("Blocks its thread.")
-        .schemas(
-            &[
-                ::rpcnet::private::SchemaProbe::<Bytes>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<Digest>::__RPCNET_SCHEMA,
-                ::rpcnet::private::SchemaProbe::<FeedError>::__RPCNET_SCHEMA,
-            ],
-        );
+        .docs("Blocks its thread.");
     static __RPCNET_SERVICE: ::rpcnet::private::ServiceDescriptor = ::rpcnet::private::ServiceDescriptor::new(
         "feed.v1",
         &[
@@ -327,6 +289,24 @@ const _: () = {
                 (data,),
             );
             call.await
+        }
+    }
+    impl<C: ::rpcnet::private::CallInvoker> ::rpcnet::private::HasSchema
+    for FeedClient<C> {
+        fn service_layout() -> (
+            &'static ::rpcnet::private::ServiceDescriptor,
+            ::rpcnet::private::Vec<&'static ::rpcnet::private::MethodLayout>,
+        ) {
+            (
+                &__RPCNET_SERVICE,
+                ::rpcnet::private::Into::into([
+                    __rpcnet_watch().layout(),
+                    __rpcnet_upload().layout(),
+                    __rpcnet_chat().layout(),
+                    __rpcnet_publish().layout(),
+                    __rpcnet_hash().layout(),
+                ]),
+            )
         }
     }
     impl<C: ::rpcnet::private::Clone> ::rpcnet::private::Clone for FeedClient<C> {
