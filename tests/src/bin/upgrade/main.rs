@@ -7,7 +7,6 @@ use std::{
     io::{BufRead, BufReader, Write},
     path::PathBuf,
     process::{Child, ChildStdout, Command, ExitCode, Stdio},
-    time::Duration,
 };
 
 use rpcnet::Result;
@@ -15,9 +14,6 @@ use rpcnet_tests::print_line;
 
 const WORKERS: usize = 3;
 const CLIENTS: usize = 2;
-
-/// The time under load after each replacement.
-const STEP_DURATION: Duration = Duration::from_secs(1);
 
 fn main() -> Result<ExitCode> {
     build_versions()?;
@@ -112,9 +108,9 @@ impl Deployment {
 
     /// Prints the counts of one step, and returns its number of requests in JSON.
     fn measure(&mut self, step: &str) -> Result<u64> {
-        std::thread::sleep(STEP_DURATION);
         let mut counts = Counts::default();
-        for process in &mut self.processes {
+        // The clients are first, because they wait for the calls of the step.
+        for process in self.processes.iter_mut().rev() {
             let line = process.take_counts()?;
             counts.add(&line)?;
             self.total.add(&line)?;

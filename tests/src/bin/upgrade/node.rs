@@ -18,6 +18,12 @@ use tokio::{
 
 const CONCURRENT_CALLS: u64 = 8;
 
+/// The number of calls that a client makes between a line of input and its counts.
+const CALLS_PER_STEP: u64 = 1_000;
+
+/// The pause between two rounds of a caller, which leaves processor time for the other processes.
+const PAUSE: Duration = Duration::from_millis(10);
+
 static CALLS: AtomicU64 = AtomicU64::new(0);
 static FAILED: AtomicU64 = AtomicU64::new(0);
 static WRONG: AtomicU64 = AtomicU64::new(0);
@@ -38,7 +44,7 @@ where
         let server = Server::builder().service(service).layer(count_json).bind("127.0.0.1:0").await?;
         let cluster = node.tag("role", "worker").advertise(server.local_addr()).join().await?;
         let shutdown = async {
-            report_until_stopped(&cluster).await;
+            report_until_stopped(&cluster, 0).await;
             cluster.leave().await;
         };
         server.serve_with_shutdown(shutdown).await;
@@ -48,7 +54,7 @@ where
             .select("role=worker")?;
         let callers: JoinSet<()> =
             (0..CONCURRENT_CALLS).map(|caller| repeat(client.clone(), caller, make_calls)).collect();
-        report_until_stopped(&cluster).await;
+        report_until_stopped(&cluster, CALLS_PER_STEP).await;
         IS_STOPPING.store(true, Relaxed);
         callers.join_all().await;
         cluster.leave().await;
@@ -65,14 +71,18 @@ async fn repeat<F: Future<Output = ()>>(
     while !IS_STOPPING.load(Relaxed) {
         make_calls(client.clone(), number).await;
         number += CONCURRENT_CALLS;
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn report_until_stopped(cluster: &ClusterMembership) {
+async fn report_until_stopped(cluster: &ClusterMembership, calls_per_step: u64) {
     print_line!("{}", cluster.local_addr());
     let mut input = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(_)) = input.next_line().await {
+        let goal = CALLS.load(Relaxed) + calls_per_step;
+        while CALLS.load(Relaxed) < goal {
+            tokio::time::sleep(PAUSE).await;
+        }
         print_counts();
     }
 }
