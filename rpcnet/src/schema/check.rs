@@ -65,7 +65,7 @@ impl<'s> Comparison<'s> {
             self.start_message(false);
             match pair {
                 Pair::Removed((name, _)) => {
-                    _ = self.add(&format!("{service}/{name}"), "method removed".into(), AllFail, Works)
+                    self.add(&format!("{service}/{name}"), "method removed".into(), AllFail, Works);
                 }
                 Pair::Added((name, _)) => {
                     self.add(&format!("{service}/{name}"), "method added".into(), Works, AllFail).severity =
@@ -222,10 +222,10 @@ impl<'s> Comparison<'s> {
         for pair in pair_by_name(old, new, |field| (&field.name, &field.aliases)) {
             match pair {
                 Pair::Added(new) => {
-                    _ = self.add(at, describe(new, "added"), missing_effect(new), old_unknown)
+                    self.add(at, describe(new, "added"), missing_effect(new), old_unknown);
                 }
                 Pair::Removed(old) => {
-                    _ = self.add(at, describe(old, "removed"), new_unknown, missing_effect(old))
+                    self.add(at, describe(old, "removed"), new_unknown, missing_effect(old));
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
                     let forward = if new_reads {
@@ -279,10 +279,10 @@ impl<'s> Comparison<'s> {
         }) {
             match pair {
                 Pair::Added(new) => {
-                    _ = self.add(at, describe(new, "added"), Works, unknown(new, old_accepts))
+                    self.add(at, describe(new, "added"), Works, unknown(new, old_accepts));
                 }
                 Pair::Removed(old) => {
-                    _ = self.add(at, describe(old, "removed"), unknown(old, new_accepts), Works)
+                    self.add(at, describe(old, "removed"), unknown(old, new_accepts), Works);
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
                     if old.name != new.name {

@@ -54,7 +54,7 @@ pub enum Effect {
     AllFail,
 }
 
-/// How much attention a change needs.
+/// The importance of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// A new method, or a change with which all calls succeed and the new version reads all values of the old one.

@@ -227,9 +227,9 @@ async fn retries_and_hedges_move_between_workers_of_both_versions() {
         assert_eq!(shop.0.load(Relaxed), 2);
 
         if kills_worker {
-            workers[slow].kill()
+            workers[slow].kill();
         } else {
-            workers[slow].pause()
+            workers[slow].pause();
         }
         let (old, new) = (v1::OrdersClient::new(client.clone()), v2::OrdersClient::new(client));
         let started_at = tokio::time::Instant::now();

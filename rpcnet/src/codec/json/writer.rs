@@ -134,7 +134,7 @@ impl Sink for Writer {
             Event::String(value) => self.write_scalar(value),
             Event::Field(name) | Event::UnitVariant(_, name) => self.write_scalar(name),
             Event::Bytes(value) => {
-                self.write_tagged(BYTES_TAG, |writer| writer.write_scalar(BASE64.encode(value)))
+                self.write_tagged(BYTES_TAG, |writer| writer.write_scalar(BASE64.encode(value)));
             }
             Event::Some => self.containers.push(Container::Some { start: self.text.len() }),
             Event::List | Event::Tuple => {

@@ -295,7 +295,7 @@ impl<'de> Visitor<'de> for Type {
         while let Some(name) = access.next_key::<String>()? {
             match fields.index(&name) {
                 Some(index) => {
-                    _ = values.insert(fields.names[index], access.next_value_seed(fields.types[index])?)
+                    values.insert(fields.names[index], access.next_value_seed(fields.types[index])?);
                 }
                 None => _ = access.next_value::<IgnoredAny>()?,
             }
