@@ -311,7 +311,7 @@ class Server(Case):
 
     async def test_an_incompatible_hello_receives_the_hello_of_the_server(self):
         hello, server_hello = golden("hello-client"), golden("hello-server")
-        self.writer.write(hello[:4] + bytes([2, 3]))
+        self.writer.write(hello[:4] + bytes([3, 4]))
         self.assert_server_hello(await self.reader.read(), server_hello)
         host, _, port = self.tcp.rpartition(":")
         for sent, expected in ((hello[:20] + bytes(6), server_hello), (b"GET / HTTP/1.1\r\n\r\n", b"")):
@@ -365,7 +365,7 @@ class Server(Case):
 
         for name, sent in {
             "a head that is longer than its frame": b"\0\0\0\0\1\0\1\0" + bytes(8),
-            "a payload that exceeds the limit": (65_537).to_bytes(4, "little") + bytes(12),
+            "a payload that exceeds the limit": (wire.FRAME_PAYLOAD_MAX + 1).to_bytes(4, "little") + bytes(12),
             "a stream id of the server": call(FIRST | 1),
             "the sequence number 0": call(0),
             "a skipped slot": call(FIRST | 2),
