@@ -1,7 +1,6 @@
 //! A wrapper for a serde deserializer that limits the cost of malicious input to its length.
 //!
-//! - *Strings and byte buffers* are requested as borrowed data, so that the inner deserializer checks their length
-//!   against the input before memory is allocated.
+//! - *Strings and byte buffers* are borrowed from the message, so that their length is checked before memory is allocated.
 //! - *Sequences and maps* get a size hint of at most the length of the message. The elements of a whole message are
 //!   counted, because elements of size zero could otherwise loop without consuming input.
 //! - *Memory* is counted: the size of all elements, and of values behind a pointer such as `Box`. Otherwise a list of large
@@ -13,14 +12,18 @@
 use std::cell::Cell;
 
 use serde::de::{
-    DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess,
+    Visitor,
 };
 
 use super::{CodecError, NESTING_DEPTH_MAX};
 
 /// The remaining elements, bytes of memory and levels that a message may contain.
 #[derive(Debug)]
-pub(super) struct DecodeBudget {
+pub(super) struct DecodeBudget<'m> {
+    /// A message in bincode, and the number of its bytes that were read.
+    message: &'m [u8],
+    position: Cell<usize>,
     message_len: usize,
     elements_left: Cell<usize>,
     memory_left: Cell<usize>,
@@ -43,7 +46,7 @@ pub(crate) fn measure_decoded<T>(decode: impl FnOnce() -> T) -> (T, usize) {
     (decode(), DECODED_BYTES.get().wrapping_sub(before))
 }
 
-impl Drop for DecodeBudget {
+impl Drop for DecodeBudget<'_> {
     fn drop(&mut self) {
         let used = Self::memory_max(self.message_len) - self.memory_left.get();
         DECODED_BYTES.set(DECODED_BYTES.get().wrapping_add(used));
@@ -65,7 +68,7 @@ enum BudgetExceeded {
     Depth,
 }
 
-impl DecodeBudget {
+impl<'m> DecodeBudget<'m> {
     /// The number of elements that a message of any length may contain: values of size zero take no bytes.
     const ELEMENTS_MIN: usize = 1024;
 
@@ -79,11 +82,14 @@ impl DecodeBudget {
         message_len.saturating_mul(Self::MEMORY_PER_BYTE).saturating_add(Self::MEMORY_MIN)
     }
 
+    #[inline]
     pub(super) fn for_message_len(message_len: usize) -> Self {
         // Fields also count as elements, and a byte can be inside at most `NESTING_DEPTH_MAX` of them.
         let elements = message_len.saturating_mul(NESTING_DEPTH_MAX).saturating_add(Self::ELEMENTS_MIN);
         let memory = Self::memory_max(message_len);
         Self {
+            message: &[],
+            position: Cell::new(0),
             message_len,
             elements_left: Cell::new(elements),
             memory_left: Cell::new(memory),
@@ -91,6 +97,36 @@ impl DecodeBudget {
             outer_size: Cell::new(0),
             exceeded: Cell::new(None),
         }
+    }
+
+    #[inline]
+    pub(super) fn for_bincode(message: &'m [u8]) -> Self {
+        let mut budget = Self::for_message_len(message.len());
+        budget.message = message;
+        budget
+    }
+
+    #[inline]
+    pub(super) fn unread(&self) -> &'m [u8] {
+        &self.message[self.position.get()..]
+    }
+
+    /// Reads the next bytes of the message. Returns the number of missing bytes if it is too short.
+    #[inline]
+    pub(super) fn take(&self, length: usize) -> Result<&'m [u8], usize> {
+        let bytes = self.unread().get(..length).ok_or_else(|| length - self.unread().len())?;
+        self.position.set(self.position.get() + length);
+        Ok(bytes)
+    }
+
+    /// Reads the length of a list from `input`, and returns the bytes of its elements.
+    pub(super) fn take_list<D: Deserializer<'m>>(
+        &self,
+        input: D,
+        element_bytes: usize,
+    ) -> Result<&'m [u8], D::Error> {
+        let length = usize::deserialize(input)?.saturating_mul(element_bytes);
+        self.take(length).map_err(|missing| Error::custom(super::bincode::unexpected_end(missing)))
     }
 
     /// Returns the exceeded limit as an error, or `error()` if no limit was exceeded.
@@ -137,18 +173,18 @@ impl DecodeBudget {
 #[derive(Clone, Copy)]
 pub(super) struct Bounded<'b, T> {
     inner: T,
-    budget: &'b DecodeBudget,
+    budget: &'b DecodeBudget<'b>,
     /// Whether the elements are stored outside of the value: those of a list or map, but not the fields of a struct.
     has_own_memory: bool,
 }
 
 impl<'b, T> Bounded<'b, T> {
-    pub(super) fn new(inner: T, budget: &'b DecodeBudget) -> Self {
+    pub(super) fn new(inner: T, budget: &'b DecodeBudget<'b>) -> Self {
         Self { inner, budget, has_own_memory: false }
     }
 
     /// Wraps the visitor of a list or map.
-    fn collection(inner: T, budget: &'b DecodeBudget) -> Self {
+    pub(super) fn collection(inner: T, budget: &'b DecodeBudget<'b>) -> Self {
         Self { inner, budget, has_own_memory: true }
     }
 
@@ -174,14 +210,23 @@ macro_rules! forward {
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'de, D> {
     type Error = D::Error;
 
     forward! {
         deserialize_bool deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
-        deserialize_f32 deserialize_f64 deserialize_char deserialize_str deserialize_bytes
+        deserialize_f32 deserialize_f64 deserialize_char
         deserialize_unit deserialize_identifier
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        visitor
+            .visit_borrowed_str(str::from_utf8(self.budget.take_list(self.inner, 1)?).map_err(Error::custom)?)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        visitor.visit_borrowed_bytes(self.budget.take_list(self.inner, 1)?)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
@@ -226,7 +271,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Bounded<'_, D> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         let Self { inner, budget, .. } = self;
-        budget.with_nesting(|| inner.deserialize_seq(Bounded::collection(visitor, budget)))
+        budget.with_nesting(|| super::bulk::deserialize_seq(inner, visitor, budget))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, D::Error> {
@@ -282,7 +327,7 @@ macro_rules! forward_visit {
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<'de, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -330,7 +375,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<'_, V> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Bounded<'_, S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Bounded<'de, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<S::Value, D::Error> {
@@ -339,7 +384,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Bounded<'_, S> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Bounded<'_, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Bounded<'de, A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -353,7 +398,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Bounded<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Bounded<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Bounded<'de, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -373,9 +418,9 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Bounded<'_, A> {
     }
 }
 
-impl<'b, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Bounded<'b, A> {
+impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Bounded<'de, A> {
     type Error = A::Error;
-    type Variant = Bounded<'b, A::Variant>;
+    type Variant = Bounded<'de, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
         let (value, variant) = self.inner.variant_seed(Bounded::new(seed, self.budget))?;
@@ -383,7 +428,7 @@ impl<'b, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Bounded<'b, A> {
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Bounded<'_, A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Bounded<'de, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {

@@ -4,6 +4,7 @@
 //! The encoder of the bincode crate does not detect this, and a wrapper around it would be compiled for every type.
 
 use bytes::BytesMut;
+use castaway::cast;
 use serde::ser::{self, Serialize, Serializer};
 
 use super::{CodecError, NESTING_DEPTH_MAX};
@@ -87,8 +88,40 @@ impl<'e> Encoder<'e> {
         Ok(())
     }
 
+    /// Appends a value. Lists of bytes and floats are copied in one piece, with the same result as element by element.
+    #[inline]
+    pub(super) fn put_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        if let Ok(bytes) = cast!(value, &Vec<u8>) {
+            self.open()?.serialize_bytes(bytes)?;
+            self.close()
+        } else if let Ok(floats) = cast!(value, &Vec<f32>) {
+            self.put_floats(floats, f32::to_le_bytes)
+        } else if let Ok(floats) = cast!(value, &Vec<f64>) {
+            self.put_floats(floats, f64::to_le_bytes)
+        } else {
+            value.serialize(self)
+        }
+    }
+
+    fn put_floats<F: Copy, const N: usize>(
+        &mut self,
+        floats: &[F],
+        to_bytes: impl Fn(F) -> [u8; N],
+    ) -> Result {
+        self.open()?.put_varint(floats.len() as u64)?;
+        let start = self.out.len();
+        self.out.resize(start + N * floats.len(), 0);
+        self.out[start..]
+            .as_chunks_mut()
+            .0
+            .iter_mut()
+            .zip(floats)
+            .for_each(|(bytes, float)| *bytes = to_bytes(*float));
+        self.close()
+    }
+
     fn put_nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
-        value.serialize(self.open()?)?;
+        self.open()?.put_value(value)?;
         self.close()
     }
 }
@@ -258,7 +291,7 @@ macro_rules! serialize_content {
             type Error = CodecError;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
-                value.serialize(&mut **self)
+                self.put_value(value)
             })*
 
             $(fn $skip_field(&mut self, name: Name) -> Result {

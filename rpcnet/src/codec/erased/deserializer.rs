@@ -115,7 +115,7 @@ impl Token<'_> {
 /// Deserializes a value from a [`Source`]. Counts memory and nesting as [`Bounded`](crate::codec::bounded) does.
 pub(crate) struct ErasedDeserializer<'s, 'de> {
     source: &'s mut dyn Source<'de>,
-    budget: DecodeBudget,
+    budget: DecodeBudget<'static>,
     /// The number of open containers.
     depth: usize,
     /// The number of open tuple and struct variants. Each is two containers, but one level of nesting.
