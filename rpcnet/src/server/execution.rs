@@ -345,6 +345,7 @@ mod tests {
     fn slow_handler_is_not_cheap() {
         let (route, mut execution) = test_execution(busy_wait);
         assert!(completes_at_once(&mut execution));
+        assert!(completes_at_once(&mut admit(&route, Bytes::new())));
         assert!(!route.cost.is_cheap());
     }
 
@@ -352,6 +353,6 @@ mod tests {
     async fn handler_has_no_cost_while_the_clock_is_paused() {
         let (route, mut execution) = test_execution(busy_wait);
         assert!(completes_at_once(&mut execution));
-        assert!(route.cost.is_cheap(), "the cost depends on the speed of the machine");
+        assert!(route.cost.average().is_zero(), "the cost depends on the speed of the machine");
     }
 }
