@@ -104,6 +104,8 @@ impl Inner {
 pub(crate) struct PeerInfo {
     pub(crate) address: Option<SocketAddr>,
     pub(crate) identity: Option<Identity>,
+    /// The subject of the client's certificate.
+    pub(crate) subject: Option<Identity>,
     pub(crate) accepted_at: Option<Instant>,
     pub(crate) drain_notice: Option<DrainNotice>,
 }
@@ -137,6 +139,11 @@ impl Context {
             #[cfg(feature = "tower")]
             identity: self.identity.clone(),
         }
+    }
+
+    /// Returns the caller to which the request id belongs, or `None` for an anonymous one.
+    pub(crate) fn request_id_owner(&self) -> Option<&Identity> {
+        self.identity().or(self.inner.peer.subject.as_ref())
     }
 
     pub(crate) fn head(&self) -> &CallHead {

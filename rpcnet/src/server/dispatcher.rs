@@ -160,7 +160,7 @@ impl RequestDispatcher {
             self.cache.warn_if_not_shared(&route.name);
         }
         let keyed = KeyedCall {
-            key: RequestKey { caller: context.identity(), method: route.id, request_id },
+            key: RequestKey { caller: context.request_id_owner(), method: route.id, request_id },
             arguments: original_message(&request.payload),
             retry: context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,

@@ -13,12 +13,14 @@ pub struct AcceptedConnection {
     pub peer: Peer,
     /// The identity that the client proved, for example by its TLS certificate. `None` if it proved none.
     pub identity: Option<Identity>,
+    /// The subject of the client's certificate. It separates the request ids of clients without an identity, but grants no access.
+    pub(crate) subject: Option<Identity>,
 }
 
 impl AcceptedConnection {
     /// Creates a connection without an [`identity`](Self::identity).
     pub fn new(stream: BoxStream, peer: impl Into<Peer>) -> Self {
-        Self { stream, peer: peer.into(), identity: None }
+        Self { stream, peer: peer.into(), identity: None, subject: None }
     }
 
     /// Sets the identity of the client. The transport must have verified it.
@@ -30,7 +32,7 @@ impl AcceptedConnection {
 
 impl fmt::Debug for AcceptedConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { stream: _, peer, identity } = self;
+        let Self { peer, identity, .. } = self;
         f.debug_struct("AcceptedConnection")
             .field("peer", peer)
             .field("identity", identity)

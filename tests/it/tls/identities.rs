@@ -1,6 +1,11 @@
 //! Client identities and access rules.
 
-use rpcnet::{Channel, Executed, Reason, ServerBuilder};
+use std::sync::Arc;
+
+use rpcnet::{
+    Channel, Executed, Reason, ServerBuilder,
+    transport::{Transport, quic::Quic},
+};
 
 use super::*;
 
@@ -184,4 +189,41 @@ async fn limits_cache_entries_per_client_identity() {
         OPERATOR_IDENTITY,
         "the stored response was not replayed"
     );
+}
+
+#[rpc_trait]
+trait Payments {
+    async fn pay(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
+}
+
+struct PaymentsHandler;
+
+impl Payments for PaymentsHandler {
+    async fn pay(&self, _request_id: Uuid, cents: u64) -> rpcnet::Result<u64> {
+        Ok(cents)
+    }
+}
+
+#[tokio::test]
+async fn separates_request_ids_by_the_subject_of_certificates_without_an_identity() {
+    let authority = CertificateAuthority::new().unwrap();
+    for uses_quic in [false, true] {
+        let transport = |name| -> Arc<dyn Transport> {
+            let own = authority.issue([name]).unwrap();
+            let tls =
+                Tls::builder().certificate(own.chain, own.key).roots(authority.roots()).build().unwrap();
+            if uses_quic { Arc::new(Quic::new(tls)) } else { Arc::new(tls) }
+        };
+        let server =
+            Server::builder().service(PaymentsServer::new(PaymentsHandler)).transport(transport("127.0.0.1"));
+        let server = server.bind("127.0.0.1:0").await.unwrap();
+        let address = server.local_addr();
+        tokio::spawn(server.serve());
+        let pay = async |name, cents| {
+            let channel = Channel::builder(address.clone()).transport(transport(name)).connect_lazy();
+            PaymentsClient::new(channel).pay(Uuid::from_u128(7), cents).await.map_err(|error| error.reason())
+        };
+        assert_eq!((pay("127.0.0.2", 1).await, pay("127.0.0.3", 2).await), (Ok(1), Ok(2)));
+        assert_eq!(pay("127.0.0.2", 3).await, Err(Some(Reason::RequestIdReused)), "a renewed certificate");
+    }
 }

@@ -249,8 +249,9 @@ async fn handshake_with_timeout(
     let result = tokio::time::timeout(timeout, perform_handshake(incoming, config)).await;
     match result.unwrap_or_else(|_| Err(handshake_timeout_error(peer, timeout))) {
         Ok(EstablishedConnection { streams, connection, identity }) => {
+            let subject = certificate::client_subject(peer_certificates(&connection).as_deref());
             let stream = QuicStream::new(streams, connection, endpoint, peer.into(), &quic.linger_permits);
-            Some(AcceptedConnection::new(Box::new(stream), peer).with_identity(identity))
+            Some(AcceptedConnection { stream: Box::new(stream), peer: peer.into(), identity, subject })
         }
         Err(error) => {
             tracing::info!(%peer, %error, "QUIC handshake failed");

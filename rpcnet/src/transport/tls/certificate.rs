@@ -37,6 +37,13 @@ pub(in crate::transport) fn client_identity(
         .map_err(|count| format!("the client's certificate has {count} URIs, so its identity is ambiguous"))
 }
 
+/// Returns the encoded subject of a client's certificate, which contains its common name. It stays the same after a renewal.
+pub(in crate::transport) fn client_subject(chain: Option<&[CertificateDer<'_>]>) -> Option<Identity> {
+    let certificate = webpki::EndEntityCert::try_from(chain?.first()?).ok()?;
+    // The space distinguishes it from all URIs and DNS names.
+    Some(Identity::new(format!("subject {}", certificate.subject().escape_ascii())))
+}
+
 /// Checks that a server has the `expected` identity, if there is one. `Err` contains the reason to reject the server.
 pub(in crate::transport) fn check_server_identity(
     chain: Option<&[CertificateDer<'_>]>,

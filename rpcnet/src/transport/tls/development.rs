@@ -199,7 +199,12 @@ impl CertificateAuthority {
     ) -> Result<CertifiedKey, TlsError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, DEVELOPMENT_NAME);
-        params.subject_alt_names = names.into_iter().map(subject_alt_name).collect::<Result<_, _>>()?;
+        let mut names = names.into_iter().peekable();
+        // Gives clients that only have an IP address different subjects, and thereby their own request ids.
+        if let Some(first) = names.peek() {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, *first);
+        }
+        params.subject_alt_names = names.map(subject_alt_name).collect::<Result<_, _>>()?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         (params.not_before, params.not_after) = (since.into(), until.into());

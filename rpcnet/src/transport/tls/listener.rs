@@ -190,7 +190,8 @@ async fn perform_handshake(
         }
     };
     let identity = client_identity(&stream, peer)?;
-    Ok(AcceptedConnection::new(Box::new(EncryptedStream::new(stream, peer)), peer).with_identity(identity))
+    let subject = certificate::client_subject(stream.get_ref().1.peer_certificates());
+    Ok(AcceptedConnection { stream: Box::new(EncryptedStream::new(stream, peer)), peer, identity, subject })
 }
 
 /// The maximum time to wait until a rejected client has closed its side of the connection.
