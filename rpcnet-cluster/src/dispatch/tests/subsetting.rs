@@ -63,7 +63,7 @@ async fn members_with_the_same_role_divide_the_workers_among_them() {
     for own in 101..=103 {
         let workers = TestWorkers::with_workers(1..=48, Balancer::default().for_node(node(own, 1).id)).await;
         (101..=103).for_each(|number| {
-            workers.membership.send(NodeJoined(Node { rpc_addr: None, ..node(number, 1) }))
+            workers.membership.send(NodeJoined(Node { rpc_addr: None, ..node(number, 1) }));
         });
         let_tasks_run().await;
         all_used.extend(used_workers(&workers.client()).await);
