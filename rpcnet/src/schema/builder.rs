@@ -60,7 +60,7 @@ impl Builder {
         }
         let argument = |(name, value): (&str, Type)| {
             let presence = match self.schema.resolve(&value) {
-                Type::Option(_) | Type::Unit => Presence::Optional,
+                Type::Optional(_) | Type::Unit => Presence::Optional,
                 _ => Presence::Required,
             };
             Field { name: name.to_owned(), aliases: Vec::new(), value, presence, may_be_omitted: false }
@@ -113,7 +113,7 @@ impl Builder {
         let value = self.describe(graph, slot, "");
         let presence = match (graph.slots[slot].is_required, &value) {
             (Some(true), _) => Presence::Required,
-            (Some(false), _) | (None, Type::Option(_)) => Presence::Optional,
+            (Some(false), _) | (None, Type::Optional(_)) => Presence::Optional,
             (None, _) => Presence::Unknown,
         };
         let aliases = aliases.into_iter().map(str::to_owned).collect();
@@ -147,10 +147,10 @@ impl Builder {
             Hint::Scalar(Scalar::F32) => Type::Float(32),
             Hint::Scalar(Scalar::F64) => Type::Float(64),
             Hint::Scalar(Scalar::Char) => Type::Char,
-            Hint::Scalar(Scalar::String) => Type::String,
-            Hint::Scalar(Scalar::Bytes) => Type::Bytes,
+            Hint::Scalar(Scalar::String) => Type::Text,
+            Hint::Scalar(Scalar::Bytes) => Type::Binary,
             Hint::Newtype(_) => child(0),
-            Hint::Option => Type::Option(child(0).into()),
+            Hint::Option => Type::Optional(child(0).into()),
             Hint::List => Type::List(child(0).into()),
             Hint::Map => Type::Map(child(0).into(), child(1).into()),
             Hint::Tuple(_, len) => Type::Tuple((0..len).map(child).collect()),

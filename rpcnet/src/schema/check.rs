@@ -153,18 +153,18 @@ impl<'s> Comparison<'s> {
         match (old, new) {
             (Type::Any, Type::Any) => self.report.unchecked.push(at.to_owned()),
             (Type::Any, _) | (_, Type::Any) => return Some((Unknown, Unknown)),
-            (Type::Option(old), Type::Option(new)) => self.compare_types(at, old, new),
-            (_, Type::Option(new)) => {
+            (Type::Optional(old), Type::Optional(new)) => self.compare_types(at, old, new),
+            (_, Type::Optional(new)) => {
                 self.compare_types(at, old, new);
                 return Some((Works, SomeFail));
             }
-            (Type::Option(old), _) => {
+            (Type::Optional(old), _) => {
                 self.compare_types(at, old, new);
                 return Some((SomeFail, Works));
             }
             (Type::List(old), Type::List(new)) => self.compare_types(&format!("{at}[]"), old, new),
-            (Type::Bytes, Type::List(new)) => self.compare_types(&format!("{at}[]"), BYTE, new),
-            (Type::List(old), Type::Bytes) => self.compare_types(&format!("{at}[]"), old, BYTE),
+            (Type::Binary, Type::List(new)) => self.compare_types(&format!("{at}[]"), BYTE, new),
+            (Type::List(old), Type::Binary) => self.compare_types(&format!("{at}[]"), old, BYTE),
             (Type::Map(old_key, old), Type::Map(new_key, new)) => {
                 self.compare_types(&format!("{at}[key]"), old_key, new_key);
                 self.compare_types(&format!("{at}[]"), old, new);
@@ -345,12 +345,12 @@ fn omission_effect(written: &Field, read: &Field) -> Effect {
 
 /// Returns the effect of reading a value as another type. Conversions that are not listed count as failures.
 fn conversion_effect(written: &Type, read: &Type) -> Effect {
-    use Type::{Bytes, Char, Float, Signed, String, Unsigned};
+    use Type::{Binary, Char, Float, Signed, Text, Unsigned};
     let all_values_fit = match (written, read) {
         (Unsigned(from), Unsigned(to)) | (Signed(from), Signed(to)) | (Float(from), Float(to)) => from <= to,
         (Unsigned(from), Signed(to) | Float(to)) | (Signed(from), Float(to)) => from < to,
-        (Char, String) | (String, Bytes) => true,
-        (Signed(_), Unsigned(_)) | (String, Char) | (Bytes, String) => false,
+        (Char, Text) | (Text, Binary) => true,
+        (Signed(_), Unsigned(_)) | (Text, Char) | (Binary, Text) => false,
         _ => return AllFail,
     };
     if all_values_fit { Works } else { SomeFail }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ServiceSchema, is_default};
 
-/// The form that a type has in JSON. A `Uuid`, for example, is a [`String`](Type::String).
+/// The form that a type has in JSON. A `Uuid`, for example, is [`Text`](Type::Text).
+// No variant has the name of a common type. Otherwise the compiler would write `std::string::String` in the errors of all users.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -27,11 +28,14 @@ pub enum Type {
     /// `char`.
     Char,
     /// A string.
-    String,
+    #[serde(rename = "string")]
+    Text,
     /// `Bytes` or a similar type. A `Vec<u8>` is a [`List`](Type::List).
-    Bytes,
+    #[serde(rename = "bytes")]
+    Binary,
     /// An `Option`.
-    Option(Box<Type>),
+    #[serde(rename = "option")]
+    Optional(Box<Type>),
     /// A list or a set.
     List(Box<Type>),
     /// A tuple or an array.
@@ -52,9 +56,9 @@ impl fmt::Display for Type {
             Type::Signed(bits) => write!(f, "i{bits}"),
             Type::Float(bits) => write!(f, "f{bits}"),
             Type::Char => f.write_str("char"),
-            Type::String => f.write_str("String"),
-            Type::Bytes => f.write_str("Bytes"),
-            Type::Option(content) => write!(f, "Option<{content}>"),
+            Type::Text => f.write_str("String"),
+            Type::Binary => f.write_str("Bytes"),
+            Type::Optional(content) => write!(f, "Option<{content}>"),
             Type::List(element) => write!(f, "Vec<{element}>"),
             Type::Tuple(elements) => {
                 write!(f, "({})", elements.iter().map(Type::to_string).collect::<Vec<_>>().join(", "))
