@@ -73,8 +73,8 @@ class Encoding(unittest.TestCase):
             lines = (GOLDEN / f"{table}.md").read_text().splitlines()[2:]
             return [re.sub("[ `]", "", line).strip("|").upper().split("|") for line in lines]
 
-        # The reasons of the cluster crate are not in the protocol's table.
-        reasons = [reason for reason in Reason if reason.value not in (15, 16, 23)]
+        # The reasons of the cluster crate and the unused number 20 are not in the protocol's table.
+        reasons = [reason for reason in Reason if reason.value not in (15, 16, 20, 23)]
         enums = {"kinds": Kind, "flags": Flag, "codes": Code, "reasons": reasons, "executed": Executed}
         for table, numbers in enums.items():
             with self.subTest(table):

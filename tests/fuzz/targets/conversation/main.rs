@@ -221,7 +221,7 @@ impl ConnectionHarness {
 
     fn check_event(&mut self, event: &Event) {
         match event {
-            Event::Ready(_) => panic!("two `Ready` events"),
+            Event::Ready => panic!("two `Ready` events"),
             Event::CallReceived { id, .. } => {
                 assert!(
                     self.inbound_calls.last().is_none_or(|last| *last >> 24 < id >> 24),

@@ -259,7 +259,7 @@ impl ConnectionPair {
             Event::StreamReadable(id) | Event::StreamWritable(id) => {
                 assert!(self.expected_call(id).streaming);
             }
-            Event::Ready(_) => panic!("two `Ready` events"),
+            Event::Ready => panic!("two `Ready` events"),
             Event::PeerDraining => {}
         }
     }
