@@ -7,8 +7,15 @@ use super::super::{Generation, Incarnation, NodeId};
 use super::MessageError;
 
 /// Appends encoded fields to a buffer.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct FieldWriter(Vec<u8>);
+
+impl Default for FieldWriter {
+    /// Reserves the space for a probe or a status update. An empty buffer would grow four times for each of them.
+    fn default() -> Self {
+        Self(Vec::with_capacity(112))
+    }
+}
 
 impl FieldWriter {
     pub(crate) fn into_bytes(self) -> Vec<u8> {

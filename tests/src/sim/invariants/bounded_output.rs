@@ -1,6 +1,6 @@
 //! Messages, bursts of datagrams and repeated timeouts are limited.
 
-use super::{Invariant, ProcessActivity};
+use super::ProcessActivity;
 
 /// The maximum size of a request or response on a stream.
 const STREAM_BYTES_MAX: usize = 256 * 1024;
@@ -9,28 +9,23 @@ const DATAGRAMS_PER_INPUT_MAX: usize = 256;
 /// The number of repeated timeouts at one time that counts as a busy loop.
 const TIMER_REPETITIONS_MAX: u32 = 100;
 
-pub(crate) struct BoundedOutput;
+pub(super) const NAME: &str = "messages, bursts and timeouts are limited";
 
-impl Invariant for BoundedOutput {
-    fn name(&self) -> &'static str {
-        "messages, bursts and timeouts are limited"
-    }
-
-    fn check_activity(&mut self, activity: ProcessActivity) -> Result<(), String> {
-        match activity {
-            ProcessActivity::DatagramSent { bytes, bytes_max } if bytes > bytes_max => {
-                Err(format!("a datagram of {bytes} bytes (limit: {bytes_max})"))
-            }
-            ProcessActivity::StreamMessageSent { bytes } if bytes > STREAM_BYTES_MAX => {
-                Err(format!("a stream message of {bytes} bytes (limit: {STREAM_BYTES_MAX})"))
-            }
-            ProcessActivity::InputHandled { datagrams } if datagrams > DATAGRAMS_PER_INPUT_MAX => {
-                Err(format!("one input caused {datagrams} datagrams (limit: {DATAGRAMS_PER_INPUT_MAX})"))
-            }
-            ProcessActivity::TimerRan { repetitions } if repetitions == TIMER_REPETITIONS_MAX => {
-                Err(format!("a timer fired {repetitions} times without a delay"))
-            }
-            _ => Ok(()),
+/// Checks one activity. This runs for each event, so it is not a method that all invariants have.
+pub(super) fn check(activity: ProcessActivity) -> Result<(), String> {
+    match activity {
+        ProcessActivity::DatagramSent { bytes, bytes_max } if bytes > bytes_max => {
+            Err(format!("a datagram of {bytes} bytes (limit: {bytes_max})"))
         }
+        ProcessActivity::StreamMessageSent { bytes } if bytes > STREAM_BYTES_MAX => {
+            Err(format!("a stream message of {bytes} bytes (limit: {STREAM_BYTES_MAX})"))
+        }
+        ProcessActivity::InputHandled { datagrams } if datagrams > DATAGRAMS_PER_INPUT_MAX => {
+            Err(format!("one input caused {datagrams} datagrams (limit: {DATAGRAMS_PER_INPUT_MAX})"))
+        }
+        ProcessActivity::TimerRan { repetitions } if repetitions == TIMER_REPETITIONS_MAX => {
+            Err(format!("a timer fired {repetitions} times without a delay"))
+        }
+        _ => Ok(()),
     }
 }

@@ -81,10 +81,6 @@ pub(crate) trait Invariant {
         Ok(())
     }
 
-    fn check_activity(&mut self, _activity: ProcessActivity) -> Result<(), String> {
-        Ok(())
-    }
-
     fn check_final_state(&mut self, _state: &FinalState) -> Result<(), String> {
         Ok(())
     }
@@ -117,7 +113,6 @@ impl Default for InvariantChecker {
             Box::new(only_owner_raises_incarnation::OnlyOwnerRaisesIncarnation),
             Box::new(single_failure_event::SingleFailureEvent::default()),
             Box::new(no_self_failure::NoSelfFailure),
-            Box::new(bounded_output::BoundedOutput),
             Box::new(convergence::Convergence),
             Box::new(events_match_view::EventsMatchView),
             Box::new(single_majority::SingleMajority),
@@ -136,7 +131,9 @@ impl InvariantChecker {
     }
 
     pub(crate) fn check_activity(&mut self, at: Duration, activity: ProcessActivity) {
-        self.check_each(at, |invariant| invariant.check_activity(activity));
+        if let Err(description) = bounded_output::check(activity) {
+            self.record(Violation { at, invariant: bounded_output::NAME, description });
+        }
     }
 
     pub(crate) fn check_final_state(&mut self, at: Duration, state: &FinalState) {
@@ -144,13 +141,17 @@ impl InvariantChecker {
     }
 
     fn check_each(&mut self, at: Duration, mut check: impl FnMut(&mut dyn Invariant) -> Result<(), String>) {
-        for invariant in &mut self.invariants {
-            if let Err(description) = check(invariant.as_mut()) {
-                self.violations_total += 1;
-                if self.violations.len() < VIOLATIONS_KEPT_MAX {
-                    self.violations.push(Violation { at, invariant: invariant.name(), description });
-                }
+        for index in 0..self.invariants.len() {
+            if let Err(description) = check(self.invariants[index].as_mut()) {
+                self.record(Violation { at, invariant: self.invariants[index].name(), description });
             }
+        }
+    }
+
+    pub(crate) fn record(&mut self, violation: Violation) {
+        self.violations_total += 1;
+        if self.violations.len() < VIOLATIONS_KEPT_MAX {
+            self.violations.push(violation);
         }
     }
 }
