@@ -48,11 +48,6 @@ impl SeedJoiner {
         self.seeds = list;
     }
 
-    /// Returns whether there is a seed other than this node and none has responded yet.
-    pub(super) fn is_join_pending(&self, local_addr: SocketAddr) -> bool {
-        !self.has_joined && self.addrs().any(|addr| addr != local_addr)
-    }
-
     pub(super) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.seeds.iter().map(|seed| seed.addr)
     }
@@ -72,6 +67,13 @@ impl SeedJoiner {
 }
 
 impl Membership {
+    /// Returns whether there are seeds other than this node, and none of them has responded yet or is a responsive member.
+    pub(super) fn is_join_pending(&self) -> bool {
+        let local_addr = self.table.local_record().profile.addr;
+        let mut others = self.seeds.addrs().filter(|&addr| addr != local_addr).peekable();
+        !self.seeds.has_joined && others.peek().is_some() && !others.any(|addr| self.is_member_addr(addr))
+    }
+
     pub(super) fn contact_due_seeds(&mut self, now: Instant) {
         if !matches!(self.phase, LifecyclePhase::Running) {
             return;

@@ -57,6 +57,7 @@ impl Membership {
         self.phase = LifecyclePhase::Leaving(self.new_leave_state(now));
         debug!(node = ?self.local_id, "leaving the cluster");
         self.monitors.clear();
+        self.partition_detector.handle_leave();
         self.update_local_record(now, record);
         self.drive_leave(now);
         self.finish_input(now);

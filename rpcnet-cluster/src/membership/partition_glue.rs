@@ -101,12 +101,16 @@ impl Membership {
         let snapshot = ViewSnapshot {
             local_id: self.local_id,
             is_isolated,
-            not_joined: self.seeds.is_join_pending(self.table.local_record().profile.addr),
+            not_joined: !detector.is_established() && self.is_join_pending(),
             is_healthy,
             root_hash: table.root_hash(),
             observed: &observed,
             unresponsive: &silent,
-            contacted_at: if detector.needs_contact() { self.contacted_at(now) } else { None },
+            contacted_at: if detector.needs_contact() {
+                self.contacted_at(now, detector.spare_member_count())
+            } else {
+                None
+            },
             visible_members: &visible_members,
         };
         let was_on_quorum_side = detector.is_on_quorum_side();
@@ -138,13 +142,13 @@ impl Membership {
     }
 
     /// Returns since when at least half of the monitored peers have responded. With this node itself, they are a majority of
-    /// the cluster, or of a sample if the cluster is large.
-    fn contacted_at(&self, now: Instant) -> Option<Instant> {
+    /// the cluster, or of a sample if the cluster is large. At most `silent_max` of the peers may be without a response.
+    fn contacted_at(&self, now: Instant, silent_max: usize) -> Option<Instant> {
         let visible = |id: &NodeId| self.table.state(*id).is_some_and(NodeState::is_visible);
         let monitored = self.monitors.iter().filter(|(id, _)| visible(id));
-        let mut responses: Vec<_> = monitored.map(|(_, monitor)| monitor.last_response_at).collect();
+        let mut responses: Vec<_> = monitored.map(|(_, monitor)| monitor.answered_probe_sent_at).collect();
         responses.sort_unstable();
-        responses.get(responses.len() / 2).copied().unwrap_or(Some(now))
+        responses.get(silent_max.min(responses.len() / 2)).copied().unwrap_or(Some(now))
     }
 
     pub(super) fn monitored_peers(&self) -> Vec<NodeId> {

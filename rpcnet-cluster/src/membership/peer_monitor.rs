@@ -55,6 +55,8 @@ pub(crate) struct PeerMonitor {
     pub(crate) next_heartbeat_at: Instant,
     /// When the peer last responded.
     pub(crate) last_response_at: Option<Instant>,
+    /// When the latest answered probe was sent. The response itself may have waited in a socket while this node was paused.
+    pub(crate) answered_probe_sent_at: Option<Instant>,
     pub(crate) overdue: Option<OverdueProbe>,
     /// The version of the peer that was probed by stream because it was reported as gone. Further reports about this
     /// version are ignored.
@@ -118,6 +120,7 @@ impl PeerMonitor {
             oldest_unanswered_at: None,
             next_heartbeat_at: now,
             last_response_at: None,
+            answered_probe_sent_at: None,
             overdue: None,
             reported_dead_version: None,
             last_driven_at: now,
@@ -151,6 +154,7 @@ impl PeerMonitor {
     /// Processes a response, by datagram or stream, to a probe that was sent at `sent_at`.
     pub(crate) fn acknowledge_up_to(&mut self, now: Instant, sent_at: Instant) {
         self.last_response_at = Some(now);
+        self.answered_probe_sent_at = self.answered_probe_sent_at.max(Some(sent_at));
         self.pending_probes.retain(|probe| probe.sent_at > sent_at);
         if self.oldest_unanswered_at.is_none_or(|oldest| oldest <= sent_at) {
             self.oldest_unanswered_at = self.pending_probes.first().map(|probe| probe.sent_at);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::membership::{NodeId, NodeState};
+use crate::membership::{DEPARTED_MEMBERS_MAX, NodeId, NodeState};
 
 /// Members that stop responding within this time may have been disconnected by one network failure.
 pub(crate) const BURST_WINDOW: Duration = Duration::from_secs(5);
@@ -38,6 +38,8 @@ pub(crate) struct LostMember {
     /// When the member became suspect. This is closer to the time of the failure than `failed_at`.
     pub(crate) silent_since: Instant,
     pub(crate) failed_at: Instant,
+    /// The member failed in the first seconds after this node had met it.
+    pub(crate) had_just_joined: bool,
     pub(crate) crashed: bool,
     pub(crate) counts_for_quorum: bool,
     pub(crate) addr: SocketAddr,
@@ -53,6 +55,8 @@ pub(crate) struct Baseline {
     /// Visible members that are not part of the baseline yet. Before the first baseline is formed, these are all members.
     pub(crate) newcomers: BTreeSet<NodeId>,
     pub(crate) lost: BTreeMap<NodeId, LostMember>,
+    /// Newcomers that have failed. Other nodes may have added them to their baselines.
+    pub(crate) lost_newcomers: BTreeMap<NodeId, LostMember>,
     /// When members joined, for those that this node met within the last seconds. They may be part of the baseline already.
     pub(crate) joined_at: BTreeMap<NodeId, Instant>,
     /// Visible members of the baseline that were lost and came back recently.
@@ -77,6 +81,9 @@ impl Baseline {
     /// Applies a changed member state. `hash` is the hash of the member's id.
     pub(crate) fn apply_change(&mut self, now: Instant, change: &MemberChange, hash: u16) {
         let MemberChange { id, previous, current, .. } = *change;
+        if current != NodeState::Failed {
+            self.lost_newcomers.remove(&id);
+        }
         match (previous.is_some_and(NodeState::is_visible), current.is_visible()) {
             (false, true) => {
                 self.visible_node_count += 1;
@@ -96,18 +103,17 @@ impl Baseline {
                 let silent_since = self.suspected_since.remove(&id).unwrap_or(now);
                 let is_newcomer = self.newcomers.remove(&id);
                 self.returned.remove(&id);
-                // Until the first baseline is formed, each member that this node has met may belong to it.
-                let is_counted = !is_newcomer || !self.is_formed;
-                if is_counted && current == NodeState::Failed {
+                if current == NodeState::Failed {
+                    let MemberChange { crashed, counts_for_quorum, addr, .. } = *change;
                     let member = LostMember {
                         silent_since,
                         failed_at: now,
-                        crashed: change.crashed,
-                        counts_for_quorum: change.counts_for_quorum,
-                        addr: change.addr,
+                        had_just_joined: self.joined_at.contains_key(&id),
+                        crashed,
+                        counts_for_quorum,
+                        addr,
                     };
-                    self.lost.insert(id, member);
-                    self.last_change = Some(now);
+                    self.record_loss(id, member, is_newcomer);
                 }
             }
             // The member had left before it was marked as failed, so it is not missing.
@@ -130,6 +136,21 @@ impl Baseline {
         }
     }
 
+    fn record_loss(&mut self, id: NodeId, member: LostMember, is_newcomer: bool) {
+        // Until the first baseline is formed, each member that this node has met may belong to it.
+        if !is_newcomer || !self.is_formed {
+            self.lost.insert(id, member);
+            self.last_change = Some(member.failed_at);
+        } else if self.lost_newcomers.len() < DEPARTED_MEMBERS_MAX {
+            self.lost_newcomers.insert(id, member);
+        }
+    }
+
+    /// Returns whether members of the baseline or newcomers are missing.
+    pub(crate) fn has_losses(&self) -> bool {
+        !self.lost.is_empty() || !self.lost_newcomers.is_empty()
+    }
+
     /// Returns whether a lost member became suspect at about this time.
     ///
     /// A suspect member that is alive again may have been behind the same network failure as the lost ones, which may come
@@ -148,6 +169,12 @@ impl Baseline {
     /// Returns the number of visible baseline members.
     pub(crate) fn visible_member_count(&self) -> usize {
         self.visible_node_count - self.newcomers.len()
+    }
+
+    /// Returns whether most members are visible, both with and without the newcomers.
+    pub(crate) fn is_mostly_visible(&self) -> bool {
+        self.visible_member_count() > self.lost.len()
+            && self.visible_node_count > self.lost.len() + self.lost_newcomers.len()
     }
 
     /// Returns whether this node sees no other member.
@@ -172,9 +199,9 @@ impl Baseline {
         !self.unresponsive.is_empty()
     }
 
-    /// Returns whether a visible member belongs to the baseline and is responsive.
+    /// Returns whether a visible member is responsive.
     pub(crate) fn is_responsive(&self, id: NodeId) -> bool {
-        !self.newcomers.contains(&id) && !self.unresponsive.contains(&id)
+        !self.unresponsive.contains(&id)
     }
 
     /// Returns how many of the members that count for the quorum (the baseline) are visible and respond to probes.
@@ -183,16 +210,15 @@ impl Baseline {
             - self.unresponsive.iter().filter(|id| !self.newcomers.contains(id)).count()
     }
 
-    /// Forms the first baseline from all members that this node has met, and returns the visible ones.
-    pub(crate) fn form(&mut self) -> BTreeSet<NodeId> {
-        self.is_formed = true;
-        std::mem::take(&mut self.newcomers)
+    /// Returns whether a newcomer is lost or unresponsive.
+    pub(crate) fn has_unreachable_newcomers(&self) -> bool {
+        !self.lost_newcomers.is_empty() || !self.unresponsive.is_disjoint(&self.newcomers)
     }
 
-    /// Reverts [`form`](Self::form). `members` is the set that `form` returned.
-    pub(crate) fn reset(&mut self, members: BTreeSet<NodeId>) {
-        self.is_formed = false;
-        self.newcomers = members;
+    /// Forms the first baseline from all members that this node has met.
+    pub(crate) fn form(&mut self) {
+        self.is_formed = true;
+        self.newcomers.clear();
     }
 
     /// Replaces the baseline by the currently visible members.
@@ -201,5 +227,6 @@ impl Baseline {
         self.newcomers.clear();
         self.returned.clear();
         self.lost.clear();
+        self.lost_newcomers.clear();
     }
 }

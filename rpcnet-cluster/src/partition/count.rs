@@ -4,9 +4,11 @@ use std::time::Instant;
 
 use tracing::debug;
 
+use super::baseline::LostMember;
 use super::quorum::QuorumCount;
 use super::split::Split;
 use super::{PartitionDetector, Quorum, QuorumRule, ViewSnapshot};
+use crate::membership::NodeId;
 
 impl PartitionDetector {
     pub(super) fn update_quorum(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
@@ -22,8 +24,19 @@ impl PartitionDetector {
         }
     }
 
+    /// Gives up the quorum. Must be called when this node starts to leave, because the other nodes stop counting it.
+    pub(crate) fn handle_leave(&mut self) {
+        let Quorum { held, epoch, .. } = &mut self.quorum.current;
+        *epoch += u64::from(std::mem::take(held));
+    }
+
     pub(super) fn holds_quorum(&self, view: &ViewSnapshot<'_>) -> bool {
         self.quorum_rule.is_satisfied_by(self.count_quorum(view))
+    }
+
+    /// Returns by how many members the visible part of the baseline exceeds the quorum.
+    pub(crate) fn spare_member_count(&self) -> usize {
+        self.baseline.visible_member_count().saturating_sub(self.quorum.current.needed)
     }
 
     /// Returns whether most of the baseline is visible, including suspect and silent members, or the quorum is held.
@@ -31,27 +44,55 @@ impl PartitionDetector {
     /// The lost members may be back while most of the others have been lost since. That is a new partition, not the end of
     /// this one.
     pub(super) fn sees_majority(&self, view: &ViewSnapshot<'_>) -> bool {
-        self.baseline.visible_member_count() * 2 > self.baseline.member_count() || self.holds_quorum(view)
+        self.baseline.is_mostly_visible() || self.holds_quorum(view)
     }
 
     /// Counts the members for the quorum rule.
     ///
-    /// Iterates over all visible members only for [`QuorumRule::Tagged`], for an exact tie, and if this node is isolated.
+    /// Newcomers cannot give this side the quorum, but their loss can take it away. They have formed their own baselines, in
+    /// which they count, so they could be a second majority.
     fn count_quorum(&self, view: &ViewSnapshot<'_>) -> QuorumCount {
+        let (count, baseline) = (self.count_baseline(view), &self.baseline);
+        if !self.quorum_rule.is_satisfied_by(count) || !baseline.has_unreachable_newcomers() {
+            return count;
+        }
+        // In its first seconds, a newcomer only matters for a tie. Otherwise processes in a crash loop could end the quorum.
+        let is_tie = count.reachable * 2 == count.total;
+        let has_just_joined = |id| baseline.newcomers.contains(&id) && baseline.joined_at.contains_key(&id);
+        let is_counted = |id| is_tie || baseline.is_responsive(id) || !has_just_joined(id);
+        let lost = baseline.lost_newcomers.iter().filter(|(_, member)| is_tie || !member.had_just_joined);
+        let with_newcomers = self.count_members(view, is_counted, lost.chain(&baseline.lost));
+        if self.quorum_rule.is_satisfied_by(with_newcomers) { count } else { with_newcomers }
+    }
+
+    /// Counts the members of the baseline.
+    ///
+    /// Iterates over all visible members only for [`QuorumRule::Tagged`], for an exact tie, and if this node is isolated.
+    fn count_baseline(&self, view: &ViewSnapshot<'_>) -> QuorumCount {
+        if !self.baseline.is_formed {
+            return QuorumCount { reachable: 0, total: 0, has_lowest_id: false };
+        }
         let (reachable, total) = (self.baseline.responsive_member_count(), self.baseline.member_count());
         let is_by_tag = matches!(self.quorum_rule, QuorumRule::Tagged { .. });
-        // `total` can be 0 before the first baseline is formed. That is not a tie.
-        if total == 0 || !is_by_tag && !view.is_isolated && reachable * 2 != total {
+        if !is_by_tag && !view.is_isolated && reachable * 2 != total {
             return QuorumCount { reachable, total, has_lowest_id: false };
         }
+        self.count_members(view, |id| !self.baseline.newcomers.contains(&id), self.baseline.lost.iter())
+    }
+
+    /// Counts the visible members that `is_counted` accepts, and the `lost` ones.
+    fn count_members<'a>(
+        &self,
+        view: &ViewSnapshot<'_>,
+        is_counted: impl Fn(NodeId) -> bool,
+        lost: impl Iterator<Item = (&'a NodeId, &'a LostMember)>,
+    ) -> QuorumCount {
         let visible = (view.visible_members)();
-        let counted = visible.iter().filter(|(id, counts)| *counts && !self.baseline.newcomers.contains(id));
+        let counted = visible.iter().filter(|&&(id, counts)| counts && is_counted(id));
         let is_reachable = |id| id == view.local_id || !view.is_isolated && self.baseline.is_responsive(id);
         let (reachable, mut unreachable): (Vec<_>, Vec<_>) =
             counted.map(|&(id, _)| id).partition(|&id| is_reachable(id));
-        unreachable.extend(
-            self.baseline.lost.iter().filter(|(_, member)| member.counts_for_quorum).map(|(&id, _)| id),
-        );
+        unreachable.extend(lost.filter(|(_, member)| member.counts_for_quorum).map(|(&id, _)| id));
         let has_lowest_id = match (reachable.iter().min(), unreachable.iter().min()) {
             (Some(own), Some(other)) => own < other,
             (own, None) => own.is_some(),

@@ -9,7 +9,7 @@ use super::baseline::{BURST_WINDOW, Baseline, LostMember};
 pub(crate) enum Loss {
     #[default]
     None,
-    /// Fewer members than the threshold, and less than half of the baseline.
+    /// Fewer silent members than the threshold, and less than half of the baseline.
     BelowThreshold,
     /// Many members that stopped responding one after another.
     Gradual,
@@ -28,8 +28,13 @@ pub(crate) fn classify_loss(baseline: &Baseline, threshold: f64) -> Loss {
     if !is_large(lost, total, threshold) {
         return Loss::BelowThreshold;
     }
-    if baseline.lost.values().filter(|member| member.crashed).count() * 2 > lost {
+    let crashed = baseline.lost.values().filter(|member| member.crashed).count();
+    if crashed * 2 > lost {
         return Loss::MassCrash;
+    }
+    // An ended process is no evidence of a partition. The loss of the majority is always reported.
+    if lost * 2 < total && !is_large(lost - crashed, total, threshold) {
+        return Loss::BelowThreshold;
     }
     if is_burst(baseline.lost.values()) { Loss::NetworkPartition } else { Loss::Gradual }
 }
@@ -78,6 +83,7 @@ mod tests {
     fn a_burst_allows_for_a_fifth_of_the_members_outside_of_the_window() {
         let start = Instant::now();
         let lost_after = |secs: u64| LostMember {
+            had_just_joined: false,
             silent_since: start + Duration::from_secs(secs),
             failed_at: start,
             crashed: false,

@@ -134,7 +134,7 @@ impl PartitionDetector {
     pub(crate) fn local_side(&self) -> (u16, bool) {
         let is_minority_of_split = self.split.as_ref().is_some_and(Split::must_reconcile);
         let misses_quorum =
-            self.baseline.is_formed && !self.baseline.lost.is_empty() && !self.quorum.current.held;
+            self.baseline.is_formed && self.baseline.has_losses() && !self.quorum.current.held;
         (self.baseline.view_hash, is_minority_of_split || misses_quorum)
     }
 
@@ -209,18 +209,19 @@ impl PartitionDetector {
             None => self.evaluate_losses(now, view),
         }
         self.update_quorum(now, view);
+        self.expire_lost_newcomers(now);
         self.is_established = self.formed_at.is_some_and(|at| elapsed_since(now, at) >= ESTABLISHED_AFTER);
         self.next_evaluation = self.needs_reevaluation().then_some(now + EVALUATION_INTERVAL);
     }
 
     fn needs_reevaluation(&self) -> bool {
-        let Baseline { newcomers, joined_at, returned, lost, .. } = &self.baseline;
+        let Baseline { newcomers, joined_at, returned, .. } = &self.baseline;
         let has_doubtful_members = self.baseline.suspect_count() > 0 || self.baseline.has_unresponsive();
         let is_changing = !self.is_established
             || !newcomers.is_empty()
             || !joined_at.is_empty()
             || !returned.is_empty()
-            || !lost.is_empty()
+            || self.baseline.has_losses()
             || self.isolated_since.is_some()
             || has_doubtful_members;
         is_changing || self.split.is_some() || self.quorum.regained_at().is_some()
@@ -247,13 +248,14 @@ impl PartitionDetector {
         if !is_stable || view.is_isolated || !self.peer_reports.are_fresh(now, view.observed) {
             return;
         }
-        let members = self.baseline.form();
-        // This process restarted on the minority side of a partition. It does not know the missing members, so its own
-        // baseline would wrongly give it the quorum.
-        if self.peer_reports.most_in_minority() && self.holds_quorum(view) {
-            self.baseline.reset(members);
+        // This process may have started on the minority side of a partition. It does not know all missing members, so its own
+        // baseline could wrongly give it the quorum.
+        if self.peer_reports.indicate_minority()
+            || view.not_joined && !self.peer_reports.any_from_quorum_side()
+        {
             return;
         }
+        self.baseline.form();
         self.formed_at = Some(now);
         debug!(members = self.baseline.member_count(), "first baseline formed");
     }
@@ -335,8 +337,21 @@ impl PartitionDetector {
         }
     }
 
+    /// Stops counting lost newcomers if this side has kept the quorum without them.
+    fn expire_lost_newcomers(&mut self, now: Instant) {
+        if self.quorum.current.held {
+            self.baseline
+                .lost_newcomers
+                .retain(|_, member| elapsed_since(now, member.failed_at) < STABLE_AFTER);
+        }
+    }
+
+    /// Replaces the baseline if this node and its peers hold the quorum. Peers without it keep their baseline, and could later form
+    /// a majority with the lost members.
     fn rebase_if_quorum_held(&mut self, view: &ViewSnapshot<'_>) {
-        if self.holds_quorum(view) {
+        if self.holds_quorum(view)
+            && self.peer_reports.two_thirds_match(view.observed, PeerReport::is_from_quorum_side)
+        {
             self.baseline.rebase_on_visible();
             debug!(members = self.baseline.member_count(), "baseline replaced by the visible members");
         }
@@ -383,9 +398,9 @@ impl PartitionDetector {
             self.peer_reports.two_thirds_match(view.observed, |report| report.root_hash == view.root_hash);
         let is_partly_rejoined =
             split.is_partly_rejoined(now, &self.baseline, view.is_isolated) && self.holds_quorum(view);
-        if is_partly_rejoined
-            || split.is_mostly_rejoined(&self.baseline, view.is_isolated) && self.sees_majority(view)
-        {
+        let is_mostly_rejoined =
+            split.is_mostly_rejoined(&self.baseline, view.is_isolated) && self.sees_majority(view);
+        if (is_partly_rejoined || is_mostly_rejoined) && !self.may_miss_quorum_side(&split) {
             if split.must_reconcile() && !std::mem::replace(&mut split.has_become_youngest, true) {
                 self.outputs.push_back(PartitionOutput::BecomeYoungest);
             }

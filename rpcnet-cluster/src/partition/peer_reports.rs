@@ -21,6 +21,13 @@ pub(crate) struct PeerReport {
     pub(crate) is_established: bool,
 }
 
+impl PeerReport {
+    /// Returns whether the sender has a baseline, and has not lost its quorum because of missing members.
+    pub(crate) fn is_from_quorum_side(&self) -> bool {
+        self.is_established && !self.in_minority
+    }
+}
+
 /// The last report of each monitored peer.
 #[derive(Debug, Default)]
 pub(crate) struct PeerReports(BTreeMap<NodeId, (Instant, PeerReport)>);
@@ -49,9 +56,17 @@ impl PeerReports {
         matching * 3 >= observed.len() * 2
     }
 
-    /// Returns whether more than half of the reports are from a minority side.
-    pub(crate) fn most_in_minority(&self) -> bool {
-        self.0.values().filter(|(_, report)| report.in_minority).count() * 2 > self.0.len()
+    pub(crate) fn any_from_quorum_side(&self) -> bool {
+        self.0.values().any(|(_, report)| report.is_from_quorum_side())
+    }
+
+    /// Returns whether more reports are from a minority side than from the side with the quorum.
+    ///
+    /// New processes cannot report a minority, so they are ignored. Otherwise a few of them would outnumber the minority.
+    pub(crate) fn indicate_minority(&self) -> bool {
+        let reports = self.0.values().map(|(_, report)| report);
+        let informed = reports.filter(|report| report.in_minority || report.is_established);
+        informed.clone().filter(|report| report.in_minority).count() * 2 > informed.count()
     }
 
     /// Returns whether at least two thirds of the `observed` peers have reported within the last 3 s.

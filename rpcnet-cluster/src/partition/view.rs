@@ -10,7 +10,7 @@ pub(crate) struct ViewSnapshot<'a> {
     pub(crate) local_id: NodeId,
     /// No member responds to this node.
     pub(crate) is_isolated: bool,
-    /// This node has seeds and has not reached a cluster yet.
+    /// This node has seeds and has not reached any of them yet.
     pub(crate) not_joined: bool,
     /// This node runs without long delays, so its failure detection is reliable.
     pub(crate) is_healthy: bool,
@@ -19,7 +19,7 @@ pub(crate) struct ViewSnapshot<'a> {
     pub(crate) observed: &'a [NodeId],
     /// The monitored members that have not responded for several seconds.
     pub(crate) unresponsive: &'a [NodeId],
-    /// Since when at least half of the monitored peers have responded, or `None` if too few have ever responded.
+    /// Since when enough monitored peers for a majority have responded, or `None` if too few have ever responded.
     pub(crate) contacted_at: Option<Instant>,
     /// Returns all visible members and whether each one counts for the quorum. Iterates over the member table.
     pub(crate) visible_members: &'a dyn Fn() -> Vec<(NodeId, bool)>,

@@ -144,3 +144,110 @@ fn a_node_reconciles_even_if_the_others_gained_the_quorum_after_they_had_marked_
         assert!(holds_quorum(&cluster, 0), "seed {seed}");
     }
 }
+
+/// The response to a stream probe waits in the socket during the pause.
+#[test]
+fn a_response_to_a_probe_from_before_a_pause_does_not_restore_the_quorum() {
+    let mut cluster = stable_cluster(3, 1);
+    cluster.with_membership(0, |membership, now| membership.handle_port_unreachable(now, addr(1)));
+    cluster.pause(0);
+    cluster.run_for(ms(10));
+    cluster.split_at(1);
+    cluster.run_for(secs(40));
+    cluster.resume(0);
+    assert!(!holds_quorum(&cluster, 0));
+}
+
+#[test]
+fn a_minority_does_not_gain_the_quorum_when_more_nodes_join_than_it_has() {
+    for seed in 0..5 {
+        let mut cluster = stable_cluster(5, seed);
+        (2..5).for_each(|index| cluster.pause(index));
+        cluster.run_for(secs(30));
+        let joined = [(); 3].map(|()| cluster.start_node(&[addr(0)]));
+        for _ in 0..60 {
+            cluster.run_for(secs(1));
+            assert!(cluster.running_nodes().all(|index| !holds_quorum(&cluster, index)), "seed {seed}");
+        }
+        (2..5).for_each(|index| cluster.resume(index));
+        cluster.run_for(secs(30));
+        assert!(joined.iter().all(|&index| holds_quorum(&cluster, index)), "seed {seed}");
+    }
+}
+
+/// Nodes 3 and 4 still count for the quorum. Node 1 is half of the remaining peers, but only the second of five nodes.
+#[test]
+fn after_a_pause_a_node_needs_more_responses_if_members_are_missing() {
+    let mut cluster = stable_cluster(5, 1);
+    cluster.split_at(3);
+    cluster.run_for(secs(20));
+    cluster.pause(0);
+    cluster.unblock_links();
+    cluster.split_at(2);
+    cluster.run_for(secs(3));
+    cluster.resume(0);
+    for _ in 0..100 {
+        assert!(!holds_quorum(&cluster, 0));
+        cluster.run_for(ms(100));
+    }
+}
+
+/// Nodes 0 and 1 continue as a cluster of two, in which node 0 wins the tie. Node 2 still counts three nodes, and reaches two.
+#[test]
+fn an_excluded_node_does_not_form_a_second_majority_with_the_minority() {
+    let mut cluster = stable_cluster(3, 1);
+    cluster.pause(2);
+    cluster.run_for(secs(30));
+    cluster.split_at(1);
+    cluster.run_for(secs(30));
+    cluster.resume(2);
+    cluster.run_for(secs(90));
+    assert_eq!([0, 1, 2].map(|index| holds_quorum(&cluster, index)), [true, false, false]);
+    cluster.unblock_links();
+    cluster.run_for(secs(30));
+    assert!((0..3).all(|index| holds_quorum(&cluster, index)));
+}
+
+/// Nodes 0 to 2 still count the first five nodes. The four new nodes count the seven that they have met.
+#[test]
+fn nodes_that_joined_during_a_partition_do_not_form_a_second_majority() {
+    let mut cluster = stable_cluster(5, 1);
+    (3..5).for_each(|index| cluster.silence_host(index));
+    cluster.run_for(secs(20));
+    let joined = [(); 4].map(|()| cluster.start_node(&[addr(0)]));
+    cluster.run_for(secs(20));
+    cluster.split_at(5);
+    cluster.run_for(secs(10));
+    for _ in 0..60 {
+        assert!(joined.iter().all(|&index| holds_quorum(&cluster, index)));
+        assert!((0..3).all(|index| !holds_quorum(&cluster, index)));
+        cluster.run_for(secs(1));
+    }
+    cluster.unblock_links();
+    cluster.run_for(secs(60));
+    assert!(cluster.running_nodes().all(|index| holds_quorum(&cluster, index)));
+}
+
+/// The other nodes stop counting it as soon as they get its notice.
+#[test]
+fn a_leaving_node_does_not_hold_the_quorum() {
+    let mut cluster = stable_cluster(3, 1);
+    cluster.with_membership(0, |membership, now| membership.leave(now));
+    assert!(!holds_quorum(&cluster, 0));
+}
+
+/// Each new process is contacted by the other node. In the end, neither knows the three missing members.
+#[test]
+fn a_minority_whose_processes_restart_without_reaching_a_seed_does_not_gain_the_quorum() {
+    let mut cluster = stable_cluster(5, 1);
+    cluster.split_at(3);
+    for index in [3, 4] {
+        cluster.run_for(secs(20));
+        cluster.restart(index, addr(index), &[addr(0)]);
+    }
+    cluster.run_for(secs(40));
+    assert!((0..5).all(|index| holds_quorum(&cluster, index) == (index < 3)));
+    cluster.unblock_links();
+    cluster.run_for(secs(40));
+    assert!((0..5).all(|index| holds_quorum(&cluster, index)));
+}

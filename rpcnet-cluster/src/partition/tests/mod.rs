@@ -24,6 +24,8 @@ struct TestDetector {
     not_joined: bool,
     /// No peer has responded since the last pause of the node.
     without_contact: bool,
+    /// The peers report that they do not hold the quorum.
+    peers_in_minority: bool,
     events: Vec<ClusterEvent>,
 }
 
@@ -53,6 +55,7 @@ impl TestDetector {
             unresponsive: Vec::new(),
             not_joined: false,
             without_contact: false,
+            peers_in_minority: false,
             events: Vec::new(),
         };
         (1..nodes).for_each(|other| node.change_member(other, None, NodeState::Alive, false));
@@ -87,7 +90,10 @@ impl TestDetector {
                 .map(|&node| node_id(node))
                 .filter(|id| observed.contains(id))
                 .collect();
-            let report = peer_report(self.detector.local_side().0);
+            let report = PeerReport {
+                in_minority: self.peers_in_minority,
+                ..peer_report(self.detector.local_side().0)
+            };
             for &other in visible.iter().skip(1).filter(|other| !self.unresponsive.contains(other)) {
                 self.detector.handle_peer_report(self.now, node_id(other), report);
             }
@@ -121,7 +127,7 @@ impl TestDetector {
 
 /// Returns the report of a peer that sees the same members as this node.
 fn peer_report(view_hash: u16) -> PeerReport {
-    PeerReport { view_hash, root_hash: 1, in_minority: false, is_established: false }
+    PeerReport { view_hash, root_hash: 1, in_minority: false, is_established: true }
 }
 
 fn node_ids(nodes: std::ops::Range<usize>) -> Vec<NodeId> {
@@ -390,4 +396,57 @@ fn a_node_that_is_alone_on_its_side_does_not_report_a_split() {
         node.run_for_secs(10);
         assert_eq!(node.detector.is_split(), is_split, "{:?}", node.take_events());
     }
+}
+
+#[test]
+fn an_ended_process_and_one_silent_member_are_not_reported_as_a_partition() {
+    let mut node = TestDetector::stable(7);
+    node.change_member(5, Some(NodeState::Alive), NodeState::Failed, true);
+    node.set_states(&[6], NodeState::Failed);
+    node.run_for_secs(20);
+    assert_eq!(node.take_events(), []);
+    assert_eq!(node.detector.quorum().total, 5);
+}
+
+/// With a total above 0, `can_reach_majority` would return `Some(false)`.
+#[test]
+fn the_quorum_stays_unknown_if_a_member_fails_in_the_first_seconds() {
+    let mut node = TestDetector::new(5);
+    node.set_states(&[4], NodeState::Failed);
+    node.run_for_secs(2);
+    assert_eq!(node.detector.quorum().total, 0);
+}
+
+/// With a baseline of two, this node would win the tie while its peer and the lost member are two of three.
+#[test]
+fn the_baseline_shrinks_only_if_the_peers_hold_the_quorum_too() {
+    let mut node = TestDetector::stable(3);
+    node.peers_in_minority = true;
+    node.set_states(&[2], NodeState::Failed);
+    node.run_for_secs(20);
+    assert_eq!(node.detector.quorum().total, 3);
+    node.peers_in_minority = false;
+    node.run_for_secs(1);
+    assert_eq!(node.detector.quorum().total, 2);
+}
+
+/// The other side may already count five nodes, of which it has three.
+#[test]
+fn a_node_that_has_just_joined_the_other_side_decides_a_tie() {
+    let mut node = TestDetector::stable(4);
+    node.join(4);
+    node.run_for_secs(2);
+    node.set_states(&[2, 3, 4], NodeState::Failed);
+    node.run_for_secs(20);
+    assert!(!node.detector.quorum().held);
+}
+
+#[test]
+fn processes_that_end_directly_after_their_start_do_not_take_the_quorum_from_a_majority() {
+    let mut node = TestDetector::stable(3);
+    (3..9).for_each(|other| node.join(other));
+    node.run_for_secs(1);
+    node.set_states(&[3, 4, 5, 6, 7, 8], NodeState::Failed);
+    node.run_for_secs(20);
+    assert_eq!(node.detector.quorum().epoch, 1);
 }

@@ -52,16 +52,20 @@ fn arbitrary_losses() -> impl Strategy<Value = (usize, Vec<LossSample>)> {
 /// A second implementation of the classification, which does not sort the times.
 fn expected_loss(others: usize, lost: &[LossSample], threshold: f64) -> Loss {
     let (lost_count, total) = (lost.len(), others + 1);
-    let exceeds_threshold = lost_count >= 2 && lost_count as f64 >= threshold * total as f64;
+    let is_small = |count: usize| {
+        (count < 2 || (count as f64) < threshold * total as f64) && (total - lost_count) * 2 > total
+    };
     let window = BURST_WINDOW.as_millis() as u64;
     let lost_in_window =
         |start: u64| lost.iter().filter(|&&(at, _)| at >= start && at - start <= window).count();
     if lost_count == 0 {
         Loss::None
-    } else if !exceeds_threshold && (total - lost_count) * 2 > total {
+    } else if is_small(lost_count) {
         Loss::BelowThreshold
     } else if lost.iter().filter(|(_, crashed)| *crashed).count() * 2 > lost_count {
         Loss::MassCrash
+    } else if is_small(lost.iter().filter(|(_, crashed)| !crashed).count()) {
+        Loss::BelowThreshold
     } else if lost.iter().any(|&(start, _)| lost_in_window(start) * 5 >= lost_count * 4) {
         Loss::NetworkPartition
     } else {
