@@ -11,7 +11,10 @@ use rpcnet_cluster::{
     ClusterEvent, ClusterMembership, MembershipEvents, NodeId,
     testkit::{TestCluster, TestNode},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 /// Longer than the detection or the repair of a partition takes.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -230,4 +233,28 @@ async fn failure_10_healing_merges_the_views_and_then_reconciles() {
     next_event(&mut events, is_healed).await;
     assert!(minority.require_quorum().is_ok());
     assert_eq!(*order.lock().unwrap(), ["merged", "reconciled with 2"]);
+}
+
+/// The first reconciliation has not seen the writes that the majority made during the second partition.
+#[tokio::test(start_paused = true)]
+async fn the_end_of_an_earlier_reconciliation_does_not_heal_a_later_partition() {
+    let cluster = TestCluster::new(11);
+    let may_finish = Arc::new(Notify::new());
+    let signal = Arc::clone(&may_finish);
+    let a = cluster.node("a").reconcile(move |_| Arc::clone(&signal).notified_owned()).start().await;
+    let (b, c) = (cluster.node("b").start().await, cluster.node("c").start().await);
+    a.membership().quorum().wait_for(|quorum| quorum.held && quorum.total == 3).await.unwrap();
+    let mut events = a.membership().subscribe();
+    for _ in 0..2 {
+        cluster.partition(&[&a], &[&b, &c]);
+        sleep(Duration::from_secs(15)).await;
+        cluster.heal();
+        next_event(&mut events, |event| matches!(event, ClusterEvent::ViewsMerged { .. })).await;
+    }
+    may_finish.notify_one();
+    sleep(Duration::from_secs(10)).await;
+    assert!(a.membership().require_quorum().is_err());
+    may_finish.notify_one();
+    next_event(&mut events, is_healed).await;
+    assert!(a.membership().require_quorum().is_ok());
 }

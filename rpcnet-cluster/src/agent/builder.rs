@@ -259,6 +259,9 @@ impl ClusterMembershipBuilder {
     /// The hook runs when both sides see each other again, and gets the nodes that are back. The partition counts as healed
     /// when the hook's future ends or panics. Until then, a node that was in the minority does not hold the quorum, so give
     /// the hook a deadline.
+    ///
+    /// If the sides are separated and connected again while the hook runs, it is called again. Only the end of the latest call
+    /// heals the partition.
     pub fn reconcile<F, Fut>(mut self, with: F) -> Self
     where
         F: Fn(Vec<NodeId>) -> Fut + Send + Sync + 'static,

@@ -76,6 +76,7 @@ pub(super) struct Driver {
     publisher: Arc<ViewPublisher>,
     counters: Arc<AtomicCounters>,
     reconcile: Option<ReconcileFn>,
+    reconciliations_started: u64,
     joined: watch::Sender<bool>,
     healthy_nodes: HealthyNodes,
     leader_log: LeaderLog,
@@ -91,7 +92,8 @@ enum TaskResult {
     StreamResponse(StreamRequestId, Result<Vec<u8>, StreamFailure>),
     SeedResolved(ResolveResult),
     StateWritten(std::io::Result<()>),
-    Reconciled,
+    /// The reconciliation with this number has ended.
+    Reconciled(u64),
 }
 
 enum DriverInput {
@@ -139,6 +141,7 @@ impl Driver {
             publisher: Arc::clone(&publisher),
             counters: Arc::clone(&counters),
             reconcile: parts.reconcile,
+            reconciliations_started: 0,
             joined,
             peer_found: false,
             leave_waiters: Vec::new(),
@@ -277,7 +280,9 @@ impl Driver {
                     persister.handle_write_result(result);
                 }
             }
-            TaskResult::Reconciled => {
+            // An earlier reconciliation has not seen the data of the latest partition.
+            TaskResult::Reconciled(number) if number < self.reconciliations_started => {}
+            TaskResult::Reconciled(_) => {
                 tracing::debug!("reconciliation finished");
                 self.membership.mark_reconciled(now());
             }
@@ -424,13 +429,15 @@ impl Driver {
         if let (ClusterEvent::ViewsMerged { rejoined, .. }, Some(reconcile)) = (&event, &self.reconcile) {
             tracing::debug!(rejoined = rejoined.len(), "reconciliation started");
             let reconciliation = reconcile(rejoined.clone());
+            self.reconciliations_started += 1;
+            let number = self.reconciliations_started;
             self.tasks.spawn(async move {
                 // The reconciliation runs in a task of its own, because `Reconciled` must follow even if it panics. The set
                 // cancels that task when the driver ends.
                 let mut task = JoinSet::new();
                 task.spawn(reconciliation);
                 let _ = task.join_next().await;
-                TaskResult::Reconciled
+                TaskResult::Reconciled(number)
             });
         }
         self.peer_found |=

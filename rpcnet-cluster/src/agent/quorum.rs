@@ -96,8 +96,9 @@ impl ClusterMembership {
 
     /// Returns whether enough nodes for the quorum are reachable now, or `None` if this is not known yet.
     ///
-    /// It is not known in the first five seconds of a node, while the node has not reached the cluster of its seeds, after it
-    /// has left, and while no node has the tag of [`QuorumRule::Tagged`](crate::QuorumRule::Tagged).
+    /// It is not known in the first five seconds of a node, while the node has not reached the cluster of its seeds or has only
+    /// met the minority of a partition, after it has left, and while no node has the tag of
+    /// [`QuorumRule::Tagged`](crate::QuorumRule::Tagged).
     ///
     /// The quorum itself is held only after enough nodes have been reachable for several seconds; see [`Quorum::held`].
     pub fn can_reach_majority(&self) -> Option<bool> {
@@ -122,8 +123,8 @@ fn check_quorum((quorum, is_valid): (Quorum, bool)) -> Result<(), Status> {
     }
     let Quorum { visible, needed, total, .. } = quorum;
     let message = if total == 0 {
-        "quorum not known yet: this node has started less than 5 s ago, has not reached its seeds, or has left the cluster; retry \
-         in a few seconds"
+        "quorum not known yet: this node has started less than 5 s ago, has not reached its seeds, has started in the minority of a \
+         partition, or has left the cluster; retry in a few seconds"
             .to_owned()
     } else if visible < needed {
         format!(

@@ -77,8 +77,9 @@ impl ViewPublisher {
     }
 
     pub(super) fn set_quorum(&self, quorum: Quorum, expires_at: Option<Instant>) {
-        *self.quorum_expires_at.lock() = expires_at;
         self.quorum.send_if_modified(|current| std::mem::replace(current, quorum) != quorum);
+        // Written last and read first. Otherwise another thread could combine the quorum from before a pause with the new time.
+        *self.quorum_expires_at.lock() = expires_at;
     }
 
     /// Returns the quorum, and whether it is still valid at the time `now`. It expires if the driver did not run, for example
