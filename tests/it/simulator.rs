@@ -91,6 +91,15 @@ fn an_intermittently_slow_node_is_degraded_but_never_failed() {
     }
 }
 
+/// Without a resolution, each node reports a failure about once per second.
+#[test]
+fn two_processes_with_the_same_id_do_not_cause_failures_without_end() {
+    for seed in 0..6 {
+        let outcome = simulate::<Rpcnet>("duplicate-id", 4 + seed as usize % 3, seed);
+        assert_eq!(outcome.violations, [], "seed {seed}");
+    }
+}
+
 #[test]
 fn an_unknown_scenario_is_rejected() {
     let config = SimulationConfig {

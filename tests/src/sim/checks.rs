@@ -1,7 +1,7 @@
 //! The checks of a simulation: each second, and at the end.
 
 use super::host::{Host, ProcessState};
-use super::invariants::FinalState;
+use super::invariants::{FinalState, Violation};
 use super::protocol_core::ProtocolCore;
 use super::simulation::Simulation;
 use super::time_series::SecondSample;
@@ -22,12 +22,29 @@ impl<C: ProtocolCore> Simulation<C> {
     /// Checks whether nodes on two sides of a split may write, and whether an excluded node may write before it has reconciled.
     fn check_writers(&mut self) {
         let writers: Vec<_> = (0..self.hosts.len() as u32).filter(|&node| self.may_write(node)).collect();
-        if self.partitions.count_majorities(self.now, || writers.iter().copied()) {
+        if self.script.nodes_with_same_id.is_none()
+            && self.partitions.count_majorities(self.now, || writers.iter().copied())
+        {
             self.event_log.record(self.now, || format!("two majorities: {writers:?} hold the quorum"));
         }
         let processes = self.hosts.iter().flatten().filter(|host| host.has_process()).count();
         if let Some(node) = self.exclusions.check_writers(self.now, &writers, processes) {
             self.event_log.record(self.now, || format!("{node} may write, but has not reconciled"));
+        }
+    }
+
+    /// Checks that exactly one of the processes with the same id is part of the cluster, which means that it sees node 0.
+    pub(super) fn check_one_process_per_id(&mut self) {
+        let Some(nodes) = self.script.nodes_with_same_id else { return };
+        let hosts = nodes.iter().filter_map(|&node| self.hosts[node as usize].as_ref());
+        let count = hosts.filter(|host| host.has_process() && host.core.is_visible(0)).count();
+        if count != 1 {
+            let description = format!("{count} of the nodes {nodes:?} are part of the cluster");
+            self.invariants.record(Violation {
+                at: self.now,
+                invariant: "one process per id remains",
+                description,
+            });
         }
     }
 

@@ -83,6 +83,7 @@ impl<C: ProtocolCore> Simulation<C> {
                 let running = self.view_tracker.running_count();
                 self.measurements.close_window(self.now, self.sent_bytes, running);
             }
+            ScriptAction::RequireOneProcessPerId => self.check_one_process_per_id(),
             ScriptAction::RequireConvergence | ScriptAction::NoAction => {}
         }
     }

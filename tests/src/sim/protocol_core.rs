@@ -7,7 +7,7 @@ use super::partition_tracker::PartitionReport;
 /// The parameters of a new process.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
-    /// The node's number, from 0.
+    /// The number from which the node's id is derived, from 0.
     pub node: u32,
     /// The number of times that the node was started, including this start.
     pub start_number: u32,

@@ -13,6 +13,9 @@ pub struct Script {
     pub two_clusters: bool,
     /// By how many milliseconds the wall clock of each node is ahead. Empty if all clocks are right.
     pub clock_offsets: Vec<u64>,
+    /// Two nodes whose processes both use the id of the first one. Each side of a split then counts this id, so both sides may
+    /// hold the quorum.
+    pub nodes_with_same_id: Option<[u32; 2]>,
     /// The steps in order.
     pub steps: Vec<ScriptStep>,
 }
@@ -103,11 +106,24 @@ pub enum ScriptAction {
     StopMeasuring,
     /// Requires that all views are complete at the end of the run, because all faults are over.
     RequireConvergence,
+    /// Requires that exactly one of [`Script::nodes_with_same_id`] is part of the cluster now.
+    RequireOneProcessPerId,
     /// Does nothing. Used for the delay before it.
     NoAction,
 }
 
 impl Script {
+    /// Returns the node whose id the process of `node` uses.
+    pub(crate) fn id_of(&self, node: u32) -> u32 {
+        self.nodes_with_same_id.filter(|nodes| nodes.contains(&node)).map_or(node, |[first, _]| first)
+    }
+
+    /// Returns the nodes whose processes use this id.
+    pub(crate) fn nodes_with_id(&self, id: u32) -> impl Iterator<Item = u32> + Clone + use<> {
+        let copy = self.nodes_with_same_id.and_then(|[first, second]| (first == id).then_some(second));
+        std::iter::once(id).chain(copy)
+    }
+
     /// Adds an action after a delay.
     #[must_use]
     pub fn then(mut self, delay: Duration, action: ScriptAction) -> Self {

@@ -92,7 +92,15 @@ impl<C: ProtocolCore> Simulation<C> {
         let node_count = self.script.node_count;
         let started_at_millis = self.next_start_time(node);
         let core = C::new(
-            &ProcessConfig { node, start_number, addr, node_count, seed, started_at_millis, cluster },
+            &ProcessConfig {
+                node: self.script.id_of(node),
+                start_number,
+                addr,
+                node_count,
+                seed,
+                started_at_millis,
+                cluster,
+            },
             &self.shared,
         );
         let mut host = Host::new(core, addr, start_number);
@@ -281,10 +289,11 @@ impl<C: ProtocolCore> Simulation<C> {
         let words = [change.kind as u64, u64::from(change.node), change.version.generation];
         self.trace_hash.update(self.now, observer, words);
         self.trace_hash.update(self.now, observer, [change.version.incarnation, 0, 0]);
-        let Some(subject) = &self.hosts[change.node as usize] else { return };
-        let subject_version = subject.core.version();
+        let mut subjects =
+            self.script.nodes_with_id(change.node).filter_map(|node| self.hosts[node as usize].as_ref());
+        let Some(subject_version) = subjects.clone().map(|host| host.core.version()).max() else { return };
         let is_subject_running =
-            subject.has_process() && change.version.generation == subject_version.generation;
+            subjects.any(|host| host.has_process() && host.core.version().generation == generation);
         let observation = Observation {
             observer,
             observer_start_number: self.start_number_of(observer),

@@ -15,11 +15,19 @@ const LATE_FAILURE_GRACE: Duration = secs(25);
 /// The maximum difference between two wall clocks: three years.
 const CLOCK_OFFSET_MILLIS_MAX: u64 = 3 * 365 * 24 * 3_600 * 1_000;
 
+/// The part of the cluster that a split separates from the rest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Splits {
+    OfOneNode,
+    /// About half of the nodes.
+    OfGroups,
+}
+
 /// Injects 40 random faults.
 ///
 /// Node 0 is the seed of all nodes: it may be paused, but is never stopped. Any fault can hit the other nodes. While random
 /// links are blocked, a small cluster has too few paths to avoid false positives, so they are ignored until the faults end.
-pub(super) fn chaos(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
+pub(super) fn chaos(nodes: usize, loss: Option<f64>, rng: &mut Rng, splits: Splits) -> Script {
     let mut script =
         settled_script(nodes, loss.or(Some(rng.f64() * 0.25))).at_once(ScriptAction::ExcuseAllFaults);
     script.clock_offsets = (0..nodes).map(|_| rng.u64(..CLOCK_OFFSET_MILLIS_MAX)).collect();
@@ -31,7 +39,7 @@ pub(super) fn chaos(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
     let mut stalled: Vec<u32> = Vec::new();
     for _ in 0..40 {
         let victim = rng.u32(1..nodes as u32);
-        let fault = random_fault(rng, nodes, victim, &mut stalled);
+        let fault = random_fault(rng, nodes, victim, &mut stalled, splits);
         if matches!(fault, ScriptAction::Crash(_) | ScriptAction::Exit(_) | ScriptAction::Leave(_))
             && !absent.contains(&victim)
         {
@@ -64,7 +72,13 @@ pub(super) fn chaos(nodes: usize, loss: Option<f64>, rng: &mut Rng) -> Script {
         .then(LATE_FAILURE_GRACE + secs(10), ScriptAction::RequireConvergence)
 }
 
-fn random_fault(rng: &mut Rng, nodes: usize, victim: u32, stalled: &mut Vec<u32>) -> ScriptAction {
+fn random_fault(
+    rng: &mut Rng,
+    nodes: usize,
+    victim: u32,
+    stalled: &mut Vec<u32>,
+    splits: Splits,
+) -> ScriptAction {
     let others: Vec<u32> =
         all_nodes(nodes).into_iter().filter(|&node| node != victim && rng.bool()).collect();
     match rng.u8(..11) {
@@ -73,6 +87,9 @@ fn random_fault(rng: &mut Rng, nodes: usize, victim: u32, stalled: &mut Vec<u32>
         2 => ScriptAction::Leave(vec![victim]),
         3 => ScriptAction::BlockLinks(others.into_iter().map(|other| (other, victim)).collect()),
         4 => ScriptAction::BlockLinks(others.into_iter().map(|other| (victim, other)).collect()),
+        5 if splits == Splits::OfGroups => {
+            ScriptAction::Split { sides: vec![vec![victim], others], bridged: false }
+        }
         5 => ScriptAction::Split { sides: vec![others, vec![victim]], bridged: false },
         6 => {
             let node = rng.u32(..nodes as u32);

@@ -3,6 +3,7 @@
 mod baseline;
 mod chaos;
 mod churn;
+mod duplicate_id;
 mod failures;
 mod splits;
 mod unhealthy_nodes;
@@ -16,7 +17,7 @@ use super::script::{Script, ScriptAction};
 pub struct SimulationConfig {
     /// The name of the scenario, one of [`SCENARIOS`].
     pub scenario: String,
-    /// The number of nodes. Required, except for `chaos`, which derives 3 to 15 nodes from the seed.
+    /// The number of nodes. Required, except for `chaos` and `chaos-groups`, which derive 3 to 15 nodes from the seed.
     pub node_count: Option<usize>,
     /// The seed for all random choices.
     pub seed: u64,
@@ -27,7 +28,7 @@ pub struct SimulationConfig {
 }
 
 /// The names and descriptions of all scenarios.
-pub const SCENARIOS: [(&str, &str); 30] = [
+pub const SCENARIOS: [(&str, &str); 32] = [
     ("steady", "no faults for a minute"),
     ("quiet", "no faults for an hour"),
     ("bootstrap", "all nodes start at once with one seed node"),
@@ -57,7 +58,9 @@ pub const SCENARIOS: [(&str, &str); 30] = [
     ("churn", "every second, one process ends or leaves and another one restarts"),
     ("rolling-restart", "one process after the other leaves and restarts"),
     ("mass-restart", "all processes end at once and restart within five seconds"),
+    ("duplicate-id", "two processes with one id start one after the other, at once, and during a split"),
     ("chaos", "a minute of random faults of all kinds, then a recovery"),
+    ("chaos-groups", "like chaos, but each split separates a group instead of one node"),
 ];
 
 /// Builds the script of a scenario.
@@ -65,10 +68,11 @@ pub const SCENARIOS: [(&str, &str); 30] = [
 /// # Errors
 ///
 /// Returns an error if the scenario does not exist, or if the number of nodes is missing or not between 2 and 2²⁰.
+/// `duplicate-id` needs at least 4 nodes.
 pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
     let nodes = match (config.node_count, config.scenario.as_str()) {
         (Some(nodes), _) => nodes,
-        (None, "chaos") => 3 + (config.seed % 13) as usize,
+        (None, "chaos" | "chaos-groups") => 3 + (config.seed % 13) as usize,
         (None, _) => return Err("the number of nodes is missing: set --nodes".into()),
     };
     if !(2..=1 << 20).contains(&nodes) {
@@ -108,7 +112,12 @@ pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
         "churn" => churn::churn(nodes, loss, &mut rng),
         "rolling-restart" => churn::rolling_restart(nodes, loss),
         "mass-restart" => churn::mass_restart(nodes, loss, &mut rng),
-        "chaos" => chaos::chaos(nodes, loss, &mut rng),
+        "duplicate-id" if nodes < 4 => {
+            return Err(format!("cannot simulate `duplicate-id` with {nodes} nodes: choose at least 4"));
+        }
+        "duplicate-id" => duplicate_id::duplicate_id(nodes, loss, &mut rng),
+        "chaos" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfOneNode),
+        "chaos-groups" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfGroups),
         other => return Err(format!("unknown scenario `{other}`")),
     };
     Ok(script)
