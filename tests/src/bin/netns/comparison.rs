@@ -54,7 +54,7 @@ impl Comparison {
         };
         let verdict = if self.matches_expectation() { "agrees" } else { "DIFFERS" };
         format!(
-            "{:12} {:44} {:>9}  {expected:24} {verdict}",
+            "{:14} {:44} {:>9}  {expected:24} {verdict}",
             self.scenario,
             self.metric,
             self.format_value(" s")

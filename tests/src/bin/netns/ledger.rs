@@ -12,6 +12,8 @@ use crate::node::print_event;
 
 /// The interval of the reads and writes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// A timer that is late by this time shows that the process was paused.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 #[rpc_trait]
 trait Ledger {
@@ -44,7 +46,11 @@ pub(crate) async fn serve_ledger(node: &ClusterMembership) -> BoxResult<()> {
         let mut last_status = String::new();
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
         loop {
-            ticks.tick().await;
+            // After a pause of the process, the result is printed even if it has not changed.
+            if ticks.tick().await.elapsed() > PAUSE_MIN {
+                last_status.clear();
+                ticks.reset();
+            }
             let status = match (ledger.balance().await, ledger.deposit(1).await) {
                 (Err(error), _) => format!("unread {error}"),
                 (Ok(_), Err(error)) => format!("refuses {:?} {error}", error.reason()),

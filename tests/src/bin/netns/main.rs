@@ -5,7 +5,7 @@
 //! most one second. The network consists of veth pairs and two bridges in namespaces that only exist for this run. The network of
 //! the host does not change, and the namespaces are also removed after an interruption.
 //!
-//! The program needs Linux, root and `ip`. Without them it prints that it is skipped and exits with status 0.
+//! The program needs Linux, root, `ip`, `nft` and `faketime`. Without them it prints that it is skipped and exits with status 0.
 
 #[cfg(target_os = "linux")]
 mod comparison;
@@ -19,6 +19,8 @@ mod namespace_network;
 mod node;
 #[cfg(target_os = "linux")]
 mod node_event;
+#[cfg(target_os = "linux")]
+mod quorum_scenarios;
 #[cfg(target_os = "linux")]
 mod scenarios;
 

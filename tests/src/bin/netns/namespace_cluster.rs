@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
 use crate::BoxResult;
-use crate::namespace_network::{NamespaceNetwork, node_addr};
+use crate::namespace_network::{NamespaceNetwork, faketime_library, node_addr};
 use crate::node::NODE_ARG;
 use crate::node_event::{MemberView, NodeEvent, NodeEventKind};
 
@@ -42,6 +42,10 @@ struct NodeProcess {
     view: MemberView,
     /// The last status of its ledger, and the error.
     ledger_status: Option<(NodeEventKind, String)>,
+    /// The id of the leader that it sees. Empty if there is none.
+    leader_id: String,
+    /// Additional environment variables.
+    env: Vec<(&'static str, String)>,
 }
 
 impl NamespaceCluster {
@@ -58,6 +62,8 @@ impl NamespaceCluster {
             addr: SocketAddr::from((node_addr(node), PORT)),
             view: MemberView::default(),
             ledger_status: None,
+            leader_id: String::new(),
+            env: Vec::new(),
         };
         let processes = (1..=NODE_COUNT).map(process).collect();
         Ok(Self {
@@ -78,9 +84,10 @@ impl NamespaceCluster {
         process.addr = SocketAddr::from((ip, PORT));
         process.view = MemberView::default();
         process.ledger_status = None;
+        process.leader_id.clear();
         let mut command = Command::new(&prefix[0]);
         command.args(&prefix[1..]).arg(std::env::current_exe()?).arg(NODE_ARG).arg(process.addr.to_string());
-        command.arg(self.temp_dir.path().join(node.to_string()));
+        command.arg(self.temp_dir.path().join(node.to_string())).envs(process.env.clone());
         command.args([1, 2, NODE_COUNT].map(|seed| SocketAddr::from((node_addr(seed), PORT)).to_string()));
         // With its own process group, the node does not receive a SIGINT from the terminal. This process ends it instead.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -99,6 +106,19 @@ impl NamespaceCluster {
             }
         });
         Ok(())
+    }
+
+    /// Starts a node with a new id and a wall clock that is late by `delay`.
+    pub(crate) fn start_node_with_late_clock(&mut self, node: usize, delay: Duration) -> BoxResult<()> {
+        // With its state file, the process would continue from the time of its predecessor.
+        std::fs::remove_file(self.temp_dir.path().join(node.to_string()))?;
+        // The program `faketime` would start the node as its child, which the signals of this process do not reach.
+        self.processes[node - 1].env = vec![
+            ("LD_PRELOAD", faketime_library()?),
+            ("FAKETIME", format!("-{}", delay.as_secs())),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+        ];
+        self.start_node(node, node_addr(node))
     }
 
     /// Kills the process of a node with SIGKILL.
@@ -124,6 +144,13 @@ impl NamespaceCluster {
         &self.processes[node - 1].node_id
     }
 
+    /// Returns the node that all `observers` see as the leader.
+    pub(crate) fn common_leader(&self, observers: impl Iterator<Item = usize> + Clone) -> Option<usize> {
+        (1..=NODE_COUNT).find(|&leader| {
+            observers.clone().all(|node| self.processes[node - 1].leader_id == self.node_id(leader))
+        })
+    }
+
     pub(crate) fn view(&self, node: usize) -> &MemberView {
         &self.processes[node - 1].view
     }
@@ -139,8 +166,9 @@ impl NamespaceCluster {
     /// Returns whether the ledgers of all these nodes have this status. A ledger only counts as read-only if the quorum is lost.
     pub(crate) fn all_ledgers_are(&self, nodes: RangeInclusive<usize>, expected: NodeEventKind) -> bool {
         let count = nodes.clone().count();
+        let quorum_lost = format!("{:?}", rpcnet_cluster::reason::QUORUM_LOST);
         let matches = |(status, error): &&(NodeEventKind, String)| {
-            *status == expected && (expected == NodeEventKind::LedgerWritable || error.contains("QuorumLost"))
+            *status == expected && (expected == NodeEventKind::LedgerWritable || error.contains(&quorum_lost))
         };
         self.ledger_statuses(nodes).filter(matches).count() == count
     }
@@ -193,6 +221,9 @@ impl NamespaceCluster {
         if event.start_number == process.start_number {
             if event.kind == NodeEventKind::Identified {
                 process.node_id.clone_from(&event.subject);
+            }
+            if event.kind == NodeEventKind::LeaderChanged {
+                process.leader_id.clone_from(&event.subject);
             }
             process.view.handle_event(&event);
             if matches!(

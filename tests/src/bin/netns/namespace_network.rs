@@ -7,10 +7,11 @@
 //! ```
 //!
 //! A link is cut by setting it down on the side of the bridges, so that packets are lost silently. A blackhole route would
-//! report an error to the sender. One direction is blocked by a wrong hardware address of a neighbour. Neither needs a packet
-//! filter.
+//! report an error to the sender. One direction is blocked by a wrong hardware address of a neighbour. A firewall that
+//! rejects packets consists of nftables rules.
 
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 use std::process::Command;
 
 use crate::BoxResult;
@@ -25,8 +26,10 @@ pub(crate) struct NamespaceNetwork {
     nodes: Vec<usize>,
 }
 
-/// Returns an error if this machine does not support network namespaces, veth pairs or bridges.
+/// Returns an error if this machine does not support network namespaces, veth pairs or bridges, or lacks a program.
 pub(crate) fn check_support() -> Result<(), String> {
+    run("nft", &["--version"])?;
+    faketime_library()?;
     let name = format!("rpcnet-try-{}", uuid::Uuid::new_v4().simple());
     run_ip(&["netns", "add", &name])
         .map_err(|error| format!("cannot create a network namespace: {error}"))?;
@@ -109,6 +112,28 @@ impl NamespaceNetwork {
         ])?)
     }
 
+    /// Rejects all packets between `side` and the other hosts, with TCP resets and "port unreachable".
+    ///
+    /// The bridges mark these packets, and the hosts reject marked ones. So one command changes all links at the same time.
+    pub(crate) fn add_firewall(&self, side: &RangeInclusive<usize>) -> BoxResult<()> {
+        // The resets of the other side must pass.
+        let reject = "add table ip split; add chain ip split input { type filter hook input priority 0; }; \
+                      add rule ip split input ip dscp cs1 tcp flags & rst == 0 reject with tcp reset; \
+                      add rule ip split input ip dscp cs1 meta l4proto udp reject";
+        self.nodes.iter().try_for_each(|&node| run_nft(&self.host_namespace(node), reject))?;
+        let side = format!("{}-{}", node_addr(*side.start()), node_addr(*side.end()));
+        let mark = format!(
+            "add table bridge split; add chain bridge split forward {{ type filter hook forward priority 0; }}; \
+             add rule bridge split forward ip saddr {side} ip daddr != {side} ip dscp set cs1; \
+             add rule bridge split forward ip saddr != {side} ip daddr {side} ip dscp set cs1"
+        );
+        run_nft(&self.bridge_namespace(), &mark)
+    }
+
+    pub(crate) fn remove_firewall(&self) -> BoxResult<()> {
+        run_nft(&self.bridge_namespace(), "delete table bridge split")
+    }
+
     /// Returns the command prefix that runs a program on the host of a node.
     pub(crate) fn exec_prefix(&self, node: usize) -> [String; 4] {
         ["ip".into(), "netns".into(), "exec".into(), self.host_namespace(node)]
@@ -139,12 +164,28 @@ pub(crate) fn node_addr(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, node as u8)
 }
 
+/// Returns the path of the library that changes the clock of a process.
+pub(crate) fn faketime_library() -> Result<String, String> {
+    run("faketime", &["-m", "-f", "+0", "printenv", "LD_PRELOAD"])
+}
+
+fn run_nft(namespace: &str, commands: &str) -> BoxResult<()> {
+    Ok(run_ip(&["netns", "exec", namespace, "nft", commands])?)
+}
+
 fn run_ip(args: &[&str]) -> Result<(), String> {
-    let output =
-        Command::new("ip").args(args).output().map_err(|error| format!("cannot run `ip`: {error}"))?;
+    run("ip", args).map(drop)
+}
+
+/// Runs a program and returns its output.
+fn run(program: &str, args: &[&str]) -> Result<String, String> {
+    let output = Command::new(program)
+        .args(args)
+        .output()
+        .map_err(|error| format!("cannot run `{program}`: {error}"))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     let error = String::from_utf8_lossy(&output.stderr);
-    Err(format!("`ip {}` failed: {}", args.join(" "), error.trim()))
+    Err(format!("`{program} {}` failed: {}", args.join(" "), error.trim()))
 }

@@ -1,5 +1,7 @@
 //! The node process. It prints its membership events and ends when its standard input is closed.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use rpcnet_cluster::{ClusterEvent, ClusterMembership, Node};
 use rpcnet_tests::output;
 use tokio::io::AsyncReadExt;
@@ -13,8 +15,14 @@ pub(crate) const NODE_ARG: &str = "--node";
 pub(crate) async fn run(args: &[String]) -> BoxResult<()> {
     let [bind, state, seeds @ ..] = args else { return Err("usage: --node BIND STATE SEEDS…".into()) };
     let node = ClusterMembership::builder().bind_addr(bind).state_file(state).seeds(seeds).allow_plaintext();
+    let node = node.tag("role", "writer").reconcile(|_| async {
+        // An error means that the parent process has ended. This process ends too.
+        let _ = print_event("reconciled");
+    });
     let node = node.join().await?;
     print_event(&format!("id {}", node.local_node_id()))?;
+    print_event(&format!("clock {}", UNIX_EPOCH.elapsed()?.as_secs()))?;
+    tokio::spawn(print_leaders(node.clone()));
     ledger::serve_ledger(&node).await?;
     let mut events = node.subscribe();
     let mut parent = tokio::io::stdin();
@@ -32,6 +40,19 @@ pub(crate) async fn run(args: &[String]) -> BoxResult<()> {
     }
 }
 
+/// Prints each change of the leader. The id is empty while there is none.
+async fn print_leaders(node: ClusterMembership) -> std::io::Result<()> {
+    let mut last = String::new();
+    loop {
+        let leader = node.leader("role=writer").await.map(|leader| leader.id.to_string()).unwrap_or_default();
+        if leader != last {
+            print_event(&format!("leader {leader}"))?;
+        }
+        last = leader;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 fn event_line(event: &ClusterEvent) -> Option<String> {
     let line = |event: &str, node: &Node| Some(format!("{event} {} {}", node.id, node.addr));
     match event {
@@ -42,6 +63,7 @@ fn event_line(event: &ClusterEvent) -> Option<String> {
         ClusterEvent::NodeRecovered(node) => line("recovered", node),
         ClusterEvent::PartitionDetected { .. } => Some("split".to_owned()),
         ClusterEvent::PartitionHealed { .. } => Some("healed".to_owned()),
+        ClusterEvent::MassFailure { .. } => Some("mass-failure".to_owned()),
         _ => None,
     }
 }

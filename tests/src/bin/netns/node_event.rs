@@ -27,6 +27,12 @@ pub(crate) enum NodeEventKind {
     Recovered,
     PartitionDetected,
     PartitionHealed,
+    MassFailure,
+    /// The `reconcile` function has run.
+    Reconciled,
+    LeaderChanged,
+    /// The subject is the wall clock of the process, in seconds since 1970.
+    Clock,
     LedgerWritable,
     /// The ledger rejects writes.
     LedgerReadOnly,
@@ -47,6 +53,10 @@ impl NodeEvent {
             "recovered" => NodeEventKind::Recovered,
             "split" => NodeEventKind::PartitionDetected,
             "healed" => NodeEventKind::PartitionHealed,
+            "mass-failure" => NodeEventKind::MassFailure,
+            "reconciled" => NodeEventKind::Reconciled,
+            "leader" => NodeEventKind::LeaderChanged,
+            "clock" => NodeEventKind::Clock,
             "writes" => NodeEventKind::LedgerWritable,
             "refuses" => NodeEventKind::LedgerReadOnly,
             "unread" => NodeEventKind::LedgerUnreadable,
@@ -75,12 +85,6 @@ struct MemberEntry {
 impl MemberView {
     pub(crate) fn handle_event(&mut self, event: &NodeEvent) {
         match event.kind {
-            NodeEventKind::Identified
-            | NodeEventKind::PartitionDetected
-            | NodeEventKind::PartitionHealed
-            | NodeEventKind::LedgerWritable
-            | NodeEventKind::LedgerReadOnly
-            | NodeEventKind::LedgerUnreadable => {}
             NodeEventKind::Joined | NodeEventKind::Recovered | NodeEventKind::Suspected => {
                 let entry = MemberEntry {
                     addr: event.addr.clone(),
@@ -91,6 +95,7 @@ impl MemberView {
             NodeEventKind::Left | NodeEventKind::Failed => {
                 self.0.remove(&event.subject);
             }
+            _ => {}
         }
     }
 

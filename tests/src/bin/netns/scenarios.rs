@@ -13,15 +13,16 @@ use crate::comparison::{
 use crate::namespace_cluster::{NODE_COUNT, NamespaceCluster};
 use crate::namespace_network::node_addr;
 use crate::node_event::NodeEventKind;
+use crate::quorum_scenarios::{Resume, late_clock, paused_leader, rejecting_firewall};
 
 /// The time after which an expected event counts as missing.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time in which all views must contain the new address of a restarted node.
 const REJOIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// The time before each fault in which the nodes measure the usual response times of their peers.
 const SETTLE_DURATION: Duration = Duration::from_secs(5);
 /// The time in which one half of a split network must lose the quorum.
-const WRITE_REJECTION_TIME_MAX: Duration = Duration::from_secs(10);
+pub(crate) const WRITE_REJECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// The duration of the split after each half has reported the other as failed. Both halves must report the split in this time.
 const SPLIT_DURATION: Duration = Duration::from_secs(10);
 /// The time in which all nodes must accept writes again after the end of a split.
@@ -43,6 +44,11 @@ pub(crate) async fn run_all(cluster: &mut NamespaceCluster, seeds: u64) -> BoxRe
     add(rejoin_at_new_address(cluster).await?)?;
     add(one_way(cluster).await?)?;
     half_split(cluster, seeds).await?.into_iter().try_for_each(&mut add)?;
+    rejecting_firewall(cluster).await?.into_iter().try_for_each(&mut add)?;
+    for resume in [Resume::Connected, Resume::Disconnected] {
+        paused_leader(cluster, resume).await?.into_iter().try_for_each(&mut add)?;
+    }
+    add(late_clock(cluster).await?)?;
     Ok(comparisons)
 }
 
@@ -115,12 +121,7 @@ async fn stall(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<[Compari
             duration_since(resumed_at, converged_at),
             ExpectedValue::Unspecified,
         ),
-        Comparison {
-            scenario: "stall",
-            metric: "failed",
-            measured: MeasuredValue::Violations(failed),
-            expected: ExpectedValue::Unspecified,
-        },
+        expect_none("stall", "failed", failed),
     ])
 }
 
@@ -147,8 +148,7 @@ async fn one_way(cluster: &mut NamespaceCluster) -> BoxResult<Comparison> {
     cluster.collect_events_for(ONE_WAY_DURATION).await;
     let failed = cluster.events.iter().filter(|event| event.kind == NodeEventKind::Failed).count();
     cluster.network.unblock_one_way(2, 9)?;
-    let (measured, expected) = (MeasuredValue::Violations(failed), ExpectedValue::Unspecified);
-    Ok(Comparison { scenario: "one-way", metric: "failed", measured, expected })
+    Ok(expect_none("one-way", "failed", failed))
 }
 
 /// Splits the cluster into halves. The half with the lowest node id keeps the quorum. The other half must reject writes but serve
@@ -194,12 +194,7 @@ async fn half_split(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<[Co
             cluster.all_ledgers_are(1..=NODE_COUNT, NodeEventKind::LedgerWritable)
         })
         .await;
-    let violations = |metric, count| Comparison {
-        scenario: "half-split",
-        metric,
-        measured: MeasuredValue::Violations(count),
-        expected: ExpectedValue::Unspecified,
-    };
+    let violations = |metric, count| expect_none("half-split", metric, count);
     Ok([
         compare_duration(
             "half-split",
@@ -234,7 +229,7 @@ async fn half_split(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<[Co
 }
 
 /// Waits until all views are complete and stay so for [`SETTLE_DURATION`]. Returns the start time of the next fault.
-async fn wait_until_settled(cluster: &mut NamespaceCluster) -> BoxResult<Instant> {
+pub(crate) async fn wait_until_settled(cluster: &mut NamespaceCluster) -> BoxResult<Instant> {
     let converged_at = cluster.wait_until(WAIT_TIMEOUT, NamespaceCluster::is_converged).await;
     converged_at.ok_or("the views of the cluster do not converge")?;
     cluster.collect_events_for(SETTLE_DURATION).await;
@@ -248,15 +243,25 @@ fn is_removed_everywhere(cluster: &NamespaceCluster, id: &str, victim: usize) ->
     (1..=NODE_COUNT).filter(|&node| node != victim).all(|node| !cluster.view(node).contains(id))
 }
 
-fn duration_since(started_at: Instant, at: Option<Instant>) -> Option<Duration> {
+pub(crate) fn duration_since(started_at: Instant, at: Option<Instant>) -> Option<Duration> {
     at.map(|at| at.saturating_duration_since(started_at))
 }
 
-fn compare_duration(
+pub(crate) fn compare_duration(
     scenario: &'static str,
     metric: &'static str,
     elapsed: Option<Duration>,
     expected: ExpectedValue,
 ) -> Comparison {
     Comparison { scenario, metric, measured: MeasuredValue::Elapsed(elapsed), expected }
+}
+
+/// Compares a number of forbidden events with zero.
+pub(crate) fn expect_none(scenario: &'static str, metric: &'static str, count: usize) -> Comparison {
+    Comparison {
+        scenario,
+        metric,
+        measured: MeasuredValue::Violations(count),
+        expected: ExpectedValue::Unspecified,
+    }
 }
