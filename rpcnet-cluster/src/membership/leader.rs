@@ -19,6 +19,8 @@ use super::{Membership, Node, NodeId, NodeState};
 
 /// A node in a minority loses the quorum within this time after it has marked the first member of the other side as failed.
 const VERDICT_CONFIRMED_AFTER: Duration = Duration::from_secs(5);
+/// A peer that still holds the quorum this time after a failure is not in a minority that the failure has caused.
+const PEER_QUORUM_CONFIRMED_AFTER: Duration = Duration::from_secs(10);
 
 impl Membership {
     /// Returns the oldest visible node with the tag `key` and, if given, this value. Nodes that joined or came back within the
@@ -70,6 +72,18 @@ impl Membership {
         let failed = self.table.iter().filter(|(_, member)| member.state() == NodeState::Failed);
         let failed: Vec<_> = failed.map(|(id, _)| id).collect();
         failed.into_iter().for_each(|id| self.record_failure_verdict(now, id));
+    }
+
+    /// Must be called when this node lacks the quorum, but sees the same members as a peer that holds it. The cluster continues
+    /// without the failed members, and this node may later be the only one that can notify them.
+    pub(super) fn adopt_failure_verdicts(&mut self, now: Instant) {
+        let is_confirmed = |at: &Instant| now.saturating_duration_since(*at) >= PEER_QUORUM_CONFIRMED_AFTER;
+        for member in self.table.members_mut().filter(|member| member.state() == NodeState::Failed) {
+            if let Some(decided_at) = member.state_changed_at.filter(is_confirmed) {
+                let incarnation = member.record.status.incarnation;
+                member.observations_mut().failure_verdict = Some(FailureVerdict { incarnation, decided_at });
+            }
+        }
     }
 
     /// Discards the recent failure verdicts. Must be called when this node loses the quorum: it was probably already in the

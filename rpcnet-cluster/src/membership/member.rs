@@ -30,7 +30,7 @@ pub(crate) struct LocalObservations {
     pub(crate) last_heard_at: Option<Instant>,
     /// The member responds to other nodes, but not to this one.
     pub(crate) link_down: bool,
-    /// The last time at which this node saw the member as failed while it held the quorum.
+    /// The last time at which this node saw the member as failed while it or its peers held the quorum.
     pub(crate) failure_verdict: Option<FailureVerdict>,
     pub(crate) suspicion_backoff: SuspicionBackoff,
     pub(crate) replay_window: ReplayWindow,

@@ -59,11 +59,15 @@ impl Membership {
     pub(super) fn record_peer_report(&mut self, now: Instant, envelope: &Envelope) {
         if self.monitors.contains_key(&envelope.from) {
             let Envelope { view_hash, root_hash, in_minority, is_established, .. } = *envelope;
-            self.partition_detector.handle_peer_report(
-                now,
-                envelope.from,
-                PeerReport { view_hash, root_hash, in_minority, is_established },
-            );
+            let report = PeerReport { view_hash, root_hash, in_minority, is_established };
+            let detector = &mut self.partition_detector;
+            detector.handle_peer_report(now, envelope.from, report);
+            if !detector.is_on_quorum_side()
+                && report.is_from_quorum_side()
+                && view_hash == detector.local_side().0
+            {
+                self.adopt_failure_verdicts(now);
+            }
         }
     }
 

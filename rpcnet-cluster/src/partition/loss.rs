@@ -32,7 +32,7 @@ pub(crate) fn classify_loss(baseline: &Baseline, threshold: f64) -> Loss {
     if crashed * 2 > lost {
         return Loss::MassCrash;
     }
-    // An ended process is no evidence of a partition. The loss of the majority is always reported.
+    // An ended process does not indicate a partition. The loss of the majority is always reported.
     if lost * 2 < total && !is_large(lost - crashed, total, threshold) {
         return Loss::BelowThreshold;
     }

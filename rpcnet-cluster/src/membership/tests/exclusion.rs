@@ -251,3 +251,19 @@ fn a_minority_whose_processes_restart_without_reaching_a_seed_does_not_gain_the_
     cluster.run_for(secs(40));
     assert!((0..5).all(|index| holds_quorum(&cluster, index)));
 }
+
+/// Node 1 never holds the quorum, because its own reconciliation does not end. It is the only one that the paused node reaches.
+#[test]
+fn a_node_without_the_quorum_also_reports_that_the_majority_has_continued_without_a_member() {
+    let mut cluster = stable_cluster(5, 1);
+    cluster.pause(0);
+    for _ in 0..30 {
+        cluster.hosts[1].membership.partition_detector.handle_exclusion();
+        cluster.run_for(secs(1));
+    }
+    (2..5).for_each(|index| cluster.silence_host(index));
+    cluster.drop_received_while_paused(0);
+    cluster.resume(0);
+    cluster.run_for(secs(1));
+    assert!(cluster.hosts[0].membership.excluded_in.is_some());
+}
