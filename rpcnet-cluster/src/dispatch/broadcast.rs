@@ -1,12 +1,14 @@
 //! Calls to all workers that match a selector.
 
-use std::{fmt, pin::Pin, time::Duration};
+use std::{collections::BTreeSet, fmt, pin::Pin, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use rpcnet::{CallError, CallOptions, Executed, Reason, Request, Status};
 use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
 
-use super::{resilient_client::ResilientClient, retry::add_clamped};
+use super::{attempt::connect_deadline, resilient_client::ResilientClient, retry::add_clamped};
 use crate::registry::{Selector, SelectorError, Worker};
 
 /// The default of [`Broadcast::concurrency_max`]. With 10 ms per call, a thousand workers take 160 ms.
@@ -51,6 +53,9 @@ impl ResilientClient {
     /// cluster has marked as failed, gets no call and has no result. If each worker must get each message, use a durable log
     /// such as NATS JetStream, Kafka or Redis Streams.
     ///
+    /// `call` runs after the connection is open. If connecting fails, the result is [`Reason::ConnectFailed`]. Workers that lead
+    /// to the same server process count as one, and have one result.
+    ///
     /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
     /// draining ones are not. If no worker matches, the broadcast waits for up to [`ready_timeout`](Self::ready_timeout) and
     /// then returns an empty list.
@@ -75,6 +80,8 @@ impl ResilientClient {
         let matches =
             |worker: &Worker| self.shared.selection.matches(worker) && selector.matches(&worker.tags);
         let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
+        // A lookup that hangs must leave time for the calls to the other workers.
+        let _ = timeout_at(connect_deadline(deadline), self.registry().wait_until_loaded()).await;
         let mut snapshots = self.registry().watch();
         match timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await
         {
@@ -122,37 +129,66 @@ where
     type Output = Vec<(Worker, Result<T, CallError<E>>)>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
-    fn into_future(mut self) -> Self::IntoFuture {
+    fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let deadline = Request::untyped("", "", self.options.clone()).deadline(Instant::now().into_std());
             let deadline = Instant::from_std(deadline.expect("a call without streams has a deadline"));
             let mut workers = self.client.wait_for_workers(&self.selector, deadline).await;
             // Healthy workers first: unresponsive ones can occupy all concurrent calls until the deadline.
             workers.sort_by_cached_key(Worker::is_degraded);
+            let run = BroadcastRun {
+                call: Mutex::new(self.call),
+                options: self.options,
+                deadline,
+                called_processes: Mutex::default(),
+            };
             let (mut running, mut results) = (FuturesUnordered::new(), Vec::with_capacity(workers.len()));
             for worker in workers {
                 if running.len() == self.concurrency_max {
-                    results.extend(running.next().await);
+                    results.extend(running.next().await.flatten());
                 }
-                let remaining = deadline.saturating_duration_since(Instant::now());
-                if remaining.is_zero() {
-                    let error = deadline_error(&worker, Executed::No);
-                    results.push((worker, Err(error)));
-                    continue;
-                }
-                let call = (self.call)(worker.with_options(self.options.clone().timeout(remaining)));
-                running.push(async move {
-                    let result = timeout_at(deadline, call).await;
-                    let result = result.unwrap_or_else(|_| Err(deadline_error(&worker, Executed::Unknown)));
-                    (worker, result)
+                running.push(async {
+                    run.call_worker(&worker).await.transpose().map(move |result| (worker, result))
                 });
             }
             while let Some(result) = running.next().await {
-                results.push(result);
+                results.extend(result);
             }
-            results.sort_by_key(|(worker, _)| worker.id);
+            results.sort_by_key(|(worker, _): &(Worker, _)| worker.id);
             results
         })
+    }
+}
+
+/// The state that the calls of a broadcast share.
+struct BroadcastRun<F> {
+    call: Mutex<F>,
+    options: CallOptions,
+    deadline: Instant,
+    /// A process can have several entries in the registry: two addresses of a static list, or the entry of a stopped member
+    /// whose address it has taken over.
+    called_processes: Mutex<BTreeSet<Uuid>>,
+}
+
+impl<F> BroadcastRun<F> {
+    /// Connects to a worker and runs the closure. Returns `None` if the closure has already started for its process.
+    async fn call_worker<Fut, T, E>(&self, worker: &Worker) -> Result<Option<T>, CallError<E>>
+    where
+        F: FnMut(Worker) -> Fut,
+        Fut: Future<Output = Result<T, CallError<E>>>,
+    {
+        if Instant::now() >= self.deadline {
+            return Err(deadline_error(worker, Executed::No));
+        }
+        let endpoint = worker.endpoint();
+        endpoint.ready(connect_deadline(self.deadline)).await?;
+        if endpoint.connected_process().is_some_and(|id| !self.called_processes.lock().insert(id)) {
+            return Ok(None);
+        }
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        let call = (self.call.lock())(worker.with_options(self.options.clone().timeout(remaining)));
+        let result = timeout_at(self.deadline, call).await;
+        result.unwrap_or_else(|_| Err(deadline_error(worker, Executed::Unknown))).map(Some)
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
@@ -22,6 +23,11 @@ pub(crate) trait EventSource: Send + 'static {
 
     /// Called after the registry has applied all events that were returned so far.
     fn handle_applied(&mut self) {}
+
+    /// Returns a receiver that is true while the first list of nodes is incomplete.
+    fn watch_loading(&self) -> watch::Receiver<bool> {
+        watch::channel(false).1
+    }
 
     /// Reports that this process could not reach a node, so that it is probed.
     fn report_failure(&mut self, node: NodeId);

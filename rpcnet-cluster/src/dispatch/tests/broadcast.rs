@@ -97,12 +97,24 @@ async fn generated_clients_in_a_spawned_broadcast_have_the_options_of_the_client
     let (workers, _, _) = start_ledgers().await;
     let options = CallOptions::new().timeout(ms(700)).metadata(Metadata::default());
     let client = workers.client().with(options.clone());
+    let started_at = Instant::now();
     let task = tokio::spawn(async move {
         let broadcast = client.broadcast("role=worker", |worker| async {
-            assert_eq!(worker.default_options(), options);
+            assert_eq!(worker.default_options(), options.clone().timeout(ms(700) - started_at.elapsed()));
             LedgerClient::new(worker).whoami().await
         });
         broadcast.unwrap().await
     });
     assert_eq!(Vec::from_iter(task.await.unwrap().into_iter().map(|(_, result)| result.unwrap())), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_with_two_entries_in_the_registry_is_called_once() {
+    let workers = TestWorkers::with_workers(1..=2, LoadBalancing::PeakEwma).await;
+    let mut predecessor = node(3, 1);
+    predecessor.rpc_addr = node(2, 1).rpc_addr;
+    workers.membership.send(NodeJoined(predecessor));
+    let_tasks_run().await;
+    assert_eq!(outcomes(workers.client().broadcast("role", work).unwrap().await), [Ok(1), Ok(2)]);
+    assert_eq!(workers.call_count.load(Ordering::Relaxed), 2);
 }

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 use uuid::Uuid;
 
 use super::super::{Instance, source::EventSource};
@@ -35,6 +35,10 @@ pub(super) struct StaticSource {
     lookups: BoundedResolver,
     /// The running lookups. Stored here, so that cancelling [`recv`](EventSource::recv) does not repeat them.
     pending_lookups: JoinSet<ResolveResult>,
+    /// Whether the registry has not yet applied an event that it has received.
+    has_unapplied_events: bool,
+    /// True until the registry has applied the first result for each DNS name.
+    is_loading: watch::Sender<bool>,
 }
 
 impl StaticSource {
@@ -53,6 +57,8 @@ impl StaticSource {
             events: VecDeque::new(),
             lookups: BoundedResolver::new(resolver),
             pending_lookups: JoinSet::new(),
+            has_unapplied_events: false,
+            is_loading: watch::Sender::new(true),
         };
         source.queue_changes();
         source
@@ -128,10 +134,14 @@ impl EventSource for StaticSource {
     async fn recv(&mut self) -> Option<ClusterEvent> {
         loop {
             if let Some(event) = self.events.pop_front() {
+                self.has_unapplied_events = true;
                 return Some(event);
             }
             for name in self.seeds.take_due_names() {
                 self.pending_lookups.spawn(self.lookups.clone().resolve(name));
+            }
+            if self.pending_lookups.is_empty() && !self.has_unapplied_events {
+                self.is_loading.send_replace(false);
             }
             let resolve_at = self.seeds.next_timeout();
             tokio::select! {
@@ -145,6 +155,14 @@ impl EventSource for StaticSource {
                 else => std::future::pending().await,
             }
         }
+    }
+
+    fn handle_applied(&mut self) {
+        self.has_unapplied_events = false;
+    }
+
+    fn watch_loading(&self) -> watch::Receiver<bool> {
+        self.is_loading.subscribe()
     }
 
     /// Resolves the DNS name of an unreachable worker again, because its address may have changed. Other addresses of its

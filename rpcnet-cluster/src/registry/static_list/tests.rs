@@ -211,3 +211,21 @@ async fn workers_that_leave_and_return_repeatedly_stay_usable() {
     assert_eq!(responding_hosts(&client, 200).await, [1, 2]);
     assert!(registry.workers().iter().all(|worker| worker.in_flight() == 0 && worker.is_healthy()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_broadcast_waits_a_limited_time_for_dns_names() {
+    let (network, resolver) = (MemoryNetwork::new(7), TestResolver::default());
+    for host in [1, 2] {
+        start_worker(&network, host).await;
+    }
+    resolver.set_hosts(&[2]);
+    // Connecting and calling take 5 ms.
+    for (name, responses, millis) in [(NAME, 2, 5), ("hangs.example:80", 1, 505)] {
+        let client = ResilientClient::new(start_registry(&network, &["10.0.0.1:80", name], &resolver));
+        let started_at = tokio::time::Instant::now();
+        let broadcast = client.broadcast("role", |worker| async move { worker.call("whoami", "").await });
+        let results = broadcast.unwrap().timeout(Duration::from_secs(1)).await;
+        assert_eq!(results.iter().filter(|(_, result)| result.is_ok()).count(), responses);
+        assert_eq!(started_at.elapsed(), Duration::from_millis(millis));
+    }
+}
