@@ -99,6 +99,16 @@ impl<'t> Reader<'t> {
         }
     }
 
+    /// Skips the whole object if it is invalid. A `Deserialize` can ignore the error, and the rest of the object would then be
+    /// read as part of the outer container.
+    fn read_or_skip_object(&mut self, hint: &Hint) -> Result<Token<'t>, CodecError> {
+        let start = self.cursor;
+        self.read_object(hint).or_else(|error| {
+            self.cursor = start;
+            self.cursor.take_value().and(Err(error))
+        })
+    }
+
     fn read_object(&mut self, hint: &Hint) -> Result<Token<'t>, CodecError> {
         if self.cursor.take_tag(BYTES_TAG) {
             let bytes = BASE64.decode(self.read_tagged_string()?.as_bytes());
@@ -173,7 +183,7 @@ impl<'t> Source<'t> for Reader<'t> {
             (Hint::Option, _) => Ok(self.open(Syntax::Transparent, hint)),
             (Hint::Enum(..), _) if self.cursor.is_at("\"") => Ok(self.open(Syntax::UnitVariant, hint)),
             _ if self.cursor.is_at("\"") => self.read_string(hint),
-            _ if self.cursor.is_at("{") => self.read_object(hint),
+            _ if self.cursor.is_at("{") => self.read_or_skip_object(hint),
             _ if self.cursor.take("[") => Ok(self.open(Syntax::Array, hint)),
             _ if self.cursor.take("true") => Ok(Token::Bool(true)),
             _ if self.cursor.take("false") => Ok(Token::Bool(false)),

@@ -135,3 +135,16 @@ fn long_error_messages_are_truncated() {
         assert!(error.to_string().len() <= CodecError::MESSAGE_BYTES_MAX + '…'.len_utf8());
     }
 }
+
+#[test]
+fn the_rest_of_an_invalid_tagged_object_is_not_read_as_further_values() {
+    fn or_zero<'de, D: serde::Deserializer<'de>>(input: D) -> Result<u8, D::Error> {
+        Ok(u8::deserialize(input).unwrap_or_default())
+    }
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Level(#[serde(deserialize_with = "or_zero")] u8);
+
+    assert_eq!(Codec::Json.decode(br#"[{"$map":1},2]"#), Ok(vec![Level(0), Level(2)]));
+    let levels = Codec::Json.decode(br#"{"guest":{"$bytes":"","user":9},"user":1}"#);
+    assert_eq!(levels, Ok(BTreeMap::from([("guest".to_owned(), Level(0)), ("user".to_owned(), Level(1))])));
+}
