@@ -78,9 +78,21 @@ impl<'s> Comparison<'s> {
                             is_read.map(|is_read| if is_read { Works } else { AllFail });
                         self.add(&at, format!("method renamed from `{old_name}`"), forward, backward);
                     }
+                    self.compare_record_names(&at, [(old_name, old), (new_name, new)]);
                     self.compare_methods(&at, old, new);
                 }
             }
+        }
+    }
+
+    /// Compares the names under which a store has the records of a keyed method.
+    fn compare_record_names(&mut self, at: &str, versions: [(&String, &MethodSchema); 2]) {
+        let [old, new] = versions.map(|(name, method)| method.aliases.first().unwrap_or(name));
+        if old != new && versions.iter().all(|(_, method)| method.idempotency == Idempotency::Keyed) {
+            let description = format!(
+                "records of keyed calls renamed from `{old}` to `{new}`, so a retry can run again; keep `{old}` as the first `alias`"
+            );
+            self.add(at, description, Works, Works).severity = Severity::Warning;
         }
     }
 
@@ -189,6 +201,7 @@ impl<'s> Comparison<'s> {
             ) => {
                 let [old_unknown, new_unknown] =
                     [old_rejects, new_rejects].map(|rejects| if *rejects { AllFail } else { Ignored });
+                self.compare_aliases(at, name, old, new);
                 let (old, new) = (Vec::from_iter(old), Vec::from_iter(new));
                 self.compare_fields(
                     at,
@@ -204,6 +217,26 @@ impl<'s> Comparison<'s> {
             _ => return Some((AllFail, AllFail)),
         }
         None
+    }
+
+    /// Reports each field that has the names of several fields of the other version. serde rejects them as duplicates.
+    fn compare_aliases(&mut self, at: &str, name: &str, old: &[Field], new: &[Field]) {
+        for (written, read, is_forward) in [(old, new, true), (new, old, false)] {
+            for field in read {
+                let is_read =
+                    |other: &&Field| other.name == field.name || field.aliases.contains(&other.name);
+                let sources = Vec::from_iter(written.iter().filter(is_read));
+                let [first, second, ..] = sources[..] else { continue };
+                let always_written = sources.iter().filter(|source| !source.may_be_omitted).count();
+                let effect = if always_written > 1 { AllFail } else { SomeFail };
+                let (forward, backward) = if is_forward { (effect, Works) } else { (Works, effect) };
+                let description = format!(
+                    "fields `{}` and `{}` are both read as `{name}.{}` because of an `alias`",
+                    first.name, second.name, field.name
+                );
+                self.add(at, description, forward, backward);
+            }
+        }
     }
 
     /// Compares two lists of fields. Each comes with the effect of a field that its version does not know.

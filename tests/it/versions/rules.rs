@@ -105,6 +105,22 @@ async fn field_renamed_with_alias() {
 }
 
 #[tokio::test]
+async fn two_fields_merged_with_alias() {
+    messages! { struct New { #[serde(alias = "price")] count: u8 } }
+    assert_rule(ORDERS, &[New { count: 1 }], [AllFail, AllFail]).await;
+}
+
+#[tokio::test]
+async fn field_that_is_omitted_at_its_default_made_required() {
+    messages! {
+        struct Old { #[serde(default, skip_serializing_if = "String::is_empty")] note: String }
+        struct New { note: String }
+    }
+    let old = ["", "gift"].map(|note| Old { note: note.into() });
+    assert_rule(&old, &[New { note: String::new() }], [SomeFail, Works]).await;
+}
+
+#[tokio::test]
 async fn members_reordered_types_renamed_and_bytes_replaced() {
     messages! {
         struct Purchase { price: u8, count: u8 }

@@ -72,3 +72,18 @@ fn the_check_lists_the_types_that_it_cannot_compare() {
         (vec![], vec!["Orders/import request item.payment".to_owned()])
     );
 }
+
+#[test]
+fn removing_the_first_alias_of_a_keyed_method_is_reported() {
+    #[rpc_trait(name = "Bank")]
+    trait Old {
+        #[rpc(alias = "pay")]
+        async fn transfer(&self, request_id: Uuid) -> Result<(), ()>;
+    }
+    #[rpc_trait(name = "Bank")]
+    trait New {
+        async fn transfer(&self, request_id: Uuid) -> Result<(), ()>;
+    }
+    let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>()).to_string();
+    assert!(report.starts_with("warning") && report.contains("keep `pay` as the first `alias`"), "{report}");
+}

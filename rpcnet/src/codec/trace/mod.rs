@@ -190,6 +190,10 @@ impl Trace {
         let mut required = Vec::new();
         loop {
             let (result, run) = self.run(slot, Probe::Fields(&required));
+            if let Ok(sample) = &result {
+                // The other fields have their defaults, which are the values that `skip_serializing_if` usually leaves out.
+                let _ = self.catch_panic(|trace| trace.check_sample(&**sample, &run));
+            }
             let missing = result.err().and_then(|error| error.field_error());
             let missing = fields.iter().position(|field| missing == Some(FieldError::Missing(field.name)));
             let missing =
