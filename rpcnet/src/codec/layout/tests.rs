@@ -170,6 +170,16 @@ fn a_type_that_validates_its_value_keeps_bincode_if_it_accepts_a_sample() {
 }
 
 #[test]
+fn a_type_that_discards_the_sample_value_is_sent_as_json() {
+    fn above_one<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+        Ok(Option::<i64>::deserialize(deserializer)?.filter(|size| *size > 1).map(i64::cast_unsigned))
+    }
+    messages! { struct Batch { #[serde(deserialize_with = "above_one")] size: Option<u64> } }
+    // bincode would deliver 50.
+    assert_sent_as(Json, Batch { size: Some(100) });
+}
+
+#[test]
 fn the_trace_of_a_type_without_an_end_stops() {
     messages! {
         #[serde(transparent)] struct Tree(Vec<(Tree, Tree)>);

@@ -77,7 +77,10 @@ impl Comparison<'_> {
                 written.children.iter().all(|element| element.kind == Kind::Scalar(BYTE))
             }
             (Kind::Tuple, Hint::Tuple(_, len)) => written.children.len() == len,
-            (Kind::Option, Hint::Option) | (Kind::List, Hint::List) | (Kind::Map, Hint::Map) => true,
+            (Kind::Option, Hint::Option) | (Kind::List, Hint::List) | (Kind::Map, Hint::Map) => {
+                // If the `Deserialize` has discarded the content of the sample, it is not known how content is written.
+                !written.children.is_empty() || !path.iter().any(|step| node.children.contains(step))
+            }
             _ => false,
         };
         if !is_same {
