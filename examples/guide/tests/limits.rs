@@ -63,6 +63,7 @@ fn the_chapter_lists_the_defaults() {
         ("connections_max", Server::CONNECTIONS_MAX_DEFAULT.to_string()),
         ("concurrent_calls_max", Server::CONCURRENT_CALLS_MAX_DEFAULT.to_string()),
         ("queued_calls_max", Server::QUEUED_CALLS_MAX_DEFAULT.to_string()),
+        ("request_bytes_max", format!("{} GiB", Server::REQUEST_BYTES_MAX_DEFAULT >> 30)),
         ("shutdown_timeout", format_seconds(Server::SHUTDOWN_TIMEOUT_DEFAULT)),
     ];
     let chapter = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../book/src/operations/limits.md");
