@@ -41,9 +41,10 @@ impl InFlightCall {
         Self { connection, id, is_first_poll: true, done: false }
     }
 
-    /// Sends the client's stream in a new task.
-    pub(super) fn send_items(&self, items: Streaming<Bytes>) {
-        tokio::spawn(OutboundStreamTask::new(Arc::clone(&self.connection), self.id, items));
+    /// Sends the client's stream in a new task. If the server may lack the method, waits first until it has accepted the call.
+    pub(super) fn send_items(&self, items: Streaming<Bytes>, may_lack_method: bool) {
+        let task = OutboundStreamTask::new(Arc::clone(&self.connection), self.id, items);
+        drop(if may_lack_method { tokio::spawn(task.run_if_accepted()) } else { tokio::spawn(task) });
     }
 }
 

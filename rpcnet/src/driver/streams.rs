@@ -138,6 +138,23 @@ impl<C: ConnectionRef> OutboundStreamTask<C> {
         Self { connection, id, source: Some(items), queue: ItemQueue::default(), end: None }
     }
 
+    /// Sends the stream after one round trip. If the server rejects the call, no item is read, so that it can be retried.
+    pub(crate) async fn run_if_accepted(mut self) {
+        let (mut ping, Self { connection, id, .. }) = (None, &mut self);
+        let accepted = std::future::poll_fn(move |cx| {
+            connection.shared().update(|state| match state.connection.await_acceptance(*id, &mut ping) {
+                WriteStatus::Blocked => {
+                    register_waker(&mut state.stream_wakers.writers, *id, cx);
+                    Poll::Pending
+                }
+                status => Poll::Ready(status == WriteStatus::Done),
+            })
+        });
+        if accepted.await {
+            self.await;
+        }
+    }
+
     /// Moves available items from the source to the queue. Returns true if the source may have more items.
     fn fill_queue(&mut self, cx: &mut Context<'_>) -> bool {
         let Self { source: Some(items), queue, end, .. } = self else { return false };

@@ -50,6 +50,9 @@ pub(crate) struct Connection {
     last_call_at: Instant,
     /// The last ping without a reply. Earlier pings need no reply of their own.
     pending_pong: Option<StreamId>,
+    /// The number in the pings of this end, and the highest number in a pong of the peer.
+    pub(super) ping_number: u64,
+    pub(super) pong_number: u64,
     pub(super) outputs: VecDeque<ConnectionOutput>,
     /// Streams whose writers wait until the outbox has room.
     pub(super) parked_writers: Vec<StreamId>,
@@ -102,6 +105,8 @@ impl Connection {
             has_received: false,
             last_call_at: now,
             pending_pong: None,
+            ping_number: 0,
+            pong_number: 0,
             outputs: VecDeque::new(),
             parked_writers: Vec::new(),
             limits,
@@ -419,7 +424,12 @@ impl Connection {
                 self.handle_go_away(id, frame.payload);
                 InboundAction::Nothing
             }
-            FrameKind::Pong | FrameKind::Unknown => InboundAction::Nothing,
+            FrameKind::Pong => {
+                self.pong_number = self.pong_number.max(id.to_bits());
+                self.resume_writers();
+                InboundAction::Nothing
+            }
+            FrameKind::Unknown => InboundAction::Nothing,
         };
         match action {
             InboundAction::Nothing => {}

@@ -23,7 +23,7 @@ impl Connection {
 
     pub(super) fn send_ping(&mut self) {
         trace!("peer is silent: ping sent");
-        self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(0));
+        self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
     }
 
     /// Returns false while a ping is unanswered.

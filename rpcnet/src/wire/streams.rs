@@ -61,6 +61,25 @@ impl Connection {
         WriteStatus::Blocked
     }
 
+    /// Waits until the peer has received the arguments of a call and has not rejected it at once. Sends a ping after the arguments,
+    /// and keeps its number in `ping`.
+    pub(crate) fn await_acceptance(&mut self, id: StreamId, ping: &mut Option<u64>) -> WriteStatus {
+        let status = self.write_items(id, &mut ItemQueue::default());
+        if status != WriteStatus::Done {
+            return status;
+        }
+        let ping = *ping.get_or_insert_with(|| {
+            self.ping_number += 1;
+            self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
+            self.ping_number
+        });
+        if self.pong_number >= ping {
+            return WriteStatus::Done;
+        }
+        self.park_writer(id);
+        WriteStatus::Blocked
+    }
+
     /// Ends the stream that this end sends, as complete or with an error. The end of a response stream also ends its
     /// call.
     pub(crate) fn finish_stream(&mut self, id: StreamId, end: Result<(), Status>) {

@@ -77,3 +77,34 @@ async fn a_worker_gets_no_further_call_to_a_missing_method_until_it_restarts() {
         assert_eq!([ledger.whoami().await.unwrap(), ledger.whoami().await.unwrap()], [2, 2]);
     }
 }
+
+#[rpc_trait]
+trait Uploads {
+    async fn count(&self, header: Vec<u8>, chunks: Streaming<u32>) -> rpcnet::Result<usize>;
+}
+
+struct UploadHandler;
+
+impl Uploads for UploadHandler {
+    async fn count(&self, _header: Vec<u8>, chunks: Streaming<u32>) -> rpcnet::Result<usize> {
+        Ok(futures_util::StreamExt::count(chunks).await)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_to_a_new_method_keeps_its_items_for_the_worker_that_has_it() {
+    // The longer arguments need several frames.
+    for header_len in [0, 100_000] {
+        let workers = TestWorkers::with_workers(1..=2, LoadBalancing::RoundRobin).await;
+        let server = rpcnet::Server::builder().service(UploadsServer::new(UploadHandler));
+        tokio::spawn(
+            server.transport(workers.network.host([10, 0, 0, 3])).bind("10.0.0.3:80").await.unwrap().serve(),
+        );
+        workers.membership.send(NodeJoined(node(3, 1)));
+        let_tasks_run().await;
+        let uploads = UploadsClient::new(workers.client());
+        for _ in 0..3 {
+            assert_eq!(uploads.count(vec![0; header_len], Streaming::iter(0..5)).await.unwrap(), 5);
+        }
+    }
+}

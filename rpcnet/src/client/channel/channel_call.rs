@@ -21,6 +21,7 @@ use super::{
     reconnecting::ReconnectingConnection,
 };
 use crate::{
+    codec::Codec,
     machine_sleep,
     status::{Executed, Reason, Status},
     wire::RetryHead,
@@ -181,7 +182,10 @@ impl ChannelCall<'_> {
         let result = connection.start_call(now, &mut head, &self.request.payload, cx.waker());
         match &result {
             Ok(call) => {
-                self.request.items.take().into_iter().for_each(|items| call.send_items(items));
+                if let Some(items) = self.request.items.take() {
+                    // The arguments are JSON if the server has not announced this version of the method.
+                    call.send_items(items, Codec::of_message(&self.request.payload) == Codec::Json);
+                }
                 // A call on a connection of another runtime may have to be sent again.
                 if !self.is_in_other_runtime {
                     self.request.payload = Bytes::new();
