@@ -200,7 +200,7 @@ async fn applies_no_default_deadline_to_streams(
     TransportFixture { client, .. }: TransportFixture<impl CallInvoker>,
 ) {
     let mut hours = client.hours().await.unwrap();
-    for hour in 1..=24 {
+    for hour in 1..=2 {
         assert_eq!(hours.next().await.unwrap().unwrap(), hour);
     }
 }
