@@ -30,6 +30,15 @@ impl Orders for OrdersHandler {
     }
 }
 
+/// Returns the memory in which the client remembers its request ids.
+fn client_bytes() -> usize {
+    let (before, tracker) = (ALLOCATOR.current_usage(), rpcnet::RequestIdTracker::new());
+    for id in 1..=RECORDS {
+        tracker.record_attempt(std::time::Instant::now(), Uuid::from_u128(id as u128), (), None);
+    }
+    ALLOCATOR.current_usage() - before
+}
+
 #[tokio::test]
 async fn a_record_uses_at_most_a_hundred_bytes_plus_its_response() {
     let orders = OrdersClient::in_process(OrdersHandler);
@@ -37,7 +46,7 @@ async fn a_record_uses_at_most_a_hundred_bytes_plus_its_response() {
     for id in 1..=RECORDS {
         orders.confirm(Uuid::from_u128(id as u128)).await.unwrap();
     }
-    let record_bytes = (ALLOCATOR.current_usage() - before) / RECORDS;
+    let record_bytes = (ALLOCATOR.current_usage() - before - client_bytes()) / RECORDS;
     println!("{record_bytes} bytes per record, including {EMPTY_RESPONSE_BYTES} bytes for the response");
     assert!(record_bytes <= RECORD_BYTES_MAX + EMPTY_RESPONSE_BYTES, "{record_bytes} bytes per record");
     assert!(record_bytes > 40, "{record_bytes} bytes per record are less than its contents");
