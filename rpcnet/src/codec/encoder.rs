@@ -91,7 +91,10 @@ impl<'e> Encoder<'e> {
     /// Appends a value. Lists of bytes and floats are copied in one piece, with the same result as element by element.
     #[inline]
     pub(super) fn put_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
-        if let Ok(bytes) = cast!(value, &Vec<u8>) {
+        // `const`, so that the casts are not compiled for types that cannot be lists.
+        if const { !std::mem::needs_drop::<T>() } {
+            value.serialize(self)
+        } else if let Ok(bytes) = cast!(value, &Vec<u8>) {
             self.open()?.serialize_bytes(bytes)?;
             self.close()
         } else if let Ok(floats) = cast!(value, &Vec<f32>) {
