@@ -3,6 +3,7 @@
 use std::{
     io,
     pin::{Pin, pin},
+    sync::Once,
     task::{Context, Poll, ready},
 };
 
@@ -67,6 +68,9 @@ impl BufferedIo {
         let count = ready!(pin!(self.stream.read_buf(&mut self.read_buffer)).poll(cx))?;
         if count >= self.read_capacity {
             self.read_capacity = (self.read_capacity * 2).min(READ_CAPACITY_MAX);
+            if self.read_capacity == READ_CAPACITY_MAX {
+                raise_trim_threshold();
+            }
         }
         Poll::Ready(Ok(count))
     }
@@ -137,4 +141,13 @@ impl BufferedIo {
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
+}
+
+/// Allocates and frees 2 MiB once, without touching them.
+///
+/// glibc returns free memory to the system as soon as it exceeds twice the largest block that was freed (see `M_MMAP_THRESHOLD` in
+/// `mallopt(3)`). With a lower threshold, each batch of large payloads causes page faults that cost more than their transfer.
+fn raise_trim_threshold() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(2 << 20))));
 }
