@@ -36,7 +36,7 @@ pub(crate) trait EventSource: Send + 'static {
     fn handle_connected(&mut self, _node: NodeId, _process_id: Uuid) {}
 }
 
-/// What the calls of this process have found out about a node.
+/// The state of a node as observed by the calls of this process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NodeReport {
     /// Connecting or a call failed.

@@ -113,7 +113,7 @@ pub(crate) struct ConnectionDriver<H: ConnectionHandler> {
     release_buffers_at: Option<Instant>,
 }
 
-/// How long a connection keeps memory that it no longer needs. A busy connection allocates its buffers again after each period,
+/// The time after which a connection frees its unused memory. A busy connection allocates its buffers again after each period,
 /// which takes less than a millisecond.
 const BUFFER_LIFETIME: Duration = Duration::from_secs(5);
 
