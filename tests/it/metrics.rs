@@ -195,7 +195,10 @@ fn failure_13_every_node_counts_a_partition() {
         for label in ["a", "b", "c", "d", "e"] {
             nodes.push(cluster.node(label).quorum(QuorumRule::Majority).start().await);
         }
-        cluster.converged().await;
+        // A node detects partitions only after it has had a stable view.
+        for node in &nodes {
+            node.membership().quorum().wait_for(|quorum| quorum.held && quorum.total == 5).await.unwrap();
+        }
         let sides: Vec<_> = nodes.iter().collect();
         cluster.partition(&sides[..2], &sides[2..]);
         tokio::time::sleep(Duration::from_secs(30)).await;

@@ -118,7 +118,10 @@ struct ClusterNodes {
 
 impl TestCluster {
     /// Creates an empty cluster. The seed determines the node ids, and which datagrams are lost.
+    ///
+    /// It also seeds the `fastrand` generator of this thread, from which gossip, jitter and load balancing take their random numbers.
     pub fn new(seed: u64) -> Self {
+        fastrand::seed(seed);
         let rng = fastrand::Rng::with_seed(seed);
         let nodes = ClusterNodes { rng, start_count: 0, hosts: BTreeMap::new(), running: BTreeMap::new() };
         Self {
