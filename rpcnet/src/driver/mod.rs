@@ -89,8 +89,8 @@ pub(crate) trait ConnectionHandler: Unpin {
     /// Returns whether the connection can be closed when it is idle.
     fn is_unused(&self) -> bool;
 
-    /// Returns whether received calls are held back until the peer has read more responses.
-    fn is_backpressured(&self) -> bool {
+    /// Returns whether received calls are held back until earlier responses have been written.
+    fn has_held_calls(&self) -> bool {
         false
     }
 
@@ -257,12 +257,14 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         self.release_buffers_at.get_or_insert_with(|| Instant::now() + BUFFER_LIFETIME);
     }
 
-    /// Handles the calls that were held back if the peer has read enough responses.
-    fn resume_inbound(&mut self) {
-        if self.handler.is_backpressured() {
-            let state = self.shared.lock();
-            if state.connection.wants_read() {
-                self.handler.handle_outputs(state);
+    /// Writes, and starts the calls that were held back for as long as the peer reads their responses.
+    fn write_and_resume(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        loop {
+            self.write(cx)?;
+            let state = self.handler.has_held_calls().then(|| self.shared.lock());
+            match state.filter(|state| state.connection.wants_read()) {
+                Some(state) => self.handler.handle_outputs(state),
+                None => return Ok(()),
             }
         }
     }
@@ -372,8 +374,7 @@ impl<H: ConnectionHandler> Future for ConnectionDriver<H> {
         }
         let mut received = 0;
         for _ in 0..READS_PER_POLL {
-            let written = this.write(cx);
-            this.resume_inbound();
+            let written = this.write_and_resume(cx);
             let read = this.read(cx);
             let drained = read.is_none();
             // Read the remaining data before a write error is reported: the peer may have sent the reason for closing

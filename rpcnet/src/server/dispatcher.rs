@@ -335,7 +335,7 @@ fn remove_deadline(request: &mut ReceivedRequest) -> Context {
 /// this method would run again.
 fn not_keyed_error() -> Status {
     let message = "call rejected: it has a request id, but the method is not keyed on the server, and a retry would run again; \
-                   check that both ends use the same trait";
+                   send it without a request id, or add the parameter `request_id` to the server's method";
     Status::new(Reason::RequestIdReused, Executed::No, message)
 }
 
@@ -347,7 +347,7 @@ fn require_request_id(context: &Context) -> Result<Uuid, Status> {
     };
     match context.request_id() {
         None => Err(rejected(
-            "the method is keyed, but the call has no request id; check that both ends use the same trait"
+            "the method is keyed, but the call has no request id; send one, or compare both ends with `rpcnet schema check`"
                 .to_owned(),
         )),
         Some(id) if id.is_nil() || id.is_max() => Err(rejected(format!(
