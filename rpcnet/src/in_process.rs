@@ -14,8 +14,9 @@ use tokio::time::{Instant, Sleep};
 use crate::{
     client::{invoker::CallInvoker, request::Request, request_ids::RequestIdTracker, response::Response},
     context::Context,
+    metrics::CallTimer,
     server::{
-        builder::BindError,
+        bind_error::BindError,
         dispatcher::RequestDispatcher,
         handler::{CallPermits, ReceivedRequest},
         router::Router,
@@ -93,13 +94,16 @@ impl InProcessChannel {
         let Request { payload, items, .. } = request;
         let response = self
             .dispatcher
-            .dispatch(ReceivedRequest {
-                context,
-                payload,
-                responds_in_json: false,
-                items,
-                permits: CallPermits::default(),
-            })?
+            .dispatch(
+                Instant::now(),
+                ReceivedRequest {
+                    context,
+                    payload,
+                    responds_in_json: false,
+                    items,
+                    permits: CallPermits::default(),
+                },
+            )?
             .response();
         let Some(deadline) = deadline else { return response.await };
         let response = tokio::time::timeout_at(deadline, response).await.map_err(|_| {
@@ -127,10 +131,13 @@ impl InProcessChannel {
 }
 
 impl CallInvoker for InProcessChannel {
-    async fn invoke(&self, request: Request) -> Result<Response, Status> {
+    async fn invoke(&self, mut request: Request) -> Result<Response, Status> {
         let (name, options) = (request.name.clone(), (!request.streaming).then(|| request.options.clone()));
         let new_id = request.tracking_id().filter(|id| self.request_ids.first_target(*id).is_none());
-        self.run(request).await.map_err(|status| {
+        let mut timer = CallTimer::start(&mut request, Instant::now());
+        let result = self.run(request).await;
+        timer.finish(result.as_ref());
+        result.map_err(|status| {
             if let (Some(id), Executed::No) = (new_id, status.executed()) {
                 self.request_ids.forget(id);
             }

@@ -72,6 +72,28 @@ impl Code {
         Code::Unauthenticated,
     ];
 
+    /// Returns the name of the code in gRPC and OpenTelemetry, such as `DEADLINE_EXCEEDED`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Code::Cancelled => "CANCELLED",
+            Code::Unknown => "UNKNOWN",
+            Code::InvalidArgument => "INVALID_ARGUMENT",
+            Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+            Code::NotFound => "NOT_FOUND",
+            Code::AlreadyExists => "ALREADY_EXISTS",
+            Code::PermissionDenied => "PERMISSION_DENIED",
+            Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+            Code::FailedPrecondition => "FAILED_PRECONDITION",
+            Code::Aborted => "ABORTED",
+            Code::OutOfRange => "OUT_OF_RANGE",
+            Code::Unimplemented => "UNIMPLEMENTED",
+            Code::Internal => "INTERNAL",
+            Code::Unavailable => "UNAVAILABLE",
+            Code::DataLoss => "DATA_LOSS",
+            Code::Unauthenticated => "UNAUTHENTICATED",
+        }
+    }
+
     /// Returns the code for its number on the wire. A number that a later version added becomes [`Code::Unknown`].
     pub(crate) fn from_wire(number: u8) -> Self {
         Self::ALL.into_iter().find(|code| code.to_wire() == number).unwrap_or(Code::Unknown)
@@ -84,24 +106,7 @@ impl Code {
 
 impl fmt::Display for Code {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Code::Cancelled => "cancelled",
-            Code::Unknown => "unknown",
-            Code::InvalidArgument => "invalid argument",
-            Code::DeadlineExceeded => "deadline exceeded",
-            Code::NotFound => "not found",
-            Code::AlreadyExists => "already exists",
-            Code::PermissionDenied => "permission denied",
-            Code::ResourceExhausted => "resource exhausted",
-            Code::FailedPrecondition => "failed precondition",
-            Code::Aborted => "aborted",
-            Code::OutOfRange => "out of range",
-            Code::Unimplemented => "unimplemented",
-            Code::Internal => "internal",
-            Code::Unavailable => "unavailable",
-            Code::DataLoss => "data loss",
-            Code::Unauthenticated => "unauthenticated",
-        })
+        f.write_str(&self.name().to_ascii_lowercase().replace('_', " "))
     }
 }
 

@@ -19,7 +19,7 @@ use rpcnet_cluster::{
     testkit::{TestCluster, TestNodeBuilder},
 };
 
-/// Runs a scenario in virtual time and returns the metrics that it recorded.
+/// Runs a scenario in virtual time and returns the metrics that are not zero.
 fn recorded_metrics(scenario: impl Future<Output = ()>) -> BTreeMap<String, u64> {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
@@ -29,10 +29,14 @@ fn recorded_metrics(scenario: impl Future<Output = ()>) -> BTreeMap<String, u64>
     let value = |value| match value {
         DebugValue::Counter(value) => value,
         DebugValue::Gauge(value) => value.0 as u64,
-        DebugValue::Histogram(_) => unreachable!("RpcNet has no histograms"),
+        DebugValue::Histogram(_) => unreachable!("the cluster records no histograms"),
     };
     let metrics = snapshotter.snapshot().into_vec();
-    metrics.into_iter().map(|(key, _, _, now)| (metric_name(key.key()), value(now))).collect()
+    metrics
+        .into_iter()
+        .map(|(key, _, _, now)| (metric_name(key.key()), value(now)))
+        .filter(|(_, value)| *value > 0)
+        .collect()
 }
 
 /// Returns the name of a metric with its labels, for example `circuit.changes{worker=a,to=open}`.

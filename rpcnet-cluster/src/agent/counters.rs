@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::membership::{DecodeError, Membership};
 use crate::metrics;
 
-/// The numbers of messages that a node has received and dropped since its start.
+/// The numbers of messages that a node has sent, received and dropped since its start.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -20,6 +20,12 @@ use crate::metrics;
 pub struct Counters {
     /// All received datagrams, including invalid ones.
     pub datagrams_received: u64,
+    /// The size of the received datagrams, without the headers of UDP and IP.
+    pub datagram_bytes_received: u64,
+    /// All sent datagrams.
+    pub datagrams_sent: u64,
+    /// The size of the sent datagrams, without the headers of UDP and IP.
+    pub datagram_bytes_sent: u64,
     /// Received datagrams that could not be decoded, by reason. They were ignored.
     pub datagram_decode_errors: DecodeErrorCounts,
     /// Datagrams that could not be sent, received or encrypted.
@@ -106,6 +112,9 @@ impl DecodeErrorCounts {
 #[derive(Debug, Default)]
 pub(super) struct AtomicCounters {
     pub(super) datagrams_received: AtomicU64,
+    pub(super) datagram_bytes_received: AtomicU64,
+    pub(super) datagrams_sent: AtomicU64,
+    pub(super) datagram_bytes_sent: AtomicU64,
     pub(super) datagram_decode_errors: AtomicDecodeErrorCounts,
     pub(super) datagram_io_errors: AtomicU64,
     pub(super) ports_unreachable: AtomicU64,
@@ -156,6 +165,16 @@ impl AtomicDecodeErrorCounts {
 }
 
 impl AtomicCounters {
+    pub(super) fn record_received(&self, datagram: &[u8]) {
+        increment(&self.datagrams_received);
+        self.datagram_bytes_received.fetch_add(datagram.len() as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn record_sent(&self, datagram: &[u8]) {
+        increment(&self.datagrams_sent);
+        self.datagram_bytes_sent.fetch_add(datagram.len() as u64, Ordering::Relaxed);
+    }
+
     /// Copies the counters that the membership state machine maintains.
     pub(super) fn update_from_membership(&self, membership: &Membership) {
         self.records_rejected_by_limit.store(membership.records_rejected_by_limit(), Ordering::Relaxed);
@@ -170,6 +189,9 @@ impl AtomicCounters {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counters {
             datagrams_received: read(&self.datagrams_received),
+            datagram_bytes_received: read(&self.datagram_bytes_received),
+            datagrams_sent: read(&self.datagrams_sent),
+            datagram_bytes_sent: read(&self.datagram_bytes_sent),
             datagram_decode_errors: self.datagram_decode_errors.snapshot(),
             datagram_io_errors: read(&self.datagram_io_errors),
             ports_unreachable: read(&self.ports_unreachable),

@@ -224,7 +224,7 @@ impl Driver {
         match result {
             Ok((bytes, from)) => {
                 self.receive_future = Arc::clone(&self.datagram_socket).receive();
-                increment(&self.counters.datagrams_received);
+                self.counters.record_received(&bytes);
                 let handled = self.encryption.open_datagram(bytes).and_then(|bytes| {
                     self.membership.handle_datagram(now(), from, &bytes).map_err(DecodeError::from)
                 });
@@ -351,10 +351,9 @@ impl Driver {
     fn handle_output(&mut self, output: MembershipOutput) {
         match output {
             MembershipOutput::SendDatagram { to, bytes } => {
-                let sent = self
-                    .encryption
-                    .seal_datagram(bytes)
-                    .and_then(|bytes| self.datagram_socket.send(to, &bytes));
+                let sent = self.encryption.seal_datagram(bytes).and_then(|bytes| {
+                    self.datagram_socket.send(to, &bytes).map(|()| self.counters.record_sent(&bytes))
+                });
                 if let Err(error) = sent {
                     tracing::debug!(%to, %error, "cannot send datagram");
                     increment(&self.counters.datagram_io_errors);

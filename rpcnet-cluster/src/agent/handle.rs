@@ -145,7 +145,7 @@ impl ClusterMembership {
         let _ = self.send_command(|done| Command::Leave { done }).await;
     }
 
-    /// Returns how much this node has received and dropped since its start.
+    /// Returns how much this node has sent, received and dropped since its start.
     pub fn counters(&self) -> Counters {
         self.inner.counters.snapshot()
     }

@@ -19,6 +19,7 @@ use tokio::{
 use uuid::Uuid;
 
 use super::{
+    CircuitState,
     atomic_breaker_state::AtomicBreakerState,
     breaker::{BreakerCore, BreakerEpoch, BreakerOutcome},
     circuit_breaker::CircuitBreaker,
@@ -200,6 +201,10 @@ impl Endpoint {
     /// worker waits for its next probe.
     pub(crate) fn ejection_reason(&self) -> Option<&'static str> {
         self.state.lock().breaker.ejection_reason()
+    }
+
+    pub(crate) fn circuit_state(&self) -> CircuitState {
+        self.state.lock().breaker.circuit_state()
     }
 
     /// Returns the last failure of the worker.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Executed, Reason, Request, RequestIdTracker, Response, Status,
+    metrics::CallTimer,
 };
 use tokio::time::Instant;
 
@@ -327,14 +328,17 @@ impl ResilientClient {
 
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
         let mut report_builder = ReportBuilder::new(&request);
-        let result = match self.admit_call(&mut request) {
-            Ok(now) => {
+        let now = Instant::now();
+        let mut timer = CallTimer::start(&mut request, now);
+        let result = match self.admit_call(&mut request, now) {
+            Ok(()) => {
                 ResilientCall::new(&self.shared, &mut request, now, &self.policy, Some(&mut report_builder))
                     .run()
                     .await
             }
             Err(status) => Err(status),
         };
+        timer.finish(result.as_ref());
         let report = report_builder.finish(result.as_ref().err());
         (result, report)
     }
@@ -349,14 +353,10 @@ impl ResilientClient {
         result
     }
 
-    /// Adds the options of the client to a call and returns its start time, or rejects it if the client is throttled.
-    fn admit_call(&self, request: &mut Request) -> Result<Instant, Status> {
+    /// Adds the options of this client to a call. Returns an error if the call is throttled.
+    fn admit_call(&self, request: &mut Request, now: Instant) -> Result<(), Status> {
         request.options = std::mem::take(&mut request.options).or(&self.options);
-        let now = Instant::now();
-        if !self.shared.throttle_admits(now) {
-            return Err(throttled_error(request));
-        }
-        Ok(now)
+        if self.shared.throttle_admits(now) { Ok(()) } else { Err(throttled_error(request)) }
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {
@@ -419,8 +419,12 @@ impl CallInvoker for ResilientClient {
                 // Boxed, because most clients have no callback.
                 return Box::pin(self.run_and_report(callback, request)).await;
             }
-            let now = self.admit_call(&mut request)?;
-            ResilientCall::new(&self.shared, &mut request, now, &self.policy, None).run().await
+            let now = Instant::now();
+            let mut timer = CallTimer::start(&mut request, now);
+            self.admit_call(&mut request, now).inspect_err(|status| timer.finish(Err(status)))?;
+            let result = ResilientCall::new(&self.shared, &mut request, now, &self.policy, None).run().await;
+            timer.finish(result.as_ref());
+            result
         }
     }
 

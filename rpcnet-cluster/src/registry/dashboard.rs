@@ -7,7 +7,7 @@ use super::{
     failed_workers::FailedWorker,
     worker::{Worker, utilization},
 };
-use crate::membership::NodeId;
+use crate::{dispatch::CircuitState, membership::NodeId};
 
 /// The maximum number of characters of a label in the table.
 const LABEL_MAX: usize = 32;
@@ -72,6 +72,10 @@ pub struct WorkerHealth {
     pub reason: Option<&'static str>,
     /// The error of the last failed connection or call through this registry, even if the worker has recovered since.
     pub last_error: Option<Arc<str>>,
+    /// The state of the worker's circuit breaker in this registry. `None` for a failed worker.
+    pub circuit: Option<CircuitState>,
+    /// Whether this registry has an open connection to the worker.
+    pub is_connected: bool,
     /// The number of calls in flight through this registry.
     pub in_flight: u32,
     /// The number of concurrent calls that the worker can handle. `None` if it advertises no capacity.
@@ -96,6 +100,8 @@ impl WorkerHealth {
             health,
             reason,
             last_error: worker.endpoint().last_error(),
+            circuit: Some(worker.endpoint().circuit_state()),
+            is_connected: worker.endpoint().channel().is_connected(),
             in_flight: worker.in_flight(),
             capacity: worker.capacity,
             latency: worker.latency(),
@@ -112,6 +118,8 @@ impl WorkerHealth {
             health: Health::Failed,
             reason: None,
             last_error: None,
+            circuit: None,
+            is_connected: false,
             in_flight: 0,
             capacity: worker.node.capacity,
             latency: None,

@@ -45,6 +45,8 @@ pub struct Request {
     /// Whether a [`Channel`](crate::Channel) whose connection has reached a limit waits until the deadline. Default: true. Set it
     /// to false if another server can run the call.
     pub wait_for_capacity: bool,
+    /// Whether the invoker records the call in the [metrics](crate::metrics) of the client. Default: true.
+    pub measure: bool,
     /// Whether the method has a stream as an argument or as the result.
     pub streaming: bool,
     /// The encoded arguments, without the stream.
@@ -75,6 +77,7 @@ impl Request {
             prior_attempt: None,
             hedge: method.hedge,
             wait_for_capacity: true,
+            measure: true,
             streaming: method.kind.is_streaming(),
             payload,
             items: None,
@@ -94,6 +97,7 @@ impl Request {
             prior_attempt: None,
             hedge: false,
             wait_for_capacity: true,
+            measure: true,
             streaming: false,
             payload: payload.into(),
             items: None,

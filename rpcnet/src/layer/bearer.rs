@@ -173,6 +173,38 @@ where
     }
 }
 
+/// The accepted bearer tokens with the names of their callers. It stores only hashes of the tokens.
+pub struct BearerTokens {
+    key: (u64, u64),
+    accepted: Vec<(u128, Identity)>,
+}
+
+impl BearerTokens {
+    /// Takes pairs of a caller's name and its token.
+    pub fn new<'a>(tokens: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TokenError> {
+        let key = Uuid::new_v4().as_u64_pair();
+        let accepted = tokens.into_iter().map(|(caller, token)| {
+            validate_token(token).map(|()| (hash_token(key, token), Identity::new(caller)))
+        });
+        Ok(Self { key, accepted: accepted.collect::<Result<_, _>>()? })
+    }
+
+    /// Returns the caller of an accepted token.
+    pub fn caller(&self, token: &str) -> Option<&Identity> {
+        let hash = hash_token(self.key, token);
+        // Compares with all tokens, so that the time does not depend on which one matches.
+        self.accepted
+            .iter()
+            .fold(None, |found, (accepted, caller)| if *accepted == hash { Some(caller) } else { found })
+    }
+}
+
+impl fmt::Debug for BearerTokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BearerTokens")
+    }
+}
+
 impl AuthorizeLayer {
     /// Creates a layer that accepts only calls with one of these bearer tokens. Each token follows the name of its caller:
     /// `[("shop", "s3cret"), ("billing", "t0ken")]`. Without tokens, all calls are rejected.
@@ -188,18 +220,9 @@ impl AuthorizeLayer {
     ///
     /// Returns an error if a token is empty or contains a character that RFC 6750 does not allow.
     pub fn bearer<'a>(tokens: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TokenError> {
-        let key = Uuid::new_v4().as_u64_pair();
-        let accepted = tokens.into_iter().map(|(caller, token)| {
-            validate_token(token).map(|()| (hash_token(key, token), Identity::new(caller)))
-        });
-        let accepted = accepted.collect::<Result<Vec<_>, _>>()?;
+        let tokens = BearerTokens::new(tokens)?;
         Ok(Self::new(move |request| {
-            let token = bearer_token(request.context().metadata())?;
-            let hash = hash_token(key, token);
-            // Compares with all tokens, so that the time does not depend on which one matches.
-            let caller = accepted
-                .iter()
-                .fold(None, |found, (accepted, caller)| if *accepted == hash { Some(caller) } else { found });
+            let caller = tokens.caller(bearer_token(request.context().metadata())?);
             let caller = caller.ok_or_else(|| {
                 unauthenticated("the bearer token in the metadata `authorization` is not accepted")
             })?;

@@ -77,7 +77,7 @@
 //! return a `Status` that says whether something ran.
 
 mod authorize;
-mod bearer;
+pub(crate) mod bearer;
 mod client_request;
 mod execution_tracker;
 mod invoker_service;

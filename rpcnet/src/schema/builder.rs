@@ -42,6 +42,9 @@ impl Builder {
                 .collect(),
             kind: method.kind,
             idempotency: method.idempotency,
+            timeout_ms: method
+                .timeout
+                .map(|timeout| timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)),
             arguments: self.describe_arguments(layout),
             request_item: method
                 .kind

@@ -56,7 +56,7 @@ pub trait HasSchema {
 }
 
 /// The methods and types of one or more services.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Schema {
     /// The services by name.
@@ -131,6 +131,9 @@ pub struct MethodSchema {
     pub kind: CallKind,
     /// Whether a call can be retried.
     pub idempotency: Idempotency,
+    /// The method's `#[rpc(timeout)]` in milliseconds, rounded up.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout_ms: Option<u64>,
     /// The arguments in order, without the request id and the stream.
     pub arguments: Vec<Field>,
     /// The type of the items of the client's stream.

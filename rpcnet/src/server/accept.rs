@@ -58,6 +58,7 @@ impl AcceptLoop {
     pub(super) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
         let (mut shutdown, mut drain_requested) =
             (std::pin::pin!(shutdown), std::pin::pin!(signal.drain_requested()));
+        let mut local_connections = signal.start_serving();
         let grace = loop {
             let listener = &mut self.listener;
             tokio::select! {
@@ -66,9 +67,11 @@ impl AcceptLoop {
                 () = &mut shutdown => break self.shutdown_timeout,
                 grace = &mut drain_requested => break grace,
                 Some(finished) = self.tasks.join_next_with_id() => self.remove_finished(finished),
+                Some(accepted) = local_connections.recv() => self.handle_accepted(Ok(accepted), &signal).await,
                 accepted = poll_fn(|cx| listener.poll_accept(cx)) => self.handle_accepted(accepted, &signal).await,
             }
         };
+        drop(local_connections);
         signal.start_drain(grace);
         signal.finish(self.drain(grace).await);
     }

@@ -34,6 +34,8 @@ pub(crate) struct Admission {
     concurrent_calls_max: usize,
     queued_calls_max: usize,
     pub(crate) memory: Arc<ServerMemory>,
+    /// Only for [`ServerLoad::connections`].
+    pub(super) connections: AtomicUsize,
     run_permits: Semaphore,
     queued: AtomicUsize,
     shed: AtomicU64,
@@ -76,6 +78,7 @@ impl Admission {
             queued_calls_max,
             memory: ServerMemory::new(request_bytes_max),
             run_permits: Semaphore::new(concurrent_calls_max),
+            connections: AtomicUsize::new(0),
             queued: AtomicUsize::new(0),
             shed: AtomicU64::new(0),
             finished: AtomicU64::new(0),
@@ -202,6 +205,11 @@ impl ServerLoad {
     /// Returns the number of calls that are waiting in the queue.
     pub fn queued(&self) -> usize {
         self.0.queued.load(Relaxed)
+    }
+
+    /// Returns the number of connections.
+    pub fn connections(&self) -> usize {
+        self.0.connections.load(Relaxed)
     }
 
     /// Returns the number of bytes that count towards [`request_bytes_max`](crate::ServerBuilder::request_bytes_max).

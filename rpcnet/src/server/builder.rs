@@ -1,6 +1,6 @@
 //! The public API of the server: its builder, and the bound server.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
@@ -8,6 +8,7 @@ use super::{
     accept::AcceptLoop,
     access::AccessRule,
     admission::ServerLoad,
+    bind_error::BindError,
     drain::{ServerHandle, ShutdownSignal},
     handler::untyped_handler,
     router::{DuplicateMethod, Router},
@@ -82,85 +83,6 @@ pub struct ServerBuilder {
     transport: Arc<dyn Transport>,
 }
 
-/// The error of [`ServerBuilder::bind`], and of the methods that add services and access rules to a [`Server`].
-///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use rpcnet::{BindError, Server};
-///
-/// let first = Server::builder().bind("127.0.0.1:0").await?;
-/// let second = Server::builder().bind(first.local_addr()).await;
-/// match second {
-///     Err(BindError::Listen { address, cause }) => println!("{address}: {cause}"),
-///     other => panic!("the port is in use: {other:?}"),
-/// }
-/// # Ok(()) }
-/// ```
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BindError {
-    /// Two methods have the same id: their names are equal, or the hashes of their names.
-    #[error("cannot register {second}: {}", duplicate_method_hint(first, second))]
-    DuplicateMethod {
-        /// The method that was registered first.
-        first: String,
-        /// The method that was rejected.
-        second: String,
-    },
-    /// An access rule matches no method. Its name is probably misspelled, and the intended method would remain open.
-    #[error("invalid access rule: no method matches `{methods}`; the server has {available}")]
-    NoSuchMethod {
-        /// The methods to which the rule applies.
-        methods: String,
-        /// The methods of the server.
-        available: String,
-    },
-    /// An access rule contains an invalid identity pattern.
-    #[error("invalid access rule for `{methods}`: {cause}")]
-    InvalidCaller {
-        /// The methods to which the rule applies.
-        methods: String,
-        /// The error for the pattern. It is part of the message.
-        cause: InvalidIdentityPattern,
-    },
-    /// The server cannot listen on the address: it is in use, does not belong to this host, or is not permitted.
-    #[error("cannot listen on {address}: {cause}{}", listen_error_hint(address, cause))]
-    Listen {
-        /// The requested address.
-        address: Address,
-        /// The transport's error. It is part of the message.
-        cause: io::Error,
-    },
-}
-
-fn duplicate_method_hint(first: &str, second: &str) -> String {
-    if first == second {
-        "a method with this name is already registered; register the service only once, or rename one of the two services \
-         (`#[rpc_trait(name = \"…\")]`)"
-            .to_owned()
-    } else {
-        format!("its name has the same hash as {first}; rename one of them (`#[rpc(rename = \"…\")]`)")
-    }
-}
-
-fn listen_error_hint(address: &Address, cause: &io::Error) -> &'static str {
-    match cause.kind() {
-        io::ErrorKind::AddrInUse if address.unix_socket_name().is_some() => {
-            "; stop the other process, or use another path"
-        }
-        io::ErrorKind::AddrInUse => {
-            "; stop the other process, or use port 0 to let the system choose a free one"
-        }
-        _ => "",
-    }
-}
-
-impl From<DuplicateMethod> for BindError {
-    fn from(DuplicateMethod { first, second }: DuplicateMethod) -> Self {
-        Self::DuplicateMethod { first, second }
-    }
-}
-
 impl Server {
     /// The default of [`ServerBuilder::connections_max`]. A connection takes a few kilobytes and a file descriptor.
     pub const CONNECTIONS_MAX_DEFAULT: usize = 16_384;
@@ -205,7 +127,7 @@ impl Server {
 
     /// Returns a handle that reads the load of the server and shuts it down while it serves.
     pub fn handle(&self) -> ServerHandle {
-        self.shutdown_signal.handle(self.load())
+        self.shutdown_signal.handle(self.load(), Arc::clone(&self.router.services))
     }
 
     /// Adds a service to the bound server. This is for services that need the server's address, such as one that calls the

@@ -7,7 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, task::JoinSet};
+use tokio::{sync::oneshot, task::JoinSet, time::Instant};
 use uuid::Uuid;
 
 use super::{
@@ -20,7 +20,10 @@ use super::{
 #[cfg(feature = "tower")]
 use crate::layer::{RouterService, ServerRequest, stack::LayeredCall};
 use crate::{
-    client::response::{Response, ResponseKind},
+    client::{
+        request::MethodName,
+        response::{Response, ResponseKind},
+    },
     codec::original_message,
     context::Context,
     descriptor::{Idempotency, MethodLayout},
@@ -28,6 +31,7 @@ use crate::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
         store::StoredResponse,
     },
+    metrics::{self, CallTimer},
     status::{Executed, Reason, Status},
     wire::{Limits, MethodVersions, Reservation, ServerIds},
 };
@@ -105,20 +109,27 @@ impl RequestDispatcher {
 
     /// Starts a call. Returns an error if it is rejected or fails immediately.
     #[inline]
-    pub(crate) fn dispatch(self: &Arc<Self>, request: ReceivedRequest) -> Result<StartedCall, Status> {
+    pub(crate) fn dispatch(
+        self: &Arc<Self>,
+        received_at: Instant,
+        request: ReceivedRequest,
+    ) -> Result<StartedCall, Status> {
         let (method, caller) = (request.context.head().method, request.context.identity());
-        let Some(route) = self.router.find(method) else {
-            return Err(self.router.unknown_method_error(method, caller, self.has_layers()));
+        let route = self.router.find(method);
+        let mut started = match route {
+            None => Err(self.router.unknown_method_error(method, caller, self.has_layers())),
+            Some(route) if let Err(status) = route.check_access(caller) => Err(status),
+            #[cfg(feature = "tower")]
+            Some(route) if self.has_layers() => {
+                StartedCall::poll_if_cheap(route, LayeredCall::new(ServerRequest::new(self, route, request)))
+            }
+            Some(route) => self.dispatch_to_handler(route, request),
         };
-        route.check_access(caller)?;
-        #[cfg(feature = "tower")]
-        if self.layers.is_some() {
-            return StartedCall::poll_if_cheap(
-                route,
-                LayeredCall::new(ServerRequest::new(self, route, request)),
-            );
+        if metrics::is_enabled() {
+            let name = route.map_or(MethodName::Static(metrics::OTHER_METHOD), |route| route.name.clone());
+            measure(&mut started, CallTimer::at_server(method, name, received_at));
         }
-        self.dispatch_to_handler(route, request)
+        started
     }
 
     fn has_layers(&self) -> bool {
@@ -217,6 +228,23 @@ impl RequestDispatcher {
     pub(crate) async fn join_detached(&self) {
         let mut detached = std::mem::take(&mut *self.detached.lock());
         while detached.join_next().await.is_some() {}
+    }
+}
+
+/// Stops the timer when the call has its response.
+#[inline]
+fn measure(started: &mut Result<StartedCall, Status>, mut timer: CallTimer) {
+    match started {
+        Ok(StartedCall::Completed(response)) => timer.finish(Ok(response)),
+        Err(status) => timer.finish(Err(status)),
+        Ok(StartedCall::Pending { response, .. }) => {
+            let call = std::mem::replace(response, Box::pin(std::future::pending()));
+            *response = Box::pin(async move {
+                let result = call.await;
+                timer.finish(result.as_ref());
+                result
+            });
+        }
     }
 }
 
@@ -321,7 +349,7 @@ async fn run_keyed(
 }
 
 fn now() -> std::time::Instant {
-    tokio::time::Instant::now().into_std()
+    Instant::now().into_std()
 }
 
 /// Removes the deadline of a call that continues if its client gives up. Otherwise the calls that its handler makes would inherit

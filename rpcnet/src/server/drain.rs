@@ -1,14 +1,25 @@
-//! Graceful shutdown: a handle requests it and receives the result.
+//! The handle of a server, and the graceful shutdown that it requests.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
 
-use super::admission::ServerLoad;
+use super::{admission::ServerLoad, local_transport::LocalTransport};
+use crate::{
+    client::channel::Channel,
+    schema::{Schema, ServiceLayout},
+    transport::{AcceptedConnection, Identity, Peer},
+};
 
 /// The state that a server shares with its handles.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct DrainChannel {
+    /// Passes connections from this process to the server. Set when it starts to serve.
+    local_connections: OnceLock<mpsc::Sender<AcceptedConnection>>,
     /// The time that accepted calls have to finish. `None` until a shutdown is requested.
     grace: watch::Sender<Option<Duration>>,
     /// The report about the shutdown, or `None` until the server has stopped.
@@ -48,11 +59,18 @@ pub(super) struct ShutdownSignal(Arc<DrainChannel>);
 
 impl ShutdownSignal {
     pub(super) fn new() -> Self {
-        Self(Arc::new(DrainChannel { grace: watch::Sender::new(None), report: watch::Sender::new(None) }))
+        Self(Arc::default())
     }
 
-    pub(super) fn handle(&self, load: ServerLoad) -> ServerHandle {
-        ServerHandle { channel: Arc::clone(&self.0), load }
+    pub(super) fn handle(&self, load: ServerLoad, services: Arc<Mutex<Vec<ServiceLayout>>>) -> ServerHandle {
+        ServerHandle { channel: Arc::clone(&self.0), load, services }
+    }
+
+    /// Reports that the server serves. Returns the connections that its handles open.
+    pub(super) fn start_serving(&self) -> mpsc::Receiver<AcceptedConnection> {
+        let (sender, receiver) = mpsc::channel(1);
+        self.0.local_connections.get_or_init(|| sender);
+        receiver
     }
 
     /// Waits until a handle requests a shutdown. Returns how long accepted calls may continue.
@@ -105,6 +123,7 @@ impl Drop for ShutdownSignal {
 pub struct ServerHandle {
     channel: Arc<DrainChannel>,
     load: ServerLoad,
+    services: Arc<Mutex<Vec<ServiceLayout>>>,
 }
 
 /// The result of a graceful shutdown.
@@ -135,6 +154,30 @@ impl ServerHandle {
     /// Returns the current load of the server.
     pub fn load(&self) -> &ServerLoad {
         &self.load
+    }
+
+    /// Returns whether the server accepts calls: [`serve`](crate::Server::serve) runs, and no shutdown was requested.
+    pub fn is_serving(&self) -> bool {
+        self.channel.local_connections.get().is_some() && self.channel.grace.borrow().is_none()
+    }
+
+    /// Creates the schema of the server's services. It does not change after the server has started to serve.
+    pub fn schema(&self) -> Schema {
+        Schema::from_layouts(&self.services.lock())
+    }
+
+    /// Returns a channel for a gateway in this process that calls the server on behalf of another client. Returns `None` if the
+    /// server does not [serve](Self::is_serving).
+    ///
+    /// The channel has its own connection in memory, to which all limits, layers and access rules apply. The server treats
+    /// `identity` as authenticated.
+    pub fn channel_for(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
+        let server = self.channel.local_connections.get().filter(|_| self.is_serving())?.clone();
+        Some(
+            Channel::builder("this process")
+                .transport(LocalTransport { server, peer, identity })
+                .connect_lazy(),
+        )
     }
 
     /// Shuts the server down gracefully, and waits until it has stopped.
@@ -173,6 +216,11 @@ impl ServerHandle {
     /// ```
     pub async fn drain(&self, grace: Duration) -> DrainReport {
         self.channel.request_drain(grace);
+        self.stopped().await
+    }
+
+    /// Waits until the server has shut down or was dropped.
+    pub async fn stopped(&self) -> DrainReport {
         let mut report = self.channel.report.subscribe();
         // This cannot fail, because this handle holds the sender.
         report

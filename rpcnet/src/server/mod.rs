@@ -3,6 +3,7 @@
 mod accept;
 mod access;
 pub(crate) mod admission;
+pub(crate) mod bind_error;
 pub(crate) mod builder;
 mod connection;
 mod connection_table;
@@ -10,6 +11,7 @@ pub(crate) mod dispatcher;
 pub(crate) mod drain;
 pub(crate) mod execution;
 pub(crate) mod handler;
+mod local_transport;
 pub(crate) mod router;
 pub(crate) mod routes;
 pub(crate) mod settings;

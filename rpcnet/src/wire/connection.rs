@@ -47,7 +47,7 @@ pub(crate) struct Connection {
     draining: bool,
     has_received: bool,
     /// The arrival of the last call of the peer, or the start of the connection.
-    last_call_at: Instant,
+    pub(crate) last_call_at: Instant,
     /// The last ping without a reply. Earlier pings need no reply of their own.
     pending_pong: Option<StreamId>,
     /// The number in the pings of this end, and the highest number in a pong of the peer.

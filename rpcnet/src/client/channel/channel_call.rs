@@ -23,6 +23,7 @@ use super::{
 use crate::{
     codec::Codec,
     machine_sleep,
+    metrics::CallTimer,
     status::{Executed, Reason, Status},
     wire::RetryHead,
 };
@@ -48,6 +49,7 @@ impl CallInvoker for Channel {
     fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
         async move {
             let now = Instant::now();
+            let mut timer = CallTimer::start(&mut request, now);
             request.options = std::mem::take(&mut request.options).or(&self.options);
             let deadline = request.deadline(now.into_std()).map(Instant::from_std);
             // The client's stream can be sent only once.
@@ -67,6 +69,7 @@ impl CallInvoker for Channel {
                 Ok(sent) => sent.await,
                 Err(status) => Err(status),
             };
+            timer.finish(result.as_ref());
             result.map_err(|status| call.handle_failure(now, status))
         }
     }

@@ -17,6 +17,8 @@ pub(super) struct TlsSettings {
     pub(super) server_name: Option<String>,
     pub(super) server_identities: Vec<IdentityPattern>,
     pub(super) allow_anonymous: bool,
+    /// Whether the listener accepts HTTP/1.1 instead of RpcNet's protocol.
+    pub(super) is_https: bool,
     pub(super) allow_development_anywhere: bool,
     pub(super) handshake_timeout: Duration,
     pub(super) handshakes_max: usize,
@@ -44,6 +46,7 @@ impl TlsBuilder {
             server_name: None,
             server_identities: Vec::new(),
             allow_anonymous: false,
+            is_https: false,
             allow_development_anywhere: false,
             handshake_timeout: Duration::from_secs(5),
             handshakes_max: 1024,

@@ -189,7 +189,7 @@ async fn perform_handshake(
             return Err(error::explain(error, peer));
         }
     };
-    let identity = client_identity(&stream, peer)?;
+    let identity = client_identity(&stream, peer, tls)?;
     let subject = certificate::client_subject(stream.get_ref().1.peer_certificates());
     Ok(AcceptedConnection { stream: Box::new(EncryptedStream::new(stream, peer)), peer, identity, subject })
 }
@@ -208,10 +208,14 @@ async fn close_with_linger(mut stream: MonitoredStream) {
     }
 }
 
-fn client_identity(stream: &TlsStream<MonitoredStream>, peer: Peer) -> io::Result<Option<Identity>> {
+fn client_identity(
+    stream: &TlsStream<MonitoredStream>,
+    peer: Peer,
+    tls: &TlsInner,
+) -> io::Result<Option<Identity>> {
     let reject = |reason: String| Err(error::connection_error(io::ErrorKind::PermissionDenied, peer, reason));
     let (_, session) = stream.get_ref();
-    if session.alpn_protocol().is_none() {
+    if session.alpn_protocol().is_none() && !tls.settings.is_https {
         return reject("the client did not request the RpcNet protocol (ALPN)".to_owned());
     }
     certificate::client_identity(session.peer_certificates()).or_else(reject)

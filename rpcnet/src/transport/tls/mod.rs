@@ -166,6 +166,15 @@ impl Tls {
     pub fn identity(&self) -> Option<Identity> {
         self.inner.loaded_config().identity.clone()
     }
+
+    /// Returns a transport with the same certificates for `rpcnet-http`. It also accepts clients without a certificate, such as
+    /// health checks.
+    #[doc(hidden)]
+    pub fn for_https(&self) -> Result<Self, TlsError> {
+        let TlsInner { sources, settings, underlying_transport, .. } = &*self.inner;
+        let settings = TlsSettings { is_https: true, allow_anonymous: true, ..settings.clone() };
+        Self::new(sources.clone(), settings, Arc::clone(underlying_transport), SystemTime::now())
+    }
 }
 
 #[cfg(feature = "aws-lc-rs")]

@@ -1,0 +1,263 @@
+//! Histograms of the durations of calls, for all clients and servers of this process.
+//!
+//! The crate `rpcnet-http` enables them and serves them to Prometheus. To export them in another way, read them yourself:
+//!
+//! ```
+//! use rpcnet::{Channel, Server, metrics::{self, Side}};
+//!
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! metrics::enable();
+//! let server = Server::builder().register("echo", |bytes| async move { Ok(bytes) }).bind("127.0.0.1:0").await?;
+//! let channel = Channel::builder(server.local_addr()).connect_lazy();
+//! tokio::spawn(server.serve());
+//! channel.call("echo", vec![1]).await?;
+//!
+//! let durations = metrics::call_durations(Side::Server);
+//! assert_eq!((&*durations[0].method, durations[0].status_code, durations[0].count()), ("echo", "OK", 1));
+//! # Ok(()) }
+//! ```
+//!
+//! A call with a response stream is measured until its method has returned the stream.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{
+    client::{
+        request::{MethodName, Request},
+        response::{Response, ResponseKind},
+    },
+    descriptor::MethodId,
+    status::{Code, Reason, Status},
+};
+
+/// The inclusive upper bounds of the buckets, in microseconds. A last bucket contains all longer calls.
+pub const BUCKET_BOUNDS_MICROS: [u64; 18] = [
+    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
+    2_500_000, 5_000_000, 10_000_000, 30_000_000,
+];
+
+/// The name under which calls to unknown methods are counted, as in OpenTelemetry's conventions.
+pub const OTHER_METHOD: &str = "_OTHER";
+
+/// The number of histograms of a shard above which further untyped methods count as [`OTHER_METHOD`]. Their names can come from
+/// the users of a gateway.
+const HISTOGRAMS_MAX: usize = 1_024;
+
+/// Threads record into different shards, so that they do not compete for a lock or a cache line.
+const SHARD_COUNT: usize = 16;
+
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+static SHARDS: [Shard; SHARD_COUNT] = [const { Shard(Mutex::new(BTreeMap::new())) }; SHARD_COUNT];
+static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static SHARD: &'static Shard = &SHARDS[NEXT_SHARD.fetch_add(1, Relaxed) % SHARD_COUNT];
+}
+
+/// Starts to measure calls. Each call then takes about 50 ns longer at the client and at the server.
+pub fn enable() {
+    IS_ENABLED.store(true, Relaxed);
+}
+
+#[inline]
+pub(crate) fn is_enabled() -> bool {
+    IS_ENABLED.load(Relaxed)
+}
+
+/// Returns one histogram per method and status code, in this order. They contain all calls since [`enable`], except those to
+/// RpcNet's own methods, whose names start with `rpcnet.`.
+pub fn call_durations(side: Side) -> Vec<CallDurations> {
+    let mut merged = BTreeMap::new();
+    for Shard(histograms) in &SHARDS {
+        for (_, part) in histograms.lock().iter().filter(|(key, _)| key.side == side) {
+            let entry = merged.entry((part.method.to_string(), part.status_code));
+            entry.and_modify(|total: &mut CallDurations| total.add(part)).or_insert_with(|| part.clone());
+        }
+    }
+    merged.into_values().filter(|durations| !durations.method.starts_with("rpcnet.")).collect()
+}
+
+/// Returns the outcome of a call for metrics and traces: `OK`, `APP_ERROR` if the method returned an error, or the
+/// [name](Code::name) of the code.
+pub fn status_code(result: &Result<Response, Status>) -> &'static str {
+    Outcome::of(result.as_ref()).name()
+}
+
+/// The end at which a call is measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    /// From the start of the call until its response, with all retries and hedges. Client layers are not included.
+    Client,
+    /// From the arrival of the call until its response is queued, with the layers and the time in the server's queue.
+    Server,
+}
+
+/// The histogram of the calls to one method with one outcome.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CallDurations {
+    /// The full name, such as `Orders/get`, or [`OTHER_METHOD`].
+    pub method: MethodName,
+    /// The [outcome](status_code). It is `CANCELLED` at a client that dropped the call, and at a server whose client stopped
+    /// waiting.
+    pub status_code: &'static str,
+    /// The number of calls in each [bucket](BUCKET_BOUNDS_MICROS), without those of the lower buckets.
+    pub buckets: [u64; BUCKET_BOUNDS_MICROS.len() + 1],
+    /// The sum of the durations.
+    pub sum: Duration,
+}
+
+impl CallDurations {
+    /// Returns the number of calls.
+    pub fn count(&self) -> u64 {
+        self.buckets.iter().sum()
+    }
+
+    #[inline]
+    fn record(&mut self, duration: Duration) {
+        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+        self.buckets[BUCKET_BOUNDS_MICROS.iter().take_while(|bound| *bound * 1_000 < nanos).count()] += 1;
+        self.sum = self.sum.saturating_add(duration);
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.buckets.iter_mut().zip(other.buckets).for_each(|(own, other)| *own += other);
+        self.sum = self.sum.saturating_add(other.sum);
+    }
+}
+
+/// Measures one call, for implementations of [`CallInvoker`](crate::CallInvoker). Dropping it counts the call as cancelled.
+#[derive(Debug)]
+#[must_use]
+pub struct CallTimer(Option<(Side, MethodId, MethodName, Instant)>);
+
+impl CallTimer {
+    /// Starts to measure a call at the client. Clears [`Request::measure`], so that its attempts do not count as further calls.
+    #[inline]
+    pub fn start(request: &mut Request, now: Instant) -> Self {
+        let is_measured = std::mem::take(&mut request.measure) && is_enabled();
+        Self(is_measured.then(|| (Side::Client, request.method, request.name.clone(), now)))
+    }
+
+    #[inline]
+    pub(crate) fn at_server(method: MethodId, name: MethodName, received_at: Instant) -> Self {
+        Self(Some((Side::Server, method, name, received_at)))
+    }
+
+    /// Records the duration of the call.
+    #[inline]
+    pub fn finish(&mut self, result: Result<&Response, &Status>) {
+        if let Some((side, method, name, started_at)) = &self.0 {
+            let key = Key { method: Some(*method), side: *side, outcome: Outcome::of(result) };
+            let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
+            let duration = started_at.elapsed();
+            SHARD.with(|shard| shard.record(key, (!is_unknown).then_some(name), duration));
+            self.0 = None;
+        }
+    }
+}
+
+impl Drop for CallTimer {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some((side, method, name, started_at)) = &self.0 {
+            let key = Key { method: Some(*method), side: *side, outcome: Outcome::Failed(Code::Cancelled) };
+            SHARD.with(|shard| shard.record(key, Some(name), started_at.elapsed()));
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Ok,
+    AppError,
+    Failed(Code),
+}
+
+impl Outcome {
+    #[inline]
+    fn of(result: Result<&Response, &Status>) -> Self {
+        match result {
+            Ok(response) if response.kind == ResponseKind::Ok => Self::Ok,
+            Ok(_) => Self::AppError,
+            Err(status) => Self::Failed(status.code()),
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "OK",
+            Self::AppError => "APP_ERROR",
+            Self::Failed(code) => code.name(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// `None` for [`OTHER_METHOD`].
+    method: Option<MethodId>,
+    side: Side,
+    outcome: Outcome,
+}
+
+#[derive(Default)]
+#[repr(align(128))]
+struct Shard(Mutex<BTreeMap<Key, CallDurations>>);
+
+impl Shard {
+    /// `name` is `None` for an unknown method.
+    fn record(&self, key: Key, name: Option<&MethodName>, duration: Duration) {
+        let mut histograms = self.0.lock();
+        if let Some(histogram) = histograms.get_mut(&key) {
+            return histogram.record(duration);
+        }
+        let has_room = histograms.len() < HISTOGRAMS_MAX;
+        let (key, method) = match name.filter(|name| has_room || matches!(name, MethodName::Static(_))) {
+            Some(name) => (key, name.clone()),
+            None => (Key { method: None, ..key }, MethodName::Static(OTHER_METHOD)),
+        };
+        let empty =
+            CallDurations { method, status_code: key.outcome.name(), buckets: [0; _], sum: Duration::ZERO };
+        histograms.entry(key).or_insert(empty).record(duration);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(shard: &Shard, name: MethodName, duration: Duration) {
+        let key = Key { method: Some(MethodId::from_name(&name)), side: Side::Client, outcome: Outcome::Ok };
+        shard.record(key, Some(&name), duration);
+    }
+
+    #[test]
+    fn a_bucket_includes_its_upper_bound() {
+        let shard = Shard::default();
+        for nanos in [0, 50_000, 50_001, u64::MAX] {
+            record(&shard, MethodName::Static("Orders/get"), Duration::from_nanos(nanos));
+        }
+        let (_, CallDurations { buckets, .. }) = shard.0.lock().pop_first().unwrap();
+        assert!(matches!(buckets, [2, 1, .., 1]), "{buckets:?}");
+    }
+
+    #[test]
+    fn untyped_names_are_limited_and_do_not_displace_typed_methods() {
+        let shard = Shard::default();
+        for number in 0..HISTOGRAMS_MAX + 7 {
+            record(&shard, MethodName::Owned(number.to_string().into()), Duration::ZERO);
+        }
+        record(&shard, MethodName::Static("Orders/get"), Duration::ZERO);
+        let count =
+            |name| shard.0.lock().values().find(|found| &*found.method == name).map(CallDurations::count);
+        assert_eq!((count(OTHER_METHOD), count("Orders/get")), (Some(7), Some(1)));
+    }
+}

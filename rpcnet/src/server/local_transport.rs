@@ -1,0 +1,36 @@
+//! Connections in memory to a running server of this process.
+
+use std::io;
+
+use tokio::sync::mpsc;
+
+use crate::transport::{
+    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Peer, Transport,
+};
+
+/// The maximum number of unread bytes in each direction: about one frame.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Passes connections to the accept loop of a server, in the name of another client.
+#[derive(Debug)]
+pub(super) struct LocalTransport {
+    pub(super) server: mpsc::Sender<AcceptedConnection>,
+    pub(super) peer: Peer,
+    pub(super) identity: Option<Identity>,
+}
+
+impl Transport for LocalTransport {
+    fn connect<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async {
+            let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+            let accepted =
+                AcceptedConnection::new(Box::new(server), self.peer).with_identity(self.identity.clone());
+            self.server.send(accepted).await.map_err(|_| io::Error::other("the server is shutting down"))?;
+            Ok(Box::new(client) as BoxStream)
+        })
+    }
+
+    fn listen<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+}
