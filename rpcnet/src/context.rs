@@ -277,8 +277,16 @@ impl Context {
     }
 
     /// Returns the trace context that the client sent with the call.
+    ///
+    /// With the feature `otel`, if a layer of the server has created a span in OpenTelemetry, the handler gets the context of this span.
     pub fn trace(&self) -> Option<TraceContext> {
         self.inner.head.trace.as_deref().copied()
+    }
+
+    /// Replaces the trace of a context that was just forked.
+    #[cfg(feature = "otel")]
+    pub(crate) fn set_trace(&mut self, trace: TraceContext) {
+        Arc::get_mut(&mut self.inner).expect("a new fork has no clones").head.trace = Some(Box::new(trace));
     }
 
     /// Returns whether the client has given up: it cancelled the call, its connection broke, or the deadline has passed.
@@ -374,6 +382,8 @@ impl Context {
 
     /// Calls `run` with this context as [`Context::current`].
     pub(crate) fn enter<T>(&self, run: impl FnOnce() -> T) -> T {
+        #[cfg(feature = "otel")]
+        let _trace = self.trace().and_then(crate::otel::continue_trace);
         CURRENT.sync_scope(self.clone(), run)
     }
 }

@@ -70,7 +70,7 @@ fn describe_outcome<T>(result: Result<T, CallError>) -> String {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // `RUST_LOG=rpcnet::layer=debug` prints the spans to standard error.
+    // `RUST_LOG=rpcnet::span=debug,rpcnet::layer=debug` prints the spans to standard error.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
 

@@ -2,9 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::{Code, Executed, Idempotency, Reason, Request, Response, Status};
+use rpcnet::{Code, Executed, Idempotency, Reason, Request, Response, Status, private::CallSpan};
 use tokio::{sync::watch, time::Instant};
-use tracing::Span;
 
 use super::{
     breaker::max_ejection_override,
@@ -34,7 +33,7 @@ pub(super) struct ResilientCall<'a> {
     pub(super) schedule: RetrySchedule,
     pub(super) failed_attempts: FailedAttempts,
     pub(super) streaming: Option<StreamingParts>,
-    pub(super) span: Span,
+    pub(super) span: CallSpan,
     /// The number of attempts started.
     pub(super) attempt_count: u32,
     /// When the first attempt started that ended without a response.
@@ -100,7 +99,7 @@ impl<'a> ResilientCall<'a> {
             .pin_to(first_target);
         shared.budget.lock().deposit(started_at.into_std());
         let failed_attempts = FailedAttempts::default();
-        let span = span::call_span(request);
+        let span = span::call_span(request, Some(deadline.into()));
         Self {
             shared,
             request,
@@ -146,9 +145,9 @@ impl<'a> ResilientCall<'a> {
         }
     }
 
-    fn finish(&self, result: Result<Response, Status>) -> Result<Response, Status> {
-        self.span.record("rpcnet.attempts", self.attempt_count);
-        span::record_result(&self.span, &result);
+    fn finish(&mut self, result: Result<Response, Status>) -> Result<Response, Status> {
+        self.span.span().record("rpcnet.attempts", i64::from(self.attempt_count));
+        self.span.finish(&result);
         result
     }
 

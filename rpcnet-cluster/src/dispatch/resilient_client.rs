@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Executed, Reason, Request, RequestIdTracker, Response, Status,
-    metrics::CallTimer,
+    metrics::CallTimer, private::Destination,
 };
 use tokio::time::Instant;
 
@@ -17,6 +17,7 @@ use super::{
     retry_budget::Budget,
     selection::WorkerSelection,
     settings::{CallPolicy, Resilience},
+    span,
     throttle::Throttle,
 };
 use crate::{
@@ -143,7 +144,7 @@ use crate::{
 /// # Diagnosis
 ///
 /// - The error of a failed call lists its attempts: see [`FailedAttempts`](crate::FailedAttempts).
-/// - Each call has a tracing span at the level `debug`, with a span for each attempt.
+/// - Each call has a tracing span with the target `rpcnet::span` and the level `debug`, with a span for each attempt.
 /// - [`call_with_report`](Self::call_with_report) and [`on_call_report`](Self::on_call_report) return a [`CallReport`], also
 ///   for successful calls.
 #[derive(Debug, Clone)]
@@ -356,7 +357,12 @@ impl ResilientClient {
     /// Adds the options of this client to a call. Returns an error if the call is throttled.
     fn admit_call(&self, request: &mut Request, now: Instant) -> Result<(), Status> {
         request.options = std::mem::take(&mut request.options).or(&self.options);
-        if self.shared.throttle_admits(now) { Ok(()) } else { Err(throttled_error(request)) }
+        if self.shared.throttle_admits(now) {
+            return Ok(());
+        }
+        let status = throttled_error(request);
+        span::call_span(request, None).finish(&Err(status.clone()));
+        Err(status)
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {
@@ -430,5 +436,9 @@ impl CallInvoker for ResilientClient {
 
     fn default_options(&self) -> CallOptions {
         self.options.clone()
+    }
+
+    fn destination(&self) -> Destination {
+        Destination::Cluster
     }
 }

@@ -1,50 +1,29 @@
 //! The tracing spans of a call: one for the call, and one in it for each attempt.
 
-use rpcnet::{Request, Response, ResponseKind, Status};
-use tracing::{Span, field::Empty};
+use rpcnet::{Request, private::CallSpan};
+use tokio::time::Instant;
 
-use super::endpoint::Endpoint;
+use super::{endpoint::Endpoint, resilient_call::ResilientCall};
 
-/// Creates the span of a call. The field names follow OpenTelemetry where it defines them
-/// (<https://opentelemetry.io/docs/specs/semconv/rpc/rpc-spans/>).
-pub(super) fn call_span(request: &Request) -> Span {
-    // A closure, because the macro evaluates its fields only if the span is enabled.
-    let service_and_method = || request.name.rsplit_once('/').unwrap_or(("", &request.name));
-    tracing::debug_span!(
-        "rpc",
-        otel.kind = "client",
-        otel.name = &*request.name,
-        rpc.system = "rpcnet",
-        rpc.service = service_and_method().0,
-        rpc.method = service_and_method().1,
-        rpcnet.attempts = Empty,
-        error.type = Empty,
-    )
+/// Creates the span of a call. Its kind is not `client`, because service graphs expect a server span in each client span.
+pub(super) fn call_span(request: &Request, deadline: Option<Instant>) -> CallSpan {
+    CallSpan::new("internal", &request.name, deadline, || request.options.current_trace())
 }
 
-pub(super) fn attempt_span(call: &Span, endpoint: &Endpoint, number: u32, is_hedge: bool) -> Span {
-    tracing::debug_span!(
-        parent: call,
-        "attempt",
-        otel.kind = "client",
-        server.address = %endpoint.addr().ip(),
-        server.port = endpoint.addr().port(),
-        rpcnet.worker = &**endpoint.label(),
-        rpcnet.attempt = number,
-        rpcnet.is_hedge = is_hedge,
-        error.type = Empty,
-    )
-}
-
-/// Records the error of a call or an attempt. A cancelled attempt records nothing.
-pub(super) fn record_result(span: &Span, result: &Result<Response, Status>) {
-    match result {
-        Ok(Response { kind: ResponseKind::Ok, .. }) => {}
-        Ok(_) => {
-            span.record("error.type", "app error");
+impl ResilientCall<'_> {
+    /// Creates the span of the attempt that starts now.
+    pub(super) fn attempt_span(&self, endpoint: &Endpoint, deadline: Instant, is_hedge: bool) -> CallSpan {
+        let _entered = self.span.span().enter();
+        let parent = || self.span.trace().or_else(|| self.request.options.current_trace());
+        let attempt = CallSpan::new("client", &self.request.name, Some(deadline), parent);
+        if attempt.is_enabled() {
+            attempt.record_server(&endpoint.addr().into());
+            attempt
+                .span()
+                .record("rpcnet.worker", &**endpoint.label())
+                .record("rpcnet.attempt", i64::from(self.attempt_count))
+                .record("rpcnet.is_hedge", is_hedge);
         }
-        Err(status) => {
-            span.record("error.type", tracing::field::display(status.code()));
-        }
+        attempt
     }
 }

@@ -1,7 +1,7 @@
 //! The interface between a generated client and the channel that sends its calls.
 
 use super::{options::CallOptions, request::Request, response::Response};
-use crate::status::Status;
+use crate::{span::Destination, status::Status};
 
 /// Sends encoded calls and returns their responses.
 ///
@@ -45,5 +45,11 @@ pub trait CallInvoker: Clone + Send + Sync + 'static {
     /// Returns the options that apply where a call sets none. Layers need them to compute the deadline of a call.
     fn default_options(&self) -> CallOptions {
         CallOptions::new()
+    }
+
+    /// Returns where the calls go, for the spans of `TraceLayer`. Not part of the API.
+    #[doc(hidden)]
+    fn destination(&self) -> Destination {
+        Destination::Unknown
     }
 }

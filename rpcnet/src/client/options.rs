@@ -91,8 +91,8 @@ impl CallOptions {
         self
     }
 
-    /// Sets the trace that the call belongs to. Default: the trace of the call whose handler makes this call, if there is
-    /// one.
+    /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call
+    /// whose handler makes this call, if there is one.
     #[must_use]
     pub fn trace(mut self, trace: TraceContext) -> Self {
         self.extra_mut().trace = Some(trace);
@@ -155,9 +155,12 @@ impl CallOptions {
         status.with_message(message)
     }
 
-    /// Returns the trace of a call that starts now: its own, or the one of the call whose handler makes it.
+    /// Returns the trace of a call that starts now: its own, or the [default](Self::trace).
     pub fn current_trace(&self) -> Option<TraceContext> {
-        self.extra(|extra| extra.trace).or_else(|| Context::current()?.trace())
+        let trace = self.extra(|extra| extra.trace);
+        #[cfg(feature = "otel")]
+        let trace = trace.or_else(crate::otel::current_trace);
+        trace.or_else(|| Context::current()?.trace())
     }
 
     /// Returns the timeout, if one is set.

@@ -6,6 +6,7 @@ use super::execution_tracker::ExecutionTracker;
 use crate::{
     client::{options::CallOptions, request::Request},
     metadata::Metadata,
+    span::Destination,
 };
 
 /// A call that passes through the layers of a client.
@@ -16,18 +17,19 @@ use crate::{
 pub struct ClientRequest {
     request: Request,
     deadline: Option<Instant>,
+    pub(super) destination: Destination,
     pub(super) tracker: ExecutionTracker,
 }
 
 impl ClientRequest {
     /// Determines the deadline and the trace of the call. Both can come from the context of the current task, and a layer may
     /// move the call to another task.
-    pub(super) fn new(mut request: Request, defaults: &CallOptions) -> Self {
+    pub(super) fn new(mut request: Request, defaults: &CallOptions, destination: Destination) -> Self {
         request.options = request.options.or(defaults);
         request.options.set_trace(request.options.current_trace());
         let deadline = request.deadline(Instant::now().into_std()).map(Instant::from_std);
         let tracker = ExecutionTracker::new(Some(request.name.clone()));
-        Self { request, deadline, tracker }
+        Self { request, deadline, destination, tracker }
     }
 
     /// Returns the encoded call.
@@ -56,7 +58,12 @@ impl ClientRequest {
     /// Before a retry, check [`Request::idempotency`] and [`Status::executed`](crate::Status::executed).
     pub fn try_clone(&self) -> Option<Self> {
         let request = self.request.items.is_none().then(|| self.request.clone_without_items())?;
-        Some(Self { request, deadline: self.deadline, tracker: self.tracker.clone() })
+        Some(Self {
+            request,
+            deadline: self.deadline,
+            destination: self.destination.clone(),
+            tracker: self.tracker.clone(),
+        })
     }
 
     /// Returns the parts of the call, with the remaining time as its timeout.

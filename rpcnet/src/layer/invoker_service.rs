@@ -7,6 +7,7 @@ use tower::{Layer, Service};
 use super::{BoxError, ClientRequest, ResponseFuture, execution_tracker::ExecutionTracker};
 use crate::{
     client::{invoker::CallInvoker, options::CallOptions, request::Request, response::Response},
+    span::Destination,
     status::{Reason, Status},
 };
 
@@ -30,8 +31,12 @@ pub trait CallInvokerExt: CallInvoker {
         L: Layer<InvokerService<Self>>,
         L::Service: Service<ClientRequest, Response = Response>,
     {
-        let default_options = self.default_options();
-        LayeredInvoker { service: layer.layer(InvokerService { invoker: self }), default_options }
+        let (default_options, destination) = (self.default_options(), self.destination());
+        LayeredInvoker {
+            service: layer.layer(InvokerService { invoker: self }),
+            default_options,
+            destination,
+        }
     }
 }
 
@@ -69,6 +74,7 @@ pub struct LayeredInvoker<S> {
     service: S,
     /// The default options of the invoker inside the layers.
     default_options: CallOptions,
+    destination: Destination,
 }
 
 /// Waits until the service is ready, and calls it.
@@ -101,7 +107,7 @@ where
     S::Future: Send,
 {
     async fn invoke(&self, request: Request) -> Result<Response, Status> {
-        let request = ClientRequest::new(request, &self.default_options);
+        let request = ClientRequest::new(request, &self.default_options, self.destination());
         let (tracker, deadline) = (request.tracker.clone(), request.deadline());
         let response = ready_and_call(self.service.clone(), request, &tracker);
         let result = match deadline {
@@ -115,5 +121,9 @@ where
 
     fn default_options(&self) -> CallOptions {
         self.default_options.clone()
+    }
+
+    fn destination(&self) -> Destination {
+        self.destination.clone()
     }
 }

@@ -104,6 +104,11 @@ impl ServerRequest {
         let Self { dispatcher, route, mut request, tracker } = self;
         // A layer can cancel the handler and continue, for example after its own timeout.
         request.context = request.context.fork(request.context.deadline());
+        // The response stream and the tasks of the handler run outside the span of the layers, but it is still their parent.
+        #[cfg(feature = "otel")]
+        if let Some(trace) = crate::otel::current_trace() {
+            request.context.set_trace(trace);
+        }
         tracker.track(async { dispatcher.dispatch_to_handler(&route, request)?.response().await }).await
     }
 }

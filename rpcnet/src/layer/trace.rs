@@ -3,29 +3,38 @@
 use std::task::{Context, Poll};
 
 use tower::{Layer, Service};
-use tracing::{Instrument, Span, field::Empty};
+use tracing::Instrument;
 
 use super::{BoxError, ClientRequest, ResponseFuture, ServerRequest, execution_tracker::ExecutionTracker};
 use crate::{
-    client::response::{Response, ResponseKind},
-    status::{Code, Executed, Status},
+    client::response::Response,
+    span::{CallSpan, Destination},
+    status::Status,
 };
 
-/// Creates a `tracing` span for each call of a client or a server. The span has the name `call` and the level debug.
+/// Creates a `tracing` span for each call of a client or a server, with the target `rpcnet::span` and the level debug.
+///
+/// With the feature `otel` and a subscriber of `tracing-opentelemetry` 0.34, the span of a server is the child of the span of
+/// its client. The page "Tracing" of the book shows the setup.
 ///
 /// | field | value |
 /// |---|---|
 /// | `otel.kind` | `client` or `server` |
-/// | `rpc.system` | `rpcnet` |
-/// | `rpc.service`, `rpc.method` | the two parts of the method's name. The service of an untyped method is empty |
-/// | `peer` | at a server: the address of the client, if the transport has addresses |
-/// | `trace` | the trace of the call as a `traceparent`, if it has one |
-/// | `code` | `ok`, `app error` if the method returned an error, or the [`Code`] of another failure |
-/// | `executed` | whether the method ran: `yes`, `no` or `unknown` |
-/// | `latency_us` | the time from the first layer to the response, in microseconds |
+/// | `otel.name`, `rpc.method` | the name of the method, such as `Orders/count` |
+/// | `rpc.system.name` | `rpcnet` |
+/// | `rpc.status_code` | `OK`, `APP_ERROR` if the method returned an error, or the [name](crate::Code::name) of another code |
+/// | `error.type`, `otel.status_description` | the code and the message of a failed call |
+/// | `server.address`, `server.port` | at a client: the address of the server |
+/// | `network.peer.address`, `network.peer.port` | at a server: the address of the client, if the transport has addresses |
+/// | `rpcnet.executed` | whether the method ran: `yes`, `no` or `unknown` |
+/// | `rpcnet.latency_us` | the time from the first layer to the response, in microseconds |
+/// | `trace_id` | the id of the trace, if the call has one |
 ///
-/// The inner layers and the handler run inside the span. An event at the level debug marks the end of the call. The span of a
-/// streaming method ends with the response, before the stream ends. A call that is dropped has the code `cancelled`.
+/// The inner layers and the handler run inside the span. An event with the target `rpcnet::layer::trace` and the level debug
+/// marks the end of the call. The span of a streaming method ends with the response, before the stream ends. A call that is
+/// dropped before its deadline has the code `CANCELLED`.
+///
+/// Around a `ResilientClient`, which creates its own spans, the layer adds none.
 ///
 /// As the outermost layer, it records the result that the caller gets. Further inside, it records the result before the outer
 /// layers change it.
@@ -63,32 +72,14 @@ impl TraceableRequest for ServerRequest {}
 mod sealed {
     //! The private methods of [`TraceableRequest`](super::TraceableRequest).
 
-    use super::{ExecutionTracker, Span};
+    use super::{CallSpan, ExecutionTracker};
 
     pub trait Sealed {
         fn tracker(&self) -> &ExecutionTracker;
 
-        fn new_span(&self) -> Span;
+        /// Returns `None` if the call needs no span.
+        fn new_span(&mut self) -> Option<CallSpan>;
     }
-}
-
-/// Creates the span of a call. A macro, because the names of the fields must be literals.
-macro_rules! call_span {
-    ($kind:literal, $method:expr) => {{
-        let (service, method) = $method.split_once('/').unwrap_or(("", $method));
-        tracing::debug_span!(
-            "call",
-            otel.kind = $kind,
-            rpc.system = "rpcnet",
-            rpc.service = service,
-            rpc.method = method,
-            peer = Empty,
-            trace = Empty,
-            code = Empty,
-            executed = Empty,
-            latency_us = Empty,
-        )
-    }};
 }
 
 impl sealed::Sealed for ClientRequest {
@@ -96,12 +87,20 @@ impl sealed::Sealed for ClientRequest {
         &self.tracker
     }
 
-    fn new_span(&self) -> Span {
-        let span = call_span!("client", &*self.request().name);
-        if let Some(trace) = self.request().options.get_trace() {
-            span.record("trace", tracing::field::display(trace));
+    fn new_span(&mut self) -> Option<CallSpan> {
+        if matches!(self.destination, Destination::Cluster) {
+            return None;
         }
-        span
+        let parent = self.request().options.get_trace();
+        let call = CallSpan::new("client", &self.request().name, self.deadline(), || parent);
+        if !call.is_enabled() {
+            return None;
+        }
+        if let Destination::Server(address) = &self.destination {
+            call.record_server(address);
+        }
+        self.request_mut().options.set_trace(call.trace().or(parent));
+        Some(call)
     }
 }
 
@@ -110,15 +109,19 @@ impl sealed::Sealed for ServerRequest {
         &self.tracker
     }
 
-    fn new_span(&self) -> Span {
-        let span = call_span!("server", self.method());
-        if let Some(peer) = self.context().peer() {
-            span.record("peer", tracing::field::display(peer));
+    fn new_span(&mut self) -> Option<CallSpan> {
+        let context = self.context();
+        let call =
+            CallSpan::new("server", self.method(), context.deadline().map(Into::into), || context.trace());
+        if !call.is_enabled() {
+            return None;
         }
-        if let Some(trace) = self.context().trace() {
-            span.record("trace", tracing::field::display(trace));
+        if let Some(peer) = context.peer() {
+            call.span()
+                .record("network.peer.address", tracing::field::display(peer.ip()))
+                .record("network.peer.port", i64::from(peer.port()));
         }
-        span
+        Some(call)
     }
 }
 
@@ -143,52 +146,35 @@ where
         self.inner.poll_ready(cx).map_err(|error| ExecutionTracker::new(None).status_from_error(error))
     }
 
-    fn call(&mut self, request: R) -> ResponseFuture {
-        let (tracker, span) = (request.tracker().clone(), request.new_span());
-        let mut outcome = SpanOutcome { span: span.clone(), tracker, finished: false };
+    fn call(&mut self, mut request: R) -> ResponseFuture {
+        let tracker = request.tracker().clone();
+        let Some(call) = request.new_span() else {
+            let response = self.inner.call(request);
+            return Box::pin(async move { response.await.map_err(|error| tracker.status_from_error(error)) });
+        };
+        let span = call.span().clone();
+        let mut outcome = SpanOutcome { call, tracker };
         let response = span.in_scope(|| self.inner.call(request));
         let traced = async move {
             let result = response.await.map_err(|error| outcome.tracker.status_from_error(error));
-            outcome.record(&result);
+            outcome.call.finish(&result);
             result
         };
         Box::pin(traced.instrument(span))
     }
 }
 
-/// Records the result of a call in its span, also if the call is dropped.
+/// Records the end of a call in its span, also if the call is dropped.
 struct SpanOutcome {
-    span: Span,
+    call: CallSpan,
     tracker: ExecutionTracker,
-    finished: bool,
-}
-
-impl SpanOutcome {
-    fn record(&mut self, result: &Result<Response, Status>) {
-        match result {
-            Ok(Response { kind: ResponseKind::Ok, .. }) => self.finish("ok", Executed::Yes),
-            Ok(_) => self.finish("app error", Executed::Yes),
-            Err(status) => self.finish(&status.code().to_string(), status.executed()),
-        }
-    }
-
-    fn finish(&mut self, code: &str, executed: Executed) {
-        self.finished = true;
-        let executed = match executed {
-            Executed::Yes => "yes",
-            Executed::No => "no",
-            Executed::Unknown => "unknown",
-        };
-        let latency = u64::try_from(self.tracker.started_at().elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.span.record("code", code).record("executed", executed).record("latency_us", latency);
-        tracing::debug!(parent: &self.span, "call finished");
-    }
 }
 
 impl Drop for SpanOutcome {
     fn drop(&mut self) {
-        if !self.finished {
-            self.finish(&Code::Cancelled.to_string(), self.tracker.executed());
-        }
+        self.call.finish_dropped(self.tracker.executed());
+        let latency = i64::try_from(self.tracker.started_at().elapsed().as_micros()).unwrap_or(i64::MAX);
+        self.call.span().record("rpcnet.latency_us", latency);
+        tracing::debug!(parent: self.call.span(), "call finished");
     }
 }

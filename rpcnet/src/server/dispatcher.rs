@@ -8,6 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::JoinSet, time::Instant};
+use tracing::Instrument;
 use uuid::Uuid;
 
 use super::{
@@ -219,7 +220,7 @@ impl RequestDispatcher {
             let mut detached = self.detached.lock();
             // Removes finished tasks.
             while detached.try_join_next().is_some() {}
-            detached.spawn(async move { drop(sender.send(call.await)) });
+            detached.spawn(async move { drop(sender.send(call.await)) }.in_current_span());
         }
         Ok(started)
     }

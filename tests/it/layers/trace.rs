@@ -36,7 +36,7 @@ impl Visit for FieldWriter<'_> {
 
 impl Subscriber for SpanRecorder {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_span() && metadata.target() == "rpcnet::layer::trace"
+        metadata.is_span() && metadata.target() == "rpcnet::span"
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
@@ -61,10 +61,10 @@ impl Subscriber for SpanRecorder {
 }
 
 impl SpanRecorder {
-    /// Returns the fields of the last span of this kind, without those that all spans share.
+    /// Returns the fields of the last span of this kind, without the kind.
     fn last_span(&self, kind: &str) -> String {
         let spans = self.spans.lock().unwrap();
-        let prefix = format!("otel.kind=\"{kind}\" rpc.system=\"rpcnet\" rpc.service=\"Bench\" ");
+        let prefix = format!("otel.kind=\"{kind}\" ");
         let span = spans.iter().rfind(|span| span.starts_with(&prefix)).expect("no such span");
         span[prefix.len()..].trim_end().to_owned()
     }
@@ -80,28 +80,35 @@ async fn records_the_outcome_of_each_call_in_its_span() {
 
     bench.echo("x".into()).await.unwrap();
     let client = spans.last_span("client");
-    assert!(client.starts_with(r#"rpc.method="echo" code="ok" executed="yes" latency_us="#), "{client}");
+    let method = r#"otel.name="Bench/echo" rpc.system.name="rpcnet" rpc.method="Bench/echo""#;
+    let ok = r#"rpc.status_code="OK" rpcnet.executed="yes" rpcnet.latency_us="#;
+    assert!(client.starts_with(&format!(r#"{method} server.address="10.0.0.1" server.port="#)), "{client}");
+    assert!(client.contains(ok), "{client}");
     let server = spans.last_span("server");
-    assert!(server.starts_with(r#"rpc.method="echo" peer=10.0.0.2:"#), "{server}");
-    assert!(server.ends_with(r#"code="ok" executed="yes" latency_us=0"#), "{server}");
+    assert!(server.starts_with(&format!("{method} network.peer.address=10.0.0.2 ")), "{server}");
+    assert!(server.ends_with(&format!("{ok}0")), "{server}");
 
     bench.refuse("x".into()).await.unwrap_err();
-    assert!(spans.last_span("client").contains(r#"code="app error" executed="yes""#));
+    assert!(spans.last_span("client").contains(r#"rpc.status_code="APP_ERROR" rpcnet.executed="yes""#));
 
     bench.slow_echo("x".into()).await.unwrap_err();
     let server = spans.last_span("server");
-    assert!(server.contains(r#"code="deadline exceeded" executed="unknown" latency_us=50"#), "{server}");
+    assert!(server.contains(r#"rpc.status_code="DEADLINE_EXCEEDED" rpcnet.executed="unknown""#), "{server}");
+    assert!(server.contains("rpcnet.latency_us=50"), "{server}");
 
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let traced = bench.with(CallOptions::new().trace(trace.parse().unwrap()));
     traced.echo("x".into()).await.unwrap();
     for end in ["client", "server"] {
-        assert!(spans.last_span(end).contains(&format!(r#"trace={trace} "#)), "{end}");
+        assert!(spans.last_span(end).contains("trace_id=4bf92f3577b34da6a3ce929d0e0e4736 "), "{end}");
     }
 
     start_waiting_call(&test_server, &bench).await.abort();
     wait_for_delivery().await;
     for end in ["client", "server"] {
-        assert!(spans.last_span(end).contains(r#"code="cancelled" executed="unknown""#), "{end}");
+        assert!(
+            spans.last_span(end).contains(r#"rpc.status_code="CANCELLED" rpcnet.executed="unknown""#),
+            "{end}"
+        );
     }
 }

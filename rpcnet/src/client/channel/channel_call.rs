@@ -24,6 +24,7 @@ use crate::{
     codec::Codec,
     machine_sleep,
     metrics::CallTimer,
+    span::Destination,
     status::{Executed, Reason, Status},
     wire::RetryHead,
 };
@@ -76,6 +77,10 @@ impl CallInvoker for Channel {
 
     fn default_options(&self) -> CallOptions {
         self.options.clone()
+    }
+
+    fn destination(&self) -> Destination {
+        Destination::Server(self.address().clone().into())
     }
 }
 

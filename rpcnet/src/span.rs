@@ -1,0 +1,189 @@
+//! The tracing span of a call, for `TraceLayer` and `rpcnet-cluster`.
+//!
+//! The fields follow <https://opentelemetry.io/docs/specs/semconv/rpc/rpc-spans/>. The path of this module is the target of
+//! the spans, which applications name in their filters.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use tracing::{Span, field::Empty};
+
+use crate::{
+    client::response::{Response, ResponseKind},
+    metrics::status_code,
+    status::{Code, Executed, Status},
+    trace::TraceContext,
+    transport::Address,
+};
+
+/// The destination of the calls of an invoker.
+#[derive(Debug, Clone)]
+pub enum Destination {
+    /// The invoker has no address.
+    Unknown,
+    /// One server.
+    Server(Arc<Address>),
+    /// The workers of a cluster. The invoker creates the spans itself, with one for each attempt.
+    Cluster,
+}
+
+/// The span of a call or of an attempt. If it is dropped without a result, it records a cancellation or a missed deadline.
+#[derive(Debug)]
+pub struct CallSpan {
+    span: Span,
+    deadline: Option<Instant>,
+    is_finished: bool,
+}
+
+impl CallSpan {
+    /// Creates a span inside the current one. `kind` is `client`, `server` or `internal`. `parent` returns the parent in the
+    /// trace, and is called only if the span is enabled.
+    #[inline]
+    pub fn new(
+        kind: &'static str,
+        method: &str,
+        deadline: Option<Instant>,
+        parent: impl FnOnce() -> Option<TraceContext>,
+    ) -> Self {
+        let span = tracing::debug_span!(
+            "call",
+            otel.kind = kind,
+            otel.name = method,
+            otel.status_description = Empty,
+            rpc.system.name = "rpcnet",
+            rpc.method = method,
+            rpc.status_code = Empty,
+            error.type = Empty,
+            server.address = Empty,
+            server.port = Empty,
+            network.peer.address = Empty,
+            network.peer.port = Empty,
+            rpcnet.executed = Empty,
+            rpcnet.latency_us = Empty,
+            rpcnet.attempts = Empty,
+            rpcnet.attempt = Empty,
+            rpcnet.is_hedge = Empty,
+            rpcnet.worker = Empty,
+            trace_id = Empty,
+        );
+        let call = Self { span, deadline, is_finished: false };
+        if call.is_enabled() {
+            call.join_trace(parent());
+        }
+        call
+    }
+
+    fn join_trace(&self, parent: Option<TraceContext>) {
+        #[cfg(feature = "otel")]
+        if let Some(parent) = parent {
+            crate::otel::set_parent(&self.span, parent);
+        }
+        if let Some(trace) = self.trace().or(parent) {
+            self.span.record("trace_id", format_args!("{:032x}", trace.trace_id()));
+        }
+    }
+
+    /// Returns whether a subscriber records the span.
+    #[inline]
+    pub fn is_enabled(&self) -> bool {
+        !self.span.is_disabled()
+    }
+
+    /// Returns the span, to enter it or to record a field.
+    #[inline]
+    pub fn span(&self) -> &Span {
+        &self.span
+    }
+
+    /// Returns the trace context that makes this span the parent of the server's span. Returns `None` if the span is not passed
+    /// to OpenTelemetry.
+    #[inline]
+    pub fn trace(&self) -> Option<TraceContext> {
+        #[cfg(feature = "otel")]
+        if self.is_enabled() {
+            return crate::otel::span_trace(&self.span);
+        }
+        None
+    }
+
+    /// Records the address of the server.
+    pub fn record_server(&self, address: &Address) {
+        let address = address.to_string();
+        let (host, port) = split_port(&address);
+        // `tracing-opentelemetry` exports unsigned numbers as text.
+        self.span.record("server.address", host).record("server.port", port.map(i64::from));
+    }
+
+    /// Records the result.
+    #[inline]
+    pub fn finish(&mut self, result: &Result<Response, Status>) {
+        if !self.is_enabled() {
+            return;
+        }
+        let (executed, error) = match result {
+            Ok(Response { kind: ResponseKind::Ok, .. }) => (Executed::Yes, None),
+            Ok(_) => (Executed::Yes, Some("the method returned an error")),
+            Err(status) => (status.executed(), Some(status.message())),
+        };
+        self.record_status(status_code(result), executed, error);
+    }
+
+    /// Records that the call was dropped, unless it has a result.
+    pub(crate) fn finish_dropped(&mut self, executed: Executed) {
+        if self.is_finished {
+            return;
+        }
+        if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            self.record_status(Code::DeadlineExceeded.name(), executed, Some("the deadline has passed"));
+        } else {
+            // Not an error: each successful hedge cancels an attempt.
+            self.record_status(Code::Cancelled.name(), executed, None);
+        }
+    }
+
+    fn record_status(&mut self, code: &str, executed: Executed, error: Option<&str>) {
+        self.is_finished = true;
+        let executed = match executed {
+            Executed::Yes => "yes",
+            Executed::No => "no",
+            Executed::Unknown => "unknown",
+        };
+        self.span.record("rpc.status_code", code).record("rpcnet.executed", executed);
+        if let Some(message) = error {
+            // A description also sets the status of the span to "error".
+            self.span.record("error.type", code).record("otel.status_description", message);
+        }
+    }
+}
+
+impl Drop for CallSpan {
+    #[inline]
+    fn drop(&mut self) {
+        if self.is_enabled() {
+            // For `tracing-opentelemetry`, a span ends when it is exited for the last time.
+            drop(self.span.enter());
+            self.finish_dropped(Executed::Unknown);
+        }
+    }
+}
+
+/// Splits the text of an [`Address`] into the host or path, and the port.
+fn split_port(address: &str) -> (&str, Option<u16>) {
+    match (address.strip_prefix("unix:"), address.rsplit_once(':')) {
+        (Some(path), _) => (path, None),
+        (None, Some((host, port))) => (host.trim_matches(['[', ']']), port.parse().ok()),
+        (None, None) => (address, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn splits_the_port_from_each_kind_of_address() {
+        assert_eq!(split_port("orders.example:7001"), ("orders.example", Some(7001)));
+        assert_eq!(split_port("[::1]:7001"), ("::1", Some(7001)));
+        assert_eq!(split_port("unix:/run/orders:1"), ("/run/orders:1", None));
+    }
+}
