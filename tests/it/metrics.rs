@@ -213,7 +213,8 @@ fn failure_13_every_node_counts_a_partition() {
 #[test]
 fn the_book_lists_all_metrics() {
     let chapter = include_str!("../../book/src/reference/metrics.md");
-    let rows = chapter.lines().filter(|line| line.starts_with("| `"));
+    let (_, section) = chapter.split_once("## Failures and retries").unwrap();
+    let rows = section.lines().filter(|line| line.starts_with("| `"));
     let listed: Vec<_> =
         rows.map(|row| row.split('|').map(str::trim).skip(1).take(3).collect::<Vec<_>>()).collect();
     let expected: Vec<_> = METRICS

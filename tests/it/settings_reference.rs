@@ -14,7 +14,7 @@ use rpcnet_cluster::{
 const CHAPTER: &str = include_str!("../../book/src/reference/settings.md");
 
 /// The types in the chapter, with their files and their methods that are not settings.
-const TYPES: [(&str, &str, &[&str]); 14] = [
+const TYPES: [(&str, &str, &[&str]); 15] = [
     ("ServerBuilder", "rpcnet/src/server/builder.rs", &[]),
     ("Limits", "rpcnet/src/wire/limits.rs", &[]),
     ("CacheLimits", "rpcnet/src/idempotency/limits.rs", &[]),
@@ -29,6 +29,7 @@ const TYPES: [(&str, &str, &[&str]); 14] = [
     ("QuicBuilder", "rpcnet/src/transport/quic/builder.rs", &[]),
     ("ClusterMembershipBuilder", "rpcnet-cluster/src/agent/builder.rs", &[]),
     ("MembershipConfig", "rpcnet-cluster/src/membership/config.rs", &["new"]),
+    ("HttpServerBuilder", "rpcnet-http/src/builder.rs", &[]),
 ];
 
 /// Returns the settings in the table of a type, with their defaults.

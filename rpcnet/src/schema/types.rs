@@ -143,7 +143,7 @@ pub struct Variant {
 
 impl ServiceSchema {
     /// Returns a type without the newtypes around it. Returns [`Type::Any`] if a definition is missing or contains only itself.
-    pub(super) fn resolve<'s>(&'s self, mut value: &'s Type) -> &'s Type {
+    pub fn resolve<'s>(&'s self, mut value: &'s Type) -> &'s Type {
         for _ in 0..=self.types.len() {
             let Type::Named(name) = value else { return value };
             match self.types.get(name) {

@@ -173,8 +173,9 @@ impl ServerHandle {
     /// `identity` as authenticated.
     pub fn channel_for(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
         let server = self.channel.local_connections.get().filter(|_| self.is_serving())?.clone();
+        // The transport ignores the address.
         Some(
-            Channel::builder("this process")
+            Channel::builder("unix:@this-process")
                 .transport(LocalTransport { server, peer, identity })
                 .connect_lazy(),
         )

@@ -13,6 +13,7 @@ use rpcnet::{AppError, Server};
 use rpcnet_cluster::{
     ClusterEvent, ClusterMembership, LoadBalancing, MemberView, ResilientClient, WorkerRegistry,
 };
+use rpcnet_http::{HttpExt, HttpServer};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
@@ -23,19 +24,24 @@ use crate::{
 
 /// Joins the cluster, and serves [`Compression`] and [`Monitor`] until the process exits.
 pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
+    // The live page and the metrics. Calls through HTTP are off, because `Monitor` can kill processes.
+    let http = HttpServer::builder().allow_calls([])?.bind("127.0.0.1:0").await?;
     // Binds before the node joins, because the node announces the address. The services need the cluster, so they are added later.
-    let mut server = Server::builder().bind("127.0.0.1:0").await?;
+    let mut server = Server::builder().http(&http).bind("127.0.0.1:0").await?;
     let cluster = ClusterMembership::builder()
         .bind_addr("127.0.0.1:0")
         .label("gateway")
         .tag("role", "gateway")
         .advertise(server.local_addr())
+        .http(&http)
         .join()
         .await?;
     let gossip = cluster.local_addr();
     let registry = WorkerRegistry::new(&cluster, LoadBalancing::LeastConnections);
-    let workers = CompressionClient::new(ResilientClient::new(registry.clone()).select("role=worker")?);
-    let monitor = MonitorService { cluster, registry, event_log: Arc::new(EventLog::new()) };
+    let client = ResilientClient::new(registry.clone()).select("role=worker")?;
+    http.set_client(&client);
+    let workers = CompressionClient::new(client);
+    let monitor = MonitorService { http, cluster, registry, event_log: Arc::new(EventLog::new()) };
     tokio::spawn(record_events(Arc::clone(&monitor.event_log), monitor.registry.clone()));
     server.service(CompressionServer::new(GatewayService { workers }))?;
     server.service(MonitorServer::new(monitor))?;
@@ -61,12 +67,17 @@ impl Compression for GatewayService {
 }
 
 struct MonitorService {
+    http: HttpServer,
     cluster: ClusterMembership,
     registry: WorkerRegistry,
     event_log: Arc<EventLog>,
 }
 
 impl Monitor for MonitorService {
+    async fn page_url(&self) -> rpcnet::Result<String> {
+        Ok(format!("http://{}/", self.http.local_addr()))
+    }
+
     async fn report(&self, from_event: u32) -> rpcnet::Result<ClusterReport> {
         let mut rows = BTreeMap::new();
         // A restarted worker can appear twice. The last insertion, with the highest generation, remains.

@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 
 #[rpc_trait]
 pub(crate) trait Monitor {
+    /// Returns the address of the live page.
+    #[rpc(read)]
+    async fn page_url(&self) -> rpcnet::Result<String>;
+
     /// Returns the states of the workers, and the events from index `from_event`.
     #[rpc(idempotent)]
     async fn report(&self, from_event: u32) -> rpcnet::Result<ClusterReport>;

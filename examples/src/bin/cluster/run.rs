@@ -104,6 +104,8 @@ async fn run_with_children(
         kill: None,
         unexpected_exits: Vec::new(),
     };
+    let page_url = run.monitor.page_url().await?;
+    run.screen.note(format_args!("page: {page_url}"))?;
     run.wait_for_workers().await?;
     run.start = Instant::now();
     let load = LoadGenerator::new(&CompressionClient::new(gateway), Arc::new(corpus), Arc::clone(&run.stats));

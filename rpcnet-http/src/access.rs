@@ -1,0 +1,129 @@
+//! Decides which clients can use the paths other than the health checks.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, header, uri::Authority};
+use data_encoding::BASE64;
+use rpcnet::{
+    Executed, Identity, Reason, Status,
+    private::BearerTokens,
+    transport::{IdentityPattern, Peer},
+};
+
+/// The settings that [`HttpServerBuilder`](crate::HttpServerBuilder) describes.
+#[derive(Debug, Default)]
+pub(crate) struct AccessPolicy {
+    pub(crate) tokens: Option<BearerTokens>,
+    pub(crate) has_tls: bool,
+    pub(crate) allow_anonymous: bool,
+    pub(crate) callers: Option<Vec<IdentityPattern>>,
+}
+
+/// An accepted client.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
+    pub(crate) peer: Peer,
+    pub(crate) identity: Option<Identity>,
+    pub(crate) may_call: bool,
+}
+
+impl AccessPolicy {
+    /// Returns whether only clients on this host are accepted, because no other way of access is configured.
+    pub(crate) fn is_local_only(&self) -> bool {
+        self.tokens.is_none() && !self.has_tls && !self.allow_anonymous
+    }
+
+    /// Accepts or rejects a request. `certificate` is the identity in the client's certificate.
+    pub(crate) fn authenticate(
+        &self,
+        peer: Peer,
+        certificate: Option<&Identity>,
+        headers: &HeaderMap,
+    ) -> Result<Caller, Status> {
+        let reject = |reason, message| Err(Status::new(reason, Executed::No, message));
+        let identity =
+            match self.tokens.as_ref().zip(token(headers)).map(|(tokens, token)| tokens.caller(&token)) {
+                Some(None) => {
+                    return reject(
+                        Reason::Unauthenticated,
+                        "the token in the header `Authorization` is not accepted",
+                    );
+                }
+                by_token => by_token.flatten().or(certificate),
+            };
+        if self.is_local_only() {
+            if !is_local(peer, headers) {
+                let message = "only clients on this host can use this path, through `localhost` or an IP address; to accept \
+                               others, set `bearer_tokens`, `tls` or `allow_anonymous` of `HttpServerBuilder`";
+                return reject(Reason::PermissionDenied, message);
+            }
+        } else if identity.is_none() && !self.allow_anonymous {
+            let message = match self.tokens {
+                Some(_) => "this path requires the header `Authorization: Bearer <token>`",
+                None => "this path requires a client certificate with a URI or DNS name",
+            };
+            return reject(Reason::Unauthenticated, message);
+        }
+        let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
+        let may_call = self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches));
+        Ok(Caller { peer, identity: identity.cloned(), may_call })
+    }
+}
+
+/// Returns the bearer token, or the password that a browser sends (RFC 7617).
+fn token(headers: &HeaderMap) -> Option<String> {
+    let (scheme, credentials) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("Basic") {
+        let user_and_password = String::from_utf8(BASE64.decode(credentials.trim().as_bytes()).ok()?).ok()?;
+        return Some(user_and_password.split_once(':')?.1.to_owned());
+    }
+    scheme.eq_ignore_ascii_case("Bearer").then(|| credentials.trim().to_owned())
+}
+
+/// Returns whether a request comes from a program on this host. A web site can reach the loopback interface through a browser if
+/// its name resolves to it (DNS rebinding), so other names than `localhost` are rejected. Requests through a proxy are too.
+fn is_local(peer: Peer, headers: &HeaderMap) -> bool {
+    let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let is_local_name = |host: &str| {
+        host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    };
+    peer.socket_addr().is_some_and(|address| address.ip().is_loopback())
+        && authority.is_some_and(|authority| is_local_name(authority.host()))
+        && !["forwarded", "x-forwarded-for", "x-forwarded-proto"]
+            .into_iter()
+            .any(|name| headers.contains_key(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn may_call(policy: &AccessPolicy, peer: &str, host: &str) -> Result<bool, Reason> {
+        let headers = HeaderMap::from_iter([(header::HOST, host.parse().unwrap())]);
+        let caller = policy.authenticate(Peer::Socket(peer.parse().unwrap()), None, &headers);
+        caller.map(|caller| caller.may_call).map_err(|status| status.reason())
+    }
+
+    #[test]
+    fn accepts_only_local_clients_by_default() {
+        let policy = AccessPolicy::default();
+        assert_eq!(may_call(&policy, "127.0.0.1:1", "localhost:9090"), Ok(true));
+        assert_eq!(may_call(&policy, "[::1]:1", "[::1]:9090"), Ok(true));
+        assert_eq!(may_call(&policy, "192.0.2.1:1", "localhost"), Err(Reason::PermissionDenied));
+        assert_eq!(may_call(&policy, "127.0.0.1:1", "attacker.example"), Err(Reason::PermissionDenied));
+    }
+
+    #[test]
+    fn anonymous_clients_need_a_setting_and_match_no_pattern() {
+        let policy = AccessPolicy {
+            has_tls: true,
+            callers: Some(vec!["*".parse().unwrap()]),
+            ..AccessPolicy::default()
+        };
+        assert_eq!(may_call(&policy, "127.0.0.1:1", "localhost"), Err(Reason::Unauthenticated));
+        assert_eq!(
+            may_call(&AccessPolicy { allow_anonymous: true, ..policy }, "192.0.2.1:1", "shop.example"),
+            Ok(false)
+        );
+    }
+}

@@ -1,0 +1,63 @@
+//! An HTTP port for [`rpcnet`] servers and cluster nodes: health checks, metrics, a live page, and calls with JSON.
+//!
+//! ```
+//! use rpcnet::prelude::*;
+//! use rpcnet_http::HttpExt;
+//!
+//! #[rpc_trait]
+//! trait Compute {
+//!     async fn square(&self, n: u32) -> rpcnet::Result<u64>;
+//! }
+//!
+//! struct ComputeService;
+//!
+//! impl Compute for ComputeService {
+//!     async fn square(&self, n: u32) -> rpcnet::Result<u64> {
+//!         Ok(u64::from(n).pow(2))
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let http_address = "127.0.0.1:9090";
+//! # let http_address = "127.0.0.1:0";
+//! let server = Server::builder().service(ComputeServer::new(ComputeService)).http(http_address).bind("127.0.0.1:0").await?;
+//! tokio::spawn(server.serve());
+//! # Ok(()) }
+//! ```
+//!
+//! ```text
+//! $ curl -H 'Content-Type: application/json' -d '{"n":3}' localhost:9090/Compute/square
+//! 9
+//! ```
+//!
+//! | path | response |
+//! |---|---|
+//! | `/livez` | 200 while the runtimes of the server and the node run tasks |
+//! | `/readyz` | 200 while the process serves and does not drain. It does not depend on other nodes |
+//! | `/metrics` | the metrics in the text format of Prometheus |
+//! | `/` | a live page with this node's view of the cluster |
+//! | `POST /Service/method` | calls a method: unary methods with the [Connect protocol](https://connectrpc.com/docs/protocol/), server streams as server-sent events |
+//! | `/openapi.json` | an OpenAPI 3.1 document of the methods |
+//!
+//! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
+//! bearer tokens and client certificates. A server and a node share a port through an [`HttpServer`].
+//!
+//! The pages *Monitor* and *HTTP and JSON* of the book have the details.
+
+mod access;
+mod builder;
+mod connect;
+mod event_log;
+mod ext;
+mod gateway;
+mod listener;
+mod openapi;
+mod page;
+mod process;
+mod prometheus;
+mod routes;
+mod server;
+
+pub use builder::{HttpError, HttpServerBuilder};
+pub use ext::{HttpExt, HttpPort, WithHttp};
+pub use server::HttpServer;

@@ -1,0 +1,110 @@
+//! The parts of this process that the HTTP server reports on: its RPC server, its node and its cluster client.
+
+use std::{borrow::Cow, sync::OnceLock, time::Duration};
+
+use parking_lot::Mutex;
+use rpcnet::{ServerHandle, schema::Schema};
+use rpcnet_cluster::{
+    ClusterMembership, LoadBalancing, MemberView, Node, ResilientClient, WorkerHealth, WorkerRegistry,
+    health_dashboard, membership::DRAINING_TAG,
+};
+use tokio::{runtime::Handle, sync::watch, task::JoinSet};
+
+use crate::{HttpError, event_log::EventLog};
+
+/// The time in which a working runtime runs a new task, even under high load.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(crate) struct Process {
+    pub(crate) server: OnceLock<ServerHandle>,
+    server_schema: OnceLock<Schema>,
+    pub(crate) node: OnceLock<ClusterMembership>,
+    pub(crate) event_log: watch::Sender<EventLog>,
+    pub(crate) client: Mutex<Option<ResilientClient>>,
+    /// The services of other nodes that the program has described.
+    pub(crate) forwarded: Schema,
+    /// The runtimes of the server and the node. They can differ from that of the HTTP server.
+    runtimes: Mutex<Vec<Handle>>,
+}
+
+impl Process {
+    pub(crate) fn new(forwarded: Schema) -> Self {
+        Self { forwarded, ..Self::default() }
+    }
+
+    pub(crate) fn attach_server(&self, server: ServerHandle) -> Result<(), HttpError> {
+        self.server.set(server).map_err(|_| HttpError::AlreadyAttached("server"))?;
+        self.runtimes.lock().push(Handle::current());
+        Ok(())
+    }
+
+    pub(crate) fn attach_node(&self, node: &ClusterMembership) -> Result<(), HttpError> {
+        self.node.set(node.clone()).map_err(|_| HttpError::AlreadyAttached("node"))?;
+        self.runtimes.lock().push(Handle::current());
+        let create_client = || ResilientClient::new(WorkerRegistry::new(node, LoadBalancing::default()));
+        self.client.lock().get_or_insert_with(create_client);
+        Ok(())
+    }
+
+    /// Returns an error if a runtime runs no tasks. If the runtime of the HTTP server is blocked, the request gets no response.
+    pub(crate) async fn check_live(&self) -> Result<(), &'static str> {
+        let mut probes = JoinSet::new();
+        for runtime in self.runtimes.lock().iter() {
+            probes.spawn_on(async {}, runtime);
+        }
+        loop {
+            match tokio::time::timeout(PROGRESS_TIMEOUT, probes.join_next()).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(Ok(()))) => {}
+                _ => {
+                    return Err(
+                        "the runtime makes no progress: its threads are blocked, or it was shut down",
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns an error if the process must not get new calls.
+    pub(crate) fn check_ready(&self) -> Result<(), &'static str> {
+        if self.server.get().is_none() && self.client.lock().is_none() {
+            Err("the process is starting: the HTTP server has no server, node or client yet")
+        } else if self.server.get().is_some_and(|server| !server.is_serving()) {
+            Err("the server has not started to serve, or is shutting down")
+        } else if self.event_log.borrow().has_left {
+            Err("the node has left the cluster")
+        } else if self.local_node().is_some_and(|node| node.tags.contains_key(DRAINING_TAG)) {
+            Err("the node is draining")
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn server_schema(&self) -> Cow<'_, Schema> {
+        match self.server.get() {
+            Some(server) if server.is_serving() || self.server_schema.get().is_some() => {
+                Cow::Borrowed(self.server_schema.get_or_init(|| server.schema()))
+            }
+            // Services can still be added.
+            server => Cow::Owned(server.map(ServerHandle::schema).unwrap_or_default()),
+        }
+    }
+
+    pub(crate) fn local_node(&self) -> Option<Node> {
+        let node = self.node.get()?;
+        node.visible_nodes().into_iter().find(|visible| visible.id == node.local_node_id())
+    }
+
+    pub(crate) async fn members(&self) -> Vec<MemberView> {
+        match self.node.get() {
+            Some(node) => node.members().await,
+            None => Vec::new(),
+        }
+    }
+
+    pub(crate) fn workers(&self) -> Vec<WorkerHealth> {
+        let client = self.client.lock().clone();
+        client.map(|client| health_dashboard(client.registry()).workers().to_vec()).unwrap_or_default()
+    }
+}

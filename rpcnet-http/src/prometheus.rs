@@ -1,0 +1,205 @@
+//! The metrics in the text format of Prometheus.
+//!
+//! The counters of the cluster and the program's own metrics come from a recorder. Gauges are read for each request, so that they
+//! cost nothing between two requests and disappear with their worker.
+
+use std::{convert::Infallible, fmt::Display, sync::LazyLock, time::Duration};
+
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use rpcnet::{
+    ServerLoad,
+    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations},
+};
+use rpcnet_cluster::{
+    CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
+};
+
+use crate::process::Process;
+
+/// The interval at which the recorder aggregates the samples of the program's histograms, which would otherwise fill the memory.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+const OTHER_RECORDER: &str = "the program has installed its own metrics recorder, which gets the counters of the cluster instead of /metrics";
+
+/// `None` if the program has its own recorder.
+static RECORDER: LazyLock<Option<PrometheusHandle>> = LazyLock::new(|| {
+    rpcnet::metrics::enable();
+    let recorder = PrometheusBuilder::new().with_recommended_naming(true).install_recorder();
+    rpcnet_cluster::metrics::describe();
+    recorder.inspect_err(|_| tracing::warn!("{OTHER_RECORDER}")).ok()
+});
+
+pub(crate) fn install_recorder() {
+    LazyLock::force(&RECORDER);
+}
+
+pub(crate) async fn run_upkeep() -> Infallible {
+    loop {
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
+        RECORDER.iter().for_each(PrometheusHandle::run_upkeep);
+    }
+}
+
+pub(crate) async fn render(process: &Process) -> String {
+    let mut out = Exposition(
+        RECORDER.as_ref().map_or_else(|| format!("# Note: {OTHER_RECORDER}\n"), PrometheusHandle::render),
+    );
+    out.single("rpc_ready", "1 if /readyz succeeds, otherwise 0", u8::from(process.check_ready().is_ok()));
+    out.durations("rpc_server_call_duration_seconds", "durations of calls at the server", Side::Server);
+    out.durations(
+        "rpc_client_call_duration_seconds",
+        "durations of calls at the client, with their retries",
+        Side::Client,
+    );
+    if let Some(server) = process.server.get() {
+        out.server(server.load());
+    }
+    if let Some(node) = process.node.get() {
+        out.membership(node, &node.members().await);
+        out.gossip(node);
+    }
+    if process.client.lock().is_some() {
+        out.workers(process.workers());
+    }
+    out.0
+}
+
+pub(crate) fn state_name(state: NodeState) -> String {
+    format!("{state:?}").to_lowercase()
+}
+
+struct Exposition(String);
+
+impl Exposition {
+    fn durations(&mut self, name: &str, help: &str, side: Side) {
+        self.describe(name, "histogram", help);
+        for durations in call_durations(side) {
+            let labels = [("rpc_method", &*durations.method), ("rpc_status_code", durations.status_code)];
+            let bounds = BUCKET_BOUNDS_MICROS.iter().map(|micros| (*micros as f64 / 1e6).to_string());
+            let mut count = 0;
+            for (bound, calls) in bounds.chain(["+Inf".to_owned()]).zip(durations.buckets) {
+                count += calls;
+                self.sample(format_args!("{name}_bucket"), &[labels[0], labels[1], ("le", &bound)], count);
+            }
+            self.sample(format_args!("{name}_sum"), &labels, durations.sum.as_secs_f64());
+            self.sample(format_args!("{name}_count"), &labels, count);
+        }
+    }
+
+    fn server(&mut self, load: &ServerLoad) {
+        self.single("rpc_server_running_calls", "calls whose handler runs", load.running());
+        self.single(
+            "rpc_server_queued_calls",
+            "calls that wait because of concurrent_calls_max",
+            load.queued(),
+        );
+        self.single(
+            "rpc_server_shed_calls_total",
+            "calls that were rejected because the queue was full",
+            load.shed(),
+        );
+        self.single("rpc_server_connections", "open connections of the server", load.connections());
+        self.single(
+            "rpc_server_request_bytes",
+            "memory that counts towards request_bytes_max",
+            load.request_bytes(),
+        );
+    }
+
+    fn membership(&mut self, node: &ClusterMembership, members: &[MemberView]) {
+        let states = [NodeState::Alive, NodeState::Suspect, NodeState::Failed, NodeState::Left];
+        let counts = states
+            .map(|state| (state_name(state), members.iter().filter(|member| member.state == state).count()));
+        self.labelled("cluster_members", "members in the view of this node", "state", counts);
+        let quorum = *node.quorum().borrow();
+        self.single(
+            "cluster_quorum_held",
+            "1 if this node holds the quorum, otherwise 0",
+            u8::from(node.require_quorum().is_ok()),
+        );
+        self.single(
+            "cluster_quorum_visible_nodes",
+            "reachable nodes that count for the quorum",
+            quorum.visible,
+        );
+        self.single("cluster_quorum_needed_nodes", "nodes that the quorum needs", quorum.needed);
+    }
+
+    fn gossip(&mut self, node: &ClusterMembership) {
+        let counters = node.counters();
+        let datagrams = [("sent", counters.datagrams_sent), ("received", counters.datagrams_received)];
+        self.labelled("gossip_datagrams_total", "gossip datagrams", "direction", datagrams);
+        let bytes = [("sent", counters.datagram_bytes_sent), ("received", counters.datagram_bytes_received)];
+        self.labelled("gossip_datagram_bytes_total", "size of the gossip datagrams", "direction", bytes);
+        let errors = counters.datagram_decode_errors.total() + counters.stream_decode_errors.total();
+        self.single(
+            "gossip_decode_errors_total",
+            "gossip messages that could not be decrypted or decoded",
+            errors,
+        );
+    }
+
+    fn workers(&mut self, mut workers: Vec<WorkerHealth>) {
+        let states = [Health::Healthy, Health::Degraded, Health::Draining, Health::Failed];
+        let counts =
+            states.map(|health| (health, workers.iter().filter(|worker| worker.health == health).count()));
+        self.labelled("rpc_client_workers", "workers in the registry of the client", "health", counts);
+        self.single(
+            "rpc_client_connections",
+            "open connections to workers",
+            workers.iter().filter(|worker| worker.is_connected).count(),
+        );
+        let in_flight: u64 = workers.iter().map(|worker| u64::from(worker.in_flight)).sum();
+        self.single("rpc_client_running_calls", "attempts that run on workers", in_flight);
+
+        let name = "circuit_state";
+        self.describe(name, "gauge", "circuit breaker of a worker: 0 closed, 1 half-open, 2 open");
+        // A restarted worker can be listed twice for a moment, and Prometheus rejects equal labels.
+        workers.retain(|worker| worker.circuit.is_some());
+        workers.sort_by_key(|worker| worker.addr);
+        workers.dedup_by_key(|worker| worker.addr);
+        workers.sort_by_key(|worker| worker.circuit == Some(CircuitState::Closed));
+        for worker in workers.iter().take(WORKER_LABELS_MAX) {
+            let value = match worker.circuit {
+                Some(CircuitState::Open) => 2,
+                Some(CircuitState::HalfOpen) => 1,
+                _ => 0,
+            };
+            self.sample(name, &[("worker", &worker.label), ("address", &worker.addr.to_string())], value);
+        }
+    }
+
+    fn single(&mut self, name: &str, help: &str, value: impl Display) {
+        self.describe(name, kind(name), help);
+        self.sample(name, &[], value);
+    }
+
+    fn labelled(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &str,
+        values: impl IntoIterator<Item = (impl Display, impl Display)>,
+    ) {
+        self.describe(name, kind(name), help);
+        for (label_value, value) in values {
+            self.sample(name, &[(label, &label_value.to_string())], value);
+        }
+    }
+
+    fn describe(&mut self, name: &str, kind: &str, help: &str) {
+        self.0 += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+    }
+
+    fn sample(&mut self, name: impl Display, labels: &[(&str, &str)], value: impl Display) {
+        let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        let labels: Vec<_> =
+            labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+        self.0 += &format!("{name}{labels} {value}\n");
+    }
+}
+
+fn kind(name: &str) -> &'static str {
+    if name.ends_with("_total") { "counter" } else { "gauge" }
+}

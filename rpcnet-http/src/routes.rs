@@ -1,0 +1,84 @@
+//! The paths of the HTTP server.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension, Router,
+    extract::{Request, State},
+    http::{HeaderValue, StatusCode, header},
+    middleware::{Next, from_fn_with_state},
+    response::{IntoResponse, Response},
+    routing::{get, post},
+};
+use rpcnet::Code;
+
+use crate::{
+    access::AccessPolicy,
+    connect::ConnectError,
+    gateway::{self, Gateway},
+    listener::Connection,
+    openapi, page,
+    process::Process,
+    prometheus,
+};
+
+type ProcessState = State<Arc<Process>>;
+
+pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
+    let not_found =
+        "unknown path; use /, /livez, /readyz, /metrics, /openapi.json, or POST /Service/method\n";
+    Router::new()
+        .route("/", get(page::html))
+        .route("/events", get(page::events))
+        .route("/metrics", get(metrics))
+        .route(
+            "/openapi.json",
+            get(openapi_document).with_state((Arc::clone(process), access.tokens.is_some())),
+        )
+        .route("/{service}/{method}", post(gateway::call).with_state(Gateway::new(process)))
+        // Applies only to the routes above.
+        .route_layer(from_fn_with_state(Arc::new(access), authenticate))
+        .route("/livez", get(async |State(process): ProcessState| health(process.check_live().await)))
+        .route("/readyz", get(async |State(process): ProcessState| health(process.check_ready())))
+        .fallback((StatusCode::NOT_FOUND, not_found))
+        .with_state(Arc::clone(process))
+}
+
+async fn authenticate(
+    State(access): State<Arc<AccessPolicy>>,
+    Extension(connection): Extension<Arc<Connection>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let caller = access.authenticate(connection.peer, connection.identity.as_ref(), request.headers());
+    match caller.and_then(|caller| connection.admit().map(|()| caller)) {
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
+            next.run(request).await
+        }
+        Err(status) if status.code() == Code::Unauthenticated && access.tokens.is_some() => {
+            // `Basic` makes a browser ask for the token.
+            let challenge = if request.uri().path() == "/" { r#"Basic realm="RpcNet""# } else { "Bearer" };
+            ([(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))], ConnectError::from(status))
+                .into_response()
+        }
+        Err(status) => ConnectError::from(status).into_response(),
+    }
+}
+
+fn health(result: Result<(), &str>) -> (StatusCode, String) {
+    match result {
+        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
+async fn metrics(State(process): ProcessState) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], prometheus::render(&process).await)
+}
+
+async fn openapi_document(State((process, has_tokens)): State<(Arc<Process>, bool)>) -> impl IntoResponse {
+    let mut schema = process.forwarded.clone();
+    schema.services.extend(process.server_schema().into_owned().services);
+    ([(header::CONTENT_TYPE, "application/json")], format!("{:#}\n", openapi::document(&schema, has_tokens)))
+}

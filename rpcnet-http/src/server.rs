@@ -1,0 +1,90 @@
+//! The handle of a running HTTP server.
+
+use std::{sync::Arc, time::Duration};
+
+use rpcnet::{Address, schema::Schema, transport::Listener};
+use rpcnet_cluster::ResilientClient;
+use tokio::sync::watch;
+
+use crate::{
+    HttpError, HttpServerBuilder, access::AccessPolicy, listener, process::Process, prometheus, routes,
+};
+
+/// A running HTTP server, which one RPC server and one cluster node can share.
+///
+/// Cloning is cheap. It runs until [`shutdown`](Self::shutdown) is called, or until all handles are dropped, its RPC server has
+/// stopped and its node has left.
+///
+/// ```
+/// use rpcnet::Server;
+/// use rpcnet_cluster::prelude::*;
+/// use rpcnet_http::{HttpExt, HttpServer};
+///
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let http = HttpServer::bind("127.0.0.1:0").await?;
+/// let server = Server::builder().http(&http).bind("127.0.0.1:0").await?;
+/// let cluster = ClusterMembership::builder().advertise(server.local_addr()).http(&http).join().await?;
+///
+/// let client = ResilientClient::new(WorkerRegistry::new(&cluster, LoadBalancing::default()));
+/// http.set_client(&client);
+/// println!("page: http://{}/", http.local_addr());
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+#[must_use = "the HTTP server stops when it is dropped, unless it has a server or a node"]
+pub struct HttpServer {
+    pub(crate) process: Arc<Process>,
+    address: Address,
+    /// The grace period, once a shutdown was requested.
+    shutdown: watch::Sender<Option<Duration>>,
+}
+
+impl HttpServer {
+    /// Returns a builder with the default settings.
+    pub fn builder() -> HttpServerBuilder {
+        HttpServerBuilder::default()
+    }
+
+    /// Starts an HTTP server with the default settings.
+    ///
+    /// # Errors
+    ///
+    /// See [`HttpServerBuilder::bind`].
+    pub async fn bind(address: impl Into<Address>) -> Result<Self, HttpError> {
+        Self::builder().bind(address).await
+    }
+
+    pub(crate) fn start(listener: Box<dyn Listener>, access: AccessPolicy, forwarded: Schema) -> Self {
+        prometheus::install_recorder();
+        let (process, address) = (Arc::new(Process::new(forwarded)), listener.address());
+        let (shutdown, signal) = watch::channel(None);
+        tracing::info!(%address, "serving HTTP");
+        tokio::spawn(listener::serve(
+            listener,
+            routes::router(&process, access),
+            listener::ShutdownSignal(signal),
+        ));
+        Self { process, address, shutdown }
+    }
+
+    /// Returns the address, with the port that the system chose.
+    pub fn local_addr(&self) -> Address {
+        self.address.clone()
+    }
+
+    /// Sets the client that forwards calls, and whose workers the page and the metrics show.
+    ///
+    /// Pass the client that your program uses, because load, latency and circuit breakers belong to its registry. Without this, a
+    /// node has a separate client for all workers of its cluster, which measures only the forwarded calls.
+    pub fn set_client(&self, client: &ResilientClient) {
+        *self.process.client.lock() = Some(client.clone());
+    }
+
+    /// Closes the port, and waits up to `grace` until the running HTTP requests have their responses. Then closes all connections.
+    ///
+    /// Call it after the drain of the server or node, before the process exits.
+    pub async fn shutdown(&self, grace: Duration) {
+        self.shutdown.send_replace(Some(grace));
+        self.shutdown.closed().await;
+    }
+}

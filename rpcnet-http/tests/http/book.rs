@@ -1,0 +1,58 @@
+//! The code of the page "HTTP and JSON".
+
+use std::{error::Error, time::Duration};
+
+use rpcnet::{prelude::*, schema::Schema};
+use rpcnet_cluster::prelude::*;
+use rpcnet_http::HttpServer;
+
+use crate::test_server::{ANY_PORT, request};
+
+#[rpc_trait]
+trait Compute {
+    #[rpc(read)]
+    async fn square(&self, n: u32) -> rpcnet::Result<u64>;
+}
+
+struct ComputeService;
+
+impl Compute for ComputeService {
+    async fn square(&self, n: u32) -> rpcnet::Result<u64> {
+        Ok(u64::from(n).pow(2))
+    }
+}
+
+#[tokio::test]
+async fn a_gateway_forwards_the_calls_of_a_client_with_a_token() -> Result<(), Box<dyn Error>> {
+    let (http_address, rpc_address, shop_token, prometheus_token) = (ANY_PORT, ANY_PORT, "a", "b");
+    // ANCHOR: server
+    use rpcnet_http::HttpExt;
+
+    let server = Server::builder()
+        .service(ComputeServer::new(ComputeService))
+        .http(http_address) // for example "127.0.0.1:9090"
+        .bind(rpc_address)
+        .await?;
+    // ANCHOR_END: server
+    let worker =
+        ClusterMembership::builder().tag("role", "worker").advertise(server.local_addr()).join().await?;
+    let seed = worker.local_addr();
+    tokio::spawn(server.serve());
+
+    // ANCHOR: gateway
+    let http = HttpServer::builder()
+        .bearer_tokens([("shop", shop_token), ("prometheus", prometheus_token)])?
+        .allow_calls(["shop"])?
+        .forwarded_services(Schema::of::<ComputeClient>())
+        .bind(http_address)
+        .await?;
+    let node = ClusterMembership::builder().seeds([seed]).http(&http).join().await?;
+    let registry = WorkerRegistry::new(&node, LoadBalancing::default());
+    http.set_client(&ResilientClient::new(registry).select("role=worker")?);
+    // ANCHOR_END: gateway
+    node.joined().await;
+    let headers = ["Authorization: Bearer a", "Content-Type: application/json"];
+    assert_eq!(request(&http, "POST /Compute/square", &headers, br#"{"n":3}"#).await.body, "9");
+    http.shutdown(Duration::from_secs(10)).await;
+    Ok(())
+}

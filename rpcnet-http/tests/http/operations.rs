@@ -1,0 +1,127 @@
+//! Health checks, metrics, the events of the page, and the life cycle of the port.
+
+use std::time::Duration;
+
+use rpcnet::{AppError, Server};
+use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry, membership::DRAINING_TAG};
+use rpcnet_http::{HttpExt, HttpServer};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+
+use crate::test_server::{ANY_PORT, TestServer, connect, get, send, with_tokens};
+
+#[tokio::test]
+async fn a_server_is_ready_only_while_it_serves() {
+    let http = &HttpServer::bind(ANY_PORT).await.unwrap();
+    get(http, "/readyz").await.assert(503, "starting");
+    let server = Server::builder().http(http).bind(ANY_PORT).await.unwrap();
+    get(http, "/readyz").await.assert(503, "not started");
+    let check = async {
+        get(http, "/readyz").await.assert(200, "ok");
+    };
+    server.serve_with_shutdown(check).await;
+    get(http, "/readyz").await.assert(503, "shutting down");
+    get(http, "/livez").await.assert(200, "ok");
+}
+
+#[tokio::test]
+async fn a_node_is_ready_without_other_nodes_until_it_drains() {
+    let TestServer { http, node, .. } = &TestServer::start().await;
+    get(http, "/readyz").await.assert(200, "ok");
+    node.set_tag(DRAINING_TAG, "yes").await.unwrap();
+    get(http, "/readyz").await.assert(503, "draining");
+    node.leave().await;
+    get(http, "/readyz").await.assert(503, "has left");
+}
+
+#[test]
+fn a_server_whose_runtime_runs_no_tasks_is_not_live() {
+    let [running, stopped] =
+        [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+    let http = running.block_on(HttpServer::bind(ANY_PORT)).unwrap();
+    let _server = stopped.block_on(Server::builder().http(&http).bind(ANY_PORT)).unwrap();
+    running.block_on(get(&http, "/livez")).assert(503, "no progress");
+}
+
+#[tokio::test]
+async fn silent_connections_do_not_block_health_checks() {
+    let http = &HttpServer::bind(ANY_PORT).await.unwrap();
+    let mut silent = Vec::new();
+    for _ in 0..130 {
+        silent.push(connect(http).await);
+    }
+    get(http, "/livez").await.assert(200, "ok");
+    let closed = tokio::time::timeout(Duration::from_secs(60), silent[0].read_u8()).await;
+    assert!(closed.expect("the oldest connection is closed before its idle timeout").is_err());
+}
+
+#[tokio::test]
+async fn counts_each_call_once_by_method_and_outcome() {
+    // The histograms belong to the process, so no other test uses this name.
+    let server = Server::builder().register("resize", |image| async move {
+        tokio::task::yield_now().await;
+        if image.is_empty() { Err(AppError::msg("no image")) } else { Ok(image) }
+    });
+    let TestServer { http, node, .. } = &TestServer::start_with(HttpServer::builder(), server).await;
+    let client = ResilientClient::new(WorkerRegistry::new(node, LoadBalancing::default()));
+    http.set_client(&client);
+    client.call("resize", vec![1]).await.unwrap();
+    client.registry().workers()[0].call("resize", vec![1]).await.unwrap();
+    client.call_with_report("resize", vec![]).await.0.unwrap_err();
+    client.call("misspelled", vec![]).await.unwrap_err();
+
+    let metrics = get(http, "/metrics").await;
+    for side in ["client", "server"] {
+        let count = format!("rpc_{side}_call_duration_seconds_count");
+        metrics.assert(200, &format!("{count}{{rpc_method=\"resize\",rpc_status_code=\"OK\"}} 2\n"));
+        metrics.assert(200, &format!("{count}{{rpc_method=\"resize\",rpc_status_code=\"APP_ERROR\"}} 1\n"));
+        metrics.assert(200, &format!("{count}{{rpc_method=\"_OTHER\",rpc_status_code=\"UNIMPLEMENTED\"}}"));
+        metrics.assert(200, &format!("\nrpc_{side}_connections 1\n"));
+    }
+    metrics.assert(200, "cluster_members{state=\"alive\"} 1\n").assert(200, "\ncalls_hedges_total 0\n");
+    assert!(!metrics.body.contains("misspelled"));
+}
+
+#[tokio::test]
+async fn the_book_lists_all_exported_metrics() {
+    let book =
+        include_str!("../../../book/src/reference/metrics.md").replace('.', "_").replace("_total`", "`");
+    let metrics = get(&TestServer::start().await.http, "/metrics").await.body;
+    for name in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()) {
+        assert!(book.contains(&format!("| `{}` |", name.trim_end_matches("_total"))), "{name} is missing");
+    }
+}
+
+#[tokio::test]
+async fn the_page_gets_updates_and_does_not_delay_a_shutdown() {
+    let TestServer { http, node, .. } = &TestServer::start().await;
+    let mut lines = BufReader::new(send(http, "GET /events", &[], b"").await).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("worker joined") {}
+    node.set_tag(DRAINING_TAG, "yes").await.unwrap();
+    while !lines.next_line().await.unwrap().unwrap().contains(r#""state":"draining""#) {}
+    http.shutdown(Duration::MAX).await;
+}
+
+#[tokio::test]
+async fn the_port_stays_open_without_a_handle_until_its_server_stops() {
+    let http = HttpServer::bind(ANY_PORT).await.unwrap();
+    let server = Server::builder().http(&http).bind(ANY_PORT).await.unwrap();
+    let mut events = send(&http, "GET /events", &[], b"").await;
+    drop(http);
+    events.read_u8().await.unwrap();
+    drop(server);
+    events.read_to_end(&mut Vec::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn errors_at_the_start_say_what_to_do() {
+    let http = TestServer::start().await.http;
+    let errors = [
+        (Server::builder().http(http.local_addr()).bind(ANY_PORT).await.unwrap_err(), "bind an `HttpServer`"),
+        (Server::builder().http(&http).bind(ANY_PORT).await.unwrap_err(), "already has a server"),
+        (HttpServer::bind("http://localhost:9090").await.unwrap_err(), "use `host:port`"),
+        (with_tokens().bind("0.0.0.0:0").await.unwrap_err(), "allow_plaintext"),
+    ];
+    for (error, advice) in errors {
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+}
