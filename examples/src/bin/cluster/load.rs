@@ -37,6 +37,9 @@ impl LoadGenerator {
     const IN_FLIGHT_MAX: usize = 128;
     /// The timeout of a call. Much longer than two attempts take.
     const TIMEOUT: Duration = Duration::from_secs(5);
+    /// A prime, so that all chunks are used in mixed order. Otherwise the rate could be measured with small files only, and would
+    /// be too high for the large ones.
+    const CHUNK_STRIDE: usize = 1_000_003;
 
     pub(crate) fn new(client: &CompressionClient, corpus: Arc<Corpus>, stats: Arc<CallStats>) -> Self {
         Self { client: client.with(CallOptions::new().timeout(Self::TIMEOUT)), corpus, stats, next_chunk: 0 }
@@ -92,7 +95,7 @@ impl LoadGenerator {
     /// Starts a call with the next chunk.
     fn spawn_call(&mut self, calls: &mut JoinSet<()>) {
         let index = self.next_chunk % self.corpus.chunks.len();
-        self.next_chunk = index + 1;
+        self.next_chunk = index + Self::CHUNK_STRIDE;
         let (client, corpus, stats) =
             (self.client.clone(), Arc::clone(&self.corpus), Arc::clone(&self.stats));
         calls.spawn(async move {
