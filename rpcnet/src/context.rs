@@ -381,6 +381,7 @@ impl Context {
     }
 
     /// Calls `run` with this context as [`Context::current`].
+    #[inline]
     pub(crate) fn enter<T>(&self, run: impl FnOnce() -> T) -> T {
         #[cfg(feature = "otel")]
         let _trace = self.trace().and_then(crate::otel::continue_trace);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep};
 use crate::{
     client::{invoker::CallInvoker, request::Request, request_ids::RequestIdTracker, response::Response},
     context::Context,
-    metrics::CallTimer,
+    metrics::{BatchTimer, CallTimer},
     server::{
         bind_error::BindError,
         dispatcher::RequestDispatcher,
@@ -95,7 +95,7 @@ impl InProcessChannel {
         let response = self
             .dispatcher
             .dispatch(
-                Instant::now(),
+                &mut BatchTimer::new(Instant::now()),
                 ReceivedRequest {
                     context,
                     payload,

@@ -61,7 +61,7 @@ thread_local! {
     static SHARD: &'static Shard = &SHARDS[NEXT_SHARD.fetch_add(1, Relaxed) % SHARD_COUNT];
 }
 
-/// Starts to measure calls. Each call then takes about 50 ns longer at the client and at the server.
+/// Starts to measure calls. Each call then takes about 50 ns longer at the client, and up to as much at the server.
 pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
 }
@@ -121,10 +121,11 @@ impl CallDurations {
     }
 
     #[inline]
-    fn record(&mut self, duration: Duration) {
+    fn record(&mut self, duration: Duration, calls: u32) {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        self.buckets[BUCKET_BOUNDS_MICROS.iter().take_while(|bound| *bound * 1_000 < nanos).count()] += 1;
-        self.sum = self.sum.saturating_add(duration);
+        self.buckets[BUCKET_BOUNDS_MICROS.iter().take_while(|bound| *bound * 1_000 < nanos).count()] +=
+            u64::from(calls);
+        self.sum = self.sum.saturating_add(duration.saturating_mul(calls));
     }
 
     fn add(&mut self, other: &Self) {
@@ -146,19 +147,11 @@ impl CallTimer {
         Self(is_measured.then(|| (Side::Client, request.method, request.name.clone(), now)))
     }
 
-    #[inline]
-    pub(crate) fn at_server(method: MethodId, name: MethodName, received_at: Instant) -> Self {
-        Self(Some((Side::Server, method, name, received_at)))
-    }
-
     /// Records the duration of the call.
     #[inline]
     pub fn finish(&mut self, result: Result<&Response, &Status>) {
         if let Some((side, method, name, started_at)) = &self.0 {
-            let key = Key { method: Some(*method), side: *side, outcome: Outcome::of(result) };
-            let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
-            let duration = started_at.elapsed();
-            SHARD.with(|shard| shard.record(key, (!is_unknown).then_some(name), duration));
+            SHARD.with(|shard| shard.record(Key::new(*side, *method, result), name, started_at.elapsed(), 1));
             self.0 = None;
         }
     }
@@ -169,8 +162,56 @@ impl Drop for CallTimer {
     fn drop(&mut self) {
         if let Some((side, method, name, started_at)) = &self.0 {
             let key = Key { method: Some(*method), side: *side, outcome: Outcome::Failed(Code::Cancelled) };
-            SHARD.with(|shard| shard.record(key, Some(name), started_at.elapsed()));
+            SHARD.with(|shard| shard.record(key, name, started_at.elapsed(), 1));
         }
+    }
+}
+
+/// Measures calls that have arrived together at a server.
+///
+/// The responses of those that complete at once leave in one write. Consecutive calls with the same method and outcome are
+/// therefore recorded together, with one reading of the clock.
+pub(crate) struct BatchTimer {
+    received_at: Instant,
+    unrecorded: Option<(Key, MethodName, u32)>,
+}
+
+impl BatchTimer {
+    pub(crate) fn new(received_at: Instant) -> Self {
+        Self { received_at, unrecorded: None }
+    }
+
+    #[inline]
+    pub(crate) fn add_completed(
+        &mut self,
+        method: MethodId,
+        name: &MethodName,
+        result: Result<&Response, &Status>,
+    ) {
+        let key = Key::new(Side::Server, method, result);
+        match &mut self.unrecorded {
+            Some((last_key, _, calls)) if *last_key == key => *calls += 1,
+            _ => {
+                self.record();
+                self.unrecorded = Some((key, name.clone(), 1));
+            }
+        }
+    }
+
+    pub(crate) fn add_pending(&self, method: MethodId, name: &MethodName) -> CallTimer {
+        CallTimer(Some((Side::Server, method, name.clone(), self.received_at)))
+    }
+
+    fn record(&mut self) {
+        if let Some((key, name, calls)) = self.unrecorded.take() {
+            SHARD.with(|shard| shard.record(key, &name, self.received_at.elapsed(), calls));
+        }
+    }
+}
+
+impl Drop for BatchTimer {
+    fn drop(&mut self) {
+        self.record();
     }
 }
 
@@ -208,25 +249,30 @@ struct Key {
     outcome: Outcome,
 }
 
+impl Key {
+    #[inline]
+    fn new(side: Side, method: MethodId, result: Result<&Response, &Status>) -> Self {
+        let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
+        Self { method: (!is_unknown).then_some(method), side, outcome: Outcome::of(result) }
+    }
+}
+
 #[derive(Default)]
 #[repr(align(128))]
 struct Shard(Mutex<BTreeMap<Key, CallDurations>>);
 
 impl Shard {
-    /// `name` is `None` for an unknown method.
-    fn record(&self, key: Key, name: Option<&MethodName>, duration: Duration) {
+    fn record(&self, key: Key, name: &MethodName, duration: Duration, calls: u32) {
         let mut histograms = self.0.lock();
         if let Some(histogram) = histograms.get_mut(&key) {
-            return histogram.record(duration);
+            return histogram.record(duration, calls);
         }
-        let has_room = histograms.len() < HISTOGRAMS_MAX;
-        let (key, method) = match name.filter(|name| has_room || matches!(name, MethodName::Static(_))) {
-            Some(name) => (key, name.clone()),
-            None => (Key { method: None, ..key }, MethodName::Static(OTHER_METHOD)),
-        };
+        let has_room = histograms.len() < HISTOGRAMS_MAX || matches!(name, MethodName::Static(_));
+        let key = Key { method: key.method.filter(|_| has_room), ..key };
+        let method = key.method.map_or(MethodName::Static(OTHER_METHOD), |_| name.clone());
         let empty =
             CallDurations { method, status_code: key.outcome.name(), buckets: [0; _], sum: Duration::ZERO };
-        histograms.entry(key).or_insert(empty).record(duration);
+        histograms.entry(key).or_insert(empty).record(duration, calls);
     }
 }
 
@@ -236,7 +282,7 @@ mod tests {
 
     fn record(shard: &Shard, name: MethodName, duration: Duration) {
         let key = Key { method: Some(MethodId::from_name(&name)), side: Side::Client, outcome: Outcome::Ok };
-        shard.record(key, Some(&name), duration);
+        shard.record(key, &name, duration, 1);
     }
 
     #[test]
@@ -247,6 +293,20 @@ mod tests {
         }
         let (_, CallDurations { buckets, .. }) = shard.0.lock().pop_first().unwrap();
         assert!(matches!(buckets, [2, 1, .., 1]), "{buckets:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_counts_each_of_its_calls() {
+        let (name, mut timer) = (MethodName::Static("Batch/get"), BatchTimer::new(Instant::now()));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        for kind in [ResponseKind::Ok, ResponseKind::Ok, ResponseKind::AppError, ResponseKind::Ok] {
+            timer.add_completed(MethodId::from_name(&name), &name, Ok(&Response::new(kind, "")));
+        }
+        drop((timer.add_pending(MethodId::from_name(&name), &name), timer));
+        let histograms = call_durations(Side::Server).into_iter().filter(|calls| calls.method == name);
+        let counts: Vec<_> =
+            histograms.map(|calls| (calls.status_code, calls.count(), calls.sum.as_secs())).collect();
+        assert_eq!(counts, [("APP_ERROR", 1, 1), ("CANCELLED", 1, 1), ("OK", 3, 3)]);
     }
 
     #[test]

@@ -51,6 +51,7 @@ impl InFlightCall {
 impl Future for InFlightCall {
     type Output = Result<Response, Status>;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         if std::mem::take(&mut this.is_first_poll) {

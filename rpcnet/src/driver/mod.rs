@@ -56,6 +56,7 @@ impl<S> SharedConnection<S> {
     }
 
     /// Updates the state, and wakes the driver if the connection has data to send or events to handle.
+    #[inline]
     pub(crate) fn update<T>(&self, update: impl FnOnce(&mut SharedState<S>) -> T) -> T {
         let mut state = self.state.lock();
         let result = update(&mut state);

@@ -27,12 +27,12 @@ use crate::{
     },
     codec::original_message,
     context::Context,
-    descriptor::{Idempotency, MethodLayout},
+    descriptor::{Idempotency, MethodId, MethodLayout},
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
         store::StoredResponse,
     },
-    metrics::{self, CallTimer},
+    metrics::{self, BatchTimer},
     status::{Executed, Reason, Status},
     wire::{Limits, MethodVersions, Reservation, ServerIds},
 };
@@ -112,7 +112,7 @@ impl RequestDispatcher {
     #[inline]
     pub(crate) fn dispatch(
         self: &Arc<Self>,
-        received_at: Instant,
+        timer: &mut BatchTimer,
         request: ReceivedRequest,
     ) -> Result<StartedCall, Status> {
         let (method, caller) = (request.context.head().method, request.context.identity());
@@ -127,8 +127,8 @@ impl RequestDispatcher {
             Some(route) => self.dispatch_to_handler(route, request),
         };
         if metrics::is_enabled() {
-            let name = route.map_or(MethodName::Static(metrics::OTHER_METHOD), |route| route.name.clone());
-            measure(&mut started, CallTimer::at_server(method, name, received_at));
+            let name = route.map_or(&MethodName::Static(metrics::OTHER_METHOD), |route| &route.name);
+            measure(&mut started, timer, method, name);
         }
         started
     }
@@ -232,13 +232,19 @@ impl RequestDispatcher {
     }
 }
 
-/// Stops the timer when the call has its response.
+/// Measures a call until it has its response.
 #[inline]
-fn measure(started: &mut Result<StartedCall, Status>, mut timer: CallTimer) {
+fn measure(
+    started: &mut Result<StartedCall, Status>,
+    timer: &mut BatchTimer,
+    method: MethodId,
+    name: &MethodName,
+) {
     match started {
-        Ok(StartedCall::Completed(response)) => timer.finish(Ok(response)),
-        Err(status) => timer.finish(Err(status)),
+        Ok(StartedCall::Completed(response)) => timer.add_completed(method, name, Ok(response)),
+        Err(status) => timer.add_completed(method, name, Err(status)),
         Ok(StartedCall::Pending { response, .. }) => {
+            let mut timer = timer.add_pending(method, name);
             let call = std::mem::replace(response, Box::pin(std::future::pending()));
             *response = Box::pin(async move {
                 let result = call.await;

@@ -80,6 +80,7 @@ impl Execution {
     }
 
     /// Decodes the arguments at the first poll, and polls the method. Both run code of the user, which can panic.
+    #[inline]
     fn poll_handler(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<Response, Status>> {
         let Self { route, stage, request } = self;
         if let Stage::Admitted = stage {

@@ -49,6 +49,7 @@ struct ItemEncoder<T> {
 }
 
 impl<T: WireValue> ItemEncoder<T> {
+    #[inline]
     fn encode(&self, item: &T, out: &mut BytesMut) -> Result<(), Status> {
         self.layout.encode(self.codec, item, out).map_err(|error| {
             let message = format!("cannot encode an item of the stream: {error}");

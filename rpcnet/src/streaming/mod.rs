@@ -156,6 +156,7 @@ impl<T> Streaming<T> {
 impl<T> Stream for Streaming<T> {
     type Item = Result<T, Status>;
 
+    #[inline]
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(items) = &mut self.source else { return Poll::Ready(None) };
         let item = ready!(items.get_mut().as_mut().poll_item(cx));
@@ -182,6 +183,7 @@ struct InfallibleStream<S>(Pin<Box<S>>);
 impl<S: Stream> Stream for InfallibleStream<S> {
     type Item = Result<S::Item, Status>;
 
+    #[inline]
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.as_mut().poll_next(cx).map(|item| item.map(Ok))
     }
@@ -199,6 +201,7 @@ impl<I> Unpin for IterStream<I> {}
 impl<I: Iterator> Stream for IterStream<I> {
     type Item = Result<I::Item, Status>;
 
+    #[inline]
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         Poll::Ready(self.0.next().map(Ok))
     }

@@ -51,6 +51,7 @@ pub(crate) trait ItemSource<T>: Send {
 pub(crate) type PollFill = Poll<Option<Result<(), Status>>>;
 
 impl<T, S: Stream<Item = Result<T, Status>> + Send> ItemSource<T> for S {
+    #[inline]
     fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         Stream::poll_next(self, cx)
     }

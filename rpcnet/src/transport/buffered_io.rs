@@ -30,7 +30,7 @@ pub(crate) struct BufferedIo {
 }
 
 /// The initial space for a read: enough for a few calls, and small enough for thousands of idle connections.
-const READ_CAPACITY_MIN: usize = 4 << 10;
+const READ_CAPACITY_MIN: usize = 2 << 10;
 
 /// The maximum space for a read. Filling a larger buffer takes longer than the system call that it saves.
 const READ_CAPACITY_MAX: usize = 256 << 10;

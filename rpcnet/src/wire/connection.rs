@@ -431,6 +431,12 @@ impl Connection {
             }
             FrameKind::Unknown => InboundAction::Nothing,
         };
+        self.apply_action(action);
+        Ok(())
+    }
+
+    #[inline]
+    fn apply_action(&mut self, action: InboundAction) {
         match action {
             InboundAction::Nothing => {}
             InboundAction::Run(call) => self.outputs.push_back(ConnectionOutput::CallReceived(call)),
@@ -445,7 +451,6 @@ impl Connection {
                 self.outputs.push_back(ConnectionOutput::StreamReadable(id));
             }
         }
-        Ok(())
     }
 
     fn handle_response_frame(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {

@@ -109,6 +109,7 @@ impl InboundCalls {
     }
 
     /// Handles the first frame of a call. Rejects the call if `admit` is false, because this end is draining.
+    #[inline]
     pub(super) fn handle_call(
         &mut self,
         now: Instant,
@@ -341,6 +342,7 @@ impl InboundCalls {
     }
 
     /// Checks the first frame of a call against the limits, and reserves memory for it.
+    #[inline]
     fn check_limits(
         &self,
         frame: &Frame<'_>,
@@ -425,6 +427,7 @@ fn check_arguments_len(length: usize, limits: &Limits) -> Result<(), Status> {
 }
 
 /// Decodes the head of a call. Returns an error if the call must not run.
+#[inline]
 fn decode_call_head(frame: &Frame<'_>, admit: bool) -> Result<CallHead, Status> {
     if !admit {
         let message = "the server is shutting down and accepts no new calls";
