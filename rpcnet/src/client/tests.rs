@@ -18,7 +18,6 @@ use tokio::{
 
 use super::{connection::ClientConnection, response::ResponseKind};
 use crate::{
-    descriptor::MethodId,
     driver::streams::ConnectionRef,
     transport::Address,
     wire::{CallHead, Connection, ConnectionOutput, Limits, Role},
@@ -66,17 +65,7 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
     let (client, mut server) = connect().await;
     server.read().await;
     poll_fn(|cx| client.poll_handshake(cx)).await.unwrap();
-    let mut head = CallHead {
-        method: MethodId::from_name("echo"),
-        timeout: Some(Duration::from_secs(60)),
-        fingerprint: 0,
-        request_id: None,
-        retry: None,
-        trace: None,
-        metadata: None,
-        streaming: false,
-        items_follow: false,
-    };
+    let mut head = CallHead { timeout: Some(Duration::from_secs(60)), ..CallHead::plain("echo") };
     let other_caller = Arc::clone(&client);
     let response = tokio::spawn(async move {
         let mut client = Some(client);

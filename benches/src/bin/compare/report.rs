@@ -70,6 +70,7 @@ const PLOTTED: &[(&str, Subject)] = &[
 const CPU_RATIOS: &[Ratio] = &[
     ("dispatch_cpu", workload(64, 64), Subject::Dispatch, Subject::RoundRobin),
     ("keyed_cpu", workload(64, 64), Subject::Keyed, RPCNET),
+    ("metrics_cpu", workload(64, 64), Subject::RpcNetMetrics, RPCNET),
 ];
 
 /// Ratios of the 99th latency percentile. Lower is better.

@@ -32,6 +32,8 @@ pub(crate) enum Subject {
     RpcNetBytes,
     /// RpcNet with a `Vec<u8>` as argument and result.
     RpcNetVec,
+    /// RpcNet with histograms of the call durations at both ends.
+    RpcNetMetrics,
     #[cfg(feature = "peers")]
     Tarpc,
     #[cfg(feature = "peers")]
@@ -58,6 +60,7 @@ impl Subject {
         Subject::Raw,
         Subject::Mux(Link::Tcp),
         Subject::RpcNet(Link::Tcp),
+        Subject::RpcNetMetrics,
         Subject::RpcNetBytes,
         Subject::RpcNetVec,
         #[cfg(feature = "peers")]
@@ -82,7 +85,9 @@ impl Subject {
     /// Returns the workloads of this system. Echo systems use `echoes`; the others have a fixed workload.
     pub(crate) fn workloads(self, echoes: &[Workload]) -> Vec<Workload> {
         match self {
-            Self::Keyed | Self::RoundRobin | Self::Dispatch => vec![Workload { bytes: 64, callers: 64 }],
+            Self::RpcNetMetrics | Self::Keyed | Self::RoundRobin | Self::Dispatch => {
+                vec![Workload { bytes: 64, callers: 64 }]
+            }
             Self::OpenLoop | Self::OpenLoopSlow => vec![Workload { bytes: 64, callers: 1 }],
             Self::RpcNetVec => vec![Workload { bytes: 64 << 10, callers: 16 }],
             Self::Idle => vec![Workload { bytes: 0, callers: CONNECTIONS }],
@@ -113,6 +118,10 @@ impl Subject {
             Self::Raw => process::run(Raw, role),
             Self::Mux(link) => process::run(Mux::new(link, certificates), role),
             Self::RpcNet(link) => process::run(RpcNet::new(link, certificates), role),
+            Self::RpcNetMetrics => {
+                rpcnet::metrics::enable();
+                process::run(RpcNet::new(Link::Tcp, certificates), role)
+            }
             Self::RpcNetBytes => process::run(RpcNetBytes, role),
             Self::RpcNetVec => process::run(RpcNetVec(RpcNet::new(Link::Tcp, certificates)), role),
             #[cfg(feature = "peers")]
@@ -139,6 +148,7 @@ impl fmt::Display for Subject {
             Self::Raw => f.write_str("raw"),
             Self::Mux(link) => write!(f, "mux{link}"),
             Self::RpcNet(link) => write!(f, "rpcnet{link}"),
+            Self::RpcNetMetrics => f.write_str("rpcnet-metrics"),
             Self::RpcNetBytes => f.write_str("rpcnet-bytes"),
             Self::RpcNetVec => f.write_str("rpcnet-vec"),
             #[cfg(feature = "peers")]
