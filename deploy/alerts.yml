@@ -1,0 +1,91 @@
+# The page "Monitor" of the book lists what to check for each alert.
+groups:
+  - name: rpcnet
+    rules:
+      - alert: RpcNetNoNodeReady
+        expr: absent(rpc_ready{job=~"rpcnet.*"} == 1)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: No node is ready, or Prometheus reaches none
+
+      - alert: RpcNetNodeDown
+        expr: up{job=~"rpcnet.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.instance }}
+
+      - alert: RpcNetNodeFailed
+        expr: max by (job) (increase(cluster_node_failures_total{job=~"rpcnet.*"}[5m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A node of {{ $labels.job }} has crashed or become unreachable
+
+      - alert: RpcNetMembersMissing
+        expr: |
+          cluster_members{job=~"rpcnet.*", state="alive"}
+            < on (job) group_left count by (job) (cluster_members{state="alive"})
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} sees fewer nodes than Prometheus
+
+      - alert: RpcNetQuorumLost
+        expr: cluster_quorum_held{job=~"rpcnet.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Node {{ $labels.instance }} does not hold the quorum
+
+      - alert: RpcNetGossipRejected
+        expr: rate(gossip_decode_errors_total{job=~"rpcnet.*"}[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} cannot decrypt or decode gossip
+
+      - alert: RpcNetServerErrors
+        expr: |
+          sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_count{job=~"rpcnet.*", rpc_status_code!~"OK|APP_ERROR|CANCELLED"}[5m]))
+            / sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_count[5m])) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Over 5 % of the calls of {{ $labels.rpc_method }} fail at the servers
+
+      - alert: RpcNetClientErrors
+        expr: |
+          sum by (job, rpc_method) (rate(rpc_client_call_duration_seconds_count{job=~"rpcnet.*", rpc_status_code!~"OK|APP_ERROR|CANCELLED"}[5m]))
+            / sum by (job, rpc_method) (rate(rpc_client_call_duration_seconds_count[5m])) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Over 5 % of the calls of {{ $labels.rpc_method }} fail at the clients
+
+      - alert: RpcNetSlowCalls
+        expr: |
+          histogram_quantile(0.99,
+            sum by (job, rpc_method, le) (rate(rpc_server_call_duration_seconds_bucket{job=~"rpcnet.*"}[5m]))) > 5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Over 1 % of the calls of {{ $labels.rpc_method }} take more than 5 s
+
+      - alert: RpcNetOverloaded
+        expr: |
+          rate(rpc_server_shed_calls_total{job=~"rpcnet.*"}[2m]) > 0
+            or rate(calls_shed_total{job=~"rpcnet.*"}[2m]) > 0
+            or rate(calls_held_back_total{job=~"rpcnet.*"}[2m]) > 0
+            or rate(calls_budget_exhausted_total{job=~"rpcnet.*"}[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} rejects calls or retries because of overload
+
+      - alert: RpcNetCircuitOpen
+        expr: max by (job, worker) (circuit_state{job=~"rpcnet.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The circuit breaker for {{ $labels.worker }} does not close

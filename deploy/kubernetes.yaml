@@ -1,0 +1,114 @@
+# Six workers, for Kubernetes 1.30 or later. The page "Deploy" of the book explains the values, and how to create the secret.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: compute
+spec:
+  replicas: 6
+  # Gives a new pod time to join the cluster before an old one stops.
+  minReadySeconds: 5
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  selector:
+    matchLabels: { app: compute }
+  template:
+    metadata:
+      labels: { app: compute, rpcnet-cluster: compute }
+    spec:
+      # `preStop`, plus DRAIN_SECONDS, plus 10 s.
+      terminationGracePeriodSeconds: 35
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
+      # The cluster loses its quorum if a host with half of the pods fails.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: compute }
+      volumes:
+        - name: secrets
+          secret: { secretName: compute }
+      containers:
+        - name: compute
+          image: compute:1
+          # ANCHOR: env
+          env:
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: NODE_LABEL
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: MONITORING_TOKEN
+              valueFrom: { secretKeyRef: { name: compute, key: monitoring.token } }
+            - { name: RPC_ADDRESS, value: "$(POD_IP):7001" }
+            - { name: GOSSIP_ADDRESS, value: "$(POD_IP):7946" }
+            - { name: HTTP_ADDRESS, value: "0.0.0.0:9090" } # `kubectl port-forward` needs the loopback interface
+            - { name: SEEDS, value: "compute-nodes:7946" }
+            - { name: SECURITY_FILE, value: /run/secrets/compute/security.toml }
+            - { name: DRAIN_SECONDS, value: "20" }
+          # ANCHOR_END: env
+          ports:
+            - { name: rpc, containerPort: 7001 }
+            - { name: gossip-tcp, containerPort: 7946 }
+            - { name: gossip-udp, containerPort: 7946, protocol: UDP }
+            - { name: https, containerPort: 9090 }
+          # ANCHOR: probes
+          readinessProbe:
+            httpGet: { path: /readyz, port: https, scheme: HTTPS }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          livenessProbe:
+            httpGet: { path: /livez, port: https, scheme: HTTPS }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 3
+          # ANCHOR_END: probes
+          lifecycle:
+            # New HTTP connections arrive until all hosts have removed the pod from the service.
+            preStop:
+              sleep: { seconds: 5 }
+          # No CPU limit: a throttled process responds late to calls and to gossip.
+          resources:
+            requests: { cpu: 250m, memory: 512Mi }
+            limits: { memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          # With `subPath`, the files would not change when the secret is renewed.
+          volumeMounts:
+            - { name: secrets, mountPath: /run/secrets/compute, readOnly: true }
+---
+# The seeds, and the targets of Prometheus.
+# ANCHOR: seeds
+apiVersion: v1
+kind: Service
+metadata:
+  name: compute-nodes
+spec:
+  clusterIP: None # one DNS record per pod
+  publishNotReadyAddresses: true
+  selector: { rpcnet-cluster: compute }
+# ANCHOR_END: seeds
+---
+# For HTTP clients. RpcNet clients connect to the pods directly.
+apiVersion: v1
+kind: Service
+metadata:
+  name: compute
+spec:
+  selector: { app: compute }
+  ports:
+    - { name: https, port: 443, targetPort: https }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: compute
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: compute }

@@ -1,0 +1,108 @@
+"""Prometheus scrapes three workers and a load generator, with the configuration, alerts and dashboard of deploy/."""
+
+import bisect
+import json
+import re
+import shutil
+import statistics
+import unittest
+import urllib.parse
+import urllib.request
+
+import yaml
+
+from pods import DEPLOY, RUN, SECRETS, TestCluster, run, start, wait_for
+
+RULES = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]
+
+# For each alert: a metric, its labels, and its values per minute in a healthy and in a faulty cluster.
+ALERT_CASES = {
+    "RpcNetNoNodeReady": ("rpc_ready", "", "1x20", "0x20"),
+    "RpcNetNodeDown": ("up", "", "1x18 0 0", "0x20"),
+    "RpcNetNodeFailed": ("cluster_node_failures_total", "", "1x20", "1x18 2 2"),
+    "RpcNetMembersMissing": ("cluster_members", 'state="alive"', "2x20", "1x20"),
+    "RpcNetQuorumLost": ("cluster_quorum_held", "", "1x19 0", "0x20"),
+    "RpcNetGossipRejected": ("gossip_decode_errors_total", "", "0x18 1 1", "0+1x20"),
+    "RpcNetServerErrors": ("rpc_server_call_duration_seconds_count", 'rpc_status_code="INTERNAL"', "0+4x20", "0+6x20"),
+    "RpcNetClientErrors": ("rpc_client_call_duration_seconds_count", 'rpc_status_code="UNAVAILABLE"', "0+4x20", "0+6x20"),
+    "RpcNetSlowCalls": ("rpc_server_call_duration_seconds_bucket", 'le="5"', "0+100x20", "0+98x20"),
+    "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
+    "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
+}
+OTHER_SERIES = [
+    ("cluster_members", 'state="alive", instance="other"', "2x20"),
+    ("rpc_server_call_duration_seconds_count", 'rpc_status_code="OK"', "0+100x20"),
+    ("rpc_client_call_duration_seconds_count", 'rpc_status_code="APP_ERROR"', "0+100x20"),
+    ("rpc_server_call_duration_seconds_bucket", 'le="10"', "0+100x20"),
+    ("rpc_server_call_duration_seconds_bucket", 'le="+Inf"', "0+100x20"),
+]
+
+
+def api(path, **parameters):
+    with urllib.request.urlopen(f"http://127.0.0.1:9090/api/v1/{path}?{urllib.parse.urlencode(parameters)}") as response:
+        return json.load(response)["data"]
+
+
+def query(expression):
+    return [float(sample["value"][1]) for sample in api("query", query=expression)["result"]]
+
+
+def alert_test(alert):
+    """Returns a test for promtool, in which only the metric of this alert is faulty, and only this alert must fire."""
+    series = [(metric, labels, faulty if name == alert else healthy) for name, (metric, labels, healthy, faulty) in ALERT_CASES.items()]
+    series = [{"series": f'{metric}{{job="rpcnet", {labels}}}', "values": values} for metric, labels, values in series + OTHER_SERIES]
+    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}]
+    check = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "20m", "exp_samples": expected}
+    return {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
+
+
+class Prometheus(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = TestCluster()
+        cls.cluster.start_workers(3)
+        cls.client = cls.cluster.start_pod("client")
+        run("install", "-Dt", RUN / "secrets/prometheus", SECRETS / "ca.crt", SECRETS / "monitoring.token")
+        shutil.copy(DEPLOY / "alerts.yml", RUN)
+        (RUN / "prometheus.yml").write_text((DEPLOY / "prometheus.yml").read_text().replace("15s", "3s"))
+        cls.prometheus = start("prometheus", "prometheus", "--config.file=/run/prometheus.yml", "--storage.tsdb.path=/run/data")
+        wait_for("four targets", lambda: query("sum(up)") == [4])
+
+    def test_quantiles_are_in_the_same_buckets_as_those_of_the_load_generator(self):
+        calls = '{rpc_method="Compute/run_job", rpc_status_code="OK"}'
+        wait_for("calls at each worker", lambda: len(query(f"rpc_server_call_duration_seconds_count{calls}")) == 3)
+        for side in ["server", "client"]:
+            histogram = f"rpc_{side}_call_duration_seconds"
+            wait_for("500 calls", lambda: query(f"sum({histogram}_count{calls}) >= 500"))
+            bounds = sorted(map(float, api("label/le/values")))
+            percentiles = statistics.quantiles([float(line.removeprefix("ok: seconds=")) for line in self.client.output()], n=100)
+            for percent in [50, 99]:
+                expression = f"histogram_quantile({percent / 100}, sum by (le) ({histogram}_bucket{calls}))"
+                [scraped], measured = wait_for(expression, lambda: query(expression)), percentiles[percent - 1]
+                print(f"{side} p{percent}: prometheus={scraped:.3f} load_generator={measured:.3f}")
+                self.assertEqual(bisect.bisect_left(bounds, scraped), bisect.bisect_left(bounds, measured))
+
+    def test_promtool_accepts_configuration_rules_and_metrics(self):
+        run("promtool", "check", "config", "--lint-fatal", DEPLOY / "prometheus.yml")
+        for pod in self.cluster.pods:
+            run("promtool", "check", "metrics", input=pod.get("/metrics"))
+
+    def test_each_alert_fires_only_for_its_fault(self):
+        tests = {"rule_files": ["alerts.yml"], "tests": [alert_test(rule["alert"]) for rule in RULES]}
+        (RUN / "alert_tests.yml").write_text(yaml.safe_dump(tests))
+        run("promtool", "test", "rules", RUN / "alert_tests.yml")
+
+    def test_alerts_use_existing_metrics_and_are_inactive_in_a_healthy_cluster(self):
+        for rule in RULES:
+            for metric in re.findall(r"(\w+)[{\[]", rule["expr"]):
+                wait_for(metric, lambda: query(metric))
+            wait_for(f"an inactive {rule['alert']}", lambda: not query(rule["expr"]))
+
+    def test_each_query_of_the_dashboard_returns_data(self):
+        variables = {"$job": "rpcnet-compute", "$instance": ".*", "$__rate_interval": "1m"}
+        for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"]:
+            for target in panel["targets"]:
+                expression = re.sub(r"\$\w+", lambda name: variables[name[0]], target["expr"])
+                series = wait_for(expression, lambda: api("query", query=expression)["result"])
+                for label in re.findall(r"{{(\w+)}}", target["legendFormat"]):
+                    self.assertIn(label, series[0]["metric"], expression)
