@@ -93,7 +93,7 @@ impl Process {
 
     pub(crate) fn local_node(&self) -> Option<Node> {
         let node = self.node.get()?;
-        node.visible_nodes().into_iter().find(|visible| visible.id == node.local_node_id())
+        node.visible_node(node.local_node_id())
     }
 
     pub(crate) async fn members(&self) -> Vec<MemberView> {

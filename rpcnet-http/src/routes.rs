@@ -6,7 +6,7 @@ use axum::{
     Extension, Router,
     extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
-    middleware::{Next, from_fn_with_state},
+    middleware::{Next, from_fn_with_state, map_response_with_state},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
@@ -41,6 +41,7 @@ pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
         .route("/livez", get(async |State(process): ProcessState| health(process.check_live().await)))
         .route("/readyz", get(async |State(process): ProcessState| health(process.check_ready())))
         .fallback((StatusCode::NOT_FOUND, not_found))
+        .layer(map_response_with_state(Arc::clone(process), close_unless_ready))
         .with_state(Arc::clone(process))
 }
 
@@ -64,6 +65,14 @@ async fn authenticate(
         }
         Err(status) => ConnectError::from(status).into_response(),
     }
+}
+
+/// A TCP load balancer cannot move an open connection. Without this, its client would stay here until the server rejects calls.
+async fn close_unless_ready(State(process): ProcessState, mut response: Response) -> Response {
+    if process.check_ready().is_err() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 fn health(result: Result<(), &str>) -> (StatusCode, String) {

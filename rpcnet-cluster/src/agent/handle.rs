@@ -85,6 +85,11 @@ impl ClusterMembership {
         self.inner.publisher.view()
     }
 
+    /// Returns one of the [`visible_nodes`](Self::visible_nodes) without copying the others.
+    pub fn visible_node(&self, id: NodeId) -> Option<Node> {
+        self.inner.publisher.node(id)
+    }
+
     /// Returns details about each member for operators: its state, its φ value, and the time until it becomes suspect.
     ///
     /// The list includes failed and left members until the node forgets them. It is empty after this node has left.

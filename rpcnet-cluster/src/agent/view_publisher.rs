@@ -69,6 +69,10 @@ impl ViewPublisher {
         self.state.lock().view.values().cloned().collect()
     }
 
+    pub(super) fn node(&self, id: NodeId) -> Option<Node> {
+        self.state.lock().view.get(&id).cloned()
+    }
+
     /// Returns the current view, and a receiver for all later events. The receiver is `None` after the driver has ended.
     pub(super) fn subscribe(&self) -> (Vec<Node>, Option<broadcast::Receiver<ClusterEvent>>) {
         let state = self.state.lock();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rpcnet::{AppError, Server};
 use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry, membership::DRAINING_TAG};
 use rpcnet_http::{HttpExt, HttpServer};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::test_server::{ANY_PORT, TestServer, connect, get, send, with_tokens};
 
@@ -31,6 +31,19 @@ async fn a_node_is_ready_without_other_nodes_until_it_drains() {
     get(http, "/readyz").await.assert(503, "draining");
     node.leave().await;
     get(http, "/readyz").await.assert(503, "has left");
+}
+
+#[tokio::test]
+async fn asks_clients_to_reconnect_while_the_node_drains() {
+    let TestServer { http, node, .. } = &TestServer::start().await;
+    let mut connection = BufReader::new(connect(http).await);
+    for is_draining in [false, true] {
+        connection.write_all(b"HEAD /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        let mut head = String::new();
+        while connection.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+        assert_eq!(head.contains("connection: close"), is_draining, "{head}");
+        node.set_tag(DRAINING_TAG, "yes").await.unwrap();
+    }
 }
 
 #[test]
