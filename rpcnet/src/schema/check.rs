@@ -281,7 +281,9 @@ impl<'s> Comparison<'s> {
                         if backward == Ignored {
                             change.severity = change.severity.max(Severity::Warning);
                         }
-                    } else if old.presence != new.presence && (forward, backward) != (Works, Works) {
+                    } else if (old.presence, old.may_be_omitted) != (new.presence, new.may_be_omitted)
+                        && (forward, backward) != (Works, Works)
+                    {
                         let description = format!(
                             "{} can be omitted by one version, but the other requires it",
                             label(&new.name)

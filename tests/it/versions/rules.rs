@@ -245,3 +245,17 @@ async fn arguments_and_methods_changed() {
         );
     }
 }
+
+#[tokio::test]
+async fn required_field_left_out() {
+    messages! {
+        struct Old { items: Vec<u8> }
+        struct New { #[serde(skip_serializing_if = "Vec::is_empty")] items: Vec<u8> }
+    }
+    assert_rule(
+        &[Old { items: vec![] }],
+        &[New { items: vec![] }, New { items: vec![1] }],
+        [Works, SomeFail],
+    )
+    .await;
+}
