@@ -7,7 +7,7 @@
 //!   enums, each encoded in one byte, could take hundreds of times the memory of the message.
 //! - *Nesting* is counted, so that a recursive type returns an error instead of overflowing the stack.
 //!
-//! Everything else is passed through.
+//! The wrapper also detects a container that is read only in part. Everything else is passed through.
 
 use std::cell::Cell;
 
@@ -32,6 +32,8 @@ pub(super) struct DecodeBudget<'m> {
     outer_size: Cell<usize>,
     /// The exceeded limit. It is stored here because some deserializers discard the message of an error.
     exceeded: Cell<Option<BudgetExceeded>>,
+    /// Whether a visitor has left elements unread, which bincode would read as the following values.
+    pub(super) has_unread_elements: Cell<bool>,
 }
 
 thread_local! {
@@ -96,6 +98,7 @@ impl<'m> DecodeBudget<'m> {
             depth_left: Cell::new(NESTING_DEPTH_MAX),
             outer_size: Cell::new(0),
             exceeded: Cell::new(None),
+            has_unread_elements: Cell::new(false),
         }
     }
 
@@ -160,6 +163,13 @@ impl<'m> DecodeBudget<'m> {
         let result = level();
         self.depth_left.set(depth);
         result
+    }
+
+    #[inline]
+    fn end_container(&self, unread_elements: Option<usize>) {
+        if matches!(unread_elements, Some(1..)) {
+            self.has_unread_elements.set(true);
+        }
     }
 
     /// Limits the size hint, because collections allocate memory for it. A message cannot contain more elements than
@@ -360,14 +370,22 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Bounded<'de, V> {
         self.inner.visit_newtype_struct(Bounded::new(deserializer, self.budget))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<V::Value, A::Error> {
         let Self { inner, budget, has_own_memory } = self;
-        inner.visit_seq(Bounded { inner: access, budget, has_own_memory })
+        let result = inner.visit_seq(Bounded { inner: &mut access, budget, has_own_memory });
+        // A complete struct can have unread elements, because bincode counts its aliases as fields.
+        if has_own_memory || result.is_err() {
+            budget.end_container(access.size_hint());
+        }
+        result
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<V::Value, A::Error> {
         let Self { inner, budget, has_own_memory } = self;
-        inner.visit_map(Bounded { inner: access, budget, has_own_memory })
+        let result = inner.visit_map(Bounded { inner: &mut access, budget, has_own_memory });
+        // After an error in the last key, its value is unread.
+        budget.end_container(if result.is_ok() { access.size_hint() } else { Some(1) });
+        result
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
@@ -384,7 +402,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Bounded<'de, S> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Bounded<'de, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Bounded<'de, &mut A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -398,7 +416,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Bounded<'de, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Bounded<'de, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Bounded<'de, &mut A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use castaway::cast;
 use serde::ser::{self, Serialize, Serializer};
 
-use super::{CodecError, NESTING_DEPTH_MAX};
+use super::{CodecError, NESTING_DEPTH_MAX, erased::ErasedSerialize, json};
 use crate::descriptor::MethodId;
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
@@ -123,6 +123,15 @@ impl<'e> Encoder<'e> {
         self.close()
     }
 
+    /// serde writes the scope id of an IPv6 socket address only in its text form: `[fe80::1%3]:80`.
+    fn reject_scope_id(&self, address: &dyn ErasedSerialize) -> Result {
+        let mut text = BytesMut::new();
+        if matches!(self.shapes, ShapeCheck::Allow(_)) {
+            json::encode(address, None, None, &mut text)?;
+        }
+        if text.contains(&b'%') { Err(CodecError::new("a socket address has a scope id")) } else { Ok(()) }
+    }
+
     fn put_nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
         self.open()?.put_value(value)?;
         self.close()
@@ -147,16 +156,16 @@ macro_rules! serialize_fixed {
     )*};
 }
 
-impl Serializer for &mut Encoder<'_> {
+impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
     type Ok = ();
     type Error = CodecError;
-    type SerializeSeq = Self;
-    type SerializeTuple = Self;
-    type SerializeTupleStruct = Self;
-    type SerializeTupleVariant = Self;
-    type SerializeMap = Self;
-    type SerializeStruct = Self;
-    type SerializeStructVariant = Self;
+    type SerializeSeq = Container<'c, 'e>;
+    type SerializeTuple = Container<'c, 'e>;
+    type SerializeTupleStruct = Container<'c, 'e>;
+    type SerializeTupleVariant = Container<'c, 'e>;
+    type SerializeMap = Container<'c, 'e>;
+    type SerializeStruct = Container<'c, 'e>;
+    type SerializeStructVariant = Container<'c, 'e>;
 
     serialize_fixed! {
         serialize_u8(u8);
@@ -239,46 +248,63 @@ impl Serializer for &mut Encoder<'_> {
         _: Name,
         value: &T,
     ) -> Result {
+        if index == 1 && name == "SocketAddr" {
+            self.reject_scope_id(&value)?;
+        }
         self.start_shape(name, Some(index), 1)?;
         self.put_nested(value)
     }
 
-    fn serialize_seq(self, len: Option<usize>) -> Result<Self> {
+    fn serialize_seq(self, len: Option<usize>) -> Result<Container<'c, 'e>> {
         let unknown =
             || CodecError::new("a list or map does not provide its length, as with `#[serde(flatten)]`");
-        self.put_varint(len.ok_or_else(unknown)? as u64)?;
-        self.open()
+        let len = len.ok_or_else(unknown)?;
+        self.put_varint(len as u64)?;
+        self.serialize_tuple(len)
     }
 
     #[inline]
-    fn serialize_tuple(self, _: usize) -> Result<Self> {
-        self.open()
+    fn serialize_tuple(self, len: usize) -> Result<Container<'c, 'e>> {
+        Ok(Container { encoder: self.open()?, missing: len })
     }
 
     #[inline]
-    fn serialize_tuple_struct(self, name: Name, len: usize) -> Result<Self> {
+    fn serialize_tuple_struct(self, name: Name, len: usize) -> Result<Container<'c, 'e>> {
         self.serialize_struct(name, len)
     }
 
     #[inline]
-    fn serialize_tuple_variant(self, name: Name, index: u32, variant: Name, len: usize) -> Result<Self> {
+    fn serialize_tuple_variant(
+        self,
+        name: Name,
+        index: u32,
+        variant: Name,
+        len: usize,
+    ) -> Result<Container<'c, 'e>> {
         self.serialize_struct_variant(name, index, variant, len)
     }
 
-    fn serialize_map(self, len: Option<usize>) -> Result<Self> {
-        self.serialize_seq(len)
+    fn serialize_map(self, len: Option<usize>) -> Result<Container<'c, 'e>> {
+        // Keys and values count separately.
+        self.serialize_seq(len).map(|map| Container { missing: map.missing.saturating_mul(2), ..map })
     }
 
     #[inline]
-    fn serialize_struct(self, name: Name, len: usize) -> Result<Self> {
+    fn serialize_struct(self, name: Name, len: usize) -> Result<Container<'c, 'e>> {
         self.start_shape(name, None, len)?;
-        self.open()
+        self.serialize_tuple(len)
     }
 
     #[inline]
-    fn serialize_struct_variant(self, name: Name, index: u32, _: Name, len: usize) -> Result<Self> {
+    fn serialize_struct_variant(
+        self,
+        name: Name,
+        index: u32,
+        _: Name,
+        len: usize,
+    ) -> Result<Container<'c, 'e>> {
         self.start_shape(name, Some(index), len)?;
-        self.open()
+        self.serialize_tuple(len)
     }
 
     fn is_human_readable(&self) -> bool {
@@ -286,15 +312,28 @@ impl Serializer for &mut Encoder<'_> {
     }
 }
 
+/// An open list, map, tuple or struct.
+pub(super) struct Container<'c, 'e> {
+    encoder: &'c mut Encoder<'e>,
+    /// The announced number of elements minus the written ones. Wraps around.
+    missing: usize,
+}
+
+#[cold]
+fn wrong_length() -> CodecError {
+    CodecError::new("a `Serialize` writes another number of elements or fields than it announces")
+}
+
 /// Implements a trait for the content of a container.
 macro_rules! serialize_content {
     ($trait:ident, $($method:ident($($name:ty)?)),* $(; $skip_field:ident)?) => {
-        impl ser::$trait for &mut Encoder<'_> {
+        impl ser::$trait for Container<'_, '_> {
             type Ok = ();
             type Error = CodecError;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
-                self.put_value(value)
+                self.missing = self.missing.wrapping_sub(1);
+                self.encoder.put_value(value)
             })*
 
             $(fn $skip_field(&mut self, name: Name) -> Result {
@@ -303,7 +342,7 @@ macro_rules! serialize_content {
 
             #[inline]
             fn end(self) -> Result {
-                self.close()
+                if self.missing == 0 { self.encoder.close() } else { Err(wrong_length()) }
             }
         }
     };

@@ -57,6 +57,10 @@ impl CodecError {
         Self::new(format_args!("nested deeper than {NESTING_DEPTH_MAX} levels"))
     }
 
+    pub(super) fn partly_read() -> Self {
+        Self::new("a `Deserialize` stopped or ignored an error in the middle of its value")
+    }
+
     pub(super) fn field_error(&self) -> Option<FieldError> {
         self.0.field
     }

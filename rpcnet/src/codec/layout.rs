@@ -1,5 +1,7 @@
 //! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise JSON.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use tracing::debug;
@@ -9,6 +11,7 @@ use super::{
     encoder::{Shape, ShapeCheck},
     erased::ErasedSerialize,
     json,
+    outline::{Outline, Strictness},
     trace::{Trace, Traceable},
 };
 
@@ -17,9 +20,11 @@ use super::{
 pub(crate) struct MessageType {
     /// The type itself, or the elements of a tuple of arguments.
     pub(crate) parts: &'static [Traceable],
-    /// Decodes a message and encodes it as JSON.
-    convert: fn(&Layout, &[u8], &mut BytesMut) -> Result<(), CodecError>,
+    /// Decodes a message and passes its value to a function.
+    with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
 }
+
+type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
 
 impl MessageType {
     pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
@@ -29,10 +34,7 @@ impl MessageType {
     pub(crate) const fn with_parts<T: Serialize + DeserializeOwned + 'static>(
         parts: &'static [Traceable],
     ) -> Self {
-        Self {
-            parts,
-            convert: |layout, message, out| layout.encode_json(&bincode::decode::<T>(message)?, out),
-        }
+        Self { parts, with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?) }
     }
 }
 
@@ -44,6 +46,10 @@ pub(crate) struct Layout {
     method: &'static str,
     argument_names: Option<Vec<&'static str>>,
     support: Support,
+    /// Present if the sender checks each JSON message.
+    check: Option<Strictness>,
+    /// The sorted names of the fields that a message can leave out without a check, because the trace has checked their defaults.
+    skippable_fields: Vec<&'static str>,
     /// The input of the fingerprint: equal for two types only if one can decode the bincode of the other.
     pub(crate) description: String,
 }
@@ -67,6 +73,7 @@ impl Layout {
     ) -> Self {
         let mut description = argument_names.as_deref().unwrap_or_default().join(",");
         let (mut shapes, mut needs_json, mut rejection) = (Vec::new(), false, None);
+        let (mut check, mut is_skippable) = (None, BTreeMap::new());
         for part in message_type.parts {
             let trace = Trace::binary(*part);
             if let Some(reason) = &trace.json_reason {
@@ -76,6 +83,10 @@ impl Layout {
             description += &format!(":{}", trace.graph.describe());
             rejection = rejection.or(trace.rejection);
             shapes.extend(trace.shapes);
+            check = check.max(trace.check);
+            for (name, is_omitted) in trace.graph.fields() {
+                *is_skippable.entry(name).or_insert(true) &= is_omitted;
+            }
         }
         shapes.sort_unstable();
         shapes.dedup();
@@ -88,7 +99,9 @@ impl Layout {
         if !matches!(support, Support::Bincode(_)) {
             description += ":json";
         }
-        Self { message_type, method, argument_names, support, description }
+        is_skippable.retain(|_, is_skippable| *is_skippable);
+        let skippable_fields = is_skippable.into_keys().collect();
+        Self { message_type, method, argument_names, support, check, skippable_fields, description }
     }
 
     /// Appends a message to `out`, in bincode only if `codec` and the value allow it. Leaves `out` unchanged if this fails.
@@ -122,10 +135,43 @@ impl Layout {
     }
 
     fn encode_json(&self, value: &dyn ErasedSerialize, out: &mut BytesMut) -> Result<(), CodecError> {
-        match &self.support {
-            Support::None(error) => Err(error.clone()),
-            _ => json::encode(value, self.argument_names.as_deref(), out),
+        if let Support::None(error) = &self.support {
+            return Err(error.clone());
         }
+        if let Some(strictness) = self.check {
+            return self.encode_checked(value, strictness, out);
+        }
+        let start = out.len();
+        let skipped_fields = json::encode(value, self.argument_names.as_deref(), None, out)?;
+        if skipped_fields.iter().all(|name| self.skippable_fields.binary_search(name).is_ok()) {
+            return Ok(());
+        }
+        out.truncate(start);
+        self.encode_checked(value, Strictness::Types, out)
+    }
+
+    /// Appends a JSON message to `out`, unless this version of the type decodes another value from it.
+    fn encode_checked(
+        &self,
+        value: &dyn ErasedSerialize,
+        strictness: Strictness,
+        out: &mut BytesMut,
+    ) -> Result<(), CodecError> {
+        let (start, names, mut outline) =
+            (out.len(), self.argument_names.as_deref(), Outline::new(strictness));
+        json::encode(value, names, Some(&mut outline), out)?;
+        let mut result = Ok(());
+        // The receiver reports a message that it cannot decode. Its version may accept values that this one rejects.
+        let _ = (self.message_type.with_value)(self, &out[start..], &mut |received| {
+            result = outline.compare(received, names);
+            Ok(())
+        });
+        result.inspect_err(|_| out.truncate(start))
+    }
+
+    /// Returns an error if the JSON `message` has an unknown argument at the position of a missing one.
+    pub(crate) fn reject_renamed_arguments(&self, message: &[u8]) -> Result<(), CodecError> {
+        json::reject_renamed_arguments(message, self.argument_names.as_deref().unwrap_or_default())
     }
 
     /// Decodes a message of either codec.
@@ -143,7 +189,7 @@ impl Layout {
             return Ok(message.clone());
         }
         let mut out = BytesMut::new();
-        (self.message_type.convert)(self, message, &mut out)?;
+        (self.message_type.with_value)(self, message, &mut |value| self.encode_json(value, &mut out))?;
         if keep_original {
             out.put_u8(json::ORIGINAL_SEPARATOR);
             out.extend_from_slice(message);

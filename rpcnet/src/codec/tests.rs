@@ -321,6 +321,15 @@ mod json {
     }
 
     #[test]
+    fn keys_and_floats_of_serde_json_are_accepted() {
+        let value = (
+            BTreeMap::from([(true, 7_173_821.0_f32 / 4.0), (false, 7.038531e-26)]),
+            BTreeMap::from([(u128::MAX, ())]),
+        );
+        assert_eq!(from_json(&serde_json::to_string(&value).unwrap()), Ok(value));
+    }
+
+    #[test]
     fn an_ignored_error_does_not_move_values_to_other_fields() {
         fn or_zero<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
             Ok(u8::deserialize(deserializer).unwrap_or(0))

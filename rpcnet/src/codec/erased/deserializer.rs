@@ -13,6 +13,10 @@ use crate::codec::{CodecError, NESTING_DEPTH_MAX, bounded::DecodeBudget};
 type Result<T> = std::result::Result<T, CodecError>;
 type Names = &'static [&'static str];
 
+/// A buffered value counts once more for each this many levels inside its buffer. For a recursive type, serde copies the value at
+/// each level. Other types have no such copies, so counting all of them would reject usual messages.
+const LEVELS_PER_COPY: usize = 8;
+
 /// Provides the content of a value.
 pub(crate) trait Source<'de> {
     /// Reads a scalar or the start of a container. A variant contains its name and its content.
@@ -46,6 +50,8 @@ impl TypeKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Hint {
     Any,
+    /// Any value, which serde copies into a buffer and converts later: for `untagged`, `tag` and `flatten`.
+    Buffered,
     Ignored,
     /// The name of a field or variant.
     Identifier,
@@ -62,6 +68,11 @@ pub(crate) enum Hint {
 }
 
 impl Hint {
+    /// Returns the hint of `deserialize_any`. The visitors of serde's buffer are private, so only their names identify them.
+    fn for_any(visitor: &str) -> Self {
+        if visitor.contains("ContentVisitor") { Hint::Buffered } else { Hint::Any }
+    }
+
     pub(crate) fn type_key(&self) -> Option<TypeKey> {
         match *self {
             Hint::Tuple(key, _) => key,
@@ -120,6 +131,8 @@ pub(crate) struct ErasedDeserializer<'s, 'de> {
     depth: usize,
     /// The number of open tuple and struct variants. Each is two containers, but one level of nesting.
     variant_depth: usize,
+    /// The depth at which the current buffer has started.
+    buffer_depth: Option<usize>,
     /// The size of the value that contains the next one. If the next one is larger, it is behind a pointer.
     outer_size: usize,
     /// Whether the source is in front of an element that has not been read.
@@ -129,18 +142,29 @@ pub(crate) struct ErasedDeserializer<'s, 'de> {
 impl<'s, 'de> ErasedDeserializer<'s, 'de> {
     pub(crate) fn new(source: &'s mut dyn Source<'de>, message_len: usize) -> Self {
         let budget = DecodeBudget::for_message_len(message_len);
-        Self { source, budget, depth: 0, variant_depth: 0, outer_size: 0, has_unread_element: false }
+        Self {
+            source,
+            budget,
+            depth: 0,
+            variant_depth: 0,
+            buffer_depth: None,
+            outer_size: 0,
+            has_unread_element: false,
+        }
     }
 
     /// Reads the first token of a value that takes `size` bytes of memory.
     fn read(&mut self, hint: &Hint, size: usize) -> Result<Token<'de>> {
         self.has_unread_element = false;
+        self.buffer_depth =
+            (*hint == Hint::Buffered).then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
+        let copies = self.buffer_depth.map_or(0, |start| (self.depth - start) / LEVELS_PER_COPY);
         let token = self.source.read(hint)?;
         self.depth += usize::from(matches!(token, Token::Wrapper | Token::List | Token::Map));
         if self.depth > NESTING_DEPTH_MAX + self.variant_depth {
             return Err(CodecError::too_deep());
         }
-        self.budget.consume_memory::<CodecError>(size.saturating_sub(self.outer_size))?;
+        self.budget.consume_memory::<CodecError>(size.saturating_sub(self.outer_size) + copies * size)?;
         self.outer_size = size;
         Ok(token)
     }
@@ -230,7 +254,6 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     type Error = CodecError;
 
     deserialize_any! {
-        deserialize_any Hint::Any;
         deserialize_unit Hint::Scalar(Scalar::Unit);
         deserialize_bool Hint::Scalar(Scalar::Bool);
         deserialize_f64 Hint::Scalar(Scalar::F64);
@@ -252,6 +275,10 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
         deserialize_i32 visit_i32 Signed 32;
         deserialize_i64 visit_i64 Signed 64;
         deserialize_i128 visit_i128 Signed 128;
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.read_any(&Hint::for_any(std::any::type_name::<V>()), visitor)
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -370,7 +397,7 @@ impl Container<'_, '_, '_> {
     /// of its value would then be read as the next one.
     fn end_element(&mut self) -> Result<()> {
         if self.deserializer.depth != self.depth {
-            return Err(CodecError::new("a `Deserialize` ignored an error in the middle of its value"));
+            return Err(CodecError::partly_read());
         }
         if self.deserializer.has_unread_element {
             self.deserializer.read(&Hint::Ignored, 0)?;

@@ -2,6 +2,7 @@
 
 use serde::ser::{self, Serialize, Serializer};
 
+use super::Scalar;
 use crate::codec::{CodecError, NESTING_DEPTH_MAX};
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
@@ -14,7 +15,7 @@ pub(crate) trait Sink {
     fn is_human_readable(&self) -> bool;
 }
 
-/// A part of a value. A newtype has no event of its own.
+/// A part of a value. A newtype only has a [`TypeName`](Self::TypeName).
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Event<'v> {
     Unit,
@@ -34,6 +35,8 @@ pub(crate) enum Event<'v> {
     Bytes(&'v [u8]),
     None,
     UnitVariant(u32, Name),
+    /// The name of the struct or enum that follows.
+    TypeName(Name),
     /// The name of the next value in a struct.
     Field(Name),
     /// A field that is left out.
@@ -42,11 +45,32 @@ pub(crate) enum Event<'v> {
     Some,
     List,
     Tuple,
-    Map,
+    /// serde writes a struct with `flatten` as a map without a length.
+    Map {
+        has_len: bool,
+    },
     Struct,
     Variant(u32, Name),
     /// Ends the innermost container.
     End,
+}
+
+impl Event<'_> {
+    /// Returns the type of the value if it is a scalar.
+    pub(crate) fn scalar(self) -> Option<Scalar> {
+        Some(match self {
+            Event::Unit => Scalar::Unit,
+            Event::Bool(_) => Scalar::Bool,
+            Event::Unsigned { bits, .. } => Scalar::Unsigned { bits },
+            Event::Signed { bits, .. } => Scalar::Signed { bits },
+            Event::F32(_) => Scalar::F32,
+            Event::F64(_) => Scalar::F64,
+            Event::Char(_) => Scalar::Char,
+            Event::String(_) => Scalar::String,
+            Event::Bytes(_) => Scalar::Bytes,
+            _ => return None,
+        })
+    }
 }
 
 /// `Serialize` as a trait object.
@@ -81,6 +105,11 @@ impl ErasedSerializer<'_> {
     fn open(&mut self, event: Event<'_>) -> Result<&mut Self> {
         self.sink.write(event);
         Ok(self)
+    }
+
+    fn named(&mut self, name: Name) -> &mut Self {
+        self.sink.write(Event::TypeName(name));
+        self
     }
 
     fn write_nested(&mut self, value: &dyn ErasedSerialize) -> Result {
@@ -153,26 +182,26 @@ impl Serializer for &mut ErasedSerializer<'_> {
         self.write(Event::Unit)
     }
 
-    fn serialize_unit_struct(self, _: Name) -> Result {
-        self.write(Event::Unit)
+    fn serialize_unit_struct(self, name: Name) -> Result {
+        self.named(name).write(Event::Unit)
     }
 
-    fn serialize_unit_variant(self, _: Name, index: u32, variant: Name) -> Result {
-        self.write(Event::UnitVariant(index, variant))
+    fn serialize_unit_variant(self, name: Name, index: u32, variant: Name) -> Result {
+        self.named(name).write(Event::UnitVariant(index, variant))
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result {
-        self.write_nested(&value)
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result {
+        self.named(name).write_nested(&value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        _: Name,
+        name: Name,
         index: u32,
         variant: Name,
         value: &T,
     ) -> Result {
-        self.write_wrapped(Event::Variant(index, variant), &value)
+        self.named(name).write_wrapped(Event::Variant(index, variant), &value)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self> {
@@ -183,24 +212,24 @@ impl Serializer for &mut ErasedSerializer<'_> {
         self.open(Event::Tuple)
     }
 
-    fn serialize_tuple_struct(self, _: Name, _: usize) -> Result<Self> {
-        self.open(Event::Tuple)
+    fn serialize_tuple_struct(self, name: Name, _: usize) -> Result<Self> {
+        self.named(name).open(Event::Tuple)
     }
 
-    fn serialize_tuple_variant(self, _: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
-        self.open(Event::Variant(index, variant))?.open(Event::Tuple)
+    fn serialize_tuple_variant(self, name: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
+        self.named(name).open(Event::Variant(index, variant))?.open(Event::Tuple)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Self> {
-        self.open(Event::Map)
+    fn serialize_map(self, len: Option<usize>) -> Result<Self> {
+        self.open(Event::Map { has_len: len.is_some() })
     }
 
-    fn serialize_struct(self, _: Name, _: usize) -> Result<Self> {
-        self.open(Event::Struct)
+    fn serialize_struct(self, name: Name, _: usize) -> Result<Self> {
+        self.named(name).open(Event::Struct)
     }
 
-    fn serialize_struct_variant(self, _: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
-        self.open(Event::Variant(index, variant))?.open(Event::Struct)
+    fn serialize_struct_variant(self, name: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
+        self.named(name).open(Event::Variant(index, variant))?.open(Event::Struct)
     }
 
     fn is_human_readable(&self) -> bool {

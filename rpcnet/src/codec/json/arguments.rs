@@ -41,13 +41,15 @@ pub(super) fn to_object(names: &[&str], tuple: &[u8]) -> Result<Vec<u8>, CodecEr
 pub(super) struct Arguments<'a> {
     names: &'a [&'static str],
     values: Vec<Option<&'a str>>,
+    /// The first argument that was found by its position: its quoted name in the message, and its name in the method.
+    pub(super) renamed: Option<(&'a str, &'static str)>,
 }
 
 impl<'a> Arguments<'a> {
     /// Reads the arguments by name from an object, or by position from an array.
     pub(super) fn parse(names: &'a [&'static str], text: &'a str) -> Result<Self, CodecError> {
         let (mut arguments, mut cursor) =
-            (Self { names, values: vec![None; names.len()] }, Cursor::new(text));
+            (Self { names, values: vec![None; names.len()], renamed: None }, Cursor::new(text));
         if cursor.take("{") {
             arguments.read_object(cursor)?;
         } else if cursor.take("[") {
@@ -67,19 +69,24 @@ impl<'a> Arguments<'a> {
     fn read_object(&mut self, mut cursor: Cursor<'a>) -> Result<(), CodecError> {
         let (mut unknown, mut count) = (vec![None; self.names.len()], 0);
         while !cursor.take("}") {
-            let (name, value) = (unquote(cursor.take_value()?)?, cursor.take_value()?);
-            let slot = match self.names.iter().position(|known| *known == name) {
-                Some(index) => self.values.get_mut(index),
-                None => unknown.get_mut(count),
-            };
-            if slot.and_then(|slot| slot.replace(value)).is_some() {
+            let (key, value) = (cursor.take_value()?, cursor.take_value()?);
+            let name = unquote(key)?;
+            let index = self.names.iter().position(|known| *known == name);
+            if let (None, Some(slot)) = (index, unknown.get_mut(count)) {
+                *slot = Some((key, value));
+            } else if index.and_then(|index| self.values[index].replace(value)).is_some() {
                 return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
             }
             count += 1;
         }
         // An unknown argument at the position of a missing one was renamed.
         if count == self.names.len() {
-            self.values.iter_mut().zip(unknown).for_each(|(value, unknown)| *value = value.or(unknown));
+            for ((slot, unknown), name) in self.values.iter_mut().zip(unknown).zip(self.names) {
+                if let (None, Some((key, value))) = (&slot, unknown) {
+                    *slot = Some(value);
+                    self.renamed.get_or_insert((key, name));
+                }
+            }
         }
         Ok(())
     }

@@ -11,13 +11,16 @@ mod cursor;
 mod reader;
 mod writer;
 
+use std::collections::BTreeSet;
+
 use bytes::BytesMut;
 use serde::de::DeserializeOwned;
 
 use self::{arguments::Arguments, cursor::Cursor, reader::Reader, writer::Writer};
 use super::{
     Codec, CodecError,
-    erased::{ErasedDeserializer, ErasedSerialize},
+    erased::{ErasedDeserializer, ErasedSerialize, Event, Sink},
+    outline::Outline,
 };
 
 pub(crate) use arguments::tuple_depth;
@@ -34,21 +37,40 @@ pub(super) const ORIGINAL_SEPARATOR: u8 = 0xff;
 /// The names of the arguments, if a value is the tuple of a method's arguments.
 pub(super) type ArgumentNames<'n> = Option<&'n [&'static str]>;
 
-/// Appends a message to `out`. Leaves `out` unchanged if this fails.
+/// Appends a message to `out`, and returns the names of the fields that it leaves out. Leaves `out` unchanged if this fails.
+///
+/// `outline` records the value in the same pass, because another thread can change a value behind an `Arc` between two passes.
 pub(super) fn encode(
     value: &dyn ErasedSerialize,
     names: ArgumentNames<'_>,
+    outline: Option<&mut Outline>,
     out: &mut BytesMut,
-) -> Result<(), CodecError> {
+) -> Result<BTreeSet<&'static str>, CodecError> {
     let mut writer = Writer::default();
-    value.write_to(&mut writer)?;
-    let mut text = writer.into_text();
+    match outline {
+        Some(outline) => value.write_to(&mut Tee(&mut writer, outline))?,
+        None => value.write_to(&mut writer)?,
+    }
+    let (mut text, skipped_fields) = writer.finish();
     if let Some(names) = names {
         text = arguments::to_object(names, &text)?;
     }
     out.extend_from_slice(Codec::JSON_PREFIX);
     out.extend_from_slice(&text);
-    Ok(())
+    Ok(skipped_fields)
+}
+
+struct Tee<'t>(&'t mut Writer, &'t mut Outline);
+
+impl Sink for Tee<'_> {
+    fn write(&mut self, event: Event<'_>) {
+        self.0.write(event);
+        self.1.write(event);
+    }
+
+    fn is_human_readable(&self) -> bool {
+        true
+    }
 }
 
 #[inline(never)]
@@ -61,7 +83,7 @@ pub(super) fn decode<T: DeserializeOwned>(message: &[u8], names: ArgumentNames<'
     Ok(value.expect("`decode_with` succeeds only if the function has succeeded"))
 }
 
-fn decode_with(
+pub(super) fn decode_with(
     message: &[u8],
     names: ArgumentNames<'_>,
     deserialize: &mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>,
@@ -80,6 +102,18 @@ fn decode_with(
         Some(arguments) => arguments.locate_error(&reader, error),
         None => reader.locate_error("", 0, error),
     })
+}
+
+/// Returns an error if [`decode`] would take an unknown argument for a renamed one.
+pub(super) fn reject_renamed_arguments(message: &[u8], names: &[&'static str]) -> Result<(), CodecError> {
+    // `decode` reports all other errors.
+    let arguments = cursor::validate(split(message).0).and_then(|text| Arguments::parse(names, text));
+    match arguments.ok().and_then(|arguments| arguments.renamed) {
+        Some((unknown, name)) => {
+            Err(CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{name}`")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Returns the text of a message, and its original form if it has one.

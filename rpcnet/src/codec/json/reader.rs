@@ -150,11 +150,15 @@ impl<'t> Reader<'t> {
             container.key = Some(string);
         }
         // Other JSON libraries write all keys as strings.
-        let is_integer = || string.parse::<i128>().is_ok_and(|number| number.to_string() == string);
+        let is_integer = || {
+            string.parse::<i128>().is_ok_and(|number| number.to_string() == string)
+                || string.parse::<u128>().is_ok_and(|number| number.to_string() == string)
+        };
         match hint {
             Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) if is_integer() => {
                 parse_number(string, hint)
             }
+            Hint::Scalar(Scalar::Bool) => Ok(string.parse().map_or(Token::String(string), Token::Bool)),
             _ => Ok(Token::String(string)),
         }
     }
@@ -244,11 +248,17 @@ fn parse_number<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
         return Ok(integer);
     }
     let float: f64 = text.parse().map_err(CodecError::new)?;
-    let narrow = float as f32;
+    // Not `float as f32`, which rounds twice.
+    let narrow: f32 = if is_f32 { text.parse().map_err(CodecError::new)? } else { 0.0 };
+    // An `f32` can have two shortest forms: serde_json writes 1793455.25 as 1793455.2, and Rust as 1793455.3.
+    let is_shortest = || {
+        super::writer::widen(narrow) == float
+            || serde_json::to_string(&narrow).is_ok_and(|digits| digits.parse() == Ok(float))
+    };
     let fits = match (integer, is_f32) {
         (Some(_), true) => format!("{narrow:.0}") == text,
         (Some(_), false) => format!("{float:.0}") == text,
-        (None, true) => f64::from(narrow) == float || super::writer::widen(narrow) == float,
+        (None, true) => f64::from(narrow) == float || is_shortest(),
         (None, false) => true,
     };
     if !fits || !float.is_finite() {
@@ -257,5 +267,5 @@ fn parse_number<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
             "the number {text:.64} does not fit into an `{name}` without rounding"
         )));
     }
-    Ok(Token::Float(float))
+    Ok(Token::Float(if is_f32 { narrow.into() } else { float }))
 }

@@ -1,5 +1,7 @@
 //! Writes the events of a value as JSON text.
 
+use std::collections::BTreeSet;
+
 use data_encoding::BASE64;
 use serde::Serialize;
 
@@ -13,6 +15,7 @@ pub(super) struct Writer {
     containers: Vec<Container>,
     /// The positions in `text` of the keys and values of all open objects.
     positions: Vec<usize>,
+    skipped_fields: BTreeSet<&'static str>,
 }
 
 /// An open container.
@@ -31,8 +34,9 @@ enum Container {
 }
 
 impl Writer {
-    pub(super) fn into_text(self) -> Vec<u8> {
-        self.text
+    /// Returns the text, and the names of the fields that were left out.
+    pub(super) fn finish(self) -> (Vec<u8>, BTreeSet<&'static str>) {
+        (self.text, self.skipped_fields)
     }
 
     fn write_separator(&mut self) {
@@ -120,7 +124,7 @@ impl Writer {
 
 impl Sink for Writer {
     fn write(&mut self, event: Event<'_>) {
-        if !matches!(event, Event::End | Event::SkippedField(_)) {
+        if !matches!(event, Event::End | Event::TypeName(_) | Event::SkippedField(_)) {
             self.write_separator();
         }
         match event {
@@ -141,12 +145,13 @@ impl Sink for Writer {
                 self.text.push(b'[');
                 self.containers.push(Container::Array { is_empty: true });
             }
-            Event::Map | Event::Struct => self.open_object(),
+            Event::Map { .. } | Event::Struct => self.open_object(),
             Event::Variant(_, name) => {
                 self.open_object();
                 self.write(Event::Field(name));
             }
-            Event::SkippedField(_) => {}
+            Event::SkippedField(name) => _ = self.skipped_fields.insert(name),
+            Event::TypeName(_) => {}
             Event::End => self.close(),
         }
     }

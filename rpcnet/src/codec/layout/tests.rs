@@ -1,8 +1,18 @@
 //! Tests which codec a type gets, and that no value changes.
 
-use std::{collections::BTreeMap, fmt::Debug, num::NonZeroU8};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    fmt::{self, Debug},
+    net::SocketAddr,
+    num::NonZeroU8,
+};
 
-use serde::{Deserialize, Deserializer, Serializer, ser::SerializeStruct};
+use serde::{
+    Deserialize, Deserializer, Serializer,
+    de::{SeqAccess, Visitor},
+    ser::{SerializeMap, SerializeSeq, SerializeStruct},
+};
 
 use super::{Codec::*, *};
 use crate::private::WireValue;
@@ -27,6 +37,17 @@ fn send<T: WireValue>(value: &T) -> Result<(Codec, T), CodecError> {
 fn assert_sent_as<T: WireValue + PartialEq + Debug>(codec: Codec, value: T) {
     assert_eq!(Json.decode::<T>(&Json.encode(&value).unwrap()).unwrap(), value);
     assert_eq!(send(&value), Ok((codec, value)), "{:?}", Trace::binary(Traceable::of::<T>()).json_reason);
+}
+
+/// Checks that the sender rejects the value with an error that contains `text`.
+#[track_caller]
+fn assert_rejected<T: WireValue + Debug>(value: T, text: &str) {
+    let mut message = BytesMut::from("earlier item");
+    let Err(error) = layout::<T>().encode(Bincode, &value, &mut message) else {
+        panic!("{value:?} arrives as {:?}", send(&value));
+    };
+    assert!(error.to_string().contains(text), "{error}");
+    assert_eq!(message, "earlier item");
 }
 
 /// A condition that no sample value meets.
@@ -224,4 +245,204 @@ fn descriptions_differ_if_bincode_or_names_differ() {
     );
     let [vector, bytes] = describe! { struct T(Vec<u8>); #[serde(rename = "Image")] struct T(Box<Bytes>); };
     assert_eq!((&*vector, &*bytes), (":list(option(list(u8,),),)", &*vector));
+}
+
+#[test]
+fn a_struct_with_fewer_fields_than_it_announces_is_sent_as_json() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Fee {
+        #[serde(default)]
+        cents: u8,
+    }
+    impl Serialize for Fee {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let mut fields = serializer.serialize_struct("Fee", 1)?;
+            if self.cents != 0 {
+                fields.serialize_field("cents", &self.cents)?;
+            }
+            fields.end()
+        }
+    }
+    assert_sent_as(Bincode, Fee { cents: 1 });
+    assert_sent_as(Json, (Fee { cents: 0 }, vec![3_u8, 7, 8, 9]));
+}
+
+/// A concurrent collection can grow after it has announced its length.
+#[test]
+fn a_collection_with_more_elements_than_it_announces_is_sent_as_json() {
+    fn write_list<S: Serializer>(list: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        let mut out = serializer.serialize_seq(Some(list.len().min(1)))?;
+        list.iter().try_for_each(|element| out.serialize_element(element))?;
+        out.end()
+    }
+    fn write_map<S: Serializer>(map: &BTreeMap<u8, u8>, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut out = serializer.serialize_map(Some(map.len().min(1)))?;
+        map.iter().try_for_each(|(key, value)| out.serialize_entry(key, value))?;
+        out.end()
+    }
+    messages! {
+        struct Queue(#[serde(serialize_with = "write_list")] Vec<u8>);
+        struct Stock(#[serde(serialize_with = "write_map")] BTreeMap<u8, u8>);
+    }
+    assert_sent_as(Bincode, (Queue(vec![1]), Stock([(1, 1)].into())));
+    assert_sent_as(Json, (Queue(vec![1, 2]), vec![9_u8]));
+    assert_sent_as(Json, (Stock([(1, 1), (3, 3)].into()), vec![9_u8]));
+}
+
+#[test]
+fn the_rest_of_a_list_is_not_read_as_the_next_field() {
+    struct FirstElement;
+    impl<'de> Visitor<'de> for FirstElement {
+        type Value = Vec<u8>;
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list")
+        }
+        fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<u8>, A::Error> {
+            list.next_element().map(Vec::from_iter)
+        }
+    }
+    fn first<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        deserializer.deserialize_seq(FirstElement)
+    }
+    messages! { struct Coupons(#[serde(deserialize_with = "first")] Vec<u8>); }
+    assert_sent_as(Bincode, (Coupons(vec![1]), vec![9_u8]));
+    let error = send(&(Coupons(vec![1, 2]), vec![9_u8])).unwrap_err();
+    assert!(error.to_string().contains("in the middle of its value"), "{error}");
+}
+
+#[test]
+fn the_rest_of_an_invalid_struct_is_not_read_as_the_next_field() {
+    fn positive<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+        NonZeroU8::deserialize(deserializer).map(u8::from)
+    }
+    fn or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Size>, D::Error> {
+        Ok(Option::deserialize(deserializer).unwrap_or(None))
+    }
+    messages! {
+        struct Size { #[serde(deserialize_with = "positive")] width: u8, #[serde(deserialize_with = "positive")] height: u8 }
+        struct Image { #[serde(deserialize_with = "or_none")] size: Option<Size>, data: Vec<u8> }
+    }
+    let image = |size| Image { size, data: vec![9] };
+    assert_eq!(send(&image(Some(Size { width: 2, height: 0 }))), Ok((Bincode, image(None))));
+    let error = send(&image(Some(Size { width: 0, height: 2 }))).unwrap_err();
+    assert!(error.to_string().contains("in the middle of its value"), "{error}");
+}
+
+#[test]
+fn a_socket_address_keeps_its_scope_id() {
+    assert_sent_as(Bincode, "[fe80::1]:80".parse::<SocketAddr>().unwrap());
+    assert_sent_as(Json, vec!["[fe80::1%3]:80".parse::<SocketAddr>().unwrap()]);
+}
+
+#[test]
+fn an_untagged_value_that_matches_an_earlier_variant_is_rejected() {
+    messages! {
+        struct UserId(u8);
+        struct GroupId(u8);
+        #[serde(untagged)] enum Owner { User(UserId), Group(GroupId) }
+        #[serde(untagged)] enum Payment { Full { order: u8 }, Partial { order: u8, cents: u8 } }
+        #[serde(untagged)] enum Datum { Float(f64), Integer(u64), Text(String), Binary(Bytes) }
+        #[serde(tag = "kind")] enum Event { Paid { payments: Vec<Payment> } }
+    }
+    assert_sent_as(
+        Json,
+        (Owner::User(UserId(1)), Payment::Full { order: 1 }, Datum::Binary(vec![255].into())),
+    );
+    assert_rejected(Owner::Group(GroupId(1)), "`GroupId` would arrive as another type");
+    assert_rejected(Datum::Integer(u64::MAX), "another type");
+    assert_rejected(BTreeMap::from([(1, Some(Datum::Binary("text".into())))]), "another type");
+    let payments = vec![Payment::Full { order: 1 }, Payment::Partial { order: 2, cents: 3 }];
+    assert_rejected(Event::Paid { payments }, "`payments[].cents` in `Payment` would be lost");
+}
+
+#[test]
+fn a_flattened_value_that_arrives_with_other_fields_is_rejected() {
+    messages! {
+        struct Page { limit: Option<u8> }
+        struct Labels { #[serde(flatten)] own: BTreeMap<char, u8>, #[serde(flatten)] inherited: BTreeMap<char, u8> }
+        struct Search { #[serde(flatten)] page: Option<Page> }
+        struct User {
+            #[serde(skip_serializing_if = "Option::is_none")] admin: Option<bool>,
+            #[serde(flatten)] settings: BTreeMap<String, bool>,
+        }
+    }
+    assert_sent_as(Json, Search { page: Some(Page { limit: None }) });
+    assert_rejected(Labels { own: [('a', 1)].into(), inherited: [].into() }, "would be added");
+    assert_rejected(Search { page: None }, "`limit` would be added");
+    assert_sent_as(Json, User { admin: None, settings: [("dark".into(), true)].into() });
+    assert_rejected(User { admin: None, settings: [("admin".into(), true)].into() }, "`admin`");
+}
+
+#[test]
+fn a_left_out_field_with_another_default_is_rejected() {
+    fn three() -> Option<u8> {
+        Some(3)
+    }
+    messages! {
+        struct Job { #[serde(default = "three", skip_serializing_if = "Option::is_none")] retries: Option<u8> }
+        struct Transfer { #[serde(default, skip_serializing_if = "is_42")] fee: u8 }
+        struct Refund { #[serde(skip_serializing_if = "Option::is_none")] fee: Option<u8> }
+    }
+    assert_sent_as(Json, Job { retries: Some(1) });
+    assert_rejected(Job { retries: None }, "`retries` in `Job` is left out");
+    assert_rejected(Transfer { fee: 42 }, "`fee` in `Transfer` is left out");
+    assert_rejected((Refund { fee: None }, Transfer { fee: 42 }), "`1.fee` in `Transfer` is left out");
+}
+
+#[test]
+fn a_value_that_moves_to_another_position_of_a_tuple_is_rejected() {
+    messages! {
+        struct Pair<T: Default>(#[serde(skip_serializing)] T, #[serde(skip_deserializing)] T);
+        enum Shape { Line(#[serde(skip_serializing)] u8, u8, #[serde(skip_deserializing)] u16) }
+    }
+    assert_rejected(Pair(0, 7), "both directions");
+    assert_rejected(Pair(String::new(), "a".into()), "both directions");
+    assert_rejected(Pair(None, Some(7)), "both directions");
+    assert_rejected(Shape::Line(0, 7, 0), "both directions");
+}
+
+#[test]
+#[allow(unreachable_patterns, reason = "serde matches the same name twice")]
+fn a_variant_with_the_name_of_an_earlier_one_is_rejected() {
+    messages! { #[serde(rename_all = "lowercase")] enum Size { Mb(u8), MB(u8) } }
+    assert_sent_as(Json, Size::Mb(1));
+    assert_rejected(Size::MB(1), "`mb` in `Size` would arrive changed");
+}
+
+#[test]
+fn changes_that_a_deserialize_makes_on_purpose_are_accepted() {
+    fn normalize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+        let tags = Vec::<String>::deserialize(deserializer)?;
+        Ok(tags.iter().rev().filter(|tag| !tag.is_empty()).map(|tag| tag.to_lowercase()).collect())
+    }
+    messages! {
+        #[serde(tag = "kind")]
+        enum Event {
+            Posted { #[serde(skip_deserializing)] id: Option<u8>, #[serde(deserialize_with = "normalize")] tags: Vec<String> },
+        }
+    }
+    let sent = Event::Posted { id: Some(1), tags: vec!["A".into(), String::new(), "b".into()] };
+    assert_eq!(send(&sent), Ok((Json, Event::Posted { id: None, tags: vec!["b".into(), "a".into()] })));
+}
+
+#[test]
+fn a_shared_value_that_changes_after_it_was_written_is_accepted() {
+    fn take<S: Serializer>(state: &Cell<State>, serializer: S) -> Result<S::Ok, S::Error> {
+        state.replace(State::Idle).serialize(serializer)
+    }
+    messages! {
+        #[derive(Clone, Copy)] #[serde(tag = "kind")] enum State { Idle, Running { job: u8 } }
+        struct Worker(#[serde(serialize_with = "take")] Cell<State>);
+    }
+    let worker = || Worker(Cell::new(State::Running { job: 1 }));
+    assert_eq!(send(&worker()), Ok((Json, worker())));
+}
+
+#[test]
+fn types_that_the_trace_sees_completely_need_no_check() {
+    messages! {
+        struct Order { #[serde(alias = "text", skip_serializing_if = "Option::is_none")] note: Option<String>, extra: serde_json::Value }
+    }
+    let layout = layout::<Order>();
+    assert_eq!((layout.check, layout.skippable_fields), (None, vec!["note"]));
 }

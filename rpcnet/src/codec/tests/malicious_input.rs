@@ -148,3 +148,21 @@ fn the_rest_of_an_invalid_tagged_object_is_not_read_as_further_values() {
     let levels = Codec::Json.decode(br#"{"guest":{"$bytes":"","user":9},"user":1}"#);
     assert_eq!(levels, Ok(BTreeMap::from([("guest".to_owned(), Level(0)), ("user".to_owned(), Level(1))])));
 }
+
+#[test]
+fn copies_of_deeply_nested_buffers_count_as_memory() {
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Tree {
+        Leaf(u8),
+        Node(Vec<Tree>),
+    }
+    let nested =
+        |depth, leaves| format!("{}{}0{}", "[".repeat(depth), "0,".repeat(leaves), "]".repeat(depth));
+    let error = Codec::Json.decode::<Tree>(nested(120, 15_000).as_bytes()).map(drop).unwrap_err();
+    assert!(error.to_string().starts_with("the decoded value takes more than 32 times"), "{error}");
+    assert!(Codec::Json.decode::<Tree>(nested(120, 1_000).as_bytes()).is_ok());
+    assert!(Codec::Json.decode::<Tree>(nested(15, 50_000).as_bytes()).is_ok());
+    // This type has no buffer.
+    assert!(Codec::Json.decode::<serde_json::Value>(nested(120, 15_000).as_bytes()).is_ok());
+}

@@ -1,6 +1,9 @@
 //! The parts of a traced type. A recursive type has cycles.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use crate::codec::erased::{Hint, Scalar};
 
@@ -105,7 +108,7 @@ impl Graph {
         let node = &self.nodes[node];
         let is_name = |key: &usize| self.nodes[*key].hint == Hint::Identifier;
         match node.hint {
-            Hint::Any | Hint::Ignored | Hint::Identifier => None,
+            Hint::Any | Hint::Buffered | Hint::Ignored | Hint::Identifier => None,
             // A struct with `#[serde(flatten)]`.
             Hint::Map if self.slots[node.children.start].nodes.iter().any(is_name) => None,
             _ => Some(node),
@@ -154,7 +157,12 @@ impl Graph {
             Hint::Map => 2,
             Hint::Tuple(_, len) => len,
             Hint::Struct(_, names) | Hint::Enum(_, names) => names.len(),
-            Hint::Any | Hint::Ignored | Hint::Identifier | Hint::NoContent | Hint::Scalar(_) => 0,
+            Hint::Any
+            | Hint::Buffered
+            | Hint::Ignored
+            | Hint::Identifier
+            | Hint::NoContent
+            | Hint::Scalar(_) => 0,
         };
         let is_named = hint.type_key().is_some();
         let unnamed_depth = if is_named { 0 } else { self.slots[slot].unnamed_depth + 1 };
@@ -182,16 +190,39 @@ impl Graph {
     }
 
     pub(super) fn needs_sample(&self, slot: SlotId) -> bool {
-        let Slot { is_sampled, duplicate_of, written_as, parent, .. } = self.slots[slot];
+        let Slot { is_sampled, duplicate_of, written_as, .. } = self.slots[slot];
         // Only a sample for a variant itself shows how the variant is written.
-        let is_variant = parent
+        duplicate_of.is_none() && (!is_sampled || self.is_variant(slot) && written_as.is_none())
+    }
+
+    pub(super) fn is_variant(&self, slot: SlotId) -> bool {
+        self.slots[slot]
+            .parent
             .and_then(|parent| self.node(parent))
-            .is_some_and(|node| matches!(node.hint, Hint::Enum(..)));
-        duplicate_of.is_none() && (!is_sampled || is_variant && written_as.is_none())
+            .is_some_and(|node| matches!(node.hint, Hint::Enum(..)))
     }
 
     pub(super) fn has_dynamic_parts(&self) -> bool {
         (0..self.slots.len()).any(|slot| !self.slots[slot].nodes.is_empty() && self.node(slot).is_none())
+    }
+
+    /// Returns true if the type has parts that the trace has not seen: in a buffer of serde, or behind a rejected sample.
+    pub(super) fn has_hidden_parts(&self) -> bool {
+        self.nodes.iter().any(|node| matches!(node.hint, Hint::Buffered | Hint::Identifier))
+            || self.slots.iter().any(|slot| slot.nodes.is_empty() && slot.duplicate_of.is_none())
+    }
+
+    /// Returns true if two fields or variants of a type have the same name. serde then only reads the first one.
+    pub(super) fn has_ambiguous_names(&self) -> bool {
+        self.nodes.iter().any(|node| BTreeSet::from_iter(node.names()).len() < node.names().len())
+    }
+
+    /// Returns the names of the fields of all structs, and whether a sample has left out each one.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        let structs = self.nodes.iter().filter(|node| matches!(node.hint, Hint::Struct(..)));
+        structs
+            .flat_map(|node| self.members(node))
+            .map(|field| (field.name, self.slots[field.slot].is_omitted))
     }
 
     /// Describes the type. Two types with the same description have the same bytes in bincode, and the same names of fields and
@@ -245,7 +276,7 @@ fn kind_name(hint: &Hint) -> String {
         Hint::Tuple(..) => "tuple",
         Hint::Struct(..) => "struct",
         Hint::Enum(..) => "enum",
-        Hint::Any | Hint::Ignored | Hint::Identifier | Hint::Newtype(_) => "?",
+        Hint::Any | Hint::Buffered | Hint::Ignored | Hint::Identifier | Hint::Newtype(_) => "?",
     };
     name.to_owned()
 }

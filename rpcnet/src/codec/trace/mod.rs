@@ -23,6 +23,8 @@ use super::{
     encoder::{Encoder, Shape, ShapeCheck},
     erased::{ErasedDeserializer, ErasedSerialize, Hint},
     error::FieldError,
+    json,
+    outline::{Outline, Strictness},
 };
 
 /// The maximum number of values in all samples of a type. It limits a trace to a fraction of a second.
@@ -79,6 +81,8 @@ pub(crate) struct Trace {
     pub(super) json_reason: Option<String>,
     /// The reason why JSON would lose a field too.
     pub(super) rejection: Option<String>,
+    /// Present if JSON can change some values of the type, so that the sender must check each one.
+    pub(super) check: Option<Strictness>,
 }
 
 impl Trace {
@@ -113,6 +117,7 @@ impl Trace {
             shapes,
             json_reason: None,
             rejection: None,
+            check: None,
         };
         let mut slot = Graph::ROOT;
         // Samples add further slots.
@@ -126,6 +131,11 @@ impl Trace {
             let reason = "its structure depends on the value, as with `untagged`, `tag`, `flatten` and `serde_json::Value`";
             trace.json_reason = Some(reason.to_owned());
         }
+        if trace.graph.has_ambiguous_names() {
+            trace.json_reason = Some("two fields or variants have the same name".to_owned());
+            trace.check = Some(Strictness::Content);
+        }
+        trace.check = trace.check.max(trace.graph.has_hidden_parts().then_some(Strictness::Types));
         trace
     }
 
@@ -238,6 +248,16 @@ impl Trace {
         })
     }
 
+    /// Returns true if the sample leaves out a field, and does not pass through JSON unchanged.
+    fn has_other_default(&self, sample: &dyn Sample) -> bool {
+        let (mut message, mut outline) = (BytesMut::new(), Outline::new(Strictness::Types));
+        let skipped_fields = json::encode(sample, None, Some(&mut outline), &mut message).unwrap_or_default();
+        let mut compare = |deserializer: &mut ErasedDeserializer<'_, '_>| {
+            outline.compare(&*(self.traced.deserialize)(deserializer)?, None)
+        };
+        !skipped_fields.is_empty() && json::decode_with(&message, None, &mut compare).is_err()
+    }
+
     /// Checks that the type writes what it reads, and that the sample passes through bincode unchanged.
     fn check_sample(&mut self, sample: &dyn Sample, run: &Run) -> Result<(), CodecError> {
         let mismatches = Written::record(sample, self.is_human_readable)?.compare(&mut self.graph, &run.path);
@@ -245,7 +265,14 @@ impl Trace {
             match mismatch {
                 Mismatch::Positions(reason) => self.json_reason.get_or_insert(reason),
                 Mismatch::Names(reason) => self.rejection.get_or_insert(reason),
+                Mismatch::TupleElement => {
+                    self.check = Some(Strictness::Content);
+                    self.json_reason.get_or_insert("a tuple writes other elements than it reads".to_owned())
+                }
             };
+        }
+        if self.check.is_none() && self.has_other_default(sample) {
+            self.check = Some(Strictness::Types);
         }
         if self.is_human_readable || self.json_reason.is_some() {
             return Ok(());

@@ -11,6 +11,8 @@ pub(super) struct Written {
     kind: Kind,
     /// The name of the value, if it is a field.
     field: &'static str,
+    /// Whether the value is a scalar that equals its `Default`.
+    is_default: bool,
     children: Vec<Written>,
 }
 
@@ -33,6 +35,8 @@ pub(super) enum Mismatch {
     Positions(String),
     /// JSON would lose a value too.
     Names(String),
+    /// An element of a tuple struct or tuple variant is written as its default. Both codecs could move the elements.
+    TupleElement,
 }
 
 impl Written {
@@ -44,7 +48,7 @@ impl Written {
 
     /// Compares the sample for the slot at the end of `path` with the graph, and records there how its members are written.
     pub(super) fn compare(&self, graph: &mut Graph, path: &[SlotId]) -> Vec<Mismatch> {
-        let mut comparison = Comparison { graph, mismatches: Vec::new() };
+        let mut comparison = Comparison { graph, mismatches: Vec::new(), is_in_tuple: false };
         comparison.compare(self, Graph::ROOT, path);
         comparison.mismatches
     }
@@ -53,6 +57,8 @@ impl Written {
 struct Comparison<'g> {
     graph: &'g mut Graph,
     mismatches: Vec<Mismatch>,
+    /// Whether the current value is inside a tuple struct or tuple variant.
+    is_in_tuple: bool,
 }
 
 impl Comparison<'_> {
@@ -83,13 +89,22 @@ impl Comparison<'_> {
             }
             _ => false,
         };
+        // The first sample of each scalar differs from its default.
+        let is_lost = written.is_default && self.graph.slots[node.slot].choice == 0;
+        if self.is_in_tuple && (is_lost || !is_same) {
+            self.mismatches.push(Mismatch::TupleElement);
+        }
         if !is_same {
             let reason = "its `Serialize` writes another structure than its `Deserialize` reads";
             return self.mismatches.push(Mismatch::Positions(reason.to_owned()));
         }
+        let was_in_tuple = self.is_in_tuple;
+        self.is_in_tuple |=
+            matches!(node.hint, Hint::Tuple(key, _) if key.is_some() || self.graph.is_variant(slot));
         for (child, slot) in written.children.iter().zip(node.children.cycle()) {
             self.compare(child, slot, path);
         }
+        self.is_in_tuple = was_in_tuple;
     }
 
     fn compare_struct(&mut self, written: &Written, node: &Node, name: &str, path: &[SlotId]) {
@@ -155,7 +170,12 @@ struct Recorder {
 
 impl Recorder {
     fn open(&mut self, kind: Kind) {
-        self.open.push(Written { kind, field: std::mem::take(&mut self.field), children: Vec::new() });
+        self.open.push(Written {
+            kind,
+            field: std::mem::take(&mut self.field),
+            is_default: false,
+            children: Vec::new(),
+        });
     }
 
     fn close(&mut self) {
@@ -164,6 +184,28 @@ impl Recorder {
             Some(outer) => outer.children.extend(value),
             None => self.result = value,
         }
+    }
+
+    fn add_scalar(&mut self, event: Event<'_>) {
+        let kind = Kind::Scalar(event.scalar().expect("`write` handles all other events"));
+        let is_default = matches!(
+            event,
+            Event::Bool(false)
+                | Event::Unsigned { value: 0, .. }
+                | Event::Signed { value: 0, .. }
+                | Event::F32(0.0)
+                | Event::F64(0.0)
+                | Event::Char('\0')
+                | Event::String("")
+                | Event::Bytes([])
+        );
+        self.open.push(Written {
+            kind,
+            field: std::mem::take(&mut self.field),
+            is_default,
+            children: Vec::new(),
+        });
+        self.close();
     }
 
     fn add(&mut self, kind: Kind) {
@@ -175,15 +217,7 @@ impl Recorder {
 impl Sink for Recorder {
     fn write(&mut self, event: Event<'_>) {
         match event {
-            Event::Unit => self.add(Kind::Scalar(Scalar::Unit)),
-            Event::Bool(_) => self.add(Kind::Scalar(Scalar::Bool)),
-            Event::Unsigned { bits, .. } => self.add(Kind::Scalar(Scalar::Unsigned { bits })),
-            Event::Signed { bits, .. } => self.add(Kind::Scalar(Scalar::Signed { bits })),
-            Event::F32(_) => self.add(Kind::Scalar(Scalar::F32)),
-            Event::F64(_) => self.add(Kind::Scalar(Scalar::F64)),
-            Event::Char(_) => self.add(Kind::Scalar(Scalar::Char)),
-            Event::String(_) => self.add(Kind::Scalar(Scalar::String)),
-            Event::Bytes(_) => self.add(Kind::Scalar(Scalar::Bytes)),
+            Event::TypeName(_) => {}
             Event::None => self.add(Kind::Option),
             Event::UnitVariant(index, name) => self.add(Kind::Variant(index, name)),
             Event::Field(name) => self.field = name,
@@ -194,10 +228,11 @@ impl Sink for Recorder {
             Event::Some => self.open(Kind::Option),
             Event::List => self.open(Kind::List),
             Event::Tuple => self.open(Kind::Tuple),
-            Event::Map => self.open(Kind::Map),
+            Event::Map { .. } => self.open(Kind::Map),
             Event::Struct => self.open(Kind::Struct),
             Event::Variant(index, name) => self.open(Kind::Variant(index, name)),
             Event::End => self.close(),
+            _ => self.add_scalar(event),
         }
     }
 

@@ -198,3 +198,23 @@ async fn does_not_describe_methods_to_a_client_that_a_layer_rejects() {
     let error = channel.call("unknown", "").await.unwrap_err();
     assert!(!error.to_string().contains("Archive"), "{error}");
 }
+
+#[tokio::test]
+async fn a_misspelled_argument_of_an_untyped_call_is_not_taken_for_another_one() {
+    #[rpc_trait(crate = crate)]
+    trait Orders {
+        async fn delete(&self, _id: u8, force: Option<bool>) -> Result<Option<bool>, ()> {
+            Ok(force)
+        }
+    }
+    impl Orders for () {}
+    let server =
+        Server::builder().service(OrdersServer::new(())).bind("127.0.0.1:0").await.expect("a free port");
+    let address = server.local_addr();
+    tokio::spawn(server.serve());
+    let channel = Channel::connect(address).await.unwrap();
+    let json = |text: &str| [crate::Codec::JSON_PREFIX, text.as_bytes()].concat();
+    assert_eq!(channel.call("Orders/delete", json(r#"{"force":true,"_id":1}"#)).await.unwrap(), json("true"));
+    let error = channel.call("Orders/delete", json(r#"{"_id":1,"dry_run":true}"#)).await.unwrap_err();
+    assert!(error.to_string().contains(r#"unknown argument "dry_run" in place of `force`"#), "{error}");
+}
