@@ -13,12 +13,45 @@ use crate::descriptor::MethodId;
 type Result<T = ()> = std::result::Result<T, CodecError>;
 type Name = &'static str;
 
-/// A hash of the name of a struct or enum, the index of the variant, and the number of fields.
+/// A hash of the name of a struct or enum, the index of the variant, and the kinds of the fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape(u64);
 
+impl Shape {
+    /// Inlined, so that the compiler can compute the hash.
+    #[inline]
+    fn new(name: Name, variant: Option<u32>) -> Self {
+        Self(MethodId::from_name(name).to_bits() ^ u64::from(variant.unwrap_or(u32::MAX)) << 32)
+    }
+
+    #[inline]
+    fn with_field(self, kind: Kind) -> Self {
+        Self(self.0.wrapping_mul(33).wrapping_add(kind as u64))
+    }
+}
+
+/// How a value is written. It is the same for all values of a type whose `Serialize` is derived.
+#[derive(Clone, Copy)]
+enum Kind {
+    Unit,
+    Bool,
+    U8,
+    I8,
+    Unsigned,
+    Signed,
+    F32,
+    F64,
+    Char,
+    Bytes,
+    Option,
+    List,
+    Map,
+    Tuple,
+    Enum,
+}
+
 /// How an encoder treats the shapes in a value. A tuple struct or a handwritten `Serialize` can leave out a field without
-/// reporting it. Only the number of fields reveals this.
+/// reporting it. A `serialize_with` can write another type for some values. Only the shape reveals this.
 pub(super) enum ShapeCheck<'s> {
     Off,
     Collect(&'s mut Vec<Shape>),
@@ -31,12 +64,14 @@ pub(super) struct Encoder<'e> {
     out: &'e mut BytesMut,
     shapes: ShapeCheck<'e>,
     depth: usize,
+    /// The kind of the value that was written last.
+    kind: Kind,
 }
 
 impl<'e> Encoder<'e> {
     #[inline]
     pub(super) fn new(out: &'e mut BytesMut, shapes: ShapeCheck<'e>) -> Self {
-        Self { out, shapes, depth: 0 }
+        Self { out, shapes, depth: 0, kind: Kind::Unit }
     }
 
     #[inline]
@@ -55,19 +90,19 @@ impl<'e> Encoder<'e> {
         }
     }
 
-    /// Inlined, so that the compiler can compute the hash.
-    #[inline]
-    fn start_shape(&mut self, name: Name, variant: Option<u32>, fields: usize) -> Result {
-        let numbers = u64::from(variant.unwrap_or(u32::MAX)) << 32 | fields as u64;
-        self.check_shape(name, Shape(MethodId::from_name(name).to_bits() ^ numbers))?;
-        variant.map_or(Ok(()), |index| self.put_varint(index.into()))
+    fn put_wide_varint(&mut self, value: u128) -> Result {
+        if let Ok(value) = u64::try_from(value) {
+            return self.put_varint(value);
+        }
+        self.put(&[254])?;
+        self.put(&value.to_le_bytes())
     }
 
     fn check_shape(&mut self, name: Name, shape: Shape) -> Result {
         match &mut self.shapes {
             ShapeCheck::Allow(shapes) if shapes.binary_search(&shape).is_err() => {
                 return Err(CodecError::new(format_args!(
-                    "a value of `{name}` has other fields than its type reads"
+                    "a value of `{name}` has other fields or types than its type reads"
                 )));
             }
             ShapeCheck::Collect(shapes) => shapes.push(shape),
@@ -83,7 +118,8 @@ impl<'e> Encoder<'e> {
     }
 
     #[inline]
-    fn close(&mut self) -> Result {
+    fn close(&mut self, kind: Kind) -> Result {
+        self.kind = kind;
         self.depth -= 1;
         Ok(())
     }
@@ -96,7 +132,7 @@ impl<'e> Encoder<'e> {
             value.serialize(self)
         } else if let Ok(bytes) = cast!(value, &Vec<u8>) {
             self.open()?.serialize_bytes(bytes)?;
-            self.close()
+            self.close(Kind::List)
         } else if let Ok(floats) = cast!(value, &Vec<f32>) {
             self.put_floats(floats, f32::to_le_bytes)
         } else if let Ok(floats) = cast!(value, &Vec<f64>) {
@@ -120,7 +156,7 @@ impl<'e> Encoder<'e> {
             .iter_mut()
             .zip(floats)
             .for_each(|(bytes, float)| *bytes = to_bytes(*float));
-        self.close()
+        self.close(Kind::List)
     }
 
     /// serde writes the scope id of an IPv6 socket address only in its text form: `[fe80::1%3]:80`.
@@ -134,7 +170,18 @@ impl<'e> Encoder<'e> {
 
     fn put_nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
         self.open()?.put_value(value)?;
-        self.close()
+        self.close(self.kind)
+    }
+
+    #[inline]
+    fn open_container(&mut self, name: Name, variant: Option<u32>, len: usize) -> Result<Container<'_, 'e>> {
+        Ok(Container { encoder: self.open()?, name, shape: Shape::new(name, variant), missing: len })
+    }
+
+    #[inline]
+    fn end_variant(&mut self, name: Name, shape: Shape) -> Result {
+        self.kind = Kind::Enum;
+        self.check_shape(name, shape)
     }
 }
 
@@ -148,9 +195,10 @@ macro_rules! serialize_as {
 }
 
 macro_rules! serialize_fixed {
-    ($($method:ident($type:ty);)*) => {$(
+    ($($method:ident($type:ty) => $kind:ident;)*) => {$(
         #[inline]
         fn $method(self, value: $type) -> Result {
+            self.kind = Kind::$kind;
             self.put(&value.to_le_bytes())
         }
     )*};
@@ -168,39 +216,49 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
     type SerializeStructVariant = Container<'c, 'e>;
 
     serialize_fixed! {
-        serialize_u8(u8);
-        serialize_i8(i8);
-        serialize_f32(f32);
-        serialize_f64(f64);
+        serialize_u8(u8) => U8;
+        serialize_i8(i8) => I8;
+        serialize_f32(f32) => F32;
+        serialize_f64(f64) => F64;
     }
 
     serialize_as! {
-        serialize_bool(bool) => serialize_u8;
-        serialize_u16(u16) => put_varint;
-        serialize_u32(u32) => put_varint;
-        serialize_u64(u64) => put_varint;
+        serialize_u16(u16) => serialize_u64;
+        serialize_u32(u32) => serialize_u64;
         serialize_i16(i16) => serialize_i64;
         serialize_i32(i32) => serialize_i64;
     }
 
     #[inline]
+    fn serialize_bool(self, value: bool) -> Result {
+        self.kind = Kind::Bool;
+        self.put(&[value.into()])
+    }
+
+    #[inline]
+    fn serialize_u64(self, value: u64) -> Result {
+        self.kind = Kind::Unsigned;
+        self.put_varint(value)
+    }
+
+    #[inline]
     fn serialize_i64(self, value: i64) -> Result {
+        self.kind = Kind::Signed;
         self.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned())
     }
 
     fn serialize_i128(self, value: i128) -> Result {
-        self.serialize_u128(((value << 1) ^ (value >> 127)).cast_unsigned())
+        self.kind = Kind::Signed;
+        self.put_wide_varint(((value << 1) ^ (value >> 127)).cast_unsigned())
     }
 
     fn serialize_u128(self, value: u128) -> Result {
-        if let Ok(value) = u64::try_from(value) {
-            return self.put_varint(value);
-        }
-        self.put(&[254])?;
-        self.put(&value.to_le_bytes())
+        self.kind = Kind::Unsigned;
+        self.put_wide_varint(value)
     }
 
     fn serialize_char(self, value: char) -> Result {
+        self.kind = Kind::Char;
         self.put(value.encode_utf8(&mut [0; 4]).as_bytes())
     }
 
@@ -210,30 +268,36 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result {
+        self.kind = Kind::Bytes;
         self.put_varint(value.len() as u64)?;
         self.put(value)
     }
 
     fn serialize_none(self) -> Result {
+        self.kind = Kind::Option;
         self.put(&[0])
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
         self.put(&[1])?;
-        self.put_nested(value)
+        self.put_nested(value)?;
+        self.kind = Kind::Option;
+        Ok(())
     }
 
     fn serialize_unit(self) -> Result {
+        self.kind = Kind::Unit;
         Ok(())
     }
 
     fn serialize_unit_struct(self, _: Name) -> Result {
-        Ok(())
+        self.serialize_unit()
     }
 
     #[inline]
     fn serialize_unit_variant(self, name: Name, index: u32, _: Name) -> Result {
-        self.start_shape(name, Some(index), 0)
+        self.put_varint(index.into())?;
+        self.end_variant(name, Shape::new(name, Some(index)))
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result {
@@ -251,8 +315,9 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
         if index == 1 && name == "SocketAddr" {
             self.reject_scope_id(&value)?;
         }
-        self.start_shape(name, Some(index), 1)?;
-        self.put_nested(value)
+        self.put_varint(index.into())?;
+        self.put_nested(value)?;
+        self.end_variant(name, Shape::new(name, Some(index)).with_field(self.kind))
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Container<'c, 'e>> {
@@ -265,7 +330,7 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
 
     #[inline]
     fn serialize_tuple(self, len: usize) -> Result<Container<'c, 'e>> {
-        Ok(Container { encoder: self.open()?, missing: len })
+        self.open_container("", None, len)
     }
 
     #[inline]
@@ -291,8 +356,7 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
 
     #[inline]
     fn serialize_struct(self, name: Name, len: usize) -> Result<Container<'c, 'e>> {
-        self.start_shape(name, None, len)?;
-        self.serialize_tuple(len)
+        self.open_container(name, None, len)
     }
 
     #[inline]
@@ -303,8 +367,8 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
         _: Name,
         len: usize,
     ) -> Result<Container<'c, 'e>> {
-        self.start_shape(name, Some(index), len)?;
-        self.serialize_tuple(len)
+        self.put_varint(index.into())?;
+        self.open_container(name, Some(index), len)
     }
 
     fn is_human_readable(&self) -> bool {
@@ -315,8 +379,30 @@ impl<'c, 'e> Serializer for &'c mut Encoder<'e> {
 /// An open list, map, tuple or struct.
 pub(super) struct Container<'c, 'e> {
     encoder: &'c mut Encoder<'e>,
+    /// Empty for a container without a name, whose shape is not checked.
+    name: Name,
+    shape: Shape,
     /// The announced number of elements minus the written ones. Wraps around.
     missing: usize,
+}
+
+impl Container<'_, '_> {
+    #[inline]
+    fn count_element(&mut self) {
+        self.missing = self.missing.wrapping_sub(1);
+        self.shape = self.shape.with_field(self.encoder.kind);
+    }
+
+    #[inline]
+    fn close(self, kind: Kind) -> Result {
+        if self.missing != 0 {
+            return Err(wrong_length());
+        }
+        if !self.name.is_empty() {
+            self.encoder.check_shape(self.name, self.shape)?;
+        }
+        self.encoder.close(kind)
+    }
 }
 
 #[cold]
@@ -326,14 +412,15 @@ fn wrong_length() -> CodecError {
 
 /// Implements a trait for the content of a container.
 macro_rules! serialize_content {
-    ($trait:ident, $($method:ident($($name:ty)?)),* $(; $skip_field:ident)?) => {
+    ($trait:ident, $kind:ident, $($method:ident($($name:ty)?)),* $(; $skip_field:ident)?) => {
         impl ser::$trait for Container<'_, '_> {
             type Ok = ();
             type Error = CodecError;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
-                self.missing = self.missing.wrapping_sub(1);
-                self.encoder.put_value(value)
+                let result = self.encoder.put_value(value);
+                self.count_element();
+                result
             })*
 
             $(fn $skip_field(&mut self, name: Name) -> Result {
@@ -342,16 +429,16 @@ macro_rules! serialize_content {
 
             #[inline]
             fn end(self) -> Result {
-                if self.missing == 0 { self.encoder.close() } else { Err(wrong_length()) }
+                self.close(Kind::$kind)
             }
         }
     };
 }
 
-serialize_content!(SerializeSeq, serialize_element());
-serialize_content!(SerializeTuple, serialize_element());
-serialize_content!(SerializeTupleStruct, serialize_field());
-serialize_content!(SerializeTupleVariant, serialize_field());
-serialize_content!(SerializeMap, serialize_key(), serialize_value());
-serialize_content!(SerializeStruct, serialize_field(Name); skip_field);
-serialize_content!(SerializeStructVariant, serialize_field(Name); skip_field);
+serialize_content!(SerializeSeq, List, serialize_element());
+serialize_content!(SerializeTuple, Tuple, serialize_element());
+serialize_content!(SerializeTupleStruct, Tuple, serialize_field());
+serialize_content!(SerializeTupleVariant, Enum, serialize_field());
+serialize_content!(SerializeMap, Map, serialize_key(), serialize_value());
+serialize_content!(SerializeStruct, Tuple, serialize_field(Name); skip_field);
+serialize_content!(SerializeStructVariant, Enum, serialize_field(Name); skip_field);

@@ -329,6 +329,26 @@ fn the_rest_of_an_invalid_struct_is_not_read_as_the_next_field() {
 }
 
 #[test]
+fn a_field_that_is_written_as_another_type_for_some_values_is_sent_as_json() {
+    fn unsigned_if_large<S: Serializer>(number: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+        if *number > 100 { number.unsigned_abs().serialize(serializer) } else { number.serialize(serializer) }
+    }
+    messages! {
+        struct Cents(#[serde(serialize_with = "unsigned_if_large")] i64);
+        struct Account { balance: Cents }
+        enum Event { Paid(Cents), Moved(u8, Cents) }
+    }
+    assert_sent_as(
+        Bincode,
+        (Account { balance: Cents(-1) }, Event::Paid(Cents(2)), Event::Moved(0, Cents(3))),
+    );
+    // bincode would deliver 100.
+    assert_sent_as(Json, Account { balance: Cents(200) });
+    assert_sent_as(Json, Event::Paid(Cents(200)));
+    assert_sent_as(Json, Event::Moved(0, Cents(200)));
+}
+
+#[test]
 fn a_socket_address_keeps_its_scope_id() {
     assert_sent_as(Bincode, "[fe80::1]:80".parse::<SocketAddr>().unwrap());
     assert_sent_as(Json, vec!["[fe80::1%3]:80".parse::<SocketAddr>().unwrap()]);
