@@ -29,6 +29,10 @@ pub(super) enum Strictness {
 
 const ROOT: usize = 0;
 
+/// The maximum number of compared nodes, which take up to 1 KiB each. Each key of a flattened map adds nodes, so a large message
+/// could otherwise take hundreds of times its size. All further paths share the node with this index.
+const NODES_MAX: usize = 10_000;
+
 /// The paths in both values, as a tree. It receives the sent value as a [`Sink`].
 pub(super) struct Outline {
     nodes: Vec<Node>,
@@ -110,7 +114,7 @@ impl Outline {
     /// Moves to a child of the current node, and counts a value there.
     fn enter(&mut self, step: Step) -> &mut Total {
         let (parent, next) = (self.current, self.nodes.len());
-        self.current = self.nodes[parent].children.get(&step).copied().unwrap_or(next);
+        self.current = self.nodes[parent].children.get(&step).copied().unwrap_or(next.min(NODES_MAX));
         if self.current == next {
             self.nodes[parent].children.insert(step.clone(), next);
             self.nodes.push(Node::new(parent, step));
@@ -167,7 +171,9 @@ impl Outline {
     fn find_difference(&self) -> Option<usize> {
         let mut is_equal = vec![true; self.nodes.len()];
         // Parents come before their children.
-        for (index, Node { parent, step, totals: [sent, received], .. }) in self.nodes.iter().enumerate() {
+        for (index, Node { parent, step, totals: [sent, received], .. }) in
+            self.nodes.iter().enumerate().take(NODES_MAX)
+        {
             is_equal[index] = is_equal[*parent] && sent == received;
             let is_rejected = match step {
                 _ if self.strictness == Strictness::Content => sent != received,
@@ -263,5 +269,31 @@ impl Sink for Outline {
 
     fn is_human_readable(&self) -> bool {
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Serialize, Serializer};
+
+    use super::*;
+
+    /// A flattened map with these keys.
+    struct Fields(Vec<usize>);
+
+    impl Serialize for Fields {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_map(self.0.iter().map(|key| (key.to_string(), [Some(key)])).filter(|_| true))
+        }
+    }
+
+    #[test]
+    fn the_paths_of_a_large_value_are_limited_and_their_order_does_not_matter() {
+        for (first_key, is_equal) in [(0, true), (1, false)] {
+            let mut outline = Outline::new(Strictness::Types);
+            <dyn ErasedSerialize>::write_to(&Fields((0..NODES_MAX).collect()), &mut outline).unwrap();
+            let result = outline.compare(&Fields((first_key..NODES_MAX).rev().collect()), None);
+            assert_eq!((result.is_ok(), outline.nodes.len()), (is_equal, NODES_MAX + 1));
+        }
     }
 }
