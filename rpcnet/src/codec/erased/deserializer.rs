@@ -7,7 +7,7 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-use super::Scalar;
+use super::{AnyVisitor, Scalar};
 use crate::codec::{CodecError, NESTING_DEPTH_MAX, bounded::DecodeBudget};
 
 type Result<T> = std::result::Result<T, CodecError>;
@@ -49,9 +49,7 @@ impl TypeKey {
 /// The kind of value that a `Deserialize` requests. The names of fields and variants include their aliases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Hint {
-    Any,
-    /// Any value, which serde copies into a buffer and converts later: for `untagged`, `tag` and `flatten`.
-    Buffered,
+    Any(AnyVisitor),
     Ignored,
     /// The name of a field or variant.
     Identifier,
@@ -68,11 +66,6 @@ pub(crate) enum Hint {
 }
 
 impl Hint {
-    /// Returns the hint of `deserialize_any`. The visitors of serde's buffer are private, so only their names identify them.
-    fn for_any(visitor: &str) -> Self {
-        if visitor.contains("ContentVisitor") { Hint::Buffered } else { Hint::Any }
-    }
-
     pub(crate) fn type_key(&self) -> Option<TypeKey> {
         match *self {
             Hint::Tuple(key, _) => key,
@@ -156,8 +149,8 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
     /// Reads the first token of a value that takes `size` bytes of memory.
     fn read(&mut self, hint: &Hint, size: usize) -> Result<Token<'de>> {
         self.has_unread_element = false;
-        self.buffer_depth =
-            (*hint == Hint::Buffered).then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
+        self.buffer_depth = (*hint == Hint::Any(AnyVisitor::Buffer))
+            .then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
         let copies = self.buffer_depth.map_or(0, |start| (self.depth - start) / LEVELS_PER_COPY);
         let token = self.source.read(hint)?;
         self.depth += usize::from(matches!(token, Token::Wrapper | Token::List | Token::Map));
@@ -278,7 +271,7 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.read_any(&Hint::for_any(std::any::type_name::<V>()), visitor)
+        self.read_any(&Hint::Any(AnyVisitor::from_name(std::any::type_name::<V>())), visitor)
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

@@ -22,3 +22,29 @@ pub(crate) enum Scalar {
     String,
     Bytes,
 }
+
+/// The visitor of a `deserialize_any`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AnyVisitor {
+    /// Copies the value into a buffer, which serde converts later: for `untagged`, `tag` and `flatten`.
+    Buffer,
+    /// Creates a common type that contains no types of the user, so that the sender does not have to check it.
+    SelfContained,
+    Unknown,
+}
+
+impl AnyVisitor {
+    /// The visitors are private, so only the names of their types identify them.
+    fn from_name(name: &str) -> Self {
+        if name.contains("ContentVisitor") {
+            Self::Buffer
+        } else if ["serde_json::", "rust_decimal::"]
+            .iter()
+            .any(|path| name.trim_start_matches('<').starts_with(path))
+        {
+            Self::SelfContained
+        } else {
+            Self::Unknown
+        }
+    }
+}

@@ -363,12 +363,14 @@ fn an_untagged_value_that_matches_an_earlier_variant_is_rejected() {
         #[serde(untagged)] enum Payment { Full { order: u8 }, Partial { order: u8, cents: u8 } }
         #[serde(untagged)] enum Datum { Float(f64), Integer(u64), Text(String), Binary(Bytes) }
         #[serde(tag = "kind")] enum Event { Paid { payments: Vec<Payment> } }
+        #[serde(tag = "kind", content = "value")] enum Change { Deleted, Moved { to: Owner } }
     }
     assert_sent_as(
         Json,
         (Owner::User(UserId(1)), Payment::Full { order: 1 }, Datum::Binary(vec![255].into())),
     );
     assert_rejected(Owner::Group(GroupId(1)), "`GroupId` would arrive as another type");
+    assert_rejected(Change::Moved { to: Owner::Group(GroupId(1)) }, "`value.to` in `GroupId`");
     assert_rejected(Datum::Integer(u64::MAX), "another type");
     assert_rejected(BTreeMap::from([(1, Some(Datum::Binary("text".into())))]), "another type");
     let payments = vec![Payment::Full { order: 1 }, Payment::Partial { order: 2, cents: 3 }];

@@ -5,7 +5,7 @@ use std::{
     ops::Range,
 };
 
-use crate::codec::erased::{Hint, Scalar};
+use crate::codec::erased::{AnyVisitor, Hint, Scalar};
 
 /// An index into [`Graph::slots`].
 pub(crate) type SlotId = usize;
@@ -108,7 +108,7 @@ impl Graph {
         let node = &self.nodes[node];
         let is_name = |key: &usize| self.nodes[*key].hint == Hint::Identifier;
         match node.hint {
-            Hint::Any | Hint::Buffered | Hint::Ignored | Hint::Identifier => None,
+            Hint::Any(_) | Hint::Ignored | Hint::Identifier => None,
             // A struct with `#[serde(flatten)]`.
             Hint::Map if self.slots[node.children.start].nodes.iter().any(is_name) => None,
             _ => Some(node),
@@ -157,12 +157,7 @@ impl Graph {
             Hint::Map => 2,
             Hint::Tuple(_, len) => len,
             Hint::Struct(_, names) | Hint::Enum(_, names) => names.len(),
-            Hint::Any
-            | Hint::Buffered
-            | Hint::Ignored
-            | Hint::Identifier
-            | Hint::NoContent
-            | Hint::Scalar(_) => 0,
+            Hint::Any(_) | Hint::Ignored | Hint::Identifier | Hint::NoContent | Hint::Scalar(_) => 0,
         };
         let is_named = hint.type_key().is_some();
         let unnamed_depth = if is_named { 0 } else { self.slots[slot].unnamed_depth + 1 };
@@ -206,10 +201,11 @@ impl Graph {
         (0..self.slots.len()).any(|slot| !self.slots[slot].nodes.is_empty() && self.node(slot).is_none())
     }
 
-    /// Returns true if the type has parts that the trace has not seen: in a buffer of serde, or behind a rejected sample.
+    /// Returns true if the type can have parts that the trace has not seen: they depend on the value, or follow a rejected sample.
     pub(super) fn has_hidden_parts(&self) -> bool {
-        self.nodes.iter().any(|node| matches!(node.hint, Hint::Buffered | Hint::Identifier))
-            || self.slots.iter().any(|slot| slot.nodes.is_empty() && slot.duplicate_of.is_none())
+        self.nodes.iter().any(|node| {
+            matches!(node.hint, Hint::Any(AnyVisitor::Buffer | AnyVisitor::Unknown) | Hint::Identifier)
+        }) || self.slots.iter().any(|slot| slot.nodes.len() != 1 && slot.duplicate_of.is_none())
     }
 
     /// Returns true if two fields or variants of a type have the same name. serde then only reads the first one.
@@ -276,7 +272,7 @@ fn kind_name(hint: &Hint) -> String {
         Hint::Tuple(..) => "tuple",
         Hint::Struct(..) => "struct",
         Hint::Enum(..) => "enum",
-        Hint::Any | Hint::Buffered | Hint::Ignored | Hint::Identifier | Hint::Newtype(_) => "?",
+        Hint::Any(_) | Hint::Ignored | Hint::Identifier | Hint::Newtype(_) => "?",
     };
     name.to_owned()
 }

@@ -158,7 +158,7 @@ impl<'s> Sampler<'s> {
         let node = self.graph.insert(slot, hint).filter(|_| self.run.slots.len() <= self.values_max);
         let node = node.ok_or_else(too_many_parts)?;
         Ok(match hint {
-            Hint::Any | Hint::Buffered => self.pick(slot, &ANY_VALUES),
+            Hint::Any(_) => self.pick(slot, &ANY_VALUES),
             Hint::Ignored | Hint::NoContent | Hint::Scalar(Scalar::Unit) => Token::Unit,
             Hint::Identifier | Hint::Scalar(Scalar::Char) => Token::String("a"),
             Hint::Scalar(Scalar::Bool) => Token::Bool(self.pick(slot, &[true, false])),
