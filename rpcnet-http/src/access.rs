@@ -25,6 +25,8 @@ pub(crate) struct Caller {
     pub(crate) peer: Peer,
     pub(crate) identity: Option<Identity>,
     pub(crate) may_call: bool,
+    /// Whether the header `Authorization` contains a token of this port.
+    pub(crate) has_token: bool,
 }
 
 impl AccessPolicy {
@@ -41,16 +43,14 @@ impl AccessPolicy {
         headers: &HeaderMap,
     ) -> Result<Caller, Status> {
         let reject = |reason, message| Err(Status::new(reason, Executed::No, message));
-        let identity =
-            match self.tokens.as_ref().zip(token(headers)).map(|(tokens, token)| tokens.caller(&token)) {
-                Some(None) => {
-                    return reject(
-                        Reason::Unauthenticated,
-                        "the token in the header `Authorization` is not accepted",
-                    );
-                }
-                by_token => by_token.flatten().or(certificate),
-            };
+        let by_token = self.tokens.as_ref().zip(token(headers)).map(|(tokens, token)| tokens.caller(&token));
+        if by_token == Some(None) {
+            return reject(
+                Reason::Unauthenticated,
+                "the token in the header `Authorization` is not accepted",
+            );
+        }
+        let identity = by_token.flatten().or(certificate);
         if self.is_local_only() {
             if !is_local(peer, headers) {
                 let message = "only clients on this host can use this path, through `localhost` or an IP address; to accept \
@@ -66,7 +66,7 @@ impl AccessPolicy {
         }
         let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
         let may_call = self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches));
-        Ok(Caller { peer, identity: identity.cloned(), may_call })
+        Ok(Caller { peer, identity: identity.cloned(), may_call, has_token: by_token.is_some() })
     }
 }
 
@@ -81,17 +81,17 @@ fn token(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Returns whether a request comes from a program on this host. A web site can reach the loopback interface through a browser if
-/// its name resolves to it (DNS rebinding), so other names than `localhost` are rejected. Requests through a proxy are too.
+/// its name resolves to it (DNS rebinding), so other names than `localhost` are rejected. So are the headers of proxies.
 fn is_local(peer: Peer, headers: &HeaderMap) -> bool {
     let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let is_local_name = |host: &str| {
         host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
     };
+    let is_from_proxy =
+        |name: &str| matches!(name, "forwarded" | "via" | "x-real-ip") || name.starts_with("x-forwarded-");
     peer.socket_addr().is_some_and(|address| address.ip().is_loopback())
         && authority.is_some_and(|authority| is_local_name(authority.host()))
-        && !["forwarded", "x-forwarded-for", "x-forwarded-proto"]
-            .into_iter()
-            .any(|name| headers.contains_key(name))
+        && !headers.keys().any(|name| is_from_proxy(name.as_str()))
 }
 
 #[cfg(test)]

@@ -10,22 +10,25 @@ use data_encoding::BASE64_NOPAD;
 use rpcnet::{CallOptions, Code, Executed, Metadata, Reason, Status};
 use serde_json::{Value, json};
 
-/// The starts of the headers that do not become metadata. They belong to HTTP, to the browser or to this gateway.
+/// The headers that do not become metadata. They belong to HTTP, to the browser or to this gateway.
 const TRANSPORT_HEADERS: [&str; 13] = [
     "accept",
-    "connect-",
+    "accept-encoding",
     "connection",
-    "content-",
+    "content-encoding",
+    "content-length",
+    "content-type",
     "cookie",
     "expect",
     "idempotency-key",
     "keep-alive",
-    "proxy-",
-    "sec-",
     "traceparent",
     "transfer-encoding",
     "upgrade",
 ];
+
+/// The prefixes that are reserved for further such headers.
+const TRANSPORT_PREFIXES: [&str; 3] = ["connect-", "proxy-", "sec-"];
 
 /// Returns whether the body is JSON in UTF-8.
 ///
@@ -67,9 +70,10 @@ pub(crate) fn call_options(headers: &HeaderMap) -> Result<CallOptions, Status> {
 
 fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
     let mut metadata = Metadata::new();
-    for name in
-        headers.keys().filter(|name| !TRANSPORT_HEADERS.iter().any(|start| name.as_str().starts_with(start)))
-    {
+    let is_transport = |name| {
+        TRANSPORT_HEADERS.contains(&name) || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    };
+    for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
         let values: Vec<_> =
             headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
         let inserted = metadata.insert(name.as_str(), &values.join(", ").replace('\t', " "));

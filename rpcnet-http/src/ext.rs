@@ -59,18 +59,28 @@ pub struct WithHttp<B> {
 impl WithHttp<ServerBuilder> {
     /// Opens the HTTP port, and calls [`ServerBuilder::bind`].
     ///
+    /// If the port was given as an address, the shutdown of the server also finishes the HTTP requests and closes the port.
+    ///
     /// # Errors
     ///
     /// Returns an error if one of the two fails, or if the HTTP server already has a server.
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, HttpError> {
+        let is_shared = matches!(self.port, HttpPort::Shared(_));
         let http = self.port.into_server().await?;
         let server = self.builder.bind(address).await?;
         let handle = server.handle();
         http.process.attach_server(handle.clone())?;
-        tokio::spawn(async move {
-            handle.stopped().await;
-            drop(http);
-        });
+        if is_shared {
+            tokio::spawn(async move {
+                handle.stopped().await;
+                drop(http);
+            });
+        } else {
+            // The process can exit as soon as the server has stopped.
+            tokio::spawn(
+                handle.before_stop(async move { http.shutdown(Server::SHUTDOWN_TIMEOUT_DEFAULT).await }),
+            );
+        }
         Ok(server)
     }
 }

@@ -15,12 +15,17 @@ use axum::{
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rpcnet::{
-    CallInvoker, CallKind, CallOptions, Codec, Executed, Idempotency, Identity, Reason, Request,
-    ResponseKind, Status, Streaming,
+    CallInvoker, CallKind, CallOptions, Codec, Executed, Idempotency, Identity, Metadata, MethodId, Reason,
+    Request, ResponseKind, Status, Streaming,
+    metrics::{CallTimer, OTHER_METHOD},
     schema::{MethodSchema, Schema},
 };
-use tokio::sync::{Semaphore, SemaphorePermit};
-use uuid::Uuid;
+use rpcnet_cluster::ResilientClient;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::Instant,
+};
+use uuid::{Uuid, Version};
 
 use crate::{
     access::Caller,
@@ -37,8 +42,12 @@ const ALL_BODIES_BYTES_MAX: usize = 32 * BODY_BYTES_MAX;
 /// The time in which a body must arrive. It is enough for the largest one at about 1 Mbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum length of a method's name. Metrics keep the names of forwarded methods.
+/// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
 const NAME_BYTES_MAX: usize = 256;
+
+/// The shortest timeout that an HTTP client can set for a forwarded call. A timeout counts as a failure of the worker, so a
+/// shorter one would eject healthy workers. The gateway cancels such a call instead.
+const FORWARDED_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The namespace of request ids that are derived from idempotency keys. Changing it would make stored records unreachable.
 const KEY_NAMESPACE: Uuid = Uuid::from_u128(0x6b1f_0c52_9a47_4d3e_8e25_c7d1_53b0_a964);
@@ -108,18 +117,25 @@ impl Gateway {
             complete_request(&mut request, Some(method), headers, None)?;
             return self.invoke_locally(caller, request).await;
         }
-        let is_valid_name = name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control);
+        // Another name with the id of a local method would reach it as a call of this node, and bypass its access rules.
+        let is_valid_name = name.len() <= NAME_BYTES_MAX
+            && !name.contains(char::is_control)
+            && !has_method_id(&process.server_schema(), request.method);
         let Some(client) = process.client.lock().clone().filter(|_| is_valid_name) else {
             let message = format!("unknown method {name}; /openapi.json lists the methods");
             return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
         };
-        complete_request(
-            &mut request,
-            find_method(&process.forwarded, name),
-            headers,
-            caller.identity.as_ref(),
-        )?;
-        client.invoke(request).await
+        let (method, caller_timeout) = (find_method(&process.forwarded, name), request.options.get_timeout());
+        complete_request(&mut request, method, headers, caller.identity.as_ref())?;
+        let metadata = forwarded_metadata(&request.options, &caller, &client)?;
+        request.options = request.options.metadata(metadata);
+        // Each name that a client invents would otherwise add a histogram.
+        let label = if method.is_some() { name } else { OTHER_METHOD };
+        let mut timer =
+            CallTimer::start(&mut Request::untyped(label, Bytes::new(), CallOptions::new()), Instant::now());
+        let result = forward(&client, Request { measure: false, ..request }, caller_timeout).await;
+        timer.finish(result.as_ref());
+        result
     }
 
     async fn invoke_locally(&self, caller: Caller, request: Request) -> Result<rpcnet::Response, Status> {
@@ -165,6 +181,53 @@ impl Gateway {
         }
         Ok((message, permit))
     }
+}
+
+/// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority.
+fn forwarded_metadata(
+    options: &CallOptions,
+    caller: &Caller,
+    client: &ResilientClient,
+) -> Result<Metadata, Status> {
+    let defaults = client.default_options();
+    let [from_caller, from_client] =
+        [options, &defaults].map(|options| options.get_metadata().into_iter().flat_map(Metadata::iter));
+    from_caller
+        .filter(|(name, _)| !(caller.has_token && *name == header::AUTHORIZATION))
+        .chain(from_client)
+        .try_fold(Metadata::new(), |metadata, (name, value)| metadata.with(name, value))
+        .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))
+}
+
+/// Sends a call to the cluster, and applies [`FORWARDED_TIMEOUT_MIN`].
+async fn forward(
+    client: &ResilientClient,
+    mut request: Request,
+    caller_timeout: Option<Duration>,
+) -> Result<rpcnet::Response, Status> {
+    let Some(timeout) =
+        caller_timeout.filter(|timeout| !timeout.is_zero() && *timeout < FORWARDED_TIMEOUT_MIN)
+    else {
+        return client.invoke(request).await;
+    };
+    request.options = request.options.timeout(FORWARDED_TIMEOUT_MIN);
+    let name = request.name.clone();
+    tokio::select! {
+        // If the runtime was blocked and both timeouts have passed, the call must still be cancelled.
+        biased;
+        () = tokio::time::sleep(timeout) => {
+            let message = format!("{name}: no response within {timeout:?} (header: `Connect-Timeout-Ms`)");
+            Err(Status::new(Reason::DeadlineExceeded, Executed::Unknown, message))
+        }
+        result = client.invoke(request) => result,
+    }
+}
+
+fn has_method_id(schema: &Schema, id: MethodId) -> bool {
+    schema.services.iter().any(|(service, schema)| {
+        let mut names = schema.methods.iter().flat_map(|(name, method)| method.aliases.iter().chain([name]));
+        names.any(|name| MethodId::from_name(&format!("{service}/{name}")) == id)
+    })
 }
 
 fn find_method<'s>(schema: &'s Schema, name: &str) -> Option<&'s MethodSchema> {
@@ -225,7 +288,12 @@ fn complete_request(
 /// Converts an idempotency key, with or without the quotes of the IETF draft.
 fn request_id(key: &str, owner: Option<&Identity>) -> Result<Uuid, Status> {
     let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
-    let id = key.parse().unwrap_or_else(|_| Uuid::new_v5(&KEY_NAMESPACE, key.as_bytes()));
+    let id = match key.parse::<Uuid>() {
+        // Derived ids have this version. An anonymous client could compute that of another caller, and get its response.
+        Ok(id) if id.get_version() == Some(Version::Sha1) => Uuid::new_v5(&KEY_NAMESPACE, id.as_bytes()),
+        Ok(id) => id,
+        Err(_) => Uuid::new_v5(&KEY_NAMESPACE, key.as_bytes()),
+    };
     // Scripts send these values for a variable that was not set. Different requests would then get the same response.
     if ["", "null", "undefined", "None"].contains(&key) || id.is_nil() || id.is_max() {
         return Err(invalid_request(
@@ -259,5 +327,7 @@ fn server_sent_events(items: Streaming<Bytes>) -> Response {
             None => (Event::default().event("end").data("{}"), None),
         })
     });
-    Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(KeepAlive::new()).into_response()
+    let events = Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(KeepAlive::new());
+    // The header stops nginx from buffering the events.
+    ([("x-accel-buffering", "no")], events).into_response()
 }

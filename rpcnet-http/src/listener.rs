@@ -30,6 +30,9 @@ const ADMITTED_CONNECTIONS_MAX: usize = 512;
 /// The maximum number of other connections. A further one replaces the oldest, so that health checks can always connect.
 const OTHER_CONNECTIONS_MAX: usize = 128;
 
+/// The time for which the other connections can delay a shutdown. Any host can open one and send half a request.
+const OTHER_CONNECTIONS_GRACE: Duration = Duration::from_secs(1);
+
 /// The time in which the head of the next request must arrive. It is longer than the usual 60 s of load balancers, which would
 /// otherwise send a request while the server closes the connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -122,10 +125,40 @@ async fn serve_connection(stream: BoxStream, connection: Arc<Connection>, router
         result = &mut serving => result,
         _ = connection.shutdown.clone().requested() => {
             serving.as_mut().graceful_shutdown();
-            serving.await
+            match tokio::time::timeout(OTHER_CONNECTIONS_GRACE, &mut serving).await {
+                Ok(result) => result,
+                Err(_) if connection.permit.get().is_some() => serving.await,
+                Err(_) => return,
+            }
         }
     };
     if let Err(error) = result {
         tracing::debug!(peer = %connection.peer, %error, "HTTP connection failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+    use crate::{access::AccessPolicy, routes};
+
+    #[tokio::test]
+    async fn serves_the_metrics_beyond_the_limit_of_connections() {
+        let connection = Arc::new(Connection {
+            peer: Peer::Socket(([127, 0, 0, 1], 1).into()),
+            identity: None,
+            shutdown: ShutdownSignal(watch::channel(None).1),
+            permits: Arc::new(Semaphore::new(0)),
+            permit: OnceLock::new(),
+        });
+        let mut router = routes::router(&Arc::default(), AccessPolicy::default());
+        for (path, host, status) in
+            [("/", "localhost", 429), ("/metrics", "localhost", 200), ("/metrics", "shop.example", 403)]
+        {
+            let request = Request::get(path).header("host", host).extension(Arc::clone(&connection));
+            assert_eq!(router.call(request.body(Body::empty()).unwrap()).await.unwrap().status(), status);
+        }
     }
 }

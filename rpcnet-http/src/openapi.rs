@@ -149,6 +149,14 @@ impl Service<'_> {
         match value {
             Type::Unit => json!({ "type": "null" }),
             Type::Bool => json!({ "type": "boolean" }),
+            // Many tools read numbers as `f64`, which would round the limits of larger types.
+            Type::Unsigned(bits @ 1..=32) => {
+                json!({ "type": "integer", "format": format!("uint{bits}"), "minimum": 0, "maximum": (1_u64 << bits) - 1 })
+            }
+            Type::Signed(bits @ 1..=32) => {
+                let limit = 1_i64 << (bits - 1);
+                json!({ "type": "integer", "format": format!("int{bits}"), "minimum": -limit, "maximum": limit - 1 })
+            }
             Type::Unsigned(bits) => {
                 json!({ "type": "integer", "format": format!("uint{bits}"), "minimum": 0 })
             }

@@ -52,7 +52,12 @@ async fn authenticate(
     next: Next,
 ) -> Response {
     let caller = access.authenticate(connection.peer, connection.identity.as_ref(), request.headers());
-    match caller.and_then(|caller| connection.admit().map(|()| caller)) {
+    // The metrics are needed most during an overload. Their connection then stays one that further ones can replace.
+    let admit = |caller| match connection.admit() {
+        Err(status) if request.uri().path() != "/metrics" => Err(status),
+        _ => Ok(caller),
+    };
+    match caller.and_then(admit) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await

@@ -76,8 +76,10 @@ impl HttpServer {
     ///
     /// Pass the client that your program uses, because load, latency and circuit breakers belong to its registry. Without this, a
     /// node has a separate client for all workers of its cluster, which measures only the forwarded calls.
+    ///
+    /// Forwarded calls have the settings and the metadata of `client`, but their own retry budget and throttle.
     pub fn set_client(&self, client: &ResilientClient) {
-        *self.process.client.lock() = Some(client.clone());
+        *self.process.client.lock() = Some(client.with_own_budgets());
     }
 
     /// Closes the port, and waits up to `grace` until the running HTTP requests have their responses. Then closes all connections.

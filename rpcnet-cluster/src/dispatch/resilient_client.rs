@@ -260,6 +260,13 @@ impl ResilientClient {
         self.with_shared(self.shared.selection.selector().cloned(), settings)
     }
 
+    /// Returns a client with the same settings and its own budgets and throttle, for `rpcnet-http`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_own_budgets(&self) -> Self {
+        self.resilience(self.shared.settings)
+    }
+
     /// Sets options for all calls, such as the timeout. Options that a call sets itself have priority.
     #[must_use]
     pub fn with(&self, options: CallOptions) -> Self {

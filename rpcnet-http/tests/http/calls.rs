@@ -91,6 +91,7 @@ async fn a_stream_ends_with_an_event_for_its_outcome() {
         );
         call(http, "orders", headers, "[true]")
             .await
+            .assert(200, "x-accel-buffering: no")
             .assert(200, "event: error\ndata: {\"code\":\"canceled\"");
     }
 }
@@ -147,5 +148,29 @@ async fn openapi_describes_the_callable_methods() {
         document["components"]["schemas"]["Shop.PayError"]["oneOf"][0]["required"],
         json!(["TooHigh"])
     );
+    let arguments = &document["paths"]["/Shop/price"]["post"]["requestBody"]["content"]["application/json"];
+    assert_eq!(arguments["schema"]["properties"]["count"]["maximum"], u32::MAX);
     assert!(document["paths"]["/Shop/import"].is_null());
+}
+
+#[tokio::test]
+async fn passes_headers_that_only_start_like_those_of_the_transport() {
+    let http = &TestServer::start().await.http;
+    for (name, passed) in [
+        ("expected-version", true),
+        ("accept-language", true),
+        ("cookie", false),
+        ("proxy-authorization", false),
+    ] {
+        let response = call(http, "metadata", &[&format!("{name}: 7")], json!([name]).to_string()).await;
+        assert_eq!(response.json(), json!(passed.then_some("7")), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_through_a_proxy_is_not_local() {
+    let http = &TestServer::start().await.http;
+    for header in ["Via: 1.1 proxy", "X-Real-IP: 192.0.2.1", "X-Forwarded-Host: shop.example"] {
+        call(http, "price", &[header], "[3]").await.assert(403, "only clients on this host");
+    }
 }

@@ -2,5 +2,6 @@
 
 mod book;
 mod calls;
+mod forwarding;
 mod operations;
 mod test_server;

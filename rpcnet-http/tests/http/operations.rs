@@ -138,3 +138,20 @@ async fn errors_at_the_start_say_what_to_do() {
         assert!(error.to_string().contains(advice), "{error}");
     }
 }
+
+#[tokio::test]
+async fn half_a_request_does_not_hold_up_a_shutdown() {
+    let http = &HttpServer::bind(ANY_PORT).await.unwrap();
+    let mut slow = connect(http).await;
+    slow.write_all(b"GET /liv").await.unwrap();
+    get(http, "/livez").await.assert(200, "ok");
+    tokio::time::pause();
+    tokio::time::timeout(Duration::from_secs(10), http.shutdown(Duration::MAX)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_stops_only_after_the_tasks_of_its_own_port_have_ended() {
+    let server = Server::builder().http(ANY_PORT).bind(ANY_PORT).await.unwrap();
+    server.serve_with_shutdown(async {}).await;
+    assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
+}

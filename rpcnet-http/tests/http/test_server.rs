@@ -34,6 +34,9 @@ pub(crate) trait Shop {
     /// Returns the identity, the metadata `tenant`, the trace, and the remaining whole hours.
     #[rpc(timeout = "9000s")]
     async fn context(&self, ctx: Context) -> rpcnet::Result<[Option<String>; 4]>;
+    async fn metadata(&self, ctx: Context, name: String) -> rpcnet::Result<Option<String>>;
+    /// Never returns.
+    async fn stall(&self) -> rpcnet::Result<()>;
     /// Waits twice at the barrier.
     async fn export(&self) -> rpcnet::Result<()>;
 }
@@ -76,6 +79,14 @@ impl Shop for ShopService {
         ])
     }
 
+    async fn metadata(&self, ctx: Context, name: String) -> rpcnet::Result<Option<String>> {
+        Ok(ctx.metadata().get(&name).map(str::to_owned))
+    }
+
+    async fn stall(&self) -> rpcnet::Result<()> {
+        std::future::pending().await
+    }
+
     async fn export(&self) -> rpcnet::Result<()> {
         self.barrier.wait().await;
         self.barrier.wait().await;
@@ -105,6 +116,18 @@ impl TestServer {
         let (node, handle) = (node.http(&http).join().await.unwrap(), server.handle());
         tokio::spawn(server.serve());
         Self { http, handle, node, barrier }
+    }
+
+    /// Starts another worker in the same cluster.
+    pub(crate) async fn start_worker(&self) -> ClusterMembership {
+        let service = ShopService { receipts: AtomicU64::new(1), barrier: Arc::clone(&self.barrier) };
+        let server = Server::builder().service(ShopServer::new(service)).bind(ANY_PORT).await.unwrap();
+        let node =
+            ClusterMembership::builder().seeds([self.node.local_addr()]).advertise(server.local_addr());
+        tokio::spawn(server.serve());
+        let node = node.join().await.unwrap();
+        node.joined().await;
+        node
     }
 
     /// Starts a node without a server in the same cluster.

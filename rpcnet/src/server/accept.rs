@@ -73,7 +73,8 @@ impl AcceptLoop {
         };
         drop(local_connections);
         signal.start_drain(grace);
-        signal.finish(self.drain(grace).await);
+        let report = self.drain(grace, &signal).await;
+        signal.finish(report);
     }
 
     /// Starts to serve a connection. An error never ends the accept loop, because it concerns one connection or is
@@ -141,7 +142,7 @@ impl AcceptLoop {
 
     /// Stops accepting connections and calls, and waits up to `grace` for the accepted calls to finish. Aborts the calls
     /// that are left.
-    async fn drain(mut self, grace: Duration) -> DrainReport {
+    async fn drain(mut self, grace: Duration, signal: &ShutdownSignal) -> DrainReport {
         let admission = Arc::clone(&self.dispatcher.admission);
         tracing::debug!(
             connections = self.tasks.len(),
@@ -161,6 +162,7 @@ impl AcceptLoop {
                 }
             }
             self.dispatcher.join_detached().await;
+            signal.run_before_stop().await;
         };
         if tokio::time::timeout(grace, finish).await.is_ok() {
             tracing::debug!("drain finished");

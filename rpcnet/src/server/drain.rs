@@ -22,6 +22,8 @@ struct DrainChannel {
     local_connections: OnceLock<mpsc::Sender<AcceptedConnection>>,
     /// The time that accepted calls have to finish. `None` until a shutdown is requested.
     grace: watch::Sender<Option<Duration>>,
+    /// True once a shutdown has finished the accepted calls. The shutdown then waits until all receivers are dropped.
+    calls_finished: watch::Sender<bool>,
     /// The report about the shutdown, or `None` until the server has stopped.
     report: watch::Sender<Option<DrainReport>>,
 }
@@ -71,6 +73,12 @@ impl ShutdownSignal {
         let (sender, receiver) = mpsc::channel(1);
         self.0.local_connections.get_or_init(|| sender);
         receiver
+    }
+
+    /// Starts the futures of [`ServerHandle::before_stop`], and waits for them.
+    pub(super) async fn run_before_stop(&self) {
+        self.0.calls_finished.send_replace(true);
+        self.0.calls_finished.closed().await;
     }
 
     /// Waits until a handle requests a shutdown. Returns how long accepted calls may continue.
@@ -218,6 +226,21 @@ impl ServerHandle {
     pub async fn drain(&self, grace: Duration) -> DrainReport {
         self.channel.request_drain(grace);
         self.stopped().await
+    }
+
+    /// Returns a future that runs `cleanup` when a shutdown has finished the accepted calls, or when the server has stopped. The
+    /// shutdown waits for it within its grace period. For `rpcnet-http`, which must still write the responses.
+    #[doc(hidden)]
+    pub fn before_stop(self, cleanup: impl Future<Output = ()>) -> impl Future<Output = ()> {
+        let mut calls_finished = self.channel.calls_finished.subscribe();
+        async move {
+            tokio::select! {
+                biased;
+                _ = calls_finished.wait_for(|finished| *finished) => {}
+                _ = self.stopped() => {}
+            }
+            cleanup.await;
+        }
     }
 
     /// Waits until the server has shut down or was dropped.
