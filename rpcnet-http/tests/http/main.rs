@@ -1,5 +1,7 @@
 //! Tests of the HTTP server over real sockets. `tests/operations` of the repository uses curl, Prometheus and Chromium.
 
+#![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
+
 mod book;
 mod calls;
 mod forwarding;
