@@ -387,10 +387,13 @@ pub(super) struct Container<'c, 'e> {
 }
 
 impl Container<'_, '_> {
+    /// A failed element does not count, so that `close` fails if a `Serialize` ignores the error.
     #[inline]
-    fn count_element(&mut self) {
+    fn count_element(&mut self, written: Result) -> Result {
+        written?;
         self.missing = self.missing.wrapping_sub(1);
         self.shape = self.shape.with_field(self.encoder.kind);
+        Ok(())
     }
 
     #[inline]
@@ -419,8 +422,7 @@ macro_rules! serialize_content {
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
                 let result = self.encoder.put_value(value);
-                self.count_element();
-                result
+                self.count_element(result)
             })*
 
             $(fn $skip_field(&mut self, name: Name) -> Result {

@@ -86,7 +86,9 @@ impl<T: Serialize> ErasedSerialize for T {
 
 impl dyn ErasedSerialize + '_ {
     pub(crate) fn write_to(&self, sink: &mut dyn Sink) -> Result {
-        self.serialize_erased(&mut ErasedSerializer { sink, depth: 0 })
+        let mut serializer = ErasedSerializer { sink, depth: 0, error: None };
+        self.serialize_erased(&mut serializer)?;
+        serializer.error.map_or(Ok(()), Err)
     }
 }
 
@@ -94,6 +96,8 @@ impl dyn ErasedSerialize + '_ {
 pub(crate) struct ErasedSerializer<'s> {
     sink: &'s mut dyn Sink,
     depth: usize,
+    /// The first error of an element. If a `Serialize` ignores it, the next element takes the place of the incomplete one.
+    error: Option<CodecError>,
 }
 
 impl ErasedSerializer<'_> {
@@ -113,13 +117,14 @@ impl ErasedSerializer<'_> {
     }
 
     fn write_nested(&mut self, value: &dyn ErasedSerialize) -> Result {
-        if self.depth == NESTING_DEPTH_MAX {
-            return Err(CodecError::too_deep());
-        }
         self.depth += 1;
-        let result = value.serialize_erased(self);
+        let result = if self.depth > NESTING_DEPTH_MAX {
+            Err(CodecError::too_deep())
+        } else {
+            value.serialize_erased(self)
+        };
         self.depth -= 1;
-        result
+        result.inspect_err(|error| _ = self.error.get_or_insert_with(|| error.clone()))
     }
 
     fn write_field(&mut self, name: Name, value: &dyn ErasedSerialize) -> Result {

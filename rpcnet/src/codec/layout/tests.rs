@@ -349,6 +349,35 @@ fn a_field_that_is_written_as_another_type_for_some_values_is_sent_as_json() {
 }
 
 #[test]
+fn an_error_that_a_serialize_ignores_fails_the_message() {
+    fn ignore_errors<S: Serializer>(map: &BTreeMap<char, State>, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut out = serializer.serialize_map(Some(map.len()))?;
+        for (key, value) in map {
+            let _ = out.serialize_entry(key, value);
+        }
+        out.end()
+    }
+    messages! {
+        enum State { Open, #[serde(skip)] Cached }
+        struct States(#[serde(serialize_with = "ignore_errors")] BTreeMap<char, State>);
+    }
+    assert_sent_as(Bincode, States([('a', State::Open)].into()));
+    assert_rejected(States([('a', State::Cached), ('b', State::Cached)].into()), "cannot be serialized");
+}
+
+#[test]
+fn a_hidden_field_of_a_struct_in_a_tuple_keeps_bincode() {
+    fn hide<S: Serializer>(_: &str, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str("")
+    }
+    messages! {
+        struct User { #[serde(serialize_with = "hide")] password: String }
+        struct Session(u8, User);
+    }
+    assert_sent_as(Bincode, Session(1, User { password: String::new() }));
+}
+
+#[test]
 fn a_socket_address_keeps_its_scope_id() {
     assert_sent_as(Bincode, "[fe80::1]:80".parse::<SocketAddr>().unwrap());
     assert_sent_as(Json, vec!["[fe80::1%3]:80".parse::<SocketAddr>().unwrap()]);

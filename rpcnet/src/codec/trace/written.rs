@@ -57,7 +57,7 @@ impl Written {
 struct Comparison<'g> {
     graph: &'g mut Graph,
     mismatches: Vec<Mismatch>,
-    /// Whether the current value is inside a tuple struct or tuple variant.
+    /// Whether the current value is inside a tuple struct or tuple variant, without a struct in between.
     is_in_tuple: bool,
 }
 
@@ -69,7 +69,11 @@ impl Comparison<'_> {
         let path = path.iter().position(|step| *step == slot).map_or(&[][..], |index| &path[index + 1..]);
         let is_same = match (written.kind, node.hint) {
             (Kind::Struct, Hint::Struct(key, _)) => {
-                return self.compare_struct(written, &node, key.name, path);
+                // A named field cannot move. If it is written as its default, its `serialize_with` hides it on purpose.
+                let was_in_tuple = std::mem::take(&mut self.is_in_tuple);
+                self.compare_struct(written, &node, key.name, path);
+                self.is_in_tuple = was_in_tuple;
+                return;
             }
             (Kind::Variant(index, name), Hint::Enum(..)) => {
                 return self.compare_variant(written, &node, (index, name), path);
