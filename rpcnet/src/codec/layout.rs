@@ -1,6 +1,9 @@
 //! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise JSON.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
@@ -161,11 +164,14 @@ impl Layout {
             (out.len(), self.argument_names.as_deref(), Outline::new(strictness));
         json::encode(value, names, Some(&mut outline), out)?;
         let mut result = Ok(());
-        // The receiver reports a message that it cannot decode. Its version may accept values that this one rejects.
-        let _ = (self.message_type.with_value)(self, &out[start..], &mut |received| {
+        let mut compare = |received: &dyn ErasedSerialize| {
             result = outline.compare(received, names);
             Ok(())
-        });
+        };
+        // The receiver reports an error or a panic of the `Deserialize`. Its version may accept values that this one rejects.
+        let _ = catch_unwind(AssertUnwindSafe(|| {
+            (self.message_type.with_value)(self, &out[start..], &mut compare)
+        }));
         result.inspect_err(|_| out.truncate(start))
     }
 

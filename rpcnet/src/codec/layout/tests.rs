@@ -188,6 +188,9 @@ fn a_type_that_validates_its_value_keeps_bincode_if_it_accepts_a_sample() {
     assert_sent_as(Bincode, (Text::<'@'>("\"a\"@b".into()), Text::<'/'>("/".into()), 1));
     assert_sent_as(Json, Text::<'#'>("#1".into()));
     assert_sent_as(Json, Text::<'!'>("!".into()));
+    // The trace does not reach the number, so the sender decodes its message. The panic must not reach the caller.
+    let invalid = (Text::<'!'>(String::new()), 1);
+    assert_eq!(layout::<(Text<'!'>, i32)>().encode(Bincode, &invalid, &mut BytesMut::new()), Ok(()));
 }
 
 #[test]
