@@ -1,5 +1,7 @@
 //! Tests that a flood of frames on one connection does not block other tasks.
 
+mod held_calls;
+
 use std::{
     io,
     pin::Pin,

@@ -49,7 +49,7 @@ pub(crate) struct Connection {
     /// The arrival of the last call of the peer, or the start of the connection.
     pub(crate) last_call_at: Instant,
     /// The last ping without a reply. Earlier pings need no reply of their own.
-    pending_pong: Option<StreamId>,
+    pub(super) pending_pong: Option<StreamId>,
     /// The number in the pings of this end, and the highest number in a pong of the peer.
     pub(super) ping_number: u64,
     pub(super) pong_number: u64,

@@ -26,6 +26,11 @@ impl Connection {
         self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
     }
 
+    /// Returns whether the next write replies to a ping.
+    pub(crate) fn has_pending_pong(&self) -> bool {
+        self.pending_pong.is_some()
+    }
+
     /// Returns false while a ping is unanswered.
     pub(crate) fn is_responsive(&self) -> bool {
         !self.keepalive.is_awaiting_pong()
