@@ -12,46 +12,42 @@ use tokio::sync::{Notify, futures::Notified};
 pub(super) struct CapacityWaiters {
     /// The number of waiting calls. Without any, an event costs only a read of this number.
     count: AtomicUsize,
-    freed: Notify,
-    /// For calls with streams. They have a limit of their own, and one that still has to wait must not use up the event that
-    /// another call needs.
-    freed_for_streams: Notify,
+    /// One queue per kind of call. Large calls and calls with streams have limits of their own, and one that still has to wait must
+    /// not use up the event that another call needs.
+    freed: [Notify; 4],
 }
 
 /// Counts a call as waiting until it is dropped.
 #[derive(Debug)]
 pub(super) struct CapacityWaiter<'a> {
     waiters: &'a CapacityWaiters,
-    has_streams: bool,
+    queue: usize,
 }
 
 impl CapacityWaiters {
     /// Registers a call. Must be called before the call checks the capacity, so that it does not miss an event.
-    pub(super) fn register(&self, has_streams: bool) -> CapacityWaiter<'_> {
+    pub(super) fn register(&self, has_streams: bool, is_large: bool) -> CapacityWaiter<'_> {
         self.count.fetch_add(1, Ordering::SeqCst);
-        CapacityWaiter { waiters: self, has_streams }
+        CapacityWaiter { waiters: self, queue: 2 * usize::from(has_streams) + usize::from(is_large) }
     }
 
-    /// Wakes one call with streams and one without.
+    /// Wakes one call of each kind.
     pub(super) fn notify_one(&self) {
         if self.count.load(Ordering::SeqCst) > 0 {
-            self.freed.notify_one();
-            self.freed_for_streams.notify_one();
+            self.freed.iter().for_each(Notify::notify_one);
         }
     }
 
     /// Wakes all calls, because the connection accepts none of them any more.
     pub(super) fn notify_all(&self) {
-        self.freed.notify_waiters();
-        self.freed_for_streams.notify_waiters();
+        self.freed.iter().for_each(Notify::notify_waiters);
     }
 }
 
 impl CapacityWaiter<'_> {
     /// Returns a future that completes when capacity may be free. Enable it before the call checks the capacity.
     pub(super) fn freed(&self) -> Notified<'_> {
-        let Self { waiters, has_streams } = self;
-        if *has_streams { waiters.freed_for_streams.notified() } else { waiters.freed.notified() }
+        self.waiters.freed[self.queue].notified()
     }
 }
 
@@ -70,7 +66,7 @@ mod tests {
     #[test]
     fn a_waiting_call_with_streams_does_not_use_up_the_event_of_another_call() {
         let waiters = CapacityWaiters::default();
-        let (with_streams, without_streams) = (waiters.register(true), waiters.register(false));
+        let (with_streams, without_streams) = (waiters.register(true, false), waiters.register(false, false));
         let (mut first, mut second) = (pin!(with_streams.freed()), pin!(without_streams.freed()));
         assert!(!first.as_mut().enable() && !second.as_mut().enable(), "there was no event");
         waiters.notify_one();

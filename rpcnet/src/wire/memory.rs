@@ -26,6 +26,11 @@ pub(super) fn call_size(head_len: usize, payload_len: usize) -> usize {
     CALL_OVERHEAD_BYTES + head_len + payload_len
 }
 
+/// Returns whether a call counts towards [`Limits::buffered_bytes_max`].
+pub(crate) fn is_large_call(head_len: usize, payload_len: usize) -> bool {
+    call_size(head_len, payload_len) > SMALL_CALL_BYTES_MAX
+}
+
 /// The memory of the requests of all connections of a server.
 #[derive(Debug)]
 pub(crate) struct ServerMemory {

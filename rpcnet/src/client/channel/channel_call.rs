@@ -26,7 +26,7 @@ use crate::{
     metrics::CallTimer,
     span::Destination,
     status::{Executed, Reason, Status},
-    wire::RetryHead,
+    wire::{RetryHead, is_large_call},
 };
 
 /// A call of a channel.
@@ -128,7 +128,8 @@ impl ChannelCall<'_> {
         let give_up_at = self.deadline.unwrap_or(started_at + CallOptions::TIMEOUT_DEFAULT);
         loop {
             let current = self.wait_for_connection(connection).await?;
-            let waiter = current.capacity().register(self.request.streaming);
+            let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.payload.len());
+            let waiter = current.capacity().register(self.request.streaming, is_large);
             let mut freed = std::pin::pin!(waiter.freed());
             freed.as_mut().enable();
             let now = Instant::now();

@@ -71,3 +71,18 @@ async fn a_call_without_capacity_fails_at_its_deadline_and_names_the_limit() {
     running.await.unwrap().unwrap();
     assert_eq!(waiting.await.unwrap().unwrap(), "next");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_small_call_gets_a_free_slot_while_earlier_large_calls_still_wait() {
+    let (channel, _gate) =
+        connect_to_server(Limits { calls_max: 2, buffered_bytes_max: 10_000, ..Limits::default() }).await;
+    let (start, mut running) = (Instant::now(), JoinSet::new());
+    for (method, bytes) in [("wait", 8_000); 20].into_iter().chain([("echo", 1); 2]) {
+        let channel = channel.clone();
+        running.spawn(async move { channel.call(method, vec![0; bytes]).await });
+    }
+    for _ in 0..2 {
+        running.join_next().await.unwrap().unwrap().unwrap();
+    }
+    assert_eq!(start.elapsed().as_secs(), 0);
+}
