@@ -44,9 +44,13 @@ impl ReplayableBody {
         Some(Streaming::from_results(AttemptBody { state: Arc::clone(state), attempt, items: None }))
     }
 
-    /// Returns whether another attempt would get the complete stream.
-    pub(crate) fn is_unread(&self) -> bool {
-        self.state.as_ref().is_none_or(|state| state.lock().items.is_some())
+    /// Takes the stream away from a failed attempt, whose task may still run. Returns false if an attempt has read from it.
+    pub(crate) fn reclaim(&self) -> bool {
+        self.state.as_ref().is_none_or(|state| {
+            let mut body = state.lock();
+            body.current_attempt += 1;
+            body.items.is_some()
+        })
     }
 }
 
@@ -107,10 +111,10 @@ mod tests {
     async fn an_attempt_that_reads_nothing_leaves_the_stream_to_the_next() {
         let body = two_item_body();
         drop(body.replay());
-        assert!(body.is_unread());
+        assert!(body.reclaim());
         let second = body.replay().expect("the method takes a stream");
         assert_eq!(read_all(second).await, (2, None));
-        assert!(!body.is_unread());
+        assert!(!body.reclaim());
     }
 
     #[tokio::test]
@@ -119,15 +123,23 @@ mod tests {
         let first = body.replay().expect("the method takes a stream");
         let second = body.replay().expect("the method takes a stream");
         assert_eq!(read_all(first).await, (0, Some(Reason::StreamAborted)));
-        assert!(body.is_unread());
         assert_eq!(read_all(second).await, (2, None));
         let third = body.replay().expect("the method takes a stream");
         assert_eq!(read_all(third).await, (0, Some(Reason::StreamAborted)));
     }
 
+    #[tokio::test]
+    async fn a_failed_attempt_cannot_take_the_stream_before_the_retry_starts() {
+        let body = two_item_body();
+        let failed = body.replay().expect("the method takes a stream");
+        assert!(body.reclaim());
+        read_all(failed).await;
+        assert_eq!(read_all(body.replay().expect("the method takes a stream")).await, (2, None));
+    }
+
     #[test]
     fn a_method_without_a_request_stream_can_always_be_replayed() {
         let body = ReplayableBody::new(None);
-        assert!(body.replay().is_none() && body.is_unread());
+        assert!(body.replay().is_none() && body.reclaim());
     }
 }

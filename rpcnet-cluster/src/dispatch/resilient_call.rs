@@ -189,6 +189,13 @@ impl<'a> ResilientCall<'a> {
         self.shared.selection.pick_by_sampling(now, snapshot, self.request.method, is_suitable)
     }
 
+    /// Returns whether a call without a deadline has waited for capacity for as long as a [`rpcnet::Channel`] waits.
+    pub(super) fn has_capacity_wait_expired(&self) -> bool {
+        self.request.wait_for_capacity
+            && self.streaming.as_ref().is_some_and(|streams| streams.deadline.is_none())
+            && self.started_at.elapsed() >= rpcnet::CallOptions::TIMEOUT_DEFAULT
+    }
+
     fn scope(&self) -> PickScope {
         match self.request.request_id {
             // All clients must select the same worker for a request id.

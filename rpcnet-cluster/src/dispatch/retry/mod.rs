@@ -270,6 +270,11 @@ impl RetrySchedule {
         self.give_up_reason.get_or_insert(GiveUpReason::MissingMethod);
     }
 
+    /// Records that the call has waited too long for capacity. It then fails.
+    pub(crate) fn handle_capacity_timeout(&mut self) {
+        self.give_up_reason.get_or_insert(GiveUpReason::NoWorkers);
+    }
+
     /// Returns whether the running attempt may be hedged.
     pub(crate) fn can_hedge(&self) -> bool {
         let is_idempotent = self.idempotency.is_idempotent();

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rpcnet::Executed;
+use rpcnet::{Executed, Limits, Reason, prelude::*};
 use tokio::task::JoinSet;
 
 use super::test_workers::TestWorkers;
-use crate::LoadBalancing;
+use crate::{LoadBalancing, membership::ClusterEvent::NodeJoined, registry::testing::node};
 
 #[tokio::test(start_paused = true)]
 async fn calls_wait_when_the_connections_to_all_workers_have_reached_their_limits() {
@@ -40,4 +40,32 @@ async fn the_error_of_a_call_without_capacity_names_the_limit() {
         let text = error.to_string();
         assert!(text.contains("`Limits::calls_max`") && !text.contains("could be reached"), "{text}");
     }
+}
+
+#[rpc_trait]
+trait Prices {
+    async fn watch(&self) -> rpcnet::Result<Streaming<String>>;
+}
+
+struct EndlessPrices;
+
+impl Prices for EndlessPrices {
+    async fn watch(&self) -> rpcnet::Result<Streaming<String>> {
+        Ok(Streaming::new(futures_util::stream::pending()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_without_a_deadline_waits_for_capacity_for_a_limited_time() {
+    let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
+    let mut limits = Limits::default();
+    limits.streams_max = 1;
+    let server = workers.server_builder(1).limits(limits).service(PricesServer::new(EndlessPrices));
+    tokio::spawn(server.bind("10.0.0.1:80").await.unwrap().serve());
+    workers.membership.send(NodeJoined(node(1, 1)));
+    let prices = PricesClient::new(workers.client());
+    let _open = prices.watch().await.unwrap();
+    let result = tokio::time::timeout(Duration::from_secs(11), prices.watch()).await;
+    let error = result.expect("the call ends after 10 s").unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::TooManyCalls), Executed::No));
 }
