@@ -73,6 +73,9 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
 
     /// Records how a request ended. `fence` is the number that [`claim`](Self::claim) returned for this execution.
     ///
+    /// It must change nothing if the record is missing, has another fence or already has a response. If the server stops during
+    /// this operation, it calls the method again with [`RequestOutcome::Unknown`].
+    ///
     /// # Errors
     ///
     /// Returns an error if the outcome was not recorded. The caller still gets its response, but a repeat gets
