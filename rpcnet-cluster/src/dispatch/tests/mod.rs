@@ -12,6 +12,7 @@ mod hedging;
 mod keyed;
 mod missing_methods;
 mod pooling;
+mod random_faults;
 mod reporting;
 mod shedding;
 mod subsetting;
