@@ -82,6 +82,10 @@ impl<'a> ResilientCall<'a> {
         policy: &'a CallPolicy,
         report_builder: Option<&'a mut ReportBuilder>,
     ) -> Self {
+        if request.options.get_wait_for_ready() {
+            // The channel of a stopped worker would keep the call until its deadline.
+            request.options = std::mem::take(&mut request.options).wait_for_ready(false);
+        }
         let deadline = request.deadline(started_at.into_std());
         let streaming = request.streaming.then(|| StreamingParts {
             request_body: ReplayableBody::new(request.items.take()),

@@ -184,7 +184,8 @@ impl CallOptions {
         self
     }
 
-    pub(crate) fn waits_for_ready(&self) -> bool {
+    /// Returns whether [`wait_for_ready`](Self::wait_for_ready) is turned on.
+    pub fn get_wait_for_ready(&self) -> bool {
         self.extra(|extra| extra.wait_for_ready) == Some(true)
     }
 

@@ -12,7 +12,10 @@
 //!
 //! The status of the workers, the time and random numbers are arguments.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use rpcnet::{Executed, Idempotency, Status};
 
@@ -131,8 +134,10 @@ pub(crate) struct RetrySchedule {
     hedged: bool,
     executed: Executed,
     not_before: AttemptNotBefore,
-    /// Whether the last attempt reached its worker.
+    /// Whether the last attempt reached its worker, or another worker is known to be reachable.
     reached_worker: bool,
+    /// The workers whose last attempt failed for lack of capacity. They are reachable.
+    at_capacity: BTreeSet<Instance>,
     /// Whether the last worker could not decode the call. Only an untried worker can then have another result.
     was_incompatible: bool,
     /// Since when there is no worker, or none of the tried workers can be reached.
@@ -171,6 +176,7 @@ impl RetrySchedule {
             executed: Executed::No,
             not_before: AttemptNotBefore { untried_worker: now, tried_worker: now },
             reached_worker: false,
+            at_capacity: BTreeSet::new(),
             was_incompatible: false,
             unavailable_since: None,
             had_no_workers: false,
@@ -224,6 +230,8 @@ impl RetrySchedule {
         } else if eligible.all_tried && self.was_incompatible {
             self.give_up(GiveUpReason::NotRetryable)
         } else if eligible.all_tried {
+            self.reached_worker |=
+                statuses.iter().any(|status| !status.ejected && self.at_capacity.contains(&status.instance));
             self.retry_tried_workers(now, eligible.indexes)
         } else {
             self.attempt_or_wait(now, self.not_before.untried_worker, eligible.indexes)
@@ -320,6 +328,7 @@ impl RetrySchedule {
     ) {
         self.executed = combine_executed(self.executed, failure.executed);
         self.in_flight = self.in_flight.saturating_sub(1);
+        self.at_capacity.remove(&instance);
         self.was_incompatible = failure.class == FailureClass::Incompatible;
         match retry_target(failure.class, self.idempotency) {
             RetryTarget::Never => return self.stop_retrying(failure.class),
@@ -365,6 +374,10 @@ impl RetrySchedule {
     fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, class: FailureClass, random: f64) {
         // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
         self.reached_worker = class == FailureClass::AtCapacity;
+        if self.reached_worker {
+            self.at_capacity.insert(instance);
+            self.unavailable_since = None;
+        }
         let earlier_attempts = self.attempt_counts.get(instance).saturating_sub(1);
         self.not_before = AttemptNotBefore {
             untried_worker: now,

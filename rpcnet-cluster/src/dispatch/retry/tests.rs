@@ -117,6 +117,38 @@ fn an_unsent_call_goes_to_every_other_worker_immediately() {
 }
 
 #[test]
+fn the_wait_for_capacity_does_not_count_as_time_without_reachable_workers() {
+    let mut call = TestCall::with_workers(1, AtMostOnce);
+    for (reason, duration) in
+        [(Reason::ConnectFailed, 1), (Reason::TooManyCalls, 3_000), (Reason::ConnectFailed, 1)]
+    {
+        while call.next_step().contains("wait") {}
+        call.now += ms(duration);
+        call.fail(reason, No);
+    }
+    let step = call.next_step();
+    assert!(step.contains("wait"), "{step}");
+}
+
+#[test]
+fn a_call_does_not_give_up_while_a_reachable_worker_is_at_capacity() {
+    let mut call = TestCall::with_workers(3, AtMostOnce);
+    // The call waits for the first worker, which stops after 3 s.
+    for (reason, duration) in [
+        (Reason::TooManyCalls, 1),
+        (Reason::TooManyCalls, 1),
+        (Reason::Draining, 1),
+        (Reason::ConnectFailed, 3_000),
+    ] {
+        while call.next_step().contains("wait") {}
+        call.now += ms(duration);
+        call.fail(reason, No);
+    }
+    let step = call.next_step();
+    assert!(step.contains("wait"), "{step}");
+}
+
+#[test]
 fn a_call_that_may_have_run_is_retried_only_if_it_is_idempotent() {
     for failure in
         [CONNECTION_LOST, PANICKED, (Reason::DeadlineExceeded, Unknown), (Reason::Unspecified, Yes)]

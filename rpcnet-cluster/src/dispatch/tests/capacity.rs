@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rpcnet::{Executed, Limits, Reason, prelude::*};
+use rpcnet::{CallOptions, Executed, Limits, Reason, prelude::*};
 use tokio::task::JoinSet;
 
-use super::test_workers::TestWorkers;
+use super::test_workers::{TestWorkers, let_tasks_run, ms};
 use crate::{LoadBalancing, membership::ClusterEvent::NodeJoined, registry::testing::node};
 
 #[tokio::test(start_paused = true)]
@@ -68,4 +68,27 @@ async fn a_stream_without_a_deadline_waits_for_capacity_for_a_limited_time() {
     let result = tokio::time::timeout(Duration::from_secs(11), prices.watch()).await;
     let error = result.expect("the call ends after 10 s").unwrap_err();
     assert_eq!((error.reason(), error.executed()), (Some(Reason::TooManyCalls), Executed::No));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_call_leaves_a_stopped_worker_even_with_wait_for_ready() {
+    let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
+    let mut limits = Limits::default();
+    limits.calls_max = 1;
+    tokio::spawn(workers.server_builder(1).limits(limits).bind("10.0.0.1:80").await.unwrap().serve());
+    workers.membership.send(NodeJoined(node(1, 1)));
+    let client = workers.client().with(CallOptions::new().wait_for_ready(true));
+    let waiting = async {
+        tokio::time::sleep(ms(100)).await;
+        client.call("whoami", "").await
+    };
+    let replace_worker = async {
+        tokio::time::sleep(ms(500)).await;
+        workers.start_worker(2).await;
+        workers.membership.send(NodeJoined(node(2, 1)));
+        let_tasks_run().await;
+        workers.kill(1);
+    };
+    let (_, response, ()) = tokio::join!(client.call("hang", ""), waiting, replace_worker);
+    assert_eq!(response.unwrap()[0], 2);
 }

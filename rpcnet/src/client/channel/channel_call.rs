@@ -159,7 +159,7 @@ impl ChannelCall<'_> {
         connection: &Arc<ReconnectingConnection>,
     ) -> Result<Arc<ClientConnection>, Status> {
         let connected = async {
-            match self.request.options.waits_for_ready() {
+            match self.request.options.get_wait_for_ready() {
                 true => Ok(connection.connect_with_retry().await),
                 false => connection.connect_unless_backing_off().await.map_err(Status::from),
             }
