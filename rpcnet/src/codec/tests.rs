@@ -321,6 +321,12 @@ mod json {
     }
 
     #[test]
+    fn nan_does_not_become_null_in_a_json_value() {
+        let error = from_json::<serde_json::Value>(&to_json([f64::NAN]).unwrap()).unwrap_err();
+        assert!(error.contains("cannot store NaN"), "{error}");
+    }
+
+    #[test]
     fn keys_and_floats_of_serde_json_are_accepted() {
         let value = (
             BTreeMap::from([(true, 7_173_821.0_f32 / 4.0), (false, 7.038531e-26)]),

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::codec::{
     CodecError,
-    erased::{Hint, Scalar, Source, Token},
+    erased::{AnyVisitor, Hint, Scalar, Source, Token},
 };
 
 /// The source of a value that is decoded from JSON.
@@ -118,6 +118,10 @@ impl<'t> Reader<'t> {
             Ok(if is_list { self.open(Syntax::Bytes(bytes), hint) } else { Token::Bytes(bytes) })
         } else if self.cursor.take_tag(FLOAT_TAG) {
             match &*self.read_tagged_string()? {
+                // `serde_json::Value` would store `null`.
+                _ if *hint == Hint::Any(AnyVisitor::SelfContained) => {
+                    Err(CodecError::new("the type cannot store NaN or infinity; use an `f64`"))
+                }
                 "NaN" => Ok(Token::Float(f64::NAN)),
                 "inf" => Ok(Token::Float(f64::INFINITY)),
                 "-inf" => Ok(Token::Float(f64::NEG_INFINITY)),
