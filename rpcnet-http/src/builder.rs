@@ -96,10 +96,11 @@ impl HttpServerBuilder {
         self
     }
 
-    /// Describes the services of other nodes to which this one forwards calls: `Schema::of::<OrdersClient>()`.
+    /// Forwards only calls to these services of other nodes: `Schema::of::<OrdersClient>()`.
     ///
     /// Their methods then appear in the OpenAPI document, have their timeouts and metrics, and are retried if they are idempotent.
-    /// Calls to other methods are forwarded too, but without an `Idempotency-Key` they are retried only if they certainly did not run.
+    ///
+    /// By default, calls to all methods are forwarded. Without an `Idempotency-Key`, they are retried only if they certainly did not run.
     pub fn forwarded_services(mut self, schema: Schema) -> Self {
         self.forwarded.services.extend(schema.services);
         self

@@ -117,11 +117,7 @@ impl Gateway {
             complete_request(&mut request, Some(method), headers, None)?;
             return self.invoke_locally(caller, request).await;
         }
-        // Another name with the id of a local method would reach it as a call of this node, and bypass its access rules.
-        let is_valid_name = name.len() <= NAME_BYTES_MAX
-            && !name.contains(char::is_control)
-            && !has_method_id(&process.server_schema(), request.method);
-        let Some(client) = process.client.lock().clone().filter(|_| is_valid_name) else {
+        let Some(client) = process.client.lock().clone().filter(|_| self.may_forward(name)) else {
             let message = format!("unknown method {name}; /openapi.json lists the methods");
             return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
         };
@@ -136,6 +132,17 @@ impl Gateway {
         let result = forward(&client, Request { measure: false, ..request }, caller_timeout).await;
         timer.finish(result.as_ref());
         result
+    }
+
+    fn may_forward(&self, name: &str) -> bool {
+        let forwarded = &self.process.forwarded;
+        if !forwarded.services.is_empty() {
+            return find_method(forwarded, name).is_some();
+        }
+        // Another name with the id of a local method would reach it as a call of this node, and bypass its access rules.
+        name.len() <= NAME_BYTES_MAX
+            && !name.contains(char::is_control)
+            && !has_method_id(&self.process.server_schema(), MethodId::from_name(name))
     }
 
     async fn invoke_locally(&self, caller: Caller, request: Request) -> Result<rpcnet::Response, Status> {

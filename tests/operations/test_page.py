@@ -50,7 +50,7 @@ class LivePage(unittest.TestCase):
         return next(int(pid) for pid in children if label in pathlib.Path(f"/proc/{pid}/cmdline").read_text())
 
     def latency_millis(self, label):
-        text = self.page.text_content(f'#workers [data-name="{label}"] [data-column="Latency"]')
+        text = self.page.text_content(f'#workers [data-name="{label}"] [data-column="Peak latency"]')
         number, _, unit = text.replace(",", "").partition(" ")
         return float(number) * {"µs": 1e-3, "ms": 1, "s": 1e3}[unit] if unit else 0
 

@@ -65,11 +65,20 @@ async fn a_short_timeout_is_not_a_failure_of_the_worker() {
 }
 
 #[tokio::test]
+async fn forwards_only_the_described_services_if_there_are_any() {
+    let mut schema = Schema::of::<ShopClient>();
+    schema.services.get_mut("Shop").unwrap().methods.remove("price");
+    let http =
+        &TestServer::start().await.start_gateway(HttpServer::builder().forwarded_services(schema)).await;
+    call(http, "price", &[], "[3]").await.assert(501, "unknown method");
+}
+
+#[tokio::test]
 async fn only_described_methods_get_their_own_histograms() {
     let server = TestServer::start().await;
     let http =
         &server.start_gateway(HttpServer::builder().forwarded_services(Schema::of::<ShopClient>())).await;
-    for method in ["invented", "price"] {
+    for (http, method) in [(&server.http, "invented"), (http, "price")] {
         call(http, method, &["Connect-Timeout-Ms: 0"], "").await.assert(504, "rpcnet-executed: no");
     }
     let metrics = get(http, "/metrics").await;
