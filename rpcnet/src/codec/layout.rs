@@ -134,7 +134,8 @@ impl Layout {
         out: &mut BytesMut,
     ) -> Result<(), CodecError> {
         debug!(method = self.method, %reason, "a value is sent as JSON");
-        self.encode_json(value, out)
+        // No sample was written like this value.
+        self.encode_checked(value, Strictness::Types, out)
     }
 
     fn encode_json(&self, value: &dyn ErasedSerialize, out: &mut BytesMut) -> Result<(), CodecError> {

@@ -381,6 +381,19 @@ fn a_hidden_field_of_a_struct_in_a_tuple_keeps_bincode() {
 }
 
 #[test]
+fn a_value_that_falls_back_to_json_is_checked() {
+    fn unit_if_42<S: Serializer>(limit: &u8, serializer: S) -> Result<S::Ok, S::Error> {
+        if is_42(limit) { serializer.serialize_unit() } else { NonZeroU8::new(*limit).serialize(serializer) }
+    }
+    fn or_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+        Option::deserialize(deserializer).map(Option::unwrap_or_default)
+    }
+    messages! { struct Page { #[serde(serialize_with = "unit_if_42", deserialize_with = "or_zero")] limit: u8 } }
+    assert_sent_as(Bincode, Page { limit: 1 });
+    assert_rejected(Page { limit: 42 }, "`limit` in `Page`");
+}
+
+#[test]
 fn a_socket_address_keeps_its_scope_id() {
     assert_sent_as(Bincode, "[fe80::1]:80".parse::<SocketAddr>().unwrap());
     assert_sent_as(Json, vec!["[fe80::1%3]:80".parse::<SocketAddr>().unwrap()]);
