@@ -1,7 +1,7 @@
 //! The metrics of a cluster node, recorded with the [`metrics`](https://docs.rs/metrics) facade.
 //!
-//! The crate `rpcnet-http` installs a recorder and serves them to Prometheus. To use another recorder, install it before your
-//! program joins a cluster. It must use version 0.25 of `metrics`. Without a recorder,
+//! The crate `rpcnet-http` installs a recorder and serves these metrics to Prometheus. To use another recorder, install it before
+//! your program opens the HTTP port or joins a cluster. The recorder must use version 0.25 of `metrics`. Without a recorder,
 //! nothing is stored, and each update costs a few nanoseconds.
 //!
 //! Only the changes of circuit breakers have labels, one of which is the worker. There are at most [`WORKER_LABELS_MAX`]
@@ -111,8 +111,8 @@ const fn counter_metric(name: &'static str, description: &'static str) -> Metric
     Metric { name, is_gauge: false, labels: &[], description }
 }
 
-/// Passes the descriptions of all metrics to the recorder, and creates the counters without labels. An alert would miss the first
-/// increase of a counter that did not exist before.
+/// Passes the descriptions of all metrics to the recorder, and registers the counters that have no labels. An alert would miss the
+/// first increase of a counter that did not exist before.
 ///
 /// A node calls this when it joins. Call it yourself if you install the recorder later, or use a registry without a node.
 pub fn describe() {

@@ -81,7 +81,7 @@ fn token(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Returns whether a request comes from a program on this host. A web site can reach the loopback interface through a browser if
-/// its name resolves to it (DNS rebinding), so other names than `localhost` are rejected. So are the headers of proxies.
+/// its name resolves to it (DNS rebinding), so names other than `localhost` are rejected. So are requests with proxy headers.
 fn is_local(peer: Peer, headers: &HeaderMap) -> bool {
     let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let is_local_name = |host: &str| {

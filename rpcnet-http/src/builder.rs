@@ -50,7 +50,7 @@ impl HttpServerBuilder {
     ///
     /// # Errors
     ///
-    /// Returns an error if a token is empty, or has other characters than letters, digits and `-._~+/=`.
+    /// Returns an error if a token is empty, or has characters other than letters, digits and `-._~+/=`.
     pub fn bearer_tokens<'a>(
         mut self,
         tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -96,9 +96,10 @@ impl HttpServerBuilder {
         self
     }
 
-    /// Forwards only calls to these services of other nodes: `Schema::of::<OrdersClient>()`.
+    /// Forwards only calls to these services of other nodes, for example `Schema::of::<OrdersClient>()`.
     ///
-    /// Their methods then appear in the OpenAPI document, have their timeouts and metrics, and are retried if they are idempotent.
+    /// Their methods then appear in the OpenAPI document and in the metrics. The attributes of the trait set the timeouts and
+    /// retries.
     ///
     /// By default, calls to all methods are forwarded. Without an `Idempotency-Key`, they are retried only if they certainly did not run.
     pub fn forwarded_services(mut self, schema: Schema) -> Self {
@@ -139,7 +140,7 @@ pub enum HttpError {
         /// The error of the system. It is part of the message.
         cause: std::io::Error,
     },
-    /// The HTTP server already has a server or a node. Contains which of the two.
+    /// The HTTP server already has an RPC server or a node. The value is `"server"` or `"node"`.
     #[error("this HTTP server already has a {0}; bind another `HttpServer` for the second one")]
     AlreadyAttached(&'static str),
     /// A bearer token is invalid.

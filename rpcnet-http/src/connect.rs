@@ -32,7 +32,7 @@ const TRANSPORT_PREFIXES: [&str; 3] = ["connect-", "proxy-", "sec-"];
 
 /// Returns whether the body is JSON in UTF-8.
 ///
-/// Browsers send this content type to other sites only with their permission, so the check also prevents cross-site requests.
+/// A browser needs a CORS preflight to send this content type to another origin, so the check also prevents cross-site requests.
 pub(crate) fn is_json(headers: &HeaderMap) -> bool {
     let content_type =
         text(headers, "content-type").unwrap_or_default().to_ascii_lowercase().replace([' ', '"'], "");
@@ -84,7 +84,7 @@ fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
     Ok(metadata)
 }
 
-/// Returns the value of a header. It is empty if it is not ASCII.
+/// Returns the value of a header. Returns an empty string if the value is not ASCII.
 pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }

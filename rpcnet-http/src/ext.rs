@@ -63,7 +63,7 @@ impl WithHttp<ServerBuilder> {
     ///
     /// # Errors
     ///
-    /// Returns an error if one of the two fails, or if the HTTP server already has a server.
+    /// Returns an error if either step fails, or if the HTTP server already has an RPC server.
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, HttpError> {
         let is_shared = matches!(self.port, HttpPort::Shared(_));
         let http = self.port.into_server().await?;
@@ -91,7 +91,7 @@ impl WithHttp<ClusterMembershipBuilder> {
     ///
     /// # Errors
     ///
-    /// Returns an error if one of the two fails, or if the HTTP server already has a node.
+    /// Returns an error if either step fails, or if the HTTP server already has a node.
     pub async fn join(self) -> Result<ClusterMembership, HttpError> {
         let http = self.port.into_server().await?;
         let node = self.builder.join().await?;

@@ -45,8 +45,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The shortest timeout that an HTTP client can set for a forwarded call. A timeout counts as a failure of the worker, so a
-/// shorter one would eject healthy workers. The gateway cancels such a call instead.
+/// The shortest timeout with which a call is forwarded for a `Connect-Timeout-Ms` header. A timeout counts as a failure of the
+/// worker, so a shorter one would eject healthy workers. The gateway enforces a shorter timeout by cancelling the call.
 const FORWARDED_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The namespace of request ids that are derived from idempotency keys. Changing it would make stored records unreachable.
@@ -139,7 +139,8 @@ impl Gateway {
         if !forwarded.services.is_empty() {
             return find_method(forwarded, name).is_some();
         }
-        // Another name with the id of a local method would reach it as a call of this node, and bypass its access rules.
+        // A name that hashes to the id of a local method would reach that method as a call of this node, and bypass its access
+        // rules.
         name.len() <= NAME_BYTES_MAX
             && !name.contains(char::is_control)
             && !has_method_id(&self.process.server_schema(), MethodId::from_name(name))

@@ -32,8 +32,8 @@
 //!
 //! | path | response |
 //! |---|---|
-//! | `/livez` | 200 while the runtimes of the server and the node run tasks |
-//! | `/readyz` | 200 while the process serves and does not drain. It does not depend on other nodes |
+//! | `/livez` | 200 while the tokio runtimes of the server and the node run a new task within 3 s |
+//! | `/readyz` | 200 while the process accepts calls and is not draining. It does not depend on other nodes |
 //! | `/metrics` | the metrics in the text format of Prometheus |
 //! | `/` | a live page with this node's view of the cluster |
 //! | `POST /Service/method` | calls a method: unary methods with the [Connect protocol](https://connectrpc.com/docs/protocol/), server streams as server-sent events |

@@ -27,7 +27,8 @@ use crate::prometheus;
 /// files, which the RPC server needs too.
 const ADMITTED_CONNECTIONS_MAX: usize = 512;
 
-/// The maximum number of other connections. A further one replaces the oldest, so that health checks can always connect.
+/// The maximum number of connections that are not admitted. A new one replaces the oldest, so that health checks can always
+/// connect.
 const OTHER_CONNECTIONS_MAX: usize = 128;
 
 /// The time for which the other connections can delay a shutdown. Any host can open one and send half a request.
@@ -66,7 +67,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Counts the connection as one of an accepted client. New connections then do not replace it.
+    /// Counts the connection towards [`ADMITTED_CONNECTIONS_MAX`]. New connections then do not replace it.
     pub(crate) fn admit(&self) -> Result<(), Status> {
         if self.permit.get().is_none() {
             let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {

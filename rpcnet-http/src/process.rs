@@ -22,7 +22,7 @@ pub(crate) struct Process {
     pub(crate) node: OnceLock<ClusterMembership>,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
-    /// The services of other nodes that the program has described.
+    /// The services of other nodes from `forwarded_services`. If it is empty, all methods are forwarded.
     pub(crate) forwarded: Schema,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.
     runtimes: Mutex<Vec<Handle>>,

@@ -52,7 +52,7 @@ async fn authenticate(
     next: Next,
 ) -> Response {
     let caller = access.authenticate(connection.peer, connection.identity.as_ref(), request.headers());
-    // The metrics are needed most during an overload. Their connection then stays one that further ones can replace.
+    // The metrics are needed most during an overload. Their connection is then not admitted, so a new one can replace it.
     let admit = |caller| match connection.admit() {
         Err(status) if request.uri().path() != "/metrics" => Err(status),
         _ => Ok(caller),
@@ -72,7 +72,8 @@ async fn authenticate(
     }
 }
 
-/// A TCP load balancer cannot move an open connection. Without this, its client would stay here until the server rejects calls.
+/// Closes the connection after the response if the process is not ready. A TCP load balancer cannot move an open connection, so the
+/// client would otherwise keep using this server until it rejects calls.
 async fn close_unless_ready(State(process): ProcessState, mut response: Response) -> Response {
     if process.check_ready().is_err() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -12,8 +12,8 @@ use crate::{
 
 /// A running HTTP server, which one RPC server and one cluster node can share.
 ///
-/// Cloning is cheap. It runs until [`shutdown`](Self::shutdown) is called, or until all handles are dropped, its RPC server has
-/// stopped and its node has left.
+/// Cloning is cheap. The HTTP server runs until [`shutdown`](Self::shutdown) is called. It also stops when it is no longer used:
+/// all handles are dropped, its RPC server has stopped, and its node has left.
 ///
 /// ```
 /// use rpcnet::Server;

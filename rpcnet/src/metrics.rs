@@ -46,8 +46,8 @@ pub const BUCKET_BOUNDS_MICROS: [u64; 18] = [
 /// The name under which calls to unknown methods are counted, as in OpenTelemetry's conventions.
 pub const OTHER_METHOD: &str = "_OTHER";
 
-/// The number of histograms of a shard above which further untyped methods count as [`OTHER_METHOD`]. Their names can come from
-/// the users of a gateway.
+/// The limit of histograms per shard. Above it, new untyped methods count as [`OTHER_METHOD`], because their names can come from
+/// the clients of a gateway.
 const HISTOGRAMS_MAX: usize = 1_024;
 
 /// Threads record into different shards, so that they do not compete for a lock or a cache line.
@@ -61,7 +61,7 @@ thread_local! {
     static SHARD: &'static Shard = &SHARDS[NEXT_SHARD.fetch_add(1, Relaxed) % SHARD_COUNT];
 }
 
-/// Starts to measure calls. Each call then takes about 50 ns longer at the client, and up to as much at the server.
+/// Starts to measure calls. Each call then takes about 50 ns longer at the client, and up to 50 ns longer at the server.
 pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
 }
@@ -71,8 +71,8 @@ pub(crate) fn is_enabled() -> bool {
     IS_ENABLED.load(Relaxed)
 }
 
-/// Returns one histogram per method and status code, in this order. They contain all calls since [`enable`], except those to
-/// RpcNet's own methods, whose names start with `rpcnet.`.
+/// Returns one histogram per method and status code, sorted by method and then by code. They contain all calls since [`enable`],
+/// except those to RpcNet's own methods, whose names start with `rpcnet.`.
 pub fn call_durations(side: Side) -> Vec<CallDurations> {
     let mut merged = BTreeMap::new();
     for Shard(histograms) in &SHARDS {

@@ -193,7 +193,8 @@ impl<'a> ResilientCall<'a> {
         self.shared.selection.pick_by_sampling(now, snapshot, self.request.method, is_suitable)
     }
 
-    /// Returns whether a call without a deadline has waited for capacity for as long as a [`rpcnet::Channel`] waits.
+    /// Returns whether a call without a deadline has waited too long for capacity. The limit is the same as in a
+    /// [`rpcnet::Channel`].
     pub(super) fn has_capacity_wait_expired(&self) -> bool {
         self.request.wait_for_capacity
             && self.streaming.as_ref().is_some_and(|streams| streams.deadline.is_none())

@@ -154,7 +154,7 @@ impl Layout {
         self.encode_checked(value, Strictness::Types, out)
     }
 
-    /// Appends a JSON message to `out`, unless this version of the type decodes another value from it.
+    /// Appends a JSON message to `out`, or returns an error if this version of the type decodes a different value from it.
     fn encode_checked(
         &self,
         value: &dyn ErasedSerialize,

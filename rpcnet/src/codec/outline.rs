@@ -21,9 +21,9 @@ use super::{
 /// The differences that a comparison rejects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Strictness {
-    /// Other types and other fields.
+    /// Changed types and fields.
     Types,
-    /// Also other numbers, strings, lengths and variants.
+    /// Also changed numbers, strings, lengths and variants.
     Content,
 }
 
@@ -82,7 +82,7 @@ enum Step {
     FlattenedStruct,
     Field(Cow<'static, str>),
     Position(usize),
-    // The numbers of the following steps depend on the content.
+    // The counts of the steps below depend on the content of the value.
     Variant(u32, &'static str),
     Content,
     Key,

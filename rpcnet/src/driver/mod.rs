@@ -258,7 +258,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         self.release_buffers_at.get_or_insert_with(|| Instant::now() + BUFFER_LIFETIME);
     }
 
-    /// Writes, and starts the calls that were held back for as long as the peer reads their responses.
+    /// Writes pending output and starts held calls. Repeats this while the peer reads the responses.
     fn write_and_resume(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         loop {
             self.write(cx)?;

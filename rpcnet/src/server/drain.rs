@@ -68,7 +68,7 @@ impl ShutdownSignal {
         ServerHandle { channel: Arc::clone(&self.0), load, services }
     }
 
-    /// Reports that the server serves. Returns the connections that its handles open.
+    /// Marks the server as serving. Returns the connections that its handles open.
     pub(super) fn start_serving(&self) -> mpsc::Receiver<AcceptedConnection> {
         let (sender, receiver) = mpsc::channel(1);
         self.0.local_connections.get_or_init(|| sender);

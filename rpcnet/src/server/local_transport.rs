@@ -11,7 +11,7 @@ use crate::transport::{
 /// The maximum number of unread bytes in each direction: about one frame.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Passes connections to the accept loop of a server, in the name of another client.
+/// Passes connections to the accept loop of a server, on behalf of another client.
 #[derive(Debug)]
 pub(super) struct LocalTransport {
     pub(super) server: mpsc::Sender<AcceptedConnection>,

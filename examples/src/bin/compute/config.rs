@@ -1,4 +1,4 @@
-//! The settings from the environment. Without any, the program runs unencrypted on the loopback interface.
+//! The settings from the environment. Without any variables, the program runs unencrypted on the loopback interface.
 
 use std::{env, time::Duration};
 

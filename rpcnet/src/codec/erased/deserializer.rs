@@ -13,8 +13,8 @@ use crate::codec::{CodecError, NESTING_DEPTH_MAX, bounded::DecodeBudget};
 type Result<T> = std::result::Result<T, CodecError>;
 type Names = &'static [&'static str];
 
-/// A buffered value counts once more for each this many levels inside its buffer. For a recursive type, serde copies the value at
-/// each level. Other types have no such copies, so counting all of them would reject usual messages.
+/// The number of nesting levels in a buffer for which one copy of a value counts towards the memory limit. For a recursive type,
+/// serde copies the value at each level. Other types have no such copies, so counting every level would reject ordinary messages.
 const LEVELS_PER_COPY: usize = 8;
 
 /// Provides the content of a value.
