@@ -86,3 +86,11 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
     other_caller.shared().wake_driver();
     assert_eq!(response.await.unwrap().unwrap().payload, "hello");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unused_connection_closes_although_the_server_does_not_read() {
+    let (client, mut server) = tokio::io::duplex(1);
+    drop(ClientConnection::start(Box::new(client), Address::from("10.0.0.1:80"), Limits::default()));
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    server.write_all(b"R").await.expect_err("the client has closed the connection");
+}

@@ -333,7 +333,8 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         {
             return PollState::Ready;
         }
-        if self.handler.is_unused() && state.connection.is_idle() && !self.buffered_io.is_writing() {
+        // Unsent data belongs to calls that have ended. A server that never reads it must not keep the connection open.
+        if self.handler.is_unused() && state.connection.calls_in_flight() == 0 {
             debug!("closing an idle connection that is not used any more");
             state.connection.fail(CloseReason::ShutDown);
             self.handler.handle_outputs(state);

@@ -34,6 +34,11 @@ impl Layers {
         self.0.push(Box::new(move |inner| RouterService::from_service(layer.layer(inner))));
     }
 
+    /// Estimates the memory that a call needs for the futures of the layers. Measured with `TraceLayer` and tower's `TimeoutLayer`.
+    pub(crate) fn bytes_per_call(&self) -> usize {
+        if self.0.is_empty() { 0 } else { (3 << 10) + 512 * self.0.len() }
+    }
+
     /// Returns the methods of the server wrapped in the layers, or `None` if there are no layers.
     pub(crate) fn build(self) -> Option<RouterService> {
         let has_layers = !self.0.is_empty();

@@ -70,13 +70,13 @@ impl Admission {
     pub(crate) fn new(
         concurrent_calls_max: usize,
         queued_calls_max: usize,
-        request_bytes_max: usize,
+        memory: Arc<ServerMemory>,
     ) -> Arc<Self> {
         let concurrent_calls_max = concurrent_calls_max.clamp(1, Semaphore::MAX_PERMITS);
         Arc::new(Self {
             concurrent_calls_max,
             queued_calls_max,
-            memory: ServerMemory::new(request_bytes_max),
+            memory,
             run_permits: Semaphore::new(concurrent_calls_max),
             connections: AtomicUsize::new(0),
             queued: AtomicUsize::new(0),

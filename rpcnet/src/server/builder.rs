@@ -355,12 +355,15 @@ impl ServerBuilder {
     /// [`Server::REQUEST_BYTES_MAX_DEFAULT`]. A single request can exceed the limit.
     ///
     /// A call counts with its encoded arguments and metadata plus 1 KiB, from its first frame until its handler and its response
-    /// stream have ended. Items of a client's stream count until they are read. Responses do not count. If decoded arguments or
+    /// stream have ended. Items of a client's stream count until they are read. If decoded arguments or
     /// metadata are [larger](crate::Codec::decode), the difference counts too, and the call is rejected if it does not fit.
     ///
     /// Above 3/4 of the limit, the server rejects calls of more than 4 KiB with
     /// [`Reason::Overloaded`](crate::Reason::Overloaded), before it decodes their arguments. Above 7/8, it also aborts streams
-    /// that send further items. The rest is reserved for small calls.
+    /// that send further items. The rest is reserved for small calls. Layers add 3 KiB per call, plus 512 bytes each.
+    ///
+    /// The same amount, but at least [`Limits::queued_bytes_max`], is available for responses that clients have not read. Above it,
+    /// large responses are replaced by an error.
     pub fn request_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.request_bytes_max = bytes;
         self

@@ -263,7 +263,8 @@ mod tests {
             items: None,
             permits: Default::default(),
         };
-        Execution::admit(route, request, &Admission::new(1, 0, 0)).expect("no other call is running")
+        Execution::admit(route, request, &Admission::new(1, 0, crate::wire::ServerMemory::new(0)))
+            .expect("no other call is running")
     }
 
     fn completes_at_once(execution: &mut Execution) -> bool {

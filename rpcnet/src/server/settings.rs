@@ -8,7 +8,7 @@ use std::{
 use super::{admission::Admission, builder::Server};
 use crate::{
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
-    wire::Limits,
+    wire::{Limits, ServerMemory},
 };
 
 /// The settings that [`ServerBuilder`](super::builder::ServerBuilder) sets. Its methods describe them.
@@ -53,7 +53,11 @@ impl ServerSettings {
     /// Returns the server's admission control. The first call creates it with the current limits.
     pub(crate) fn admission(&self) -> Arc<Admission> {
         Arc::clone(self.admission.get_or_init(|| {
-            Admission::new(self.concurrent_calls_max, self.queued_calls_max, self.request_bytes_max)
+            #[cfg(feature = "tower")]
+            let memory = ServerMemory::with_layer_bytes(self.request_bytes_max, self.layers.bytes_per_call());
+            #[cfg(not(feature = "tower"))]
+            let memory = ServerMemory::new(self.request_bytes_max);
+            Admission::new(self.concurrent_calls_max, self.queued_calls_max, memory)
         }))
     }
 }

@@ -10,7 +10,7 @@ use super::{
     hello::{Hello, MethodVersions, ServerIds},
     inbound_calls::{InboundAction, InboundCalls},
     keepalive::{Keepalive, KeepaliveAction, KeepaliveMode},
-    limits::{Limits, STREAM_WINDOW_MIN},
+    limits::{GO_AWAY_REASON_MAX, Limits, STREAM_WINDOW_MIN},
     memory::{ConnectionMemory, ServerMemory},
     outbound_calls::{EndedCall, FrameOutcome, OutboundCalls},
     outbox::Outbox,
@@ -233,6 +233,7 @@ impl Connection {
             self.outbox.send_control_frame(FrameKind::Pong, ping);
         }
         let has_data = self.outbox.take_next_write(out);
+        self.count_unread();
         self.resume_writers();
         has_data
     }
@@ -276,7 +277,9 @@ impl Connection {
     ///
     /// Clients always read. If both ends stopped reading, they would deadlock.
     pub(crate) fn wants_read(&self) -> bool {
-        self.role == Role::Connector || self.outbox.len() <= self.limits.unsent_bytes_max
+        self.role == Role::Connector
+            || self.outbox.len() <= self.limits.unsent_bytes_max
+                && !self.inbound_calls.memory.unread.needs_backpressure()
     }
 
     /// Returns whether this end can open calls.
@@ -479,7 +482,7 @@ impl Connection {
         if let ConnectionState::Open(peer) = &mut self.state {
             peer.draining = true;
         }
-        let reason = String::from_utf8_lossy(reason);
+        let reason = String::from_utf8_lossy(&reason[..reason.len().min(GO_AWAY_REASON_MAX)]);
         let rejected = self.outbound_calls.fail_calls(|id, _| {
             (id.sequence() > last_accepted.sequence()).then(|| {
                 let message = format!("the server is draining and accepts no new calls: {reason}");
@@ -515,7 +518,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn calls_in_flight(&self) -> usize {
+    pub(crate) fn calls_in_flight(&self) -> usize {
         self.outbound_calls.open_count() + self.inbound_calls.live_count()
     }
 }

@@ -108,6 +108,9 @@ pub(crate) const FRAME_HEAD_MAX: usize = 16 << 10;
 /// The maximum length of a status message, in bytes. Longer messages are truncated.
 pub(crate) const STATUS_MESSAGE_MAX: usize = 4 << 10;
 
+/// The number of bytes that a client keeps of the reason in a GOAWAY. The status of each rejected call has a copy.
+pub(crate) const GO_AWAY_REASON_MAX: usize = 256;
+
 /// The size of a write up to which parts of large messages are added to it. Large enough to amortize the system call,
 /// and small enough that a new small call waits only for one short write.
 pub(crate) const WRITE_BYTES_TARGET: usize = 256 << 10;

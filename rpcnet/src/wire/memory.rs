@@ -1,4 +1,4 @@
-//! Limits the memory of the requests that a server holds, per connection and in total.
+//! Limits the memory of the requests and responses that a server holds, per connection and in total.
 
 use std::sync::{
     Arc,
@@ -16,10 +16,16 @@ const CALL_OVERHEAD_BYTES: usize = 1 << 10;
 pub(super) const SMALL_CALL_BYTES_MAX: usize = 4 << 10;
 
 /// The memory of a decoded pair of metadata besides its text: two allocations and an entry in a map.
-pub(super) const METADATA_PAIR_BYTES: usize = 128;
+const METADATA_PAIR_BYTES: usize = 128;
 
 /// The use of the server's memory above which it rejects large calls, in eighths.
 const LARGE_CALLS_EIGHTHS: usize = 6;
+
+/// The unread responses that each connection can have without counting them: about two ordinary writes.
+const UNCOUNTED_RESPONSE_BYTES: usize = 512 << 10;
+
+/// A response of up to this size takes no more memory than the status that would replace it.
+const SHORT_RESPONSE_BYTES_MAX: usize = 256;
 
 /// Returns the number of bytes with which a call counts. Part of the protocol.
 pub(super) fn call_size(head_len: usize, payload_len: usize) -> usize {
@@ -31,16 +37,33 @@ pub(crate) fn is_large_call(head_len: usize, payload_len: usize) -> bool {
     call_size(head_len, payload_len) > SMALL_CALL_BYTES_MAX
 }
 
-/// The memory of the requests of all connections of a server.
+/// The memory of the requests and responses of all connections of a server.
 #[derive(Debug)]
 pub(crate) struct ServerMemory {
     used: AtomicUsize,
     max: usize,
+    /// The memory that each call needs for the server's layers.
+    layer_bytes: usize,
+    /// The number of rejections because of `max`.
+    rejections: AtomicUsize,
+    /// The total of all [`UnreadResponses`]. It is not part of `used`, because it would make the server reject all clients.
+    unread: AtomicUsize,
 }
 
 impl ServerMemory {
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { used: AtomicUsize::new(0), max })
+        Self::with_layer_bytes(max, 0)
+    }
+
+    pub(crate) fn with_layer_bytes(max: usize, layer_bytes: usize) -> Arc<Self> {
+        let (used, rejections, unread) = Default::default();
+        Arc::new(Self { used, max, layer_bytes, rejections, unread })
+    }
+
+    #[cold]
+    fn reject(&self, used: usize) -> Status {
+        self.rejections.fetch_add(1, Relaxed);
+        overloaded(used, "all clients", "ServerBuilder::request_bytes_max")
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -55,6 +78,7 @@ pub(super) struct ConnectionMemory {
     pub(super) large_calls: Arc<MemoryBudget>,
     pub(super) items: Arc<MemoryBudget>,
     pub(super) small_calls: Arc<MemoryBudget>,
+    pub(super) unread: UnreadResponses,
 }
 
 impl ConnectionMemory {
@@ -68,7 +92,57 @@ impl ConnectionMemory {
             large_calls: budget(limits.buffered_bytes_max, LARGE_CALLS_EIGHTHS),
             items: budget(limits.buffered_bytes_max.saturating_add(windows), 7),
             small_calls: budget(usize::MAX, 8),
+            unread: UnreadResponses {
+                server: Arc::clone(server),
+                server_max: server.max.max(limits.queued_bytes_max),
+                bytes: 0,
+            },
         }
+    }
+
+    /// Returns how often the server has rejected data of any connection for lack of memory.
+    pub(super) fn server_rejections(&self) -> usize {
+        self.large_calls.server.rejections.load(Relaxed)
+    }
+}
+
+/// Counts the responses that wait for the client of one connection towards the total of the server.
+#[derive(Debug)]
+pub(super) struct UnreadResponses {
+    server: Arc<ServerMemory>,
+    server_max: usize,
+    bytes: usize,
+}
+
+impl UnreadResponses {
+    /// Sets the number of bytes that the outbox holds.
+    #[inline]
+    pub(super) fn set(&mut self, held: usize) {
+        let bytes = held.saturating_sub(UNCOUNTED_RESPONSE_BYTES);
+        if bytes != self.bytes {
+            self.server.unread.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            self.bytes = bytes;
+        }
+    }
+
+    /// Returns whether the connection must start no calls. The other half of the limit is for the responses of running calls.
+    #[inline]
+    pub(super) fn needs_backpressure(&self) -> bool {
+        self.bytes > 0 && self.server.unread.load(Relaxed) > self.server_max / 2
+    }
+
+    /// Returns whether an outbox with `held` bytes can take a response of `len` bytes.
+    #[inline]
+    pub(super) fn has_room(&self, held: usize, len: usize) -> bool {
+        len <= SHORT_RESPONSE_BYTES_MAX
+            || held + len <= UNCOUNTED_RESPONSE_BYTES
+            || self.server.unread.load(Relaxed) <= self.server_max
+    }
+}
+
+impl Drop for UnreadResponses {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 
@@ -107,8 +181,8 @@ impl Reservation {
         self.bytes += bytes;
         let status = if connection > own && connection + bytes > budget.max {
             overloaded(connection, "this connection", "Limits::buffered_bytes_max")
-        } else if server > own && server + bytes > budget.server_max {
-            overloaded(server, "all clients", "ServerBuilder::request_bytes_max")
+        } else if server > own + self.decoded_bytes && server + bytes > budget.server_max {
+            budget.server.reject(server)
         } else {
             return Ok(());
         };
@@ -121,19 +195,26 @@ impl Reservation {
     pub(crate) fn grow_decoded(&mut self, bytes: usize) -> Result<(), Status> {
         let Some(budget) = self.budget.as_ref().filter(|_| bytes > 0) else { return Ok(()) };
         let (server, own) = (&budget.server, self.bytes + self.decoded_bytes);
-        let max = if own + bytes <= SMALL_CALL_BYTES_MAX {
+        let max = if own + bytes <= SMALL_CALL_BYTES_MAX + server.layer_bytes {
             budget.server_max
         } else {
             server.max / 8 * LARGE_CALLS_EIGHTHS
         };
         // A rejected amount can be large. If it counted even for a moment, other calls would be rejected too.
         let add = |used| (used <= own || used + bytes <= max).then_some(used + bytes);
-        server
-            .used
-            .fetch_update(Relaxed, Relaxed, add)
-            .map_err(|used| overloaded(used, "all clients", "ServerBuilder::request_bytes_max"))?;
+        server.used.fetch_update(Relaxed, Relaxed, add).map_err(|used| server.reject(used))?;
         self.decoded_bytes += bytes;
         Ok(())
+    }
+
+    /// Reserves the memory of a new call's layers and decoded metadata.
+    #[inline]
+    pub(super) fn grow_overhead(&mut self, metadata_pairs: usize) -> Result<(), Status> {
+        let layer_bytes = self.budget.as_ref().map_or(0, |budget| budget.server.layer_bytes);
+        match layer_bytes + metadata_pairs * METADATA_PAIR_BYTES {
+            0 => Ok(()),
+            bytes => self.grow_decoded(bytes),
+        }
     }
 
     /// Releases a part of the reserved bytes.

@@ -23,13 +23,15 @@ pub(crate) struct Outbox {
     pending_data: VecDeque<PendingData>,
     /// The total size of the payloads in `pending_data`.
     pending_data_bytes: usize,
+    /// The total of [`PendingData::message_len`].
+    pending_message_bytes: usize,
     /// The number of bytes that have ever been appended to `ready_frames`, and how many of them have been taken for
     /// writing.
     queued_total: u64,
     taken_total: u64,
-    /// Whether the last write may be incomplete. The driver takes the next write only after the previous one is
+    /// The size of the last write, which may be incomplete. The driver takes the next write only after the previous one is
     /// complete.
-    write_in_flight: bool,
+    last_write_len: usize,
 }
 
 /// The unsent rest of a long message.
@@ -37,6 +39,8 @@ pub(crate) struct Outbox {
 struct PendingData {
     stream_id: StreamId,
     remaining: Bytes,
+    /// The size of the whole message, which stays in memory until its last frame is queued.
+    message_len: usize,
     /// The end of the stream that follows the message. It must be sent after the message.
     trailing_frames: BytesMut,
 }
@@ -154,6 +158,7 @@ impl Outbox {
         };
         if let Some(pending) = self.pending_data.remove(at) {
             self.pending_data_bytes -= pending.remaining.len();
+            self.pending_message_bytes -= pending.message_len;
         }
         true
     }
@@ -177,6 +182,11 @@ impl Outbox {
         self.ready_frames.len()
     }
 
+    /// Returns the number of bytes that stay in memory until the peer reads.
+    pub(crate) fn held_len(&self) -> usize {
+        self.ready_frames.len() + self.pending_message_bytes + self.last_write_len
+    }
+
     /// Frees the unused memory.
     pub(crate) fn release_buffers(&mut self) {
         if self.is_empty() {
@@ -192,7 +202,7 @@ impl Outbox {
 
     /// Returns whether a write may be incomplete.
     pub(crate) fn has_write_in_flight(&self) -> bool {
-        self.write_in_flight
+        self.last_write_len > 0
     }
 
     /// Moves the bytes of the next write into `out`, which must be empty. Returns false if there is nothing to send.
@@ -207,8 +217,8 @@ impl Outbox {
         }
         self.taken_total = self.queued_total;
         std::mem::swap(&mut self.ready_frames, out);
-        self.write_in_flight = !out.is_empty();
-        self.write_in_flight
+        self.last_write_len = out.len();
+        self.has_write_in_flight()
     }
 
     fn send_message(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: &Bytes) {
@@ -218,9 +228,11 @@ impl Outbox {
         self.write_frame(header, head, first);
         if !rest.is_empty() {
             self.pending_data_bytes += rest.len();
+            self.pending_message_bytes += payload.len();
             self.pending_data.push_back(PendingData {
                 stream_id: header.stream_id,
                 remaining: payload.slice_ref(rest),
+                message_len: payload.len(),
                 trailing_frames: BytesMut::new(),
             });
         }
@@ -239,6 +251,7 @@ impl Outbox {
         self.pending_data_bytes -= payload_len;
         pending.remaining.advance(payload_len);
         if pending.remaining.is_empty() {
+            self.pending_message_bytes -= pending.message_len;
             self.write_with(|out| out.extend_from_slice(&pending.trailing_frames));
         } else {
             self.pending_data.push_back(pending);

@@ -166,8 +166,10 @@ impl Connection {
 
     /// Resumes the writer when the outbox has room.
     fn park_writer(&mut self, id: StreamId) {
-        if !self.parked_writers.contains(&id) {
-            self.parked_writers.push(id);
+        // An earlier call of the slot has ended. Such calls would accumulate while the peer does not read.
+        match self.parked_writers.iter_mut().find(|parked| parked.slot() == id.slot()) {
+            Some(parked) => *parked = id,
+            None => self.parked_writers.push(id),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The calls that the peer has opened.
 
 mod slot;
+mod stalls;
 
 use std::time::Instant;
 
@@ -13,7 +14,7 @@ use super::{
     frame::{Frame, FrameKind, flags},
     head::CallHead,
     limits::{Limits, too_many_streams},
-    memory::{ConnectionMemory, METADATA_PAIR_BYTES, Reservation, SMALL_CALL_BYTES_MAX, call_size},
+    memory::{ConnectionMemory, Reservation, SMALL_CALL_BYTES_MAX, call_size},
     output::{CloseReason, IncomingCall},
     stream_id::StreamId,
 };
@@ -45,8 +46,9 @@ pub(super) struct InboundCalls {
     stream_count: u32,
     pub(super) memory: ConnectionMemory,
     /// The earliest deadline of all calls, or an earlier one of a call that has ended, as in
-    /// [`OutboundCalls`](super::outbound_calls::OutboundCalls).
+    /// [`OutboundCalls`](super::outbound_calls::OutboundCalls). Includes the time of `stall_check`.
     earliest_deadline: Option<Instant>,
+    stall_check: Option<stalls::StallCheck>,
     /// Ended calls with streams. Their readers and writers must be notified.
     closed_streams: Vec<StreamId>,
 }
@@ -80,6 +82,7 @@ impl InboundCalls {
             slots_used: 0,
             memory,
             earliest_deadline: None,
+            stall_check: None,
             closed_streams: Vec::new(),
         }
     }
@@ -140,6 +143,7 @@ impl InboundCalls {
             return Ok(self.start_call(call, limits));
         }
         self.slots[id.slot()] = InboundSlot::Receiving(Box::new(call), frame.payload.to_vec());
+        self.schedule_stall_check(now);
         Ok(InboundAction::Nothing)
     }
 
@@ -302,12 +306,12 @@ impl InboundCalls {
         replied
     }
 
-    /// Ends the calls whose deadline has passed.
+    /// Ends the calls whose deadline has passed, and stalled ones.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<ExpiredCall> {
         if self.earliest_deadline.is_none_or(|earliest| now < earliest) {
             return Vec::new();
         }
-        let expired: Vec<_> = self.slots.iter().filter_map(|slot| slot.expired_call(now)).collect();
+        let mut expired: Vec<_> = self.slots.iter().filter_map(|slot| slot.expired_call(now)).collect();
         for call in &expired {
             if call.was_running {
                 self.free_slot(call.id);
@@ -316,6 +320,7 @@ impl InboundCalls {
             }
         }
         self.earliest_deadline = self.slots.iter().filter_map(InboundSlot::deadline).min();
+        self.reject_stalled_calls(now, &mut expired);
         expired
     }
 
@@ -358,9 +363,7 @@ impl InboundCalls {
         let mut memory =
             Reservation::new(if is_small { &self.memory.small_calls } else { &self.memory.large_calls });
         memory.grow(size)?;
-        if let Some(metadata) = &head.metadata {
-            memory.grow_decoded(metadata.iter().count() * METADATA_PAIR_BYTES)?;
-        }
+        memory.grow_overhead(head.metadata.as_ref().map_or(0, |metadata| metadata.iter().count()))?;
         Ok(memory)
     }
 

@@ -28,7 +28,7 @@ pub(super) struct RunningCall {
     pub(super) streams: Option<Box<CallStreams>>,
 }
 
-/// A call whose deadline has passed.
+/// A call whose deadline has passed, or whose arguments have stalled.
 #[derive(Debug)]
 pub(in crate::wire) struct ExpiredCall {
     pub(in crate::wire) id: StreamId,

@@ -113,3 +113,74 @@ fn a_full_outbox_does_not_turn_a_rejection_into_an_executed_call() {
     pair.exchange();
     assert_eq!(failure_reason(&pair.client.take_responses()[1].1), (Reason::PermissionDenied, Executed::No));
 }
+
+#[test]
+fn incomplete_arguments_are_rejected_only_when_other_calls_need_their_memory() {
+    let memory = ServerMemory::new(400_000);
+    let [mut stalled, mut other] = [(); 2].map(|()| connect(&memory, Limits::default()));
+    stalled.open_call_with_timeout(vec![0; 1 << 20], None);
+    let mut first_frames = BytesMut::new();
+    stalled.client.connection.poll_transmit(&mut first_frames);
+    stalled.server.receive(stalled.now, &first_frames);
+    stalled.client.transmit();
+    stalled.advance_time(Duration::from_secs(65));
+    assert_rejected(send(&mut other, 100_000), Reason::Overloaded, "request_bytes_max");
+    stalled.advance_time(Duration::from_secs(10));
+    send(&mut other, 100_000).unwrap();
+    assert_eq!(failure_reason(&stalled.client.take_responses()[0].1), (Reason::Overloaded, Executed::No));
+}
+
+#[test]
+fn unread_responses_of_all_connections_have_a_common_limit() {
+    let memory = ServerMemory::new(4 << 20);
+    let limits = Limits { queued_bytes_max: 4 << 20, ..Limits::default() };
+    let [mut first, mut second, mut reader] = [(); 3].map(|()| connect(&memory, limits));
+    for pair in [&mut first, &mut second] {
+        let call = send(pair, 0).unwrap();
+        pair.respond(&call, vec![0; 3 << 20]);
+        assert!(!pair.server.connection.wants_read());
+    }
+    let mut fetch = |bytes| {
+        assert!(reader.server.connection.wants_read());
+        let call = send(&mut reader, 0).unwrap();
+        reader.respond(&call, vec![0; bytes]);
+        reader.exchange();
+        reader.client.take_responses().remove(0).1
+    };
+    fetch(100_000).unwrap();
+    assert_eq!(failure_reason(&fetch(1 << 20)), (Reason::Overloaded, Executed::Yes));
+    drop(first);
+    fetch(1 << 20).unwrap();
+    second.exchange();
+    assert!(second.server.connection.wants_read());
+}
+
+#[test]
+fn layers_count_towards_the_server_but_do_not_make_a_call_large() {
+    let memory = ServerMemory::with_layer_bytes(100_000, 8_000);
+    let mut pair = connect(&memory, Limits::default());
+    send(&mut pair, 200_000).expect("a single call can exceed the limit");
+    let small: Vec<_> = std::iter::from_fn(|| send(&mut pair, 0).ok()).collect();
+    assert_eq!(small.len(), 11);
+    drop(small);
+    assert_eq!(memory.used(), 0);
+}
+
+#[test]
+fn a_long_reason_for_draining_is_truncated_in_the_status_of_each_call() {
+    let mut pair = ConnectionPair::new();
+    pair.server.connection.go_away(&"x".repeat(60_000));
+    assert!(send(&mut pair, 0).unwrap_err().message().len() < 1000);
+}
+
+#[test]
+fn ended_streams_do_not_accumulate_while_the_peer_does_not_read() {
+    let ConnectionPair { now, client: TestEndpoint { mut connection, .. }, .. } = ConnectionPair::new();
+    let head = CallHead { streaming: true, items_follow: true, ..call_head(None) };
+    for _ in 0..100 {
+        let id = connection.open_call(now, &head, &Bytes::new()).unwrap();
+        connection.write_items(id, &mut ItemQueue::from_iter([Bytes::from(vec![0; 100_000])]));
+        connection.close_call(id);
+    }
+    assert_eq!(connection.parked_writers.len(), 1);
+}

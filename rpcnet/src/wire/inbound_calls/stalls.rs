@@ -1,0 +1,66 @@
+//! Rejects calls whose arguments stay incomplete while the server lacks memory.
+//!
+//! Such calls hold memory before access rules and layers check them. A fixed timeout would also reject the calls of slow links
+//! while the server has enough memory.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    InboundCalls,
+    slot::{ExpiredCall, InboundSlot},
+};
+use crate::{
+    status::{Executed, Reason, Status},
+    wire::StreamId,
+};
+
+/// The time between two checks. It equals the default timeout of a whole call.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time of the next check, and the state one interval before it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StallCheck {
+    at: Instant,
+    last_accepted: StreamId,
+    server_rejections: usize,
+}
+
+impl InboundCalls {
+    pub(super) fn schedule_stall_check(&mut self, now: Instant) {
+        let check = self.stall_check.get_or_insert_with(|| StallCheck {
+            at: now + CHECK_INTERVAL,
+            last_accepted: self.last_accepted,
+            server_rejections: self.memory.server_rejections(),
+        });
+        self.earliest_deadline = self.earliest_deadline.into_iter().chain([check.at]).min();
+    }
+
+    /// Rejects the calls that were incomplete for a whole interval in which the server has rejected other data.
+    pub(super) fn reject_stalled_calls(&mut self, now: Instant, expired: &mut Vec<ExpiredCall>) {
+        let due = self.stall_check.take_if(|check| check.at <= now);
+        let due = due.filter(|check| check.server_rejections != self.memory.server_rejections());
+        for slot in 0..self.slots.len() {
+            let InboundSlot::Receiving(call, _) = &self.slots[slot] else { continue };
+            let id = call.id;
+            if due.is_some_and(|check| id <= check.last_accepted) {
+                self.discard_arguments(id);
+                expired.push(ExpiredCall {
+                    id,
+                    status: stalled_status(),
+                    was_running: false,
+                    response_sent: false,
+                });
+            } else {
+                self.schedule_stall_check(now);
+            }
+        }
+    }
+}
+
+fn stalled_status() -> Status {
+    let message = format!(
+        "call rejected: its arguments were incomplete for {CHECK_INTERVAL:?}, and other calls need the memory (limit: the server's \
+         `ServerBuilder::request_bytes_max`); retry later"
+    );
+    Status::new(Reason::Overloaded, Executed::No, message)
+}
