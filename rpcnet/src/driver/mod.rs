@@ -363,6 +363,7 @@ impl<H: ConnectionHandler> Drop for ConnectionDriver<H> {
             state.connection.fail(reason);
         }
         self.handler.handle_outputs(state);
+        self.shared.lock().connection.discard_transfers();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests that a flood of frames on one connection does not block other tasks.
+//! Tests of a server's connection whose client is the test.
 
 mod held_calls;
 
@@ -12,7 +12,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::{
     connection::ConnectionHandle, dispatcher::RequestDispatcher, drain::ShutdownSignal, router::Router,
@@ -77,4 +77,23 @@ async fn each_poll_reads_a_bounded_part_of_a_flood() {
         let read = bytes_sent.load(Ordering::Relaxed) - before;
         assert!((1..=512 << 10).contains(&read), "poll {poll} read {read} bytes");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_connection_frees_incomplete_arguments_while_its_handle_exists() {
+    let dispatcher =
+        RequestDispatcher::new(Router::default(), ServerSettings::default(), std::time::Instant::now());
+    let memory = Arc::clone(&dispatcher.admission.memory);
+    let (mut client, server) = tokio::io::duplex(1024);
+    let accepted = AcceptedConnection::new(Box::new(server), Peer::Process { pid: None, uid: None });
+    let (_handle, serve) = ConnectionHandle::start(accepted, dispatcher, ShutdownSignal::new().notice());
+    let serving = tokio::spawn(serve);
+    // A CALL without the flag END, and without a deadline.
+    let header = [20, 0, 0, 0, 1, 0, 20, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+    client.write_all(&[HELLO, &header, &[0xff; 20]].concat()).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+    assert!(memory.used() > 0);
+    drop(client);
+    serving.await.unwrap();
+    assert_eq!(memory.used(), 0);
 }

@@ -35,6 +35,14 @@ impl InboundCalls {
         self.earliest_deadline = self.earliest_deadline.into_iter().chain([check.at]).min();
     }
 
+    pub(in crate::wire) fn discard_incomplete_calls(&mut self) {
+        for slot in 0..self.slots.len() {
+            if let InboundSlot::Receiving(call, _) = &self.slots[slot] {
+                self.discard_arguments(call.id);
+            }
+        }
+    }
+
     /// Rejects the calls that were incomplete for a whole interval in which the server has rejected other data.
     pub(super) fn reject_stalled_calls(&mut self, now: Instant, expired: &mut Vec<ExpiredCall>) {
         let due = self.stall_check.take_if(|check| check.at <= now);
