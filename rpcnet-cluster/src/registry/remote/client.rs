@@ -184,7 +184,7 @@ impl Follower {
             Some(update) => update.map_err(|status| status.to_string())?,
         };
         let update: FeedUpdate = Codec::Bincode.decode(&update).map_err(|error| error.to_string())?;
-        for event in self.applier.handle_update(update).map_err(|gap| gap.to_string())? {
+        for event in self.applier.handle_update(update).map_err(|error| error.to_string())? {
             self.events.send(FollowEvent::Cluster(event)).await.map_err(|_| REGISTRY_DROPPED.to_owned())?;
         }
         Ok(())

@@ -18,12 +18,18 @@ pub(super) struct DeltaApplier {
     snapshot_chunks: Option<(u64, Vec<WireNode>)>,
 }
 
-/// The error that a message is missing. The client must request a new snapshot.
+/// The maximum number of nodes. A member has at most half as many in its table.
+const NODES_MAX: usize = 65_536;
+
+/// The error for an invalid message. The client must request a new snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("registry feed: unexpected version {found} (expected: {expected:?})")]
-pub(super) struct VersionGap {
-    expected: Option<u64>,
-    found: u64,
+pub(super) enum FeedError {
+    #[error("registry feed: unexpected version {found} (expected: {expected:?})")]
+    VersionGap { expected: Option<u64>, found: u64 },
+    #[error(
+        "registry feed: more than {NODES_MAX} nodes, or a node that is too large for gossip; check the followed node"
+    )]
+    TooLarge,
 }
 
 impl DeltaApplier {
@@ -39,7 +45,7 @@ impl DeltaApplier {
     }
 
     /// Applies a message and returns the resulting events.
-    pub(super) fn handle_update(&mut self, update: FeedUpdate) -> Result<Vec<ClusterEvent>, VersionGap> {
+    pub(super) fn handle_update(&mut self, update: FeedUpdate) -> Result<Vec<ClusterEvent>, FeedError> {
         match update {
             FeedUpdate::Snapshot { version, nodes, is_last } => {
                 self.handle_snapshot_chunk(version, nodes, is_last)
@@ -47,8 +53,9 @@ impl DeltaApplier {
             FeedUpdate::Changed { version, nodes, removed } => {
                 let expected = self.version.map(|version| version.wrapping_add(1));
                 if expected != Some(version) {
-                    return Err(VersionGap { expected, found: version });
+                    return Err(FeedError::VersionGap { expected, found: version });
                 }
+                check_size(self.nodes.len(), &nodes)?;
                 self.version = expected;
                 Ok(self.apply_changes(nodes, removed))
             }
@@ -60,11 +67,12 @@ impl DeltaApplier {
         version: u64,
         nodes: Vec<WireNode>,
         is_last: bool,
-    ) -> Result<Vec<ClusterEvent>, VersionGap> {
+    ) -> Result<Vec<ClusterEvent>, FeedError> {
         let (expected, mut chunks) = self.snapshot_chunks.take().unwrap_or((version, Vec::new()));
         if expected != version {
-            return Err(VersionGap { expected: Some(expected), found: version });
+            return Err(FeedError::VersionGap { expected: Some(expected), found: version });
         }
+        check_size(chunks.len(), &nodes)?;
         chunks.extend(nodes);
         if !is_last {
             self.snapshot_chunks = Some((version, chunks));
@@ -125,6 +133,12 @@ impl DeltaApplier {
     }
 }
 
+/// Limits the memory that a faulty or malicious node can occupy in its followers.
+fn check_size(known: usize, added: &[WireNode]) -> Result<(), FeedError> {
+    let fits = known + added.len() <= NODES_MAX && added.iter().all(WireNode::has_valid_size);
+    if fits { Ok(()) } else { Err(FeedError::TooLarge) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,13 +179,28 @@ mod tests {
     }
 
     #[test]
+    fn rejects_an_endless_snapshot_and_oversized_nodes() {
+        let mut applier = applier_with(&[1]);
+        let chunk =
+            FeedUpdate::Snapshot { version: 6, nodes: vec![wire_node(1, false); 10_000], is_last: false };
+        assert_eq!(
+            (0..7).find_map(|_| applier.handle_update(chunk.clone()).err()),
+            Some(FeedError::TooLarge)
+        );
+        let node = Node { label: "x".repeat(10_000).into(), ..node(2, 1) };
+        let update =
+            changes_update(6, vec![WireNode::from(&ObservedNode { node, suspected: false })], vec![]);
+        assert_eq!(applier.handle_update(update), Err(FeedError::TooLarge));
+    }
+
+    #[test]
     fn a_missing_or_repeated_version_is_an_error() {
         for found in [5, 7] {
-            let gap = VersionGap { expected: Some(6), found };
+            let gap = FeedError::VersionGap { expected: Some(6), found };
             assert_eq!(applier_with(&[1]).handle_update(changes_update(found, vec![], vec![])), Err(gap));
         }
         let early = DeltaApplier::default().handle_update(changes_update(1, vec![], vec![]));
-        assert_eq!(early, Err(VersionGap { expected: None, found: 1 }));
+        assert_eq!(early, Err(FeedError::VersionGap { expected: None, found: 1 }));
     }
 
     #[test]
@@ -185,7 +214,7 @@ mod tests {
         interrupted.handle_update(chunk).expect("the first chunk is valid");
         assert_eq!(
             interrupted.handle_update(snapshot_update(2, &[1])),
-            Err(VersionGap { expected: Some(1), found: 2 })
+            Err(FeedError::VersionGap { expected: Some(1), found: 2 })
         );
     }
 

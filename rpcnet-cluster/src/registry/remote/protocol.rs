@@ -44,6 +44,16 @@ pub(super) struct WireNode {
     suspected: bool,
 }
 
+impl WireNode {
+    /// The maximum size of the label and the tags. The record of a member fits into a smaller datagram.
+    const TEXT_BYTES_MAX: usize = 2 << 10;
+
+    pub(super) fn has_valid_size(&self) -> bool {
+        let tags: usize = self.tags.iter().map(|(key, value)| 2 + key.len() + value.len()).sum();
+        self.label.len() + tags <= Self::TEXT_BYTES_MAX
+    }
+}
+
 /// A node that has left or failed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct RemovedNode {
