@@ -360,7 +360,8 @@ impl ServerBuilder {
     ///
     /// Above 3/4 of the limit, the server rejects calls of more than 4 KiB with
     /// [`Reason::Overloaded`](crate::Reason::Overloaded), before it decodes their arguments. Above 7/8, it also aborts streams
-    /// that send further items. The rest is reserved for small calls. Layers add 3 KiB per call, plus 512 bytes each.
+    /// that send further items. The rest is reserved for small calls. If the server has layers, a call counts another 3 KiB plus
+    /// 512 bytes per layer.
     ///
     /// The same amount, but at least [`Limits::queued_bytes_max`], is available for responses that clients have not read. Above it,
     /// large responses are replaced by an error.

@@ -21,7 +21,7 @@ const METADATA_PAIR_BYTES: usize = 128;
 /// The use of the server's memory above which it rejects large calls, in eighths.
 const LARGE_CALLS_EIGHTHS: usize = 6;
 
-/// The unread responses that each connection can have without counting them: about two ordinary writes.
+/// The bytes of unread responses per connection that do not count towards the total: about two ordinary writes.
 const UNCOUNTED_RESPONSE_BYTES: usize = 512 << 10;
 
 /// A response of up to this size takes no more memory than the status that would replace it.
