@@ -53,8 +53,8 @@ impl AccessPolicy {
         let identity = by_token.flatten().or(certificate);
         if self.is_local_only() {
             if !is_local(peer, headers) {
-                let message = "only clients on this host can use this path, through `localhost` or an IP address; to accept \
-                               others, set `bearer_tokens`, `tls` or `allow_anonymous` of `HttpServerBuilder`";
+                let message = "only clients on this host can use this path, through `localhost` or an IP address and without a \
+                               proxy; to accept others, set `bearer_tokens`, `tls` or `allow_anonymous` of `HttpServerBuilder`";
                 return reject(Reason::PermissionDenied, message);
             }
         } else if identity.is_none() && !self.allow_anonymous {

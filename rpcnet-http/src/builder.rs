@@ -39,7 +39,7 @@ pub struct HttpServerBuilder {
     access: AccessPolicy,
     tls: Option<Tls>,
     allow_plaintext: bool,
-    forwarded: Schema,
+    forwarded: Option<Schema>,
 }
 
 impl HttpServerBuilder {
@@ -102,8 +102,9 @@ impl HttpServerBuilder {
     /// retries.
     ///
     /// By default, calls to all methods are forwarded. Without an `Idempotency-Key`, they are retried only if they certainly did not run.
+    /// `Schema::default()` disables forwarding.
     pub fn forwarded_services(mut self, schema: Schema) -> Self {
-        self.forwarded.services.extend(schema.services);
+        self.forwarded.get_or_insert_default().services.extend(schema.services);
         self
     }
 
@@ -140,8 +141,8 @@ pub enum HttpError {
         /// The error of the system. It is part of the message.
         cause: std::io::Error,
     },
-    /// The HTTP server already has an RPC server or a node. The value is `"server"` or `"node"`.
-    #[error("this HTTP server already has a {0}; bind another `HttpServer` for the second one")]
+    /// The HTTP server already has an RPC server or a node. The value names it for the message.
+    #[error("this HTTP server already has {0}; bind another `HttpServer` for the second one")]
     AlreadyAttached(&'static str),
     /// A bearer token is invalid.
     #[error(transparent)]

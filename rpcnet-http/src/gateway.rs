@@ -67,7 +67,10 @@ pub(crate) async fn call(
     body: Body,
 ) -> Result<Response, ConnectError> {
     if !caller.may_call {
-        let message = "this client may not call methods (setting: `HttpServerBuilder::allow_calls`)";
+        let identity = caller.identity.as_ref().map_or("none", Identity::as_str);
+        let message = format!(
+            "this client may not call methods: its identity ({identity}) is not in `HttpServerBuilder::allow_calls`"
+        );
         return Err(Status::new(Reason::PermissionDenied, Executed::No, message).into());
     }
     if !connect::is_json(&headers) {
@@ -121,7 +124,8 @@ impl Gateway {
             let message = format!("unknown method {name}; /openapi.json lists the methods");
             return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
         };
-        let (method, caller_timeout) = (find_method(&process.forwarded, name), request.options.get_timeout());
+        let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
+        let caller_timeout = request.options.get_timeout();
         complete_request(&mut request, method, headers, caller.identity.as_ref())?;
         let metadata = forwarded_metadata(&request.options, &caller, &client)?;
         request.options = request.options.metadata(metadata);
@@ -135,8 +139,7 @@ impl Gateway {
     }
 
     fn may_forward(&self, name: &str) -> bool {
-        let forwarded = &self.process.forwarded;
-        if !forwarded.services.is_empty() {
+        if let Some(forwarded) = &self.process.forwarded {
             return find_method(forwarded, name).is_some();
         }
         // A name that hashes to the id of a local method would reach that method as a call of this node, and bypass its access

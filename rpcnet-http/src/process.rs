@@ -22,25 +22,25 @@ pub(crate) struct Process {
     pub(crate) node: OnceLock<ClusterMembership>,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
-    /// The services of other nodes from `forwarded_services`. If it is empty, all methods are forwarded.
-    pub(crate) forwarded: Schema,
+    /// The services to which calls are forwarded, or `None` for all.
+    pub(crate) forwarded: Option<Schema>,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.
     runtimes: Mutex<Vec<Handle>>,
 }
 
 impl Process {
-    pub(crate) fn new(forwarded: Schema) -> Self {
+    pub(crate) fn new(forwarded: Option<Schema>) -> Self {
         Self { forwarded, ..Self::default() }
     }
 
     pub(crate) fn attach_server(&self, server: ServerHandle) -> Result<(), HttpError> {
-        self.server.set(server).map_err(|_| HttpError::AlreadyAttached("server"))?;
+        self.server.set(server).map_err(|_| HttpError::AlreadyAttached("an RPC server"))?;
         self.runtimes.lock().push(Handle::current());
         Ok(())
     }
 
     pub(crate) fn attach_node(&self, node: &ClusterMembership) -> Result<(), HttpError> {
-        self.node.set(node.clone()).map_err(|_| HttpError::AlreadyAttached("node"))?;
+        self.node.set(node.clone()).map_err(|_| HttpError::AlreadyAttached("a node"))?;
         self.runtimes.lock().push(Handle::current());
         let create_client = || ResilientClient::new(WorkerRegistry::new(node, LoadBalancing::default()));
         self.client.lock().get_or_insert_with(create_client);

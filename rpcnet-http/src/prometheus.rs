@@ -19,7 +19,7 @@ use crate::process::Process;
 /// The interval at which the recorder aggregates the samples of the program's histograms, which would otherwise fill the memory.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-const OTHER_RECORDER: &str = "the program has installed its own metrics recorder, which gets the counters of the cluster instead of /metrics";
+const OTHER_RECORDER: &str = "/metrics lacks the counters of failures and retries, because the program has installed its own metrics recorder";
 
 /// `None` if the program has its own recorder.
 static RECORDER: LazyLock<Option<PrometheusHandle>> = LazyLock::new(|| {

@@ -93,7 +93,7 @@ async fn metrics(State(process): ProcessState) -> impl IntoResponse {
 }
 
 async fn openapi_document(State((process, has_tokens)): State<(Arc<Process>, bool)>) -> impl IntoResponse {
-    let mut schema = process.forwarded.clone();
+    let mut schema = process.forwarded.clone().unwrap_or_default();
     schema.services.extend(process.server_schema().into_owned().services);
     ([(header::CONTENT_TYPE, "application/json")], format!("{:#}\n", openapi::document(&schema, has_tokens)))
 }

@@ -54,7 +54,11 @@ impl HttpServer {
         Self::builder().bind(address).await
     }
 
-    pub(crate) fn start(listener: Box<dyn Listener>, access: AccessPolicy, forwarded: Schema) -> Self {
+    pub(crate) fn start(
+        listener: Box<dyn Listener>,
+        access: AccessPolicy,
+        forwarded: Option<Schema>,
+    ) -> Self {
         prometheus::install_recorder();
         let (process, address) = (Arc::new(Process::new(forwarded)), listener.address());
         let (shutdown, signal) = watch::channel(None);

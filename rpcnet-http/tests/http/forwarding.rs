@@ -65,11 +65,11 @@ async fn a_short_timeout_is_not_a_failure_of_the_worker() {
 }
 
 #[tokio::test]
-async fn forwards_only_the_described_services_if_there_are_any() {
-    let mut schema = Schema::of::<ShopClient>();
-    schema.services.get_mut("Shop").unwrap().methods.remove("price");
-    let http =
-        &TestServer::start().await.start_gateway(HttpServer::builder().forwarded_services(schema)).await;
+async fn forwards_only_the_described_services() {
+    let http = &TestServer::start()
+        .await
+        .start_gateway(HttpServer::builder().forwarded_services(Schema::default()))
+        .await;
     call(http, "price", &[], "[3]").await.assert(501, "unknown method");
 }
 

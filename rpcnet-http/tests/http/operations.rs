@@ -130,7 +130,7 @@ async fn errors_at_the_start_say_what_to_do() {
     let http = TestServer::start().await.http;
     let errors = [
         (Server::builder().http(http.local_addr()).bind(ANY_PORT).await.unwrap_err(), "bind an `HttpServer`"),
-        (Server::builder().http(&http).bind(ANY_PORT).await.unwrap_err(), "already has a server"),
+        (Server::builder().http(&http).bind(ANY_PORT).await.unwrap_err(), "already has an RPC server"),
         (HttpServer::bind("http://localhost:9090").await.unwrap_err(), "use `host:port`"),
         (with_tokens().bind("0.0.0.0:0").await.unwrap_err(), "allow_plaintext"),
     ];

@@ -131,7 +131,8 @@ pub(crate) struct OutboundStreamTask<C: ConnectionRef> {
 }
 
 /// The size of the items that are taken from the source at once. Batches reduce locking, and small items of a batch share a frame.
-const BATCH_BYTES: usize = 64 << 10;
+/// It is below a power of two, so that the last small item does not double the buffer.
+const BATCH_BYTES: usize = 60 << 10;
 
 impl<C: ConnectionRef> OutboundStreamTask<C> {
     pub(crate) fn new(connection: C, id: StreamId, items: Streaming<Bytes>) -> Self {
