@@ -37,7 +37,7 @@ class Manifest(unittest.TestCase):
 
     def test_the_image_uses_the_rust_version_of_the_workspace(self):
         version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
-        self.assertIn(f"/rust:{version}-", (DEPLOY / "Containerfile").read_text())
+        self.assertIn(f"FROM rust:{version}-", (DEPLOY / "Containerfile").read_text())
 
 
 class RollingRestart(unittest.TestCase):
