@@ -61,7 +61,7 @@ thread_local! {
     static SHARD: &'static Shard = &SHARDS[NEXT_SHARD.fetch_add(1, Relaxed) % SHARD_COUNT];
 }
 
-/// Starts to measure calls. Each call then takes about 50 ns longer at the client, and up to 50 ns longer at the server.
+/// Starts to measure calls. At both ends together, this adds about 3 % to the processor time of a call of 64 bytes.
 pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
 }

@@ -45,8 +45,8 @@ pub(super) struct InboundCalls {
     /// The number of calls with streams.
     stream_count: u32,
     pub(super) memory: ConnectionMemory,
-    /// The earliest deadline of all calls, or an earlier one of a call that has ended, as in
-    /// [`OutboundCalls`](super::outbound_calls::OutboundCalls). Includes the time of `stall_check`.
+    /// The next time to check the calls: the earliest of their deadlines and `stall_check`. It can be too early, because it is not
+    /// updated when a call ends.
     earliest_deadline: Option<Instant>,
     stall_check: Option<stalls::StallCheck>,
     /// Ended calls with streams. Their readers and writers must be notified.
