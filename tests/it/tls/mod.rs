@@ -1,6 +1,7 @@
 //! TLS: certificates, identities, access rules, and certificates that change while calls run.
 
 mod cluster;
+mod development;
 mod floods;
 mod follow;
 mod identities;

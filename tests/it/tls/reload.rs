@@ -185,30 +185,3 @@ async fn reports_the_remaining_validity_of_a_certificate() {
     let client = fixture.tls_builder_with(1, None).roots(fixture.authority.roots()).build().unwrap();
     assert_eq!(client.status().borrow().expires_in(), None);
 }
-
-#[test]
-fn creates_the_development_directory_once_and_shares_it() {
-    let folder = CertificateDir::new();
-    let path = folder.file("dev");
-    let first = Tls::development(&path).unwrap();
-    let made = std::fs::read(path.join("tls.crt")).unwrap();
-    let second = Tls::development(&path).unwrap();
-    assert_eq!(std::fs::read(path.join("tls.crt")).unwrap(), made);
-    assert_eq!((first.identity(), second.identity()), (second.identity(), first.identity()));
-    std::fs::write(path.join("tls.crt"), "garbage").unwrap();
-    Tls::development(&path).unwrap();
-    assert_ne!(
-        std::fs::read(path.join("tls.crt")).unwrap(),
-        b"garbage",
-        "the invalid certificate was not replaced"
-    );
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::PermissionsExt;
-        let mode = std::fs::metadata(path.join("tls.key")).unwrap().permissions().mode();
-        assert_eq!(mode & 0o077, 0, "other users can read the key");
-    }
-    let left: Vec<_> =
-        std::fs::read_dir(&folder.0).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left, ["dev"], "unexpected files remain");
-}

@@ -67,6 +67,15 @@ pub(super) fn name_contains(certificate: &CertificateDer<'_>, text: &str) -> boo
         .is_ok_and(|certificate| contains(certificate.subject()) || contains(certificate.issuer()))
 }
 
+/// Returns whether the issuer of `certificate` has the name of `authority`. Does not verify the signature.
+#[cfg(feature = "development")]
+pub(super) fn has_issuer(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+    match [certificate, authority].map(webpki::EndEntityCert::try_from) {
+        [Ok(certificate), Ok(authority)] => certificate.issuer() == authority.subject(),
+        _ => false,
+    }
+}
+
 /// Returns the start and the end of a certificate's validity.
 ///
 /// RFC 5280, section 4.1, defines the structure:

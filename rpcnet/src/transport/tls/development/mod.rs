@@ -1,8 +1,9 @@
 //! Creates certificates for development and tests.
 
+mod directory;
+
 use std::{
-    io::Write,
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, SystemTime},
 };
 
@@ -11,16 +12,11 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 
+use self::directory::CertificateDirectory;
 use super::{Tls, TlsBuilder, TlsError, loaded_config::DEVELOPMENT_NAME, pem::Pem};
 
 /// The validity of a development certificate.
 const VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
-
-/// A certificate with less remaining validity is replaced at startup, so that it does not expire during a day of work.
-const RENEW_BEFORE_EXPIRY: Duration = Duration::from_secs(24 * 3600);
-
-/// The names in the certificate of [`Tls::development`].
-const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// A certificate authority that issues certificates for development and tests.
 ///
@@ -55,6 +51,9 @@ impl Tls {
     /// share this certificate. It is valid for 90 days. A process that starts on its last day replaces it. Connections
     /// outside of the loopback interface are rejected.
     ///
+    /// The files are `tls.crt`, `tls.key`, `ca.crt` and `.rpcnet.lock`. Other files stay as they are. A certificate or key
+    /// from another source is never replaced: it is used while it is valid.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use rpcnet::{Channel, Server, transport::tls::Tls};
@@ -72,7 +71,8 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// Returns an error if the directory cannot be read or written.
+    /// Returns an error if the directory cannot be read or written, or if it contains an unusable certificate or key
+    /// from another source.
     pub fn development(directory: impl AsRef<Path>) -> Result<Self, TlsError> {
         TlsBuilder::development(directory)?.build()
     }
@@ -83,71 +83,11 @@ impl TlsBuilder {
     ///
     /// # Errors
     ///
-    /// Returns an error if the directory cannot be read or written.
+    /// Returns an error if the directory cannot be read or written, or if it contains an unusable certificate or key
+    /// from another source.
     pub fn development(directory: impl AsRef<Path>) -> Result<Self, TlsError> {
-        let directory = directory.as_ref();
-        let builder = || {
-            Tls::builder()
-                .certificate(directory.join(CHAIN_FILE), directory.join(KEY_FILE))
-                .roots(directory.join(ROOTS_FILE))
-        };
-        let is_fresh = |tls: Tls| {
-            tls.status().borrow().expires_in().is_some_and(|remaining| remaining > RENEW_BEFORE_EXPIRY)
-        };
-        if !builder().build().is_ok_and(is_fresh) {
-            create_certificate_files(directory)?;
-        }
-        Ok(builder())
+        CertificateDirectory::new(directory.as_ref()).open()
     }
-}
-
-const CHAIN_FILE: &str = "tls.crt";
-const KEY_FILE: &str = "tls.key";
-const ROOTS_FILE: &str = "ca.crt";
-
-/// Creates the directory with its files in one step, so that other processes see either all files or none.
-///
-/// The private key of the certificate authority is not stored. A renewal therefore creates a new authority.
-fn create_certificate_files(directory: &Path) -> Result<(), TlsError> {
-    let authority = CertificateAuthority::new()?;
-    let local = authority.issue(LOCAL_NAMES)?;
-    let temporary = temporary_sibling(directory);
-    std::fs::create_dir_all(&temporary).map_err(write_error(&temporary))?;
-    for (name, pem) in [(CHAIN_FILE, local.chain), (KEY_FILE, local.key), (ROOTS_FILE, authority.roots())] {
-        write_private_file(&temporary.join(name), &pem)?;
-    }
-    if std::fs::rename(&temporary, directory).is_ok() {
-        return Ok(());
-    }
-    // The directory exists, with old certificates or with those of a process that was faster. Replace it: processes that
-    // use its files reload them.
-    let old = temporary.with_extension("old");
-    let replaced = std::fs::rename(directory, &old).and_then(|()| std::fs::rename(&temporary, directory));
-    let _ = (std::fs::remove_dir_all(&old), std::fs::remove_dir_all(&temporary));
-    match replaced {
-        Err(error) if !directory.join(ROOTS_FILE).exists() => Err(write_error(directory)(error)),
-        _ => Ok(()),
-    }
-}
-
-/// Returns an unused path in the parent directory.
-fn temporary_sibling(directory: &Path) -> PathBuf {
-    let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    directory.with_file_name(format!(".{name}.{}-{:08x}", std::process::id(), fastrand::u32(..)))
-}
-
-fn write_error(path: &Path) -> impl FnOnce(std::io::Error) -> TlsError {
-    |cause| TlsError::Write { path: path.to_owned(), cause }
-}
-
-/// Writes a new file. On Unix, only the current user can read it.
-fn write_private_file(path: &Path, pem: &Pem) -> Result<(), TlsError> {
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let text = pem.to_vec()?;
-    options.open(path).and_then(|mut file| file.write_all(&text)).map_err(write_error(path))
 }
 
 impl CertificateAuthority {
