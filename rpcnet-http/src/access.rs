@@ -27,6 +27,34 @@ pub(crate) struct Caller {
     pub(crate) may_call: bool,
     /// Whether the header `Authorization` contains a token of this port.
     pub(crate) has_token: bool,
+    /// Whether the client was accepted only because it seems to be on this host, as each client behind a local proxy does.
+    is_unverified: bool,
+}
+
+impl Caller {
+    /// Checks that the client may call a server that rejects RPC clients without credentials.
+    pub(crate) fn check_secured_call(&self) -> Result<(), Status> {
+        self.reject_if_unverified(
+            "anonymous call rejected: the server requires client certificates; set `bearer_tokens` or `tls` of \
+             `HttpServerBuilder` to authenticate HTTP clients, or `allow_anonymous` to open the methods",
+        )
+    }
+
+    /// Checks that the client may call all methods of other nodes with the credentials of this node.
+    pub(crate) fn check_secured_forwarding(&self) -> Result<(), Status> {
+        self.reject_if_unverified(
+            "anonymous call rejected: it would be forwarded with the certificate or token of this node; set \
+             `bearer_tokens` or `tls` of `HttpServerBuilder` to authenticate HTTP clients, or `forwarded_services` or \
+             `allow_anonymous` to open forwarding",
+        )
+    }
+
+    fn reject_if_unverified(&self, message: &'static str) -> Result<(), Status> {
+        if self.is_unverified {
+            return Err(Status::new(Reason::PermissionDenied, Executed::No, message));
+        }
+        Ok(())
+    }
 }
 
 impl AccessPolicy {
@@ -66,7 +94,13 @@ impl AccessPolicy {
         }
         let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
         let may_call = self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches));
-        Ok(Caller { peer, identity: identity.cloned(), may_call, has_token: by_token.is_some() })
+        Ok(Caller {
+            peer,
+            identity: identity.cloned(),
+            may_call,
+            has_token: by_token.is_some(),
+            is_unverified: self.is_local_only(),
+        })
     }
 }
 

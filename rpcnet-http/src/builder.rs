@@ -19,7 +19,8 @@ use crate::{HttpServer, access::AccessPolicy};
 /// Settings of an [`HttpServer`].
 ///
 /// Without [`bearer_tokens`](Self::bearer_tokens), [`tls`](Self::tls) or [`allow_anonymous`](Self::allow_anonymous), other hosts
-/// can use only the health checks.
+/// can use only the health checks. Local programs then cannot call a server that requires client certificates. A node with a
+/// certificate or token forwards their calls only to [`forwarded_services`](Self::forwarded_services).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), rpcnet_http::HttpError> {
@@ -82,8 +83,8 @@ impl HttpServerBuilder {
         Ok(self)
     }
 
-    /// Accepts clients without a token or certificate from all hosts. **They can call methods**, unless you also set
-    /// [`allow_calls`](Self::allow_calls).
+    /// Accepts clients without a token or certificate from all hosts. **They can call methods**, even where RPC clients need a
+    /// certificate, unless you also set [`allow_calls`](Self::allow_calls).
     pub fn allow_anonymous(mut self) -> Self {
         self.access.allow_anonymous = true;
         self
@@ -99,7 +100,7 @@ impl HttpServerBuilder {
     /// Forwards only calls to these services of other nodes, for example `Schema::of::<OrdersClient>()`.
     ///
     /// Their methods then appear in the OpenAPI document and in the metrics. The attributes of the trait set the timeouts and
-    /// retries.
+    /// retries. **All accepted clients can call them with the credentials of this node**, including anonymous local programs.
     ///
     /// By default, calls to all methods are forwarded. Without an `Idempotency-Key`, they are retried only if they certainly did not run.
     /// `Schema::default()` disables forwarding.

@@ -67,9 +67,10 @@ impl WithHttp<ServerBuilder> {
     pub async fn bind(self, address: impl Into<Address>) -> Result<Server, HttpError> {
         let is_shared = matches!(self.port, HttpPort::Shared(_));
         let http = self.port.into_server().await?;
+        let requires_credentials = self.builder.requires_credentials();
         let server = self.builder.bind(address).await?;
         let handle = server.handle();
-        http.process.attach_server(handle.clone())?;
+        http.process.attach_server(handle.clone(), requires_credentials)?;
         if is_shared {
             tokio::spawn(async move {
                 handle.stopped().await;

@@ -117,6 +117,9 @@ impl Gateway {
         let mut request = Request::untyped(name, payload, options);
         let process = &self.process;
         if let Some(method) = find_method(&process.server_schema(), name) {
+            if process.server_requires_credentials.get() == Some(&true) {
+                caller.check_secured_call()?;
+            }
             complete_request(&mut request, Some(method), headers, None)?;
             return self.invoke_locally(caller, request).await;
         }
@@ -124,6 +127,10 @@ impl Gateway {
             let message = format!("unknown method {name}; /openapi.json lists the methods");
             return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
         };
+        if process.forwarded.is_none() && has_credentials(&client) {
+            caller.check_secured_forwarding()?;
+        }
+
         let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
         let caller_timeout = request.options.get_timeout();
         complete_request(&mut request, method, headers, caller.identity.as_ref())?;
@@ -192,6 +199,14 @@ impl Gateway {
         }
         Ok((message, permit))
     }
+}
+
+/// Returns whether the calls of `client` carry a certificate or a token.
+fn has_credentials(client: &ResilientClient) -> bool {
+    let options = client.default_options();
+    let token = options.get_metadata().and_then(|metadata| metadata.get(header::AUTHORIZATION.as_str()));
+
+    token.is_some() || client.registry().presents_credentials()
 }
 
 /// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority.

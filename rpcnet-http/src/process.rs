@@ -18,6 +18,8 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct Process {
     pub(crate) server: OnceLock<ServerHandle>,
+    /// Whether the transport of the server rejects anonymous clients. Set before `server`.
+    pub(crate) server_requires_credentials: OnceLock<bool>,
     server_schema: OnceLock<Schema>,
     pub(crate) node: OnceLock<ClusterMembership>,
     pub(crate) event_log: watch::Sender<EventLog>,
@@ -33,8 +35,15 @@ impl Process {
         Self { forwarded, ..Self::default() }
     }
 
-    pub(crate) fn attach_server(&self, server: ServerHandle) -> Result<(), HttpError> {
-        self.server.set(server).map_err(|_| HttpError::AlreadyAttached("an RPC server"))?;
+    pub(crate) fn attach_server(
+        &self,
+        server: ServerHandle,
+        requires_credentials: bool,
+    ) -> Result<(), HttpError> {
+        self.server_requires_credentials
+            .set(requires_credentials)
+            .map_err(|_| HttpError::AlreadyAttached("an RPC server"))?;
+        self.server.get_or_init(|| server);
         self.runtimes.lock().push(Handle::current());
         Ok(())
     }

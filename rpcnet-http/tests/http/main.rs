@@ -4,6 +4,7 @@
 
 mod book;
 mod calls;
+mod credentials;
 mod forwarding;
 mod operations;
 mod test_server;

@@ -415,6 +415,12 @@ impl ServerBuilder {
         Ok(InProcessChannel::from_router(router, self.settings))
     }
 
+    /// Returns whether the transport rejects clients without credentials, for `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn requires_credentials(&self) -> bool {
+        self.transport.requires_credentials()
+    }
+
     /// Binds the server to an address: `host:port`, or `unix:` and a path. With port 0 the system chooses a free port.
     ///
     /// Connections wait until [`serve`](Server::serve) is called.

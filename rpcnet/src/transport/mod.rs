@@ -59,6 +59,22 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns whether clients that use this transport present credentials, such as a certificate. By default, true if it has
+    /// an [`identity`](Self::identity).
+    ///
+    /// An HTTP port does not forward anonymous calls through such a transport, unless the program allows it.
+    fn presents_credentials(&self) -> bool {
+        self.identity().is_some()
+    }
+
+    /// Returns whether servers that use this transport reject clients without credentials. By default, true if it has an
+    /// [`identity`](Self::identity).
+    ///
+    /// An HTTP port does not pass anonymous calls to such a server, unless the program allows it.
+    fn requires_credentials(&self) -> bool {
+        self.identity().is_some()
+    }
+
     /// Returns the same transport, restricted to servers with this identity: connecting to any other server fails. `None` by
     /// default, for a transport that does not verify identities.
     fn with_expected_server(&self, _identity: Identity) -> Option<Arc<dyn Transport>> {
@@ -102,6 +118,14 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
     fn identity(&self) -> Option<Identity> {
         (**self).identity()
+    }
+
+    fn presents_credentials(&self) -> bool {
+        (**self).presents_credentials()
+    }
+
+    fn requires_credentials(&self) -> bool {
+        (**self).requires_credentials()
     }
 
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {

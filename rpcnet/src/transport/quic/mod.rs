@@ -146,6 +146,14 @@ impl Transport for Quic {
         self.inner.tls.identity()
     }
 
+    fn presents_credentials(&self) -> bool {
+        self.inner.tls.presents_credentials()
+    }
+
+    fn requires_credentials(&self) -> bool {
+        self.inner.tls.requires_credentials()
+    }
+
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
     }

@@ -297,6 +297,14 @@ impl Transport for Tls {
         self.identity()
     }
 
+    fn presents_credentials(&self) -> bool {
+        self.inner.sources.certificate_and_key.is_some()
+    }
+
+    fn requires_credentials(&self) -> bool {
+        self.inner.sources.roots.is_some() && !self.inner.settings.allow_anonymous
+    }
+
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
     }
