@@ -1,9 +1,11 @@
-//! The service of the examples `remote-registry` and `static-workers`. The programs are in `src/bin`.
+//! Code that several examples share. The programs are in `src/bin`.
+
+pub mod signal;
 
 use rpcnet::prelude::*;
 use rpcnet_cluster::ResilientClient;
 
-/// A service that shows which worker handles a call.
+/// A service that shows which worker handles a call, for `remote-registry` and `static-workers`.
 #[rpc_trait]
 pub trait NodeInfo {
     /// Returns the name of the worker.

@@ -143,12 +143,32 @@ impl ChildProcesses {
     }
 }
 
+/// Ends a process without a graceful shutdown.
+#[cfg(unix)]
+pub(crate) fn kill_process(pid: i32) -> io::Result<()> {
+    use rustix::process::{Pid, Signal};
+
+    let pid = Pid::from_raw(pid).ok_or_else(|| io::Error::other("0 is not a process id"))?;
+    Ok(rustix::process::kill_process(pid, Signal::KILL)?)
+}
+
+/// Ends a process without a graceful shutdown.
+#[cfg(windows)]
+pub(crate) fn kill_process(pid: i32) -> io::Result<()> {
+    let output = std::process::Command::new("taskkill").args(["/F", "/PID", &pid.to_string()]).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(())
+}
+
 /// Starts this program with other arguments.
 fn spawn(args: &[String]) -> io::Result<Child> {
     let mut process = Process::new(std::env::current_exe()?);
     process.args(args).kill_on_drop(true);
     process.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Ctrl-C sends a signal to the whole process group. Only the parent should get it, and then stop the others.
+    #[cfg(unix)]
     process.process_group(0);
     process.spawn()
 }

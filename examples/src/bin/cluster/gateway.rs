@@ -14,10 +14,10 @@ use rpcnet_cluster::{
     ClusterEvent, ClusterMembership, LoadBalancing, MemberView, ResilientClient, WorkerRegistry,
 };
 use rpcnet_http::{HttpExt, HttpServer};
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     child::ReadyMessage,
+    children::kill_process,
     compression::{CompressError, CompressResponse, Compression, CompressionClient, CompressionServer},
     monitor::{ClusterReport, EventKind, KillReport, Monitor, MonitorServer, WorkerEvent, WorkerStatus},
 };
@@ -93,7 +93,6 @@ impl Monitor for MonitorService {
     async fn kill(&self, label: String, pid: i32) -> rpcnet::Result<KillReport> {
         let worker = self.registry.workers().into_iter().find(|worker| *worker.label == *label);
         let worker = worker.ok_or_else(|| AppError::msg(format_args!("unknown worker: {label}")))?;
-        let pid = Pid::from_raw(pid).ok_or_else(|| AppError::msg("0 is not a process id"))?;
         let start = Instant::now();
         // Prefers two calls in flight, because one can finish between this check and the signal.
         while worker.in_flight() < if start.elapsed() < Self::PREFER_BUSIER_FOR { 2 } else { 1 } {
@@ -107,7 +106,7 @@ impl Monitor for MonitorService {
         }
         // Read before the signal: microseconds later, the calls are already retried on other workers.
         let in_flight = worker.in_flight();
-        kill_process(pid, Signal::KILL)?;
+        kill_process(pid)?;
         Ok(KillReport { at: self.event_log.elapsed(), in_flight })
     }
 }

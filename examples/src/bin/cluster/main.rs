@@ -33,10 +33,8 @@ use std::{
     process::ExitCode,
 };
 
-use tokio::{
-    runtime,
-    signal::unix::{SignalKind, signal},
-};
+use rpcnet_examples::signal::stop_signal;
+use tokio::runtime;
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
 use crate::{
@@ -77,7 +75,7 @@ fn run_program(settings: &Settings) -> ExitCode {
 
 /// Runs until the end or a signal. All child processes have exited when this returns.
 async fn run_or_interrupt(settings: &Settings, corpus: Corpus) -> Result<ExitCode, Box<dyn Error>> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let stop = stop_signal()?;
     let mut screen = Screen::stdout();
     screen.note(&corpus)?;
     let signal = tokio::select! {
@@ -88,12 +86,11 @@ async fn run_or_interrupt(settings: &Settings, corpus: Corpus) -> Result<ExitCod
             screen.note(summary)?;
             return Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
-        _ = interrupt.recv() => SignalKind::interrupt(),
-        _ = terminate.recv() => SignalKind::terminate(),
+        signal = stop => signal,
     };
     eprintln!("interrupted");
     // The exit status that a shell reports for a process that was ended by a signal.
-    Ok(ExitCode::from(128 + u8::try_from(signal.as_raw_value()).unwrap_or(0)))
+    Ok(ExitCode::from(128 + signal))
 }
 
 /// Runs a gateway or worker, which the program has started.

@@ -8,7 +8,7 @@ mod worker;
 use std::{env, io, process::ExitCode};
 
 use rpcnet::AppError;
-use tokio::signal::unix::{SignalKind, signal};
+use rpcnet_examples::signal::stop_signal;
 use tracing_subscriber::EnvFilter;
 
 use crate::config::Config;
@@ -26,13 +26,11 @@ async fn main() -> ExitCode {
 
 async fn run() -> rpcnet::Result<()> {
     // The handlers are installed first: the first process of a container ignores signals that have no handler.
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let signal = stop_signal()?;
     let stop = async {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
+        signal.await;
     };
+
     let config = Config::from_env()?;
     match env::args().nth(1).as_deref() {
         None => worker::run(&config, stop).await,
