@@ -5,5 +5,6 @@ pub mod plot;
 #[cfg(target_os = "linux")]
 pub mod process;
 pub mod resilience;
+pub mod rolling;
 pub mod sim;
 pub mod temp_dir;

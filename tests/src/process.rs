@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Read},
+    path::Path,
     process::{ExitStatus, Stdio},
     time::Duration,
 };
@@ -40,6 +41,17 @@ impl ChildProcess {
         let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
         command.args(args);
         Self::spawn(command, ready).await
+    }
+
+    /// Starts a Redis server without persistence on the Unix socket `redis` in `folder`.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`spawn_self`](Self::spawn_self).
+    pub async fn spawn_redis(folder: &Path) -> Result<Self, String> {
+        let mut command = Command::new("redis-server");
+        command.args(["--port", "0", "--save", "", "--unixsocket"]).arg(folder.join("redis"));
+        Self::spawn(command, "to accept connections").await
     }
 
     /// Starts a process, and waits until it prints a line that contains `ready` to its standard output.

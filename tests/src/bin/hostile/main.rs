@@ -16,7 +16,7 @@
 //! exceeds its bound. The ratio of the latencies is only informational. `--list` prints the names of the attacks, `--attack NAME` runs one of them, and
 //! `--seconds N` sets the duration of each.
 //!
-//! The limits are also covered by tests that run in CI. They count bytes, frames, handlers or polls instead of measuring time
+//! The limits are also covered by tests of `cargo test`. They count bytes, frames, handlers or polls instead of measuring time
 //! and memory pages:
 //!
 //! | attacks | tests |

@@ -5,7 +5,8 @@
 //! most one second. The network consists of veth pairs and two bridges in namespaces that only exist for this run. The network of
 //! the host does not change, and the namespaces are also removed after an interruption.
 //!
-//! The program needs Linux, root, `ip`, `nft` and `faketime`. Without them it prints that it is skipped and exits with status 0.
+//! The program needs Linux, root, `ip`, `nft` and `faketime`. Without them it prints that it is skipped, and fails only if the variable
+//! `CI` is set.
 
 #[cfg(target_os = "linux")]
 mod comparison;
@@ -73,7 +74,7 @@ async fn run(args: &[String]) -> BoxResult<bool> {
     };
     if let Err(reason) = namespace_network::check_support() {
         output::write_line(format_args!("skipped: {reason}\nsummary: skipped=1"))?;
-        return Ok(true);
+        return Ok(std::env::var_os("CI").is_none());
     }
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let network = namespace_network::NamespaceNetwork::new()?;

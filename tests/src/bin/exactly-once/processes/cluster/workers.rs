@@ -9,7 +9,7 @@ use std::{
 use fastrand::Rng;
 use rpcnet_cluster::{ClusterMembership, LoadBalancing, WorkerRegistry};
 use rpcnet_tests::process::{ChildProcess, Signal};
-use tokio::{process::Command, time::sleep};
+use tokio::time::sleep;
 
 use super::super::{
     log::LogWriter,
@@ -41,7 +41,11 @@ pub(super) struct ClusterWorkers {
 
 impl ClusterWorkers {
     pub(super) async fn start(store_kind: StoreKind, folder: &Path) -> Result<Self, String> {
-        let redis = if store_kind == StoreKind::Redis { Some(start_redis(folder).await?) } else { None };
+        let redis = if store_kind == StoreKind::Redis {
+            Some(ChildProcess::spawn_redis(folder).await?)
+        } else {
+            None
+        };
         let first = join_as_client(None).await?;
         let second = join_as_client(Some(first.local_addr().to_string())).await?;
         let client_nodes = [first, second];
@@ -136,10 +140,4 @@ impl ClusterWorkers {
 async fn join_as_client(seed_node: Option<String>) -> Result<ClusterMembership, String> {
     let node = ClusterMembership::builder().bind_addr("127.0.0.1:0").seeds(seed_node).label("client");
     node.join().await.map_err(|error| error.to_string())
-}
-
-async fn start_redis(folder: &Path) -> Result<ChildProcess, String> {
-    let mut command = Command::new("redis-server");
-    command.args(["--port", "0", "--save", "", "--unixsocket"]).arg(folder.join("redis"));
-    ChildProcess::spawn(command, "ready to accept connections").await
 }

@@ -1,0 +1,31 @@
+//! Rolls a cluster from each release in `tests/releases/releases.txt` to the current code and back, under load:
+//! `cargo run --release -p rpcnet-tests --bin releases`. Needs Linux, `redis-server` and the git history.
+//!
+//! The cluster has mutual TLS, gossip keys, state files and records in Redis. The program fails if a call fails, returns a wrong
+//! value, runs twice or falls back to JSON, or if the nodes do not agree on one leader after a step.
+
+#[cfg(target_os = "linux")]
+mod build;
+#[cfg(target_os = "linux")]
+mod deployment;
+#[cfg(target_os = "linux")]
+mod node;
+
+#[cfg(target_os = "linux")]
+fn main() -> rpcnet::Result<()> {
+    match std::env::args().nth(1).as_deref() {
+        Some(node::NODE_ARG) => return node::main(),
+        Some(other) => return Err(format!("unknown argument `{other}`; this program takes none").into()),
+        None => {}
+    }
+
+    for release in include_str!("../../../releases/releases.txt").split_whitespace() {
+        deployment::roll_forward_and_back(release, &build::build_node(release)?)?;
+    }
+    Ok(())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn main() -> rpcnet::Result<()> {
+    Err("this program only runs on Linux".into())
+}
