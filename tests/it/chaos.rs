@@ -245,7 +245,8 @@ async fn read_items(mut stream: Streaming<u64>, call: u64) -> Result<u64, CallEr
 
 #[test]
 fn cancelled_calls_and_failing_workers_violate_no_guarantee_and_leak_nothing() {
-    for_each_seed(0..4, |seed| async move {
+    let seeds = if std::env::var_os("RPCNET_LONG_TESTS").is_some() { 20 } else { 2 };
+    for_each_seed(0..seeds, |seed| async move {
         let mut chaos = ChaosCluster::start(seed).await;
         let client = ResilientClient::new(chaos.gateway.registry()).select("role=worker").unwrap();
         let (mut calls, mut results) = (JoinSet::new(), Vec::new());

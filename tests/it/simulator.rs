@@ -27,7 +27,7 @@ fn two_runs_of_a_seed_have_the_same_trace() {
     }
 }
 
-/// The long scenarios only run in release builds.
+/// `.ci/run` runs the long scenarios, in an optimized build.
 #[test]
 fn no_scenario_violates_an_invariant() {
     let long = ["quiet", "loss5-24h", "loss10", "loss25", "slow-members", "starved-members"];

@@ -1,38 +1,34 @@
 //! The example code of the book, as tests. The book shows the sections between the `ANCHOR` comments.
 
-#[cfg(test)]
+#![cfg(test)]
+
 mod alternatives;
-#[cfg(test)]
 mod attributes;
-#[cfg(test)]
+mod balancing;
 mod bind;
-#[cfg(test)]
+mod broadcast;
 mod changing;
-#[cfg(test)]
 mod context;
-#[cfg(test)]
+mod discovery;
+pub mod expansion;
 mod failure;
-#[cfg(test)]
 mod generated;
-#[cfg(test)]
+mod keys;
+mod limits;
 mod methods;
-#[cfg(test)]
 mod middleware;
-#[cfg(test)]
 mod migration;
-#[cfg(test)]
 mod not_executed;
-#[cfg(test)]
 mod performance;
-#[cfg(test)]
+mod quic;
+mod readme;
 mod recipes;
-#[cfg(test)]
 mod return_types;
-#[cfg(test)]
+mod shown;
 mod streams;
-#[cfg(test)]
+mod testing;
+mod tls;
+mod transports;
 mod tuning;
-#[cfg(test)]
 mod unit_test;
-#[cfg(test)]
 mod versions;

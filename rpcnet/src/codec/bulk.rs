@@ -89,7 +89,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lists_have_the_bytes_of_bincode_and_truncated_ones_are_rejected(lists: Lists, cut: prop::sample::Index) {
+        fn lists_have_the_bytes_of_bincode_and_truncated_ones_are_rejected(
+            // By default, a nested list has up to 10 000 numbers, which are slow to generate.
+            lists in (any::<Vec<u8>>(), any::<Option<Vec<f32>>>(), prop::collection::vec(any::<Vec<f64>>(), 0..4), any::<u8>()),
+            cut in any::<prop::sample::Index>(),
+        ) {
             let bytes = Codec::Bincode.encode(&lists).unwrap();
             assert_eq!(bytes, ::bincode::serde::encode_to_vec(&lists, ::bincode::config::standard()).unwrap());
             assert_eq!(Codec::Bincode.decode::<Lists>(&bytes).unwrap(), lists);

@@ -126,6 +126,8 @@ impl Listener for TcpSocketListener {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
 
     #[tokio::test]
@@ -134,7 +136,8 @@ mod tests {
             let any_port = ip.parse().expect("the address is valid");
             let socket = new_socket(any_port).expect("the system has sockets");
             if let Err(error) = socket.bind(any_port) {
-                println!("skipped: cannot bind {ip}: {error}");
+                // The test harness would hide the output of `eprintln!`.
+                writeln!(io::stderr(), "skipped: cannot bind {ip}: {error}").unwrap();
                 continue;
             }
             let addr = socket.local_addr().expect("the socket is bound");

@@ -98,9 +98,9 @@ async fn does_not_retry_an_upload_that_has_started() {
 #[tokio::test(start_paused = true)]
 async fn counts_a_stream_as_in_flight_until_it_is_dropped() {
     let pair = WorkerPair::new().await;
-    let mut hours = pair.client.hours().await.unwrap();
-    assert_eq!(hours.next().await.unwrap().unwrap(), 1);
+    let mut ticks = pair.client.ticks().await.unwrap();
+    assert_eq!(ticks.next().await.unwrap().unwrap(), 1);
     assert_eq!(pair.in_flight_calls(), 1);
-    drop(hours);
+    drop(ticks);
     assert_eq!(pair.in_flight_calls(), 0);
 }

@@ -18,14 +18,17 @@ use tokio::sync::Notify;
 
 use crate::test_server::TestServer;
 
+/// The time between the items of `Kinds::ticks`: far longer than the default deadline and the timeouts of a connection.
+const TICK: Duration = Duration::from_secs(300);
+
 /// The service under test.
 #[rpc_trait]
 pub(crate) trait Kinds {
     /// Counts up to a number.
     async fn count(&self, to: u32) -> rpcnet::Result<Streaming<u32>>;
 
-    /// Streams 1, 2, 3 and so on, one number per hour.
-    async fn hours(&self) -> rpcnet::Result<Streaming<u32>>;
+    /// Streams 1, 2, 3 and so on, one number per [`TICK`].
+    async fn ticks(&self) -> rpcnet::Result<Streaming<u32>>;
 
     /// Returns the sum of `from` and the streamed numbers.
     async fn sum(&self, from: u32, numbers: Streaming<u32>) -> rpcnet::Result<u32>;
@@ -131,17 +134,17 @@ impl Kinds for KindsHandler {
         })))
     }
 
-    async fn hours(&self) -> rpcnet::Result<Streaming<u32>> {
+    async fn ticks(&self) -> rpcnet::Result<Streaming<u32>> {
         let (sender, stream) = Streaming::channel(1);
         let ended = FinishGuard(self.clone());
         tokio::spawn(async move {
             let _ended = ended;
-            for hour in 1.. {
+            for tick in 1.. {
                 tokio::select! {
-                    () = tokio::time::sleep(Duration::from_secs(3600)) => {}
+                    () = tokio::time::sleep(TICK) => {}
                     () = sender.closed() => return,
                 }
-                if sender.send(hour).await.is_err() {
+                if sender.send(tick).await.is_err() {
                     return;
                 }
             }

@@ -6,7 +6,7 @@ use rpcnet::{CallError, CallInvoker, CallOptions, Code, Executed, Reason, prelud
 use tokio::time::Instant;
 
 use super::{
-    KindsClient, KindsHandler, KindsServer, TransportFixture, memory_network_fixture, stream_channel,
+    KindsClient, KindsHandler, KindsServer, TICK, TransportFixture, memory_network_fixture, stream_channel,
     test_over_all_transports,
 };
 use crate::test_server::{TestServer, wait_for_delivery};
@@ -109,9 +109,9 @@ async fn ends_a_stream_with_an_error_when_the_handler_panics(
 async fn stops_the_writer_when_the_client_drops_the_stream(
     TransportFixture { client, handler, .. }: TransportFixture<impl CallInvoker>,
 ) {
-    let mut hours = client.hours().await.unwrap();
-    assert_eq!(hours.next().await.unwrap().unwrap(), 1);
-    drop(hours);
+    let mut ticks = client.ticks().await.unwrap();
+    assert_eq!(ticks.next().await.unwrap().unwrap(), 1);
+    drop(ticks);
     wait_for_delivery().await;
     assert_eq!(handler.finished_calls(), 1);
 }
@@ -199,24 +199,24 @@ async fn completes_open_streams_during_shutdown() {
 async fn applies_no_default_deadline_to_streams(
     TransportFixture { client, .. }: TransportFixture<impl CallInvoker>,
 ) {
-    let mut hours = client.hours().await.unwrap();
-    for hour in 1..=2 {
-        assert_eq!(hours.next().await.unwrap().unwrap(), hour);
+    let mut ticks = client.ticks().await.unwrap();
+    for tick in 1..=2 {
+        assert_eq!(ticks.next().await.unwrap().unwrap(), tick);
     }
 }
 
 async fn ends_a_stream_at_its_deadline(
     TransportFixture { client, handler, .. }: TransportFixture<impl CallInvoker>,
 ) {
-    let client = client.with(CallOptions::new().timeout(Duration::from_secs(3 * 3600 + 1)));
+    let client = client.with(CallOptions::new().timeout(3 * TICK + Duration::from_secs(1)));
     let start = Instant::now();
-    let (items, error) = collect_stream(client.hours().await.unwrap()).await;
+    let (items, error) = collect_stream(client.ticks().await.unwrap()).await;
     let status = error.expect("the stream ended without an error");
     assert_eq!(
         (items, status.reason(), status.executed()),
         (vec![1, 2, 3], Reason::DeadlineExceeded, Executed::Yes)
     );
-    assert_eq!(start.elapsed().as_secs(), 3 * 3600 + 1);
+    assert_eq!(start.elapsed().as_secs(), 3 * TICK.as_secs() + 1);
     wait_for_delivery().await;
     assert_eq!(handler.finished_calls(), 1);
 }

@@ -45,8 +45,8 @@ impl Shapes for Square {
     }
 }
 
-#[tokio::main]
-async fn main() {
+#[tokio::test]
+async fn conditions_apply_to_the_generated_code() {
     let service = ShapesServer::new(Square);
     let names: Vec<_> = service.descriptor().methods.iter().map(|method| method.name).collect();
     assert_eq!(names, ["area", "size"]);

@@ -28,7 +28,11 @@ pub trait Compute {
     async fn identify(&self, first: u8, ctx: Context, last: u8) -> rpcnet::Result<(u8, bool, u8)>;
 
     /// With a context and a request id.
-    async fn request_id_matches(&self, ctx: rpcnet::Context, request_id: rpcnet::prelude::Uuid) -> ComputeResult<bool>;
+    async fn request_id_matches(
+        &self,
+        ctx: rpcnet::Context,
+        request_id: rpcnet::prelude::Uuid,
+    ) -> ComputeResult<bool>;
 
     /// Returns a future instead of being `async`.
     fn returns_future(&self, number: i64) -> impl Future<Output = ComputeResult<i64>> + Send;
@@ -87,8 +91,8 @@ impl Compute for Calculator {
     }
 }
 
-#[tokio::main]
-async fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
+#[tokio::test]
+async fn calls_every_kind_of_method() -> std::result::Result<(), Box<dyn std::error::Error>> {
     let service = ComputeServer::from_arc(std::sync::Arc::new(Calculator));
     assert_eq!(format!("{service:?}"), "ComputeServer { .. }");
     assert_eq!(service.descriptor().docs, "Calculates numbers.");

@@ -41,5 +41,3 @@ fn calls_of_a_generic_implementation<T: 'static, S: Compute<T>>(service: &S, ite
     drop(is_send(service.not_sync(Cell::new(1))));
     drop(item);
 }
-
-fn main() {}

@@ -53,8 +53,8 @@ impl Fixed<i8, 3> for Memory {
     }
 }
 
-#[tokio::main]
-async fn main() {
+#[tokio::test]
+async fn calls_generic_services() {
     let server = Server::builder()
         .service(StoreServer::new(Memory::default()))
         .service(FixedServer::new(Memory::default()))

@@ -74,7 +74,15 @@ mod service {
             client: u8,
         ) -> NamesResult<u8>;
 
-        async fn more(&self, options: u8, f: u8, channel: u8, address: u8, r#type: u8, r#async: u8) -> NamesResult<u8>;
+        async fn more(
+            &self,
+            options: u8,
+            f: u8,
+            channel: u8,
+            address: u8,
+            r#type: u8,
+            r#async: u8,
+        ) -> NamesResult<u8>;
 
         async fn keyed(&self, call: u8, request_id: Uuid, _context: u8) -> NamesResult<u8>;
 
@@ -92,7 +100,7 @@ mod service {
     }
 }
 
-use service::{NamesResult, Names, NamesClient, NamesServer};
+use service::{Names, NamesClient, NamesResult, NamesServer};
 
 struct Echo;
 
@@ -113,7 +121,15 @@ impl Names for Echo {
         Ok(request + self_ + ctx_ + ctx + context + stub + service + routes + call + client)
     }
 
-    async fn more(&self, options: u8, f: u8, channel: u8, address: u8, r#type: u8, r#async: u8) -> NamesResult<u8> {
+    async fn more(
+        &self,
+        options: u8,
+        f: u8,
+        channel: u8,
+        address: u8,
+        r#type: u8,
+        r#async: u8,
+    ) -> NamesResult<u8> {
         Ok(options + f + channel + address + r#type + r#async)
     }
 
@@ -153,8 +169,8 @@ impl Names for Echo {
     }
 }
 
-#[tokio::main]
-async fn main() {
+#[tokio::test]
+async fn names_of_the_user_do_not_affect_the_generated_code() {
     let server = Server::builder().service(NamesServer::new(Echo)).bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr();
     tokio::spawn(server.serve());

@@ -9,12 +9,42 @@ use rpcnet::prelude::*;
 trait Many {
     async fn sixteen(
         &self,
-        a: u8, b: u8, c: u8, d: u8, e: u8, f: u8, g: u8, h: u8, i: u8, j: u8, k: u8, l: u8, m: u8, n: u8, o: u8, p: String,
+        a: u8,
+        b: u8,
+        c: u8,
+        d: u8,
+        e: u8,
+        f: u8,
+        g: u8,
+        h: u8,
+        i: u8,
+        j: u8,
+        k: u8,
+        l: u8,
+        m: u8,
+        n: u8,
+        o: u8,
+        p: String,
     ) -> rpcnet::Result<String>;
 
     async fn seventeen(
         &self,
-        a: u8, b: u8, c: u8, d: u8, e: u8, f: u8, g: u8, h: u8, i: u8, j: u8, k: u8, l: u8, m: u8, n: u8, o: u8, p: u8,
+        a: u8,
+        b: u8,
+        c: u8,
+        d: u8,
+        e: u8,
+        f: u8,
+        g: u8,
+        h: u8,
+        i: u8,
+        j: u8,
+        k: u8,
+        l: u8,
+        m: u8,
+        n: u8,
+        o: u8,
+        p: u8,
         q: String,
     ) -> rpcnet::Result<String>;
 }
@@ -39,8 +69,8 @@ impl Many for LastArgument {
     }
 }
 
-#[tokio::main]
-async fn main() {
+#[tokio::test]
+async fn passes_many_arguments() {
     let server = Server::builder().service(ManyServer::new(LastArgument)).bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr();
     tokio::spawn(server.serve());

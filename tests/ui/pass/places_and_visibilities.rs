@@ -8,10 +8,10 @@ pub mod vendored {
 }
 
 mod inner {
-    use crate::vendored::rpcnet::{self as transport, rpc_trait};
+    use crate::pass::places_and_visibilities::vendored::rpcnet::{self as transport, rpc_trait};
 
     /// Visible in this crate.
-    #[rpc_trait(crate = crate::vendored::rpcnet)]
+    #[rpc_trait(crate = crate::pass::places_and_visibilities::vendored::rpcnet)]
     pub(crate) trait Restricted {
         /// Returns a number.
         async fn number(&self) -> transport::Result<u8>;
@@ -20,7 +20,7 @@ mod inner {
     pub(super) mod deeper {
         /// Visible in the parent module.
         #[rpcnet::rpc_trait]
-        pub(in crate::inner) trait Scoped {
+        pub(in crate::pass::places_and_visibilities::inner) trait Scoped {
             async fn number(&self, number: super::Number) -> rpcnet::Result<super::Number>;
         }
     }
@@ -48,7 +48,7 @@ macro_rules! declare {
 
 declare! {
     /// Declared by a macro.
-    pub Declared in crate::vendored::rpcnet {
+    pub Declared in crate::pass::places_and_visibilities::vendored::rpcnet {
         shout(text: String) -> Result<String, Vec<u8>>;
         count(text: Vec<String>) -> rpcnet::Result<usize>;
     }
@@ -68,7 +68,8 @@ impl inner::Restricted for Implementation {
     }
 }
 
-fn main() {
+#[test]
+fn declares_services_in_any_place() {
     use rpcnet::Service as _;
 
     #[derive(serde::Serialize, serde::Deserialize)]

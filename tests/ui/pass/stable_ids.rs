@@ -70,7 +70,8 @@ fn ids(service: &impl Service) -> Vec<(&'static str, String)> {
     methods.map(|method| (method.path, method.id.to_string())).collect()
 }
 
-fn main() {
+#[test]
+fn method_ids_are_stable() {
     let expected = |path: &'static str, id: &str| (path, id.to_owned());
     assert_eq!(
         ids(&original::OrderedServer::new(Implementation)),
@@ -81,10 +82,10 @@ fn main() {
         ]
     );
     let changed = ids(&changed::OrderedServer::new(Implementation));
-    assert_eq!(changed[1..], [
-        expected("Ordered/third", "83508044518c04cc"),
-        expected("Ordered/second", "5a7d904369b01863"),
-    ]);
+    assert_eq!(
+        changed[1..],
+        [expected("Ordered/third", "83508044518c04cc"), expected("Ordered/second", "5a7d904369b01863"),]
+    );
 
     let billing = BillingServer::new(Implementation);
     assert_eq!(ids(&billing), [expected("billing.v2/charge", "7e6faee97b45127b")]);

@@ -78,8 +78,8 @@ fn futures_are_send<C: rpcnet::CallInvoker>(client: &FeedClient<std::cell::Cell<
     drop(is_send(client.hash(Bytes::new())));
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() {
+#[tokio::test]
+async fn calls_methods_with_streams_and_attributes() {
     let feed = FeedClient::in_process(Memory);
     let mut watched = feed.watch("ab".into()).await.unwrap();
     assert_eq!(watched.next().await.unwrap().unwrap(), b'a');
