@@ -1,6 +1,10 @@
-# Runs all checks of the CI. Changes no files.
-verify:
-    bash .ci/run
+# Runs all checks of the CI, or some stages, for example `just verify lints book`. Changes no files.
+verify *stages:
+    bash .ci/run {{stages}}
+
+# Runs the checks that are too long for each commit: network namespaces, 20 000 seeds, benchmarks. Needs root and an idle machine.
+verify-long:
+    bash .ci/run long
 
 # Formats the code and applies the automatic fixes of clippy.
 fix:
@@ -18,7 +22,7 @@ operations *files:
 
 # Updates the expected compiler messages, the snapshots of generated code, and the copies of code in Markdown. Review the diff.
 bless:
-    TRYBUILD=overwrite cargo test --package rpcnet-tests --test ui
+    TRYBUILD=overwrite cargo test --package rpcnet-ui-tests
     BLESS=1 cargo test --package rpcnet-macros
     BLESS=1 cargo test --package rpcnet-guide --lib changing
     BLESS=1 cargo test --package rpcnet-tests --test tidy includes
@@ -29,8 +33,7 @@ book:
 
 # Follows the tutorial of the book in an empty folder, with the packaged crates. Takes about 3 minutes of CPU time.
 tutorial:
-    cargo package --workspace --no-verify --allow-dirty --quiet
-    .ci/tutorial
+    bash .ci/run tutorial
 
 # Runs the micro-benchmarks whose names contain one of the arguments, for example `just micro pick`. Without arguments, runs all.
 micro *parts:
