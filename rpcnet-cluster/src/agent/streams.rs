@@ -91,3 +91,13 @@ fn limits() -> Limits {
     limits.buffered_bytes_max = 4 * STREAM_BYTES_MAX;
     limits
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::test_support::fixture::Fixture;
+
+    #[test]
+    fn the_name_of_the_gossip_method_is_fixed() {
+        Fixture("92f950c/gossip.txt").assert_value("request.method", super::METHOD);
+    }
+}

@@ -107,7 +107,7 @@ mod tests {
         for loopback in ["127.0.0.1:0", "[::1]:0"] {
             let addr: SocketAddr = loopback.parse().unwrap();
             let Ok(closed) = UdpSocket::bind(addr).await else {
-                println!("skipped: cannot bind {addr}");
+                crate::test_support::environment::skip(&format!("cannot bind {addr}"));
                 continue;
             };
             let closed_addr = closed.local_addr().unwrap();

@@ -8,6 +8,7 @@ mod duplicate_id;
 mod evidence;
 mod exclusion;
 mod few_nodes;
+mod formats;
 mod hostile_input;
 mod leader;
 mod leave;

@@ -183,6 +183,6 @@ fn encode_snapshot(nodes: &BTreeMap<NodeId, ObservedNode>, version: u64) -> Arc<
     }
 }
 
-fn encode_update(update: &FeedUpdate) -> Bytes {
+pub(super) fn encode_update(update: &FeedUpdate) -> Bytes {
     Codec::Bincode.encode(update).expect("strings, numbers and addresses can always be encoded")
 }

@@ -10,6 +10,8 @@ mod builder;
 mod client;
 mod delta_applier;
 mod feed;
+#[cfg(test)]
+mod format_tests;
 mod protocol;
 mod service;
 #[cfg(all(test, feature = "testkit"))]

@@ -192,3 +192,17 @@ impl fmt::Debug for StaticSource {
         f.debug_struct("StaticSource").field("seeds", &self.seeds).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::fixture::Fixture;
+
+    #[test]
+    fn the_ids_of_static_workers_are_fixed() {
+        for addr in ["10.1.2.3:7001", "[2001:db8::4]:7001"] {
+            let id = node_id(addr.parse().unwrap());
+            Fixture("92f950c/registry.txt").assert_bytes(&format!("static_worker.{addr}"), &id.to_bytes());
+        }
+    }
+}
