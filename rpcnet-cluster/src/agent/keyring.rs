@@ -11,6 +11,9 @@ use zeroize::Zeroizing;
 
 use super::seal::{Key, KeyError, KeyId, KeySet};
 
+/// The newest version of the format of key lists that this release reads.
+const FORMAT_VERSION: u32 = 1;
+
 /// The keys that encrypt a cluster's gossip, at most eight.
 ///
 /// The node encrypts outgoing gossip with the *primary* key, and decrypts incoming gossip with any of the keys. A process
@@ -50,7 +53,7 @@ impl Keyring {
     /// primary key.
     ///
     /// Empty lines and comments after `#` are ignored. Only the user of the node should be able to read the file; this is not
-    /// checked.
+    /// checked. A line `version N` before the keys sets the version of the format. The default is 1, and later ones are rejected.
     ///
     /// # Errors
     ///
@@ -129,6 +132,13 @@ impl FromStr for Keyring {
             if key.is_empty() {
                 continue;
             }
+            if let Some(version) = key.strip_prefix("version ").and_then(|version| version.parse().ok()) {
+                if version > FORMAT_VERSION {
+                    return Err(KeyError::NewerVersion { version, supported: FORMAT_VERSION });
+                }
+                continue;
+            }
+
             let key: Key = key.parse().map_err(|_| KeyError::InvalidLine { line: index + 1 })?;
             match &mut key_set {
                 Some(key_set) => key_set.add(key)?,
@@ -155,6 +165,7 @@ impl fmt::Debug for Keyring {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_support::fixture::{Fixture, RELEASES, fixture_path};
 
     const HEX: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F";
     const BASE64: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
@@ -223,5 +234,23 @@ mod tests {
         assert!(matches!(keyring.add(key(9)), Err(KeyError::Full)));
         keyring.add(key(8)).expect("the keyring already contains the key");
         assert_eq!((keyring.primary(), keyring.keys().len()), (second, 8));
+    }
+
+    #[test]
+    fn reads_the_key_files_of_all_releases() {
+        for release in RELEASES {
+            let keyring = Keyring::from_file(fixture_path(release).join("gossip.keys")).unwrap();
+            Fixture(&format!("{release}/keys.txt")).assert_value("key_ids", keyring.keys());
+        }
+    }
+
+    #[test]
+    fn rejects_a_key_list_of_a_newer_version() {
+        for keys in [HEX, "another syntax"] {
+            let error =
+                format!("# keys\nversion 2 # new\n{keys}").parse::<Keyring>().unwrap_err().to_string();
+            assert!(error.contains("format version 2"), "{error}");
+        }
+        assert_eq!(format!("version 1\n{HEX}").parse::<Keyring>().unwrap().keys().len(), 1);
     }
 }

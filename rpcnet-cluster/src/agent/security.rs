@@ -21,6 +21,9 @@ use super::{keyring::Keyring, seal::KeyError};
 /// The interval at which the key file is checked for changes. TLS checks its own files at the same interval.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The newest version of the format of the configuration file that this release reads.
+const FORMAT_VERSION: u32 = 1;
+
 /// The security configuration of a cluster: mutual TLS for calls between processes, and a keyring for gossip.
 ///
 /// It is usually loaded from a file:
@@ -40,7 +43,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// **Give clients identities that `servers` does not match.** Otherwise each of them could act as a worker.
 ///
 /// Paths are relative to the file. Certificates and keys are reloaded when their files change. The configuration file
-/// itself is read only once.
+/// itself is read only once. `version = N` before the sections sets the version of its format. The default is 1, and later ones
+/// are rejected.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -105,13 +109,51 @@ pub enum SecurityError {
     /// The gossip keys cannot be used.
     #[error(transparent)]
     Keys(#[from] KeyError),
+    /// The configuration file is in the format of a later release of RpcNet.
+    #[error(
+        "{} has format version {version}, but this release of RpcNet reads up to version {FORMAT_VERSION}; upgrade RpcNet, or \
+         write the file in the older format",
+        path.display()
+    )]
+    #[non_exhaustive]
+    NewerVersion {
+        /// The path of the configuration file.
+        path: PathBuf,
+        /// The version of the file.
+        version: u32,
+    },
+}
+
+/// The part of the file that all versions of the format have.
+#[derive(Deserialize)]
+struct FileVersion {
+    version: Option<u32>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SecurityFile {
+    #[serde(rename = "version")]
+    _version: Option<u32>,
     tls: TlsSection,
     gossip: GossipSection,
+}
+
+impl SecurityFile {
+    fn parse(path: &Path, text: &str) -> Result<Self, SecurityError> {
+        let syntax = |error: toml::de::Error| SecurityError::Syntax {
+            path: path.to_owned(),
+            cause: error.to_string(),
+        };
+
+        // The version is checked first, because a newer file can have other settings.
+        let FileVersion { version } = toml::from_str(text).map_err(syntax)?;
+        if let Some(version) = version.filter(|&version| version > FORMAT_VERSION) {
+            return Err(SecurityError::NewerVersion { path: path.to_owned(), version });
+        }
+
+        toml::from_str(text).map_err(syntax)
+    }
 }
 
 #[derive(Deserialize)]
@@ -140,11 +182,7 @@ impl Security {
         let path = path.as_ref();
         let read = |cause| SecurityError::Read { path: path.to_owned(), cause };
         let text = std::fs::read_to_string(path).map_err(read)?;
-        let syntax = |error: toml::de::Error| SecurityError::Syntax {
-            path: path.to_owned(),
-            cause: error.to_string(),
-        };
-        let file: SecurityFile = toml::from_str(&text).map_err(syntax)?;
+        let file = SecurityFile::parse(path, &text)?;
         let resolve = |relative: &Path| path.parent().unwrap_or(Path::new("")).join(relative);
         let mut tls = Tls::builder()
             .certificate(resolve(&file.tls.certificate), resolve(&file.tls.key))
@@ -251,5 +289,42 @@ async fn reload_keys_periodically(security: Weak<Inner>) {
         let Some(security) = security.upgrade() else { return };
         // Reading a file on a network volume can block for a long time.
         let _ = tokio::task::spawn_blocking(move || security.reload_and_log_keys()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::test_support::fixture::{RELEASES, fixture_path};
+    use crate::test_support::temp_dir::TempDir;
+
+    #[test]
+    fn reads_the_security_files_of_all_releases() {
+        for release in RELEASES {
+            let path = fixture_path(release).join("security.toml");
+            let text = fs::read_to_string(&path).unwrap();
+
+            for text in [format!("version = 1\n{text}"), text] {
+                let SecurityFile { tls, gossip, .. } = SecurityFile::parse(&path, &text).unwrap();
+                let paths = ["tls.crt", "tls.key", "ca.crt", "gossip.keys"].map(PathBuf::from);
+                assert_eq!([tls.certificate, tls.key, tls.roots, gossip.keys], paths);
+                assert_eq!(tls.servers, ["spiffe://prod/workers/*"]);
+            }
+        }
+    }
+
+    #[test]
+    fn rejects_a_security_file_of_a_newer_version() {
+        let dir = TempDir::new();
+        let path = dir.0.join("security.toml");
+        let valid = fs::read_to_string(fixture_path("92f950c/security.toml")).unwrap();
+
+        for settings in [valid.as_str(), "[vault]\nrole = 'orders'"] {
+            fs::write(&path, format!("version = 2\n{settings}")).unwrap();
+            let error = Security::from_file(&path).unwrap_err().to_string();
+            assert!(error.contains("security.toml") && error.contains("format version 2"), "{error}");
+        }
     }
 }

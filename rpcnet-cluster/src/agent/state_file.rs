@@ -1,7 +1,7 @@
 //! The file in which a node stores its id and its generation across restarts.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::SystemTime;
@@ -14,8 +14,16 @@ use crate::membership::{CLOCK_GENERATION_MAX, Generation, NodeId};
 /// The first line of each state file. It identifies the format.
 const FILE_HEADER: &str = "rpcnet node";
 
-/// The maximum size of a state file. A larger file is not a state file and is not read.
-const FILE_BYTES_MAX: u64 = 256;
+/// The newest version of the format that this release reads. A later version has the line `version N` after the header.
+///
+/// Version 1 is written without this line, because earlier releases reject it and must read the file after a rollback.
+const FORMAT_VERSION: u32 = 1;
+
+/// The maximum size of a state file. Only the start of a larger file is read, to find its version.
+const FILE_BYTES_MAX: usize = 256;
+
+/// The maximum length of a chain of symbolic links, as on Linux.
+const LINKS_MAX: usize = 40;
 
 /// The reason why a state file cannot be used. The file is not changed.
 ///
@@ -42,6 +50,16 @@ pub enum StateFileError {
     /// The file contains another id than the one set by [`node_id`](super::ClusterMembershipBuilder::node_id).
     #[error("the file belongs to node {0}; use a separate state file for each node")]
     NodeIdMismatch(NodeId),
+    /// A later release of RpcNet wrote the file in a format that this one cannot read.
+    #[error(
+        "the file has format version {version}, but this release of RpcNet reads up to version {FORMAT_VERSION}; upgrade \
+         RpcNet, or configure another path to start as a new node"
+    )]
+    #[non_exhaustive]
+    NewerVersion {
+        /// The version of the file.
+        version: u32,
+    },
 }
 
 /// The contents of the file.
@@ -79,10 +97,28 @@ impl PersistedState {
         format!("{FILE_HEADER}\nid {}\ngeneration {}\n", self.id, self.generation.0)
     }
 
-    fn from_text(text: &str) -> Option<Self> {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, StateFileError> {
+        let text = String::from_utf8_lossy(bytes);
         let mut lines = text.lines();
-        let header = lines.next().filter(|line| *line == FILE_HEADER);
-        let id = header.and(lines.next()).and_then(|line| line.strip_prefix("id "));
+        if lines.next() != Some(FILE_HEADER) {
+            return Err(StateFileError::NotAStateFile);
+        }
+
+        let parse_version = |line: &str| line.strip_prefix("version ")?.parse::<u32>().ok();
+        let version = lines.clone().find_map(parse_version).unwrap_or(1);
+        if version > FORMAT_VERSION {
+            return Err(StateFileError::NewerVersion { version });
+        }
+        if bytes.len() > FILE_BYTES_MAX || str::from_utf8(bytes).is_err() {
+            return Err(StateFileError::NotAStateFile);
+        }
+
+        Self::from_fields(lines.filter(|line| parse_version(line).is_none()))
+            .ok_or(StateFileError::NotAStateFile)
+    }
+
+    fn from_fields<'a>(mut lines: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let id = lines.next().and_then(|line| line.strip_prefix("id "));
         let generation = lines.next().and_then(|line| line.strip_prefix("generation "));
         let id = NodeId::new(Uuid::from_str(id?).ok()?);
         // A node needs its id, but not its generation: the other nodes report the last one if it is higher than the clock's.
@@ -111,50 +147,64 @@ impl StateFile {
     /// Reads the state. Returns `None` if the file is missing or empty.
     pub(super) fn read(&self) -> Result<Option<PersistedState>, StateFileError> {
         // A missing directory is a configuration error. Only a missing file means a first start.
-        fs::metadata(self.directory()).map_err(StateFileError::ReadFailed)?;
-        match fs::metadata(&self.path) {
+        fs::metadata(directory_of(&self.path)).map_err(StateFileError::ReadFailed)?;
+        let file = match File::open(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(StateFileError::ReadFailed(error)),
-            Ok(metadata) if metadata.len() > FILE_BYTES_MAX => return Err(StateFileError::NotAStateFile),
-            Ok(_) => {}
-        }
-        let bytes = fs::read(&self.path).map_err(StateFileError::ReadFailed)?;
-        if bytes.is_empty() {
-            return Ok(None);
-        }
-        let state = std::str::from_utf8(&bytes).ok().and_then(PersistedState::from_text);
-        state.map(Some).ok_or(StateFileError::NotAStateFile)
+            result => result.map_err(StateFileError::ReadFailed)?,
+        };
+
+        let mut bytes = Vec::new();
+        file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(StateFileError::ReadFailed)?;
+        if bytes.is_empty() { Ok(None) } else { PersistedState::from_bytes(&bytes).map(Some) }
     }
 
     /// Replaces the file atomically. After a power failure, it contains either the old or the new state.
+    ///
+    /// Fails unless the file is missing, is empty, or contains a state of the same node.
     pub(super) fn write(&self, state: PersistedState) -> io::Result<()> {
-        let temporary = self.temporary_path();
-        let result = self.write_and_rename(&temporary, state);
-        if result.is_err() {
-            // If the temporary file cannot be removed, the next write overwrites it or fails again.
-            let _ = fs::remove_file(&temporary);
+        let path = follow_links(&self.path);
+        // A device such as `/dev/null` reads like an empty file.
+        if fs::symlink_metadata(&path).is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(io::Error::other("the path is not a regular file"));
         }
-        result
+
+        // Another file may have taken the place of the one that the node read at its start.
+        let stored = self.read().map_err(io::Error::other)?;
+        if let Some(other) = stored.filter(|stored| stored.id != state.id) {
+            return Err(io::Error::other(StateFileError::NodeIdMismatch(other.id)));
+        }
+
+        replace_file(&path, state.to_text().as_bytes())
+    }
+}
+
+/// Returns the path that symbolic links lead to. Unlike with [`fs::canonicalize`], it does not have to exist.
+fn follow_links(path: &Path) -> PathBuf {
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = fs::read_link(&path) else { break };
+        path = directory_of(&path).join(target);
+    }
+    path
+}
+
+/// Writes `bytes` to a new file with a random name, and renames it to `path`.
+fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_added_extension(format!("{:08x}.new", getrandom::u32()?));
+    let mut file = File::create_new(&temporary)?;
+
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    if let Err(error) = written.and_then(|()| fs::rename(&temporary, path)) {
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
     }
 
-    fn write_and_rename(&self, temporary: &Path, state: PersistedState) -> io::Result<()> {
-        let mut file = File::create(temporary)?;
-        file.write_all(state.to_text().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(temporary, &self.path)?;
-        // The rename survives a power failure only after the directory is synced. Only Unix can open a directory.
-        if cfg!(unix) { File::open(self.directory())?.sync_all() } else { Ok(()) }
-    }
+    // The rename survives a power failure only after the directory is synced. Only Unix can open a directory.
+    if cfg!(unix) { File::open(directory_of(path))?.sync_all() } else { Ok(()) }
+}
 
-    fn directory(&self) -> &Path {
-        self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-    }
-
-    fn temporary_path(&self) -> PathBuf {
-        let mut name = self.path.file_name().unwrap_or_default().to_owned();
-        name.push(".new");
-        self.path.with_file_name(name)
-    }
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Updates the state file while the node runs.
@@ -210,26 +260,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::test_support::temp_dir::TempDir;
 
-    /// A temporary directory that is removed at the end of the test.
-    struct TempDir(PathBuf);
-
-    impl TempDir {
-        fn new() -> Self {
-            let path = std::env::temp_dir().join(format!("rpcnet-state-{}", Uuid::new_v4()));
-            fs::create_dir(&path).unwrap();
-            Self(path)
-        }
-
-        fn state_file(&self) -> StateFile {
-            StateFile::new(self.0.join("node"))
-        }
-    }
-
-    impl Drop for TempDir {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
+    fn state_file(dir: &TempDir) -> StateFile {
+        StateFile::new(dir.0.join("node"))
     }
 
     fn unix_time(millis: u64) -> SystemTime {
@@ -274,7 +308,7 @@ mod tests {
     #[test]
     fn reads_the_written_state_and_leaves_no_temporary_file() {
         let dir = TempDir::new();
-        let file = dir.state_file();
+        let file = state_file(&dir);
         assert!(file.read().unwrap().is_none());
         for generation in [1, u64::from(u32::MAX), CLOCK_GENERATION_MAX] {
             file.write(state(7, generation)).unwrap();
@@ -289,13 +323,13 @@ mod tests {
         let valid = state(7, 5).to_text();
         let (too_large, without_id) = ("x".repeat(1 << 20), &valid[..FILE_HEADER.len() + 8]);
         for text in ["7", "root:x:0:0", &too_large, without_id, "\0\0\0"] {
-            fs::write(dir.state_file().path(), text).unwrap();
-            let error = dir.state_file().read().unwrap_err();
+            fs::write(state_file(&dir).path(), text).unwrap();
+            let error = state_file(&dir).read().unwrap_err();
             assert!(matches!(error, StateFileError::NotAStateFile), "{error} for {text:.40}");
-            assert_eq!(fs::read_to_string(dir.state_file().path()).unwrap(), *text);
+            assert_eq!(fs::read_to_string(state_file(&dir).path()).unwrap(), *text);
         }
-        fs::write(dir.state_file().path(), "").unwrap();
-        assert!(dir.state_file().read().unwrap().is_none(), "an empty file means a first start");
+        fs::write(state_file(&dir).path(), "").unwrap();
+        assert!(state_file(&dir).read().unwrap().is_none(), "an empty file means a first start");
     }
 
     #[test]
@@ -305,8 +339,8 @@ mod tests {
         for generation in
             ["", "generation", "generation 5x", "generation 18446744073709551615", "generation -1"]
         {
-            fs::write(dir.state_file().path(), valid.replace("generation 5", generation)).unwrap();
-            let previous = dir.state_file().read().unwrap();
+            fs::write(state_file(&dir).path(), valid.replace("generation 5", generation)).unwrap();
+            let previous = state_file(&dir).read().unwrap();
             assert_eq!(previous, Some(state(7, 0)), "{generation}");
             let next = PersistedState::next_start(previous, None, unix_time(9_000)).unwrap();
             assert_eq!(next, state(7, 9_000));
@@ -318,9 +352,9 @@ mod tests {
         let dir = TempDir::new();
         let missing = StateFile::new(dir.0.join("missing").join("node"));
         assert!(matches!(missing.read(), Err(StateFileError::ReadFailed(_))));
-        let file = dir.state_file();
-        file.write(state(7, 5)).unwrap();
-        fs::create_dir(file.temporary_path()).unwrap();
+        // The write fails, because the name of the temporary file is too long.
+        let file = StateFile::new(dir.0.join("n".repeat(255)));
+        fs::write(file.path(), state(7, 5).to_text()).unwrap();
         file.write(state(7, 6)).unwrap_err();
         assert_eq!(file.read().unwrap(), Some(state(7, 5)));
     }
@@ -335,5 +369,56 @@ mod tests {
         assert_eq!(persister.take_due_write(Generation(9)).unwrap().1, state(7, 9));
         persister.handle_write_result(Err(io::ErrorKind::StorageFull.into()));
         assert!(persister.take_due_write(Generation(9)).is_none(), "a failed write is not retried");
+    }
+
+    #[test]
+    fn a_write_keeps_other_files_in_the_directory() {
+        let dir = TempDir::new();
+        let neighbour = dir.0.join("node.new");
+        fs::write(&neighbour, "notes").unwrap();
+
+        state_file(&dir).write(state(7, 5)).unwrap();
+
+        assert_eq!(fs::read_to_string(neighbour).unwrap(), "notes");
+    }
+
+    #[test]
+    fn a_write_keeps_a_file_that_has_replaced_the_state_file() {
+        let dir = TempDir::new();
+        let file = state_file(&dir);
+        file.write(state(7, 5)).unwrap();
+
+        for text in ["notes", "rpcnet node\nversion 2\n", &state(8, 5).to_text()] {
+            fs::write(file.path(), text).unwrap();
+            file.write(state(7, 6)).unwrap_err();
+            assert_eq!(fs::read_to_string(file.path()).unwrap(), text);
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_write_keeps_a_symbolic_link_and_updates_its_target() {
+        let dir = TempDir::new();
+        let file = state_file(&dir);
+        std::os::unix::fs::symlink("target", file.path()).unwrap();
+
+        for generation in [5, 6] {
+            file.write(state(7, generation)).unwrap();
+            assert!(file.path().is_symlink());
+            assert_eq!(fs::read_to_string(dir.0.join("target")).unwrap(), state(7, generation).to_text());
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_write_keeps_a_special_file() {
+        let dir = TempDir::new();
+        let file = state_file(&dir);
+        let _socket = std::os::unix::net::UnixListener::bind(file.path()).unwrap();
+
+        let error = file.write(state(7, 5)).unwrap_err();
+
+        assert!(error.to_string().contains("not a regular file"), "{error}");
+        assert!(file.path().exists() && !file.path().is_file());
     }
 }

@@ -73,4 +73,16 @@ pub enum KeyError {
         /// The system's error, which the message includes.
         cause: io::Error,
     },
+    /// A key list is in the format of a later release of RpcNet.
+    #[error(
+        "the key list has format version {version}, but this release of RpcNet reads up to version {supported}; upgrade \
+         RpcNet, or write the list in the older format"
+    )]
+    #[non_exhaustive]
+    NewerVersion {
+        /// The version of the list.
+        version: u32,
+        /// The newest version that this release reads.
+        supported: u32,
+    },
 }

@@ -6,18 +6,11 @@ use std::path::PathBuf;
 use uuid::Uuid;
 
 use super::*;
+use crate::test_support::fixture::{RELEASES, fixture_path};
+use crate::test_support::temp_dir::TempDir;
 use crate::{Generation, StateFileError};
 
-/// A temporary directory that is removed at the end of the test.
-struct TempDir(PathBuf);
-
 impl TempDir {
-    fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("rpcnet-node-{}", Uuid::new_v4()));
-        fs::create_dir(&path).unwrap();
-        Self(path)
-    }
-
     fn state_file(&self) -> PathBuf {
         self.0.join("node")
     }
@@ -29,12 +22,6 @@ impl TempDir {
 
     fn write_state(&self, id: NodeId, generation: u64) {
         fs::write(self.state_file(), format!("rpcnet node\nid {id}\ngeneration {generation}\n")).unwrap();
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -158,9 +145,52 @@ async fn a_node_starts_even_if_the_state_file_cannot_be_written() {
     let (network, dir) = (MemoryNetwork::new(45), TempDir::new());
     let id = NodeId::new(Uuid::from_u128(7));
     dir.write_state(id, YEAR_2100);
-    // A directory with the name of the temporary file makes the write fail.
-    fs::create_dir(dir.0.join("node.new")).unwrap();
-    let node = node_builder(&network, 1).state_file(dir.state_file()).join().await.unwrap();
+    // The write fails, because the name of the temporary file is too long.
+    let path = dir.0.join("n".repeat(255));
+    fs::rename(dir.state_file(), &path).unwrap();
+    let node = node_builder(&network, 1).state_file(&path).join().await.unwrap();
     assert_eq!(generation_of(&node, id).await, Generation(YEAR_2100 + 1));
+    fs::rename(path, dir.state_file()).unwrap();
     assert_eq!(dir.read_generation(), YEAR_2100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn continues_the_state_files_of_all_releases_in_their_format() {
+    for release in RELEASES {
+        let dir = TempDir::new();
+        let stored = fs::read_to_string(fixture_path(release).join("node.state")).unwrap();
+        let next = stored.replace(&(YEAR_2100 + 1).to_string(), &(YEAR_2100 + 2).to_string());
+
+        for text in [stored.clone(), stored.replace("\nid", "\nversion 1\nid")] {
+            fs::write(dir.state_file(), text).unwrap();
+            let node = start_with(&dir).await.unwrap();
+
+            assert_eq!(node.local_node_id().to_string(), "a0a1a2a3-a4a5-a6a7-a8a9-aaabacadaeaf");
+            assert_eq!(dir.read_generation(), YEAR_2100 + 2);
+            assert_eq!(
+                fs::read_to_string(dir.state_file()).unwrap(),
+                next,
+                "{release} reads it after a rollback"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejects_a_state_file_of_a_newer_version_and_does_not_change_it() {
+    let dir = TempDir::new();
+    let extended = format!("rpcnet node\nid {}\ngeneration 5\nversion 2\n", Uuid::from_u128(7));
+    let large = [b"rpcnet node\nversion 2\n".as_slice(), &[0xff; 4_096]].concat();
+
+    for bytes in [extended.into_bytes(), large] {
+        fs::write(dir.state_file(), &bytes).unwrap();
+        let error = start_with(&dir).await.unwrap_err().to_string();
+
+        assert!(error.contains("format version 2"), "{error}");
+        assert_eq!(fs::read(dir.state_file()).unwrap(), bytes);
+    }
+}
+
+async fn start_with(dir: &TempDir) -> Result<ClusterMembership, JoinError> {
+    node_builder(&MemoryNetwork::new(47), 1).state_file(dir.state_file()).join().await
 }
