@@ -120,6 +120,9 @@ impl ClusterMembershipBuilder {
     ///
     /// One responding seed is enough to join. The node keeps trying the others in the background. The list may contain the
     /// node's own address, so all nodes can use the same list. At most 32 addresses are used.
+    ///
+    /// While a seed responds but cannot be joined, for example because it has another key, the node does not found a new cluster:
+    /// it holds no quorum unless it finds a running one.
     pub fn seeds<S: fmt::Display>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
         self.seeds.extend(seeds.into_iter().map(|seed| seed.to_string()));
         self
@@ -144,8 +147,8 @@ impl ClusterMembershipBuilder {
     ///
     /// The file is replaced atomically and synced to disk when the node starts. A missing or empty file means a first
     /// start. If the generation in it is damaged or out of range, the node takes it from the clock. If the file cannot be
-    /// written, the node logs a warning and continues. If the file has other contents or belongs to another node,
-    /// [`join`](Self::join) returns an error and does not change the file.
+    /// written, the node logs a warning and continues. If the file has other contents, has a newer format or belongs to another
+    /// node, [`join`](Self::join) returns an error and does not change the file. A symbolic link is followed.
     pub fn state_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.state_file = Some(path.into());
         self

@@ -360,7 +360,9 @@ impl Driver {
                 }
             }
             MembershipOutput::SendRequest { id, to, bytes, timeout } => {
-                let request = streams::send_request(self.gossip_transport.clone(), to, bytes, timeout);
+                let is_join = self.membership.is_join_request(id);
+                let request =
+                    streams::send_request(self.gossip_transport.clone(), to, bytes, timeout, is_join);
                 self.tasks.spawn(async move { TaskResult::StreamResponse(id, request.await) });
             }
             MembershipOutput::Event(event) => self.publish_event(event),
@@ -394,15 +396,16 @@ impl Driver {
         }
     }
 
-    /// Logs a warning after 1, 2, 4, 8, … failed attempts, and other failures at debug level.
+    /// Logs a warning after 1, 2, 4, 8, … failed attempts, and other failures at debug level. Incompatible seeds have their own
+    /// schedule, so that a new cause is logged at once.
     fn log_seed_unreachable(
         &self,
-        seed: SocketAddr,
+        seed_addr: SocketAddr,
         failure: StreamFailure,
         attempts: u32,
         retry_in: Duration,
     ) {
-        let seed = self.seeds.display_name(seed);
+        let seed = self.seeds.display_name(seed_addr);
         if let (StreamFailure::IdInUse { addr, confirmed: true }, true) =
             (failure, attempts.is_power_of_two())
         {
@@ -415,6 +418,8 @@ impl Driver {
                 "cannot join: another process uses the id of this node; give each node its own state file or `node_id`, or stop \
                  the other process"
             );
+        } else if failure.is_rejection() && !matches!(failure, StreamFailure::IdInUse { .. }) {
+            self.gossip_transport.rejection_log.record_seed(&seed, seed_addr, failure);
         } else if attempts.is_power_of_two() {
             tracing::warn!(seed, %failure, attempts, ?retry_in, "cannot reach seed; the node keeps running and retries");
         } else {

@@ -23,6 +23,10 @@ impl GossipEncryption {
         Self { context: SealContext::new(cluster_name), keyring }
     }
 
+    pub(super) fn has_keyring(&self) -> bool {
+        self.keyring.is_some()
+    }
+
     /// Encrypts an outgoing datagram. Fails if the system cannot provide random bytes.
     pub(crate) fn seal_datagram(&self, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         let Some(keyring) = &self.keyring else { return Ok(bytes) };

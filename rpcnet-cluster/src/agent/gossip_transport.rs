@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
-use rpcnet::transport::{AcceptedConnection, Address, BoxFuture, BoxStream, Listener, Transport};
+use rpcnet::transport::{AcceptedConnection, Address, BoxFuture, BoxStream, Listener, Peer, Transport};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::gossip_encryption::GossipEncryption;
 use super::keyring::Keyring;
+use super::rejection_log::RejectionLog;
 use super::seal::{FRAME_BYTES_MAX, SecureSession, is_sealed_marker};
 use crate::membership::DecodeError;
 
@@ -27,6 +28,7 @@ pub(super) struct GossipTransport {
     encryption: GossipEncryption,
     inner: Arc<dyn Transport>,
     on_decode_error: DecodeErrorCallback,
+    pub(super) rejection_log: Arc<RejectionLog>,
 }
 
 impl GossipTransport {
@@ -35,7 +37,12 @@ impl GossipTransport {
         inner: Arc<dyn Transport>,
         on_decode_error: DecodeErrorCallback,
     ) -> Self {
-        Self { encryption, inner, on_decode_error }
+        Self { encryption, inner, on_decode_error, rejection_log: Arc::default() }
+    }
+
+    /// Returns the transport below the encryption, or `None` if the node has no keyring.
+    pub(super) fn without_encryption(&self) -> Option<Arc<dyn Transport>> {
+        self.encryption.has_keyring().then(|| Arc::clone(&self.inner))
     }
 
     /// Returns a copy that also calls `callback` for each decode error.
@@ -48,7 +55,7 @@ impl GossipTransport {
             existing(error);
             callback(error);
         });
-        Self { encryption: self.encryption.clone(), inner: Arc::clone(&self.inner), on_decode_error }
+        Self { on_decode_error, ..self.clone() }
     }
 
     fn wrap_stream(&self, stream: BoxStream, session: Option<(SecureSession, Keyring)>) -> BoxStream {
@@ -99,9 +106,15 @@ impl Listener for GossipListener {
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AcceptedConnection>> {
         let AcceptedConnection { stream, peer, identity, .. } = ready!(self.listener.poll_accept(cx))?;
-        let session = self.transport.encryption.responder_session();
+
+        let log = Arc::clone(&self.transport.rejection_log);
+        let addr = if let Peer::Socket(addr) = peer { Some(addr) } else { None };
+        let transport =
+            self.transport.with_decode_error_callback(move |error| log.record_inbound(addr, error));
+
+        let session = transport.encryption.responder_session();
         Poll::Ready(session.map(|session| {
-            AcceptedConnection::new(self.transport.wrap_stream(stream, session), peer).with_identity(identity)
+            AcceptedConnection::new(transport.wrap_stream(stream, session), peer).with_identity(identity)
         }))
     }
 }

@@ -123,8 +123,8 @@ fn check_quorum((quorum, is_valid): (Quorum, bool)) -> Result<(), Status> {
     }
     let Quorum { visible, needed, total, .. } = quorum;
     let message = if total == 0 {
-        "quorum not known yet: this node has started less than 5 s ago, has not reached its seeds, has started in the minority of a \
-         partition, or has left the cluster; retry in a few seconds"
+        "quorum not known yet: this node has started less than 5 s ago, has not reached its seeds, cannot join a seed that \
+         responds (see its log), has started in the minority of a partition, or has left the cluster; retry in a few seconds"
             .to_owned()
     } else if visible < needed {
         format!(

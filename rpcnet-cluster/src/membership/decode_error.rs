@@ -7,7 +7,7 @@ use super::MessageError;
 /// The reason why a message from the network cannot be decoded.
 ///
 /// It helps to find configuration mistakes, such as different keys or cluster names. The sender is not authenticated,
-/// so the protocol bases no decision on it.
+/// so it has one effect only: a starting node does not found a cluster while it cannot decode the responses of a seed.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {
@@ -39,6 +39,16 @@ pub enum DecodeError {
     /// The bytes are not a valid message of the protocol.
     #[error("malformed message")]
     Malformed,
+}
+
+impl DecodeError {
+    /// Returns whether the sender is probably a node with other keys, another cluster name or another version.
+    pub(crate) fn is_configuration_error(self) -> bool {
+        matches!(
+            self,
+            Self::Plaintext | Self::Sealed | Self::UnknownKey | Self::OtherCluster | Self::UnsupportedVersion
+        )
+    }
 }
 
 impl From<MessageError> for DecodeError {

@@ -157,6 +157,7 @@ impl Membership {
             self.notify_subject(now, envelope.from, to);
         }
         if is_current {
+            self.seeds.record_sender(envelope);
             self.record_peer_report(now, envelope);
         }
         let is_restarted = sender_version.0 > known_version.0;

@@ -3,6 +3,10 @@
 //! A seed is only an address, not a member. While a responsive member has this address, nothing is done. Otherwise the
 //! seed is contacted again. This also reconnects a cluster after a partition in which its sides have removed each
 //! other's members.
+//!
+//! A seed that responds but cannot be joined may belong to a cluster that holds the quorum, for example with another key. A
+//! starting node therefore does not found a cluster while it has such a seed. The response is not authenticated, so it has no
+//! effect on a node that belongs to a cluster or has found one.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,7 +14,8 @@ use std::time::{Duration, Instant};
 use tracing::debug;
 
 use super::limits::{
-    SEED_BACKOFF_MAX, SEED_BACKOFF_MIN, SEED_RECHECK_INTERVAL, SEEDS_MAX, STREAM_SYNC_TIMEOUT,
+    SEED_BACKOFF_MAX, SEED_BACKOFF_MIN, SEED_RECHECK_INTERVAL, SEED_REJECTION_TTL, SEEDS_MAX,
+    STREAM_SYNC_TIMEOUT,
 };
 use super::message::{Envelope, PeerRequest, RecordPage};
 use super::record::MemberUpdate;
@@ -24,6 +29,8 @@ use super::{Membership, MembershipOutput, StreamFailure};
 pub(super) struct SeedJoiner {
     seeds: Vec<SeedState>,
     has_joined: bool,
+    /// A message has arrived from an established node on the side with the quorum.
+    has_found_cluster: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +40,24 @@ struct SeedState {
     failed_attempts: u32,
     next_attempt_at: Instant,
     in_flight: bool,
+    /// When the seed last responded without accepting this node. `None` if it has accepted the node or has ended since.
+    rejected_at: Option<Instant>,
+}
+
+impl SeedState {
+    fn record_success(&mut self) {
+        self.failed_attempts = 0;
+        self.rejected_at = None;
+    }
+
+    fn record_failure(&mut self, now: Instant, failure: StreamFailure) {
+        self.failed_attempts = self.failed_attempts.saturating_add(1);
+        self.rejected_at = match failure {
+            StreamFailure::Refused => None,
+            _ if failure.is_rejection() => Some(now),
+            _ => self.rejected_at.filter(|&at| now.saturating_duration_since(at) < SEED_REJECTION_TTL),
+        };
+    }
 }
 
 impl SeedJoiner {
@@ -41,7 +66,13 @@ impl SeedJoiner {
         let mut list: Vec<SeedState> = Vec::new();
         for &addr in addrs {
             if list.len() < SEEDS_MAX && !list.iter().any(|seed| seed.addr == addr) {
-                let new = SeedState { addr, failed_attempts: 0, next_attempt_at: now, in_flight: false };
+                let new = SeedState {
+                    addr,
+                    failed_attempts: 0,
+                    next_attempt_at: now,
+                    in_flight: false,
+                    rejected_at: None,
+                };
                 list.push(self.seeds.iter().copied().find(|seed| seed.addr == addr).unwrap_or(new));
             }
         }
@@ -50,6 +81,11 @@ impl SeedJoiner {
 
     pub(super) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.seeds.iter().map(|seed| seed.addr)
+    }
+
+    /// Records whether the sender of a message belongs to a running cluster.
+    pub(super) fn record_sender(&mut self, sender: &Envelope) {
+        self.has_found_cluster |= sender.is_established && !sender.in_minority;
     }
 
     /// Makes all seeds due now.
@@ -74,6 +110,15 @@ impl Membership {
         !self.seeds.has_joined && others.peek().is_some() && !others.any(|addr| self.is_member_addr(addr))
     }
 
+    /// Returns whether this node must not found a cluster, because a seed responds but cannot be joined.
+    pub(super) fn is_founding_blocked(&self) -> bool {
+        self.is_without_cluster() && self.seeds.seeds.iter().any(|seed| seed.rejected_at.is_some())
+    }
+
+    fn is_without_cluster(&self) -> bool {
+        !self.partition_detector.has_baseline() && !self.seeds.has_found_cluster
+    }
+
     pub(super) fn contact_due_seeds(&mut self, now: Instant) {
         if !matches!(self.phase, LifecyclePhase::Running) {
             return;
@@ -87,7 +132,7 @@ impl Membership {
             seed.in_flight = in_flight;
             seed.next_attempt_at = now + SEED_RECHECK_INTERVAL;
             if is_member {
-                seed.failed_attempts = 0;
+                seed.record_success();
             }
         }
     }
@@ -108,7 +153,7 @@ impl Membership {
     ) {
         if let Some(seed) = self.seeds.find(seed) {
             seed.in_flight = false;
-            seed.failed_attempts = 0;
+            seed.record_success();
             seed.next_attempt_at = now + SEED_RECHECK_INTERVAL;
         }
         if from.from == self.local_id {
@@ -125,6 +170,7 @@ impl Membership {
             records = page.updates.len(),
             "join request accepted"
         );
+        self.seeds.record_sender(from);
         self.notify_if_forgotten(now, from, seed);
         for update in page.updates {
             self.merge_update(now, update, UpdateSource::Stream { rebroadcast: false });
@@ -138,10 +184,18 @@ impl Membership {
 
     pub(super) fn handle_join_failure(&mut self, now: Instant, addr: SocketAddr, failure: StreamFailure) {
         let jitter = 0.5 + 0.5 * self.rng.f64();
+        let is_without_cluster = self.is_without_cluster();
         let Some(seed) = self.seeds.find(addr) else { return };
-        let retry_in = seed_backoff(seed.failed_attempts).mul_f64(jitter);
+
+        let mut backoff = seed_backoff(seed.failed_attempts);
+        seed.record_failure(now, failure);
+        if is_without_cluster && seed.rejected_at.is_some() {
+            // There may be no quorum at all between the end of this seed and the next attempt.
+            backoff = backoff.min(SEED_RECHECK_INTERVAL);
+        }
+
+        let retry_in = backoff.mul_f64(jitter);
         seed.in_flight = false;
-        seed.failed_attempts = seed.failed_attempts.saturating_add(1);
         seed.next_attempt_at = now + retry_in;
         let attempts = seed.failed_attempts;
         debug!(node = ?self.local_id, seed = %addr, %failure, attempts, ?retry_in, "join request failed");

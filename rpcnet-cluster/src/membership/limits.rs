@@ -204,6 +204,9 @@ pub(crate) const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(500);
 pub(crate) const SEED_BACKOFF_MIN: Duration = Duration::from_millis(250);
 /// The maximum of that delay, and so the time in which a seed is found that returns after hours.
 pub(crate) const SEED_BACKOFF_MAX: Duration = Duration::from_secs(15);
+/// A seed that has rejected this node counts as running until it was silent for this time. A pause or an overload of the seed
+/// must not be enough for a second cluster.
+pub(crate) const SEED_REJECTION_TTL: Duration = Duration::from_secs(30);
 /// The interval at which a node checks whether its seeds are still responsive members.
 pub(crate) const SEED_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of random members that a leaving node notifies besides its observers.

@@ -48,7 +48,8 @@ impl Membership {
             root_hash: self.table.root_hash(),
             health: self.local_health.score(),
             view_hash,
-            in_minority,
+            // Nodes that lack the blocking seed in their list must not found a cluster with this node either.
+            in_minority: in_minority || self.is_founding_blocked(),
             degraded: record.status.degraded,
             is_established: self.partition_detector.is_established(),
             exclusion: None,

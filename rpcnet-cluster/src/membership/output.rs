@@ -43,7 +43,7 @@ pub enum MembershipOutput {
         /// The address of the seed.
         seed: SocketAddr,
     },
-    /// A seed did not respond. The node keeps running and retries without a limit.
+    /// A seed did not respond, or cannot be joined. The node keeps running and retries without a limit.
     SeedUnreachable {
         /// The address of the seed.
         seed: SocketAddr,
@@ -76,7 +76,7 @@ pub enum StreamFailure {
     /// gone, so a driver must not report any other failure this way.
     #[error("connection refused")]
     Refused,
-    /// The host is unreachable, the connection broke, or the peer rejected the request.
+    /// The host is unreachable, the connection broke, or the peer is overloaded or shutting down.
     #[error("unreachable")]
     Unreachable,
     /// The peer responded, but this node cannot decode the response, for example because it is encrypted with another
@@ -100,4 +100,29 @@ pub enum StreamFailure {
         "this node announces a loopback address, which other hosts cannot reach; set `bind_addr` or `reachable_at`"
     )]
     LoopbackAddr,
+    /// The peer runs a release of RpcNet with another version of the protocol for connections.
+    #[error("the peer supports protocol versions {} to {}, but this node supports version {ours}", theirs.0, theirs.1)]
+    VersionMismatch {
+        /// The lowest and the highest version that the peer supports.
+        theirs: (u8, u8),
+        /// The version that this node supports.
+        ours: u8,
+    },
+    /// Another service responds at the address, for example an RPC server.
+    #[error("the port responds, but is not a gossip port")]
+    NotGossip,
+}
+
+impl StreamFailure {
+    /// Returns whether a running process has responded, and this node cannot join it.
+    pub(crate) fn is_rejection(self) -> bool {
+        match self {
+            Self::Refused | Self::Unreachable | Self::TimedOut => false,
+            Self::Undecodable(_)
+            | Self::IdInUse { .. }
+            | Self::LoopbackAddr
+            | Self::VersionMismatch { .. }
+            | Self::NotGossip => true,
+        }
+    }
 }

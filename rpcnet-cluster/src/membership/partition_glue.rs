@@ -89,6 +89,10 @@ impl Membership {
         if !self.partition_detector.is_due(now, is_isolated, any_unresponsive) {
             return;
         }
+        let is_founding_blocked = self.is_founding_blocked();
+        if is_founding_blocked {
+            self.partition_detector.forget_crashed_members();
+        }
         let mut detector = std::mem::take(&mut self.partition_detector);
         let (observed, silent, table) = (self.monitored_peers(), self.silent_peers(now), &self.table);
         let visible_members = || {
@@ -105,7 +109,7 @@ impl Membership {
         let snapshot = ViewSnapshot {
             local_id: self.local_id,
             is_isolated,
-            not_joined: !detector.is_established() && self.is_join_pending(),
+            not_joined: is_founding_blocked || !detector.is_established() && self.is_join_pending(),
             is_healthy,
             root_hash: table.root_hash(),
             observed: &observed,

@@ -89,6 +89,12 @@ impl Membership {
         Some(id)
     }
 
+    /// Returns whether a pending request is a join request.
+    pub(crate) fn is_join_request(&self, id: StreamRequestId) -> bool {
+        let request = self.stream_requests.pending.get(&id);
+        request.is_some_and(|request| matches!(request.purpose, RequestPurpose::Join { .. }))
+    }
+
     /// Processes the response to a [`MembershipOutput::SendRequest`], or the reason why there is none. Ignores an id
     /// that is no longer pending.
     ///
@@ -134,7 +140,7 @@ impl Membership {
                 Ok(())
             }
             Err(Some(error)) => {
-                self.handle_request_failure(now, request, id, StreamFailure::Unreachable);
+                self.handle_request_failure(now, request, id, StreamFailure::Undecodable(error.into()));
                 Err(error)
             }
             Err(None) => Ok(()),

@@ -127,6 +127,17 @@ impl PartitionDetector {
         self.is_established
     }
 
+    /// Returns whether this node has formed its first baseline. Until then, it holds no quorum.
+    pub(crate) fn has_baseline(&self) -> bool {
+        self.baseline.is_formed
+    }
+
+    /// Keeps the processes that have ended out of the first baseline. During a long wait for it, they could become its majority.
+    pub(crate) fn forget_crashed_members(&mut self) {
+        debug_assert!(!self.baseline.is_formed, "only a side with the quorum may change its baseline");
+        self.baseline.lost.retain(|_, member| !member.crashed);
+    }
+
     /// Returns this node's report for outgoing packets: the hash of its view, and whether it is in a minority.
     ///
     /// A node reports a minority as soon as it misses its quorum, which is seconds before a partition is detected. A process

@@ -10,7 +10,7 @@ pub(crate) struct ViewSnapshot<'a> {
     pub(crate) local_id: NodeId,
     /// No member responds to this node.
     pub(crate) is_isolated: bool,
-    /// This node has seeds and has not reached any of them yet.
+    /// This node has seeds and has not reached any of them yet, or a seed that cannot be joined keeps it from founding a cluster.
     pub(crate) not_joined: bool,
     /// This node runs without long delays, so its failure detection is reliable.
     pub(crate) is_healthy: bool,

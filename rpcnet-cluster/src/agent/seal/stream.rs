@@ -191,14 +191,7 @@ impl SecureSession {
         key_set: &KeySet,
         error: DecodeError,
     ) -> Option<[u8; PREAMBLE_BYTES]> {
-        let is_configuration_error = matches!(
-            error,
-            DecodeError::Plaintext
-                | DecodeError::UnknownKey
-                | DecodeError::OtherCluster
-                | DecodeError::UnsupportedVersion
-        );
-        (self.role == StreamRole::Responder && is_configuration_error)
+        (self.role == StreamRole::Responder && error.is_configuration_error())
             .then(|| self.local_preamble(key_set.primary()))
     }
 

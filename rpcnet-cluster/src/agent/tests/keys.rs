@@ -170,7 +170,7 @@ async fn nodes_with_different_keys_do_not_join_and_count_the_reason() {
         let ((_, seed), (_, joiner)) = (decode_error_counts(&seed), decode_error_counts(&joiner));
         assert!(at_seed(&seed) > 0 && at_seed(&seed) == seed.total(), "{seed:?}");
         assert_eq!(at_joiner(&joiner), joiner.total(), "{joiner:?}");
-        // A seed without a key closes encrypted connections without a response, so the joining node cannot know the reason.
+        // A seed without a key closes encrypted connections without a response, so the joining node has nothing to count.
         assert!(joiner.total() > 0 || seed_key.is_none(), "{joiner:?}");
     }
 }
@@ -186,7 +186,7 @@ async fn a_failed_request_reports_whether_the_seed_has_another_configuration() {
         (with_key(1), with_key(2), undecodable(DecodeError::UnknownKey)),
         (with_key(1), encryption("other", Some(1)), undecodable(DecodeError::OtherCluster)),
         (plain(), with_key(1), undecodable(DecodeError::Sealed)),
-        (with_key(1), plain(), Err(StreamFailure::Unreachable)),
+        (with_key(1), plain(), undecodable(DecodeError::Plaintext)),
         (with_key(1), with_key(1), Ok(b"response".to_vec())),
         (plain(), plain(), Ok(b"response".to_vec())),
     ];
@@ -206,7 +206,7 @@ async fn a_failed_request_reports_whether_the_seed_has_another_configuration() {
         let to = SocketAddr::new(ip(100 + host), PORT);
         let request = vec![7; STREAM_BYTES_MAX];
         let response =
-            streams::send_request(transport(client, host), to, request, Duration::from_secs(5)).await;
+            streams::send_request(transport(client, host), to, request, Duration::from_secs(5), true).await;
         assert_eq!(response, expected, "case {host}");
     }
     let failure = StreamFailure::Undecodable(DecodeError::UnknownKey).to_string();

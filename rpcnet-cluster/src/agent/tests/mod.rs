@@ -2,6 +2,7 @@
 
 mod attacks;
 mod gossip_transport;
+mod incompatible_seeds;
 mod keys;
 mod state_file;
 

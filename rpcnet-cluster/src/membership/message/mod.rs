@@ -88,7 +88,7 @@ pub(crate) struct Envelope {
     pub(crate) health: u8,
     /// The hash of the members that the sender sees. It is equal on one side of a partition.
     pub(crate) view_hash: u16,
-    /// The sender is in the minority of a partition.
+    /// The sender is in the minority of a partition, or is starting and cannot join a seed that responds.
     pub(crate) in_minority: bool,
     /// The sender has declared itself degraded. Included so that the first message after a refutation is complete.
     pub(crate) degraded: bool,
