@@ -6,6 +6,7 @@ use super::*;
 use crate::agent::gossip_encryption::GossipEncryption;
 use crate::agent::streams;
 use crate::membership::{DecodeError, STREAM_BYTES_MAX, StreamFailure};
+use crate::test_support::environment::sweep_size;
 use crate::{DecodeErrorCounts, Key, KeyError, Keyring};
 
 fn key(n: u8) -> Key {
@@ -103,14 +104,14 @@ async fn a_node_that_still_encrypts_with_the_old_key_works_until_the_others_remo
     others.iter().for_each(|(_, keyring)| keyring.use_primary(key(2).id()).unwrap());
     let mut events = others[0].0.subscribe();
     drain_events(&mut events);
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(sweep_size(20, 60))).await;
     assert_eq!(drain_events(&mut events), []);
     assert_eq!(decode_error_counts(&lagging.0), Default::default());
 
     // The others remove the old key too early. They now reject the datagrams of the lagging node, and the counters show the
     // reason. They still reach the node through streams, because it responds with the key of the request.
     others.iter().for_each(|(_, keyring)| keyring.remove(key(1).id()).unwrap());
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(sweep_size(20, 60))).await;
     let (datagrams, _) = decode_error_counts(&others[0].0);
     assert!(datagrams.unknown_key > 0 && datagrams.total() == datagrams.unknown_key, "{datagrams:?}");
     assert!(!drain_events(&mut events).iter().any(is_failure_of(lagging.0.local_node_id())));

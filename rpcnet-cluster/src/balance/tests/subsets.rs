@@ -12,6 +12,7 @@ use super::{
     },
     test_fleet::{TestFleet, picker},
 };
+use crate::test_support::environment::sweep_size;
 use crate::{
     membership::Node,
     registry::testing::{instance, node},
@@ -28,8 +29,8 @@ fn subset(fleet: &TestFleet, position: SubsetPosition) -> Subset {
 }
 
 /// Simulates 400 calls of 20 ms ± 4 at 100 calls per second. Returns the worker of each call.
-fn simulate_client(position: SubsetPosition, seed: u64) -> Vec<usize> {
-    let (mut fleet, mut picker) = (TestFleet::new(1_000), picker(LoadBalancing::PeakEwma, seed));
+fn simulate_client(workers: u32, position: SubsetPosition, seed: u64) -> Vec<usize> {
+    let (mut fleet, mut picker) = (TestFleet::new(workers), picker(LoadBalancing::PeakEwma, seed));
     let (order, mut subset, mut in_flight) = (order(&fleet, position), Subset::default(), BTreeMap::new());
     let call = |number| {
         fleet.now += Duration::from_millis(10).mul_f64(-(1.0 - picker.random.f64()).ln());
@@ -60,14 +61,19 @@ fn busiest(loads: &[u32]) -> f64 {
 }
 
 #[test]
-fn a_thousand_members_load_a_thousand_workers_evenly_over_few_connections() {
+fn members_load_as_many_workers_evenly_over_few_connections() {
+    let count = sweep_size(100, 1_000);
     let mut random = fastrand::Rng::with_seed(1);
     let mut nodes: Vec<_> =
-        (0..2_000).map(|_| Node { id: instance(random.u128(..), 1).id, ..node(1, 1) }).collect();
-    nodes[..1_000].iter_mut().for_each(|client| client.rpc_addr = None);
-    let (mut calls, mut connections_max) = (vec![0; 1_000], 0);
-    for client in &nodes[..1_000] {
-        let workers = simulate_client(SubsetPosition::of_member(client.id, &nodes).unwrap(), random.u64(..));
+        (0..2 * count).map(|_| Node { id: instance(random.u128(..), 1).id, ..node(1, 1) }).collect();
+    nodes[..count].iter_mut().for_each(|client| client.rpc_addr = None);
+    let (mut calls, mut connections_max) = (vec![0; count], 0);
+    for client in &nodes[..count] {
+        let workers = simulate_client(
+            count as u32,
+            SubsetPosition::of_member(client.id, &nodes).unwrap(),
+            random.u64(..),
+        );
         workers.iter().for_each(|worker| calls[*worker] += 1);
         connections_max = connections_max.max(BTreeSet::from_iter(workers).len());
     }
@@ -77,8 +83,9 @@ fn a_thousand_members_load_a_thousand_workers_evenly_over_few_connections() {
 
 #[test]
 fn random_subsets_give_no_worker_much_more_than_twice_the_mean_number_of_clients() {
-    let (fleet, mut clients) = (TestFleet::new(1_000), vec![0; 1_000]);
-    for seed in 0..1_000 {
+    let count = sweep_size(200, 1_000);
+    let (fleet, mut clients) = (TestFleet::new(count), vec![0; count as usize]);
+    for seed in 0..u64::from(count) {
         subset(&fleet, SubsetPosition::Random(seed)).indexes.iter().for_each(|worker| clients[*worker] += 1);
     }
     println!("random subsets: busiest_vs_mean={:.2}", busiest(&clients));

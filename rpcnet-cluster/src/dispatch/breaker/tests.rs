@@ -107,6 +107,7 @@ fn run_call(breaker: &mut BreakerCore, now: Instant, outcome: BreakerOutcome) {
     breaker.handle_ended(now, epoch, outcome, 0.5);
 }
 
+use crate::test_support::environment::sweep_size;
 use BreakerOutcome::{Failure, Ignored, Success};
 
 #[test]
@@ -260,6 +261,8 @@ fn any_event() -> impl Strategy<Value = (u64, u8, prop::sample::Index)> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep_size(64, 256)))]
+
     #[test]
     fn any_sequence_of_events_permits_one_probe_at_a_time_and_never_rejects_calls_for_ever(
         events in prop::collection::vec(any_event(), 1..400),

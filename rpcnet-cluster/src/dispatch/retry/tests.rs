@@ -94,6 +94,7 @@ impl TestCall {
     }
 }
 
+use crate::test_support::environment::sweep_size;
 use Executed::{No, Unknown, Yes};
 use Idempotency::{AtMostOnce, Idempotent, Keyed};
 
@@ -415,6 +416,8 @@ fn any_failure() -> impl Strategy<Value = (u64, Reason, Executed)> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep_size(64, 256)))]
+
     #[test]
     fn every_call_ends_by_its_deadline_and_is_only_retried_safely(
         idempotency in prop::sample::select(vec![AtMostOnce, Idempotent, Keyed]),

@@ -12,6 +12,7 @@ use tokio::{
 };
 
 use super::test_workers::{TestWorkers, ms, worker_ip};
+use crate::test_support::environment::sweep_size;
 use crate::{
     Balancer, LoadBalancing, ResilientClient, membership::ClusterEvent::NodeJoined, registry::testing::node,
 };
@@ -135,7 +136,7 @@ async fn run_with_faults(seed: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn calls_run_at_most_once_and_end_at_their_deadline() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         run_with_faults(seed).await;
     }
 }

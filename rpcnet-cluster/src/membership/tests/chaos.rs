@@ -5,6 +5,7 @@ use fastrand::Rng;
 
 use super::super::NodeState;
 use super::simulation::{SimulatedCluster, addr, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 /// Nodes 0 and 1 are the seeds of all others. They only lose packets and stall; the other nodes can have any fault.
 const SEED_NODES: usize = 2;
@@ -67,5 +68,5 @@ fn run_scenario(seed: u64) {
 
 #[test]
 fn all_running_nodes_see_each_other_after_random_faults() {
-    (0..12).for_each(run_scenario);
+    (0..sweep_size(2, 12)).for_each(run_scenario);
 }

@@ -5,6 +5,7 @@ use super::super::record::{MemberStatus, MemberUpdate};
 use super::super::{ClusterEvent, Generation, Incarnation, Node};
 use super::refutation::{datagram_about, suspect_status};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 /// Returns for each running node whether it sees node `subject` as degraded.
 fn degraded_in_views(cluster: &SimulatedCluster, subject: usize) -> Vec<bool> {
@@ -113,7 +114,7 @@ fn a_restarted_node_is_not_degraded() {
 fn packet_loss_alone_degrades_no_node() {
     let mut cluster = SimulatedCluster::converged(6, 6);
     cluster.packet_loss = 0.1;
-    cluster.run_for(secs(600));
+    cluster.run_for(secs(sweep_size(150, 600)));
     let degraded = |node: &Node| node.degraded;
     assert!(cluster.running_nodes().all(|index| !cluster.hosts[index].view.values().any(degraded)));
 }

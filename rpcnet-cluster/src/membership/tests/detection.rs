@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::super::NodeState;
 use super::simulation::{SimulatedCluster, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 /// Returns the time until all other nodes have detected that a host fell silent.
 fn silent_host_detection_time(nodes: usize, seed: u64, loss: f64) -> Duration {
@@ -47,7 +48,8 @@ fn print_durations(label: &str, nodes: usize, loss: f64, mut elapsed: Vec<Durati
 
 #[test]
 fn detects_a_silent_host_within_four_to_eight_seconds() {
-    for (nodes, seeds) in [(3, 8), (4, 8), (10, 3), (100, 1)] {
+    for (nodes, seeds) in sweep_size([(3, 3), (4, 3), (10, 1), (20, 1)], [(3, 8), (4, 8), (10, 3), (100, 1)])
+    {
         for loss in [0.0, 0.05] {
             let elapsed = (0..seeds).map(|seed| silent_host_detection_time(nodes, seed, loss)).collect();
             let (first, worst) = print_durations("silent", nodes, loss, elapsed);
@@ -61,7 +63,7 @@ fn detects_a_silent_host_within_four_to_eight_seconds() {
 
 #[test]
 fn detects_an_exited_process_within_two_seconds() {
-    for (nodes, seeds) in [(2, 10), (3, 10), (4, 10), (10, 4), (60, 1)] {
+    for (nodes, seeds) in [(2, 10), (3, 10), (4, 10), (10, 4), (sweep_size(20, 60), 1)] {
         let elapsed = (0..seeds).map(|seed| exited_process_detection_time(nodes, seed, 0.0)).collect();
         let (_, worst) = print_durations("exit", nodes, 0.0, elapsed);
         assert!(worst <= secs(2), "{nodes} nodes: {worst:?}");
@@ -70,7 +72,7 @@ fn detects_an_exited_process_within_two_seconds() {
 
 #[test]
 fn detects_the_failure_of_a_node_that_has_just_joined() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let mut cluster = SimulatedCluster::converged(5, seed);
         let newcomer = cluster.start_node(&[super::simulation::addr(0)]);
         cluster.run_for(secs(1));

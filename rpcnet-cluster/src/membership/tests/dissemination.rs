@@ -3,6 +3,7 @@
 use super::super::record::MemberStatus;
 use super::super::{ClusterEvent, Incarnation, NodeState};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 #[test]
 fn gossip_forwards_an_update_from_one_node_to_all() {
@@ -148,7 +149,7 @@ fn a_hundred_nodes_with_one_seed_form_a_cluster_within_two_seconds() {
 
 #[test]
 fn idle_traffic_per_node_does_not_grow_with_the_cluster() {
-    for nodes in [10, 60] {
+    for nodes in [10, sweep_size(25, 60)] {
         let mut cluster = SimulatedCluster::converged(nodes, 6);
         cluster.run_for(secs(10));
         let before: usize = cluster.hosts.iter().map(|host| host.sent_bytes).sum();

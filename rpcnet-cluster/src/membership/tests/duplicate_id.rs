@@ -8,6 +8,7 @@ use super::super::record::{MemberRecord, MemberUpdate};
 use super::super::{Generation, IDENTITY_TAG, NodeState, StreamFailure};
 use super::refutation::envelope_from;
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 /// Node `from` sends all other nodes a changed version of the record of node `subject`.
 fn announce(
@@ -162,7 +163,7 @@ fn a_second_process_with_the_same_id_joins_only_after_the_first_one_has_ended() 
 
 #[test]
 fn one_of_two_processes_with_the_same_id_stops_if_both_were_accepted() {
-    for seed in 0..20 {
+    for seed in 0..sweep_size(3, 20) {
         let mut cluster = SimulatedCluster::converged(5, seed);
         // Both join at the same time, at different members.
         let first = cluster.start_copy(9, Generation(2_000), &[addr(0)]);

@@ -3,6 +3,7 @@
 use super::super::limits::FAILED_RETENTION;
 use super::super::{ClusterEvent, NodeId};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 fn holds_quorum(cluster: &SimulatedCluster, index: usize) -> bool {
     cluster.hosts[index].membership.holds_quorum(cluster.now())
@@ -27,7 +28,7 @@ fn reconciled_nodes(cluster: &SimulatedCluster, index: usize) -> Option<Vec<Node
 
 #[test]
 fn a_paused_node_that_resumes_without_a_network_never_holds_the_quorum() {
-    for seed in 0..20 {
+    for seed in 0..sweep_size(2, 20) {
         let mut cluster = stable_cluster(5, seed);
         cluster.pause(0);
         cluster.run_for(secs(40));
@@ -44,7 +45,7 @@ fn a_paused_node_that_resumes_without_a_network_never_holds_the_quorum() {
 
 #[test]
 fn a_node_that_was_paused_for_a_short_time_holds_the_quorum_again_after_one_round_trip() {
-    for seed in 0..20 {
+    for seed in 0..sweep_size(2, 20) {
         let mut cluster = stable_cluster(5, seed);
         cluster.pause(0);
         cluster.run_for(secs(3));
@@ -59,7 +60,7 @@ fn a_node_that_was_paused_for_a_short_time_holds_the_quorum_again_after_one_roun
 
 #[test]
 fn a_paused_node_that_was_marked_as_failed_reconciles_before_it_holds_the_quorum() {
-    for (nodes, seed) in (3..8).flat_map(|nodes| (0..10).map(move |seed| (nodes, seed))) {
+    for (nodes, seed) in (3..8).flat_map(|nodes| (0..sweep_size(1, 10)).map(move |seed| (nodes, seed))) {
         let mut cluster = stable_cluster(nodes, seed);
         cluster.packet_loss = 0.1;
         cluster.pause(0);
@@ -81,7 +82,7 @@ fn a_paused_node_that_was_marked_as_failed_reconciles_before_it_holds_the_quorum
 
 #[test]
 fn a_node_that_returns_after_the_others_have_removed_it_reconciles_before_it_holds_the_quorum() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let mut cluster = stable_cluster(5, seed);
         cluster.pause(0);
         cluster.run_for(secs(40));
@@ -99,7 +100,7 @@ fn a_node_that_returns_after_the_others_have_removed_it_reconciles_before_it_hol
 
 #[test]
 fn both_sides_reconcile_after_a_firewall_has_rejected_the_packets_between_them() {
-    for seed in 0..20 {
+    for seed in 0..sweep_size(2, 20) {
         let mut cluster = stable_cluster(5, seed);
         cluster.rejects_blocked = true;
         cluster.split_at(2);
@@ -127,7 +128,7 @@ fn both_sides_reconcile_after_a_firewall_has_rejected_the_packets_between_them()
 /// Nodes 3 and 4 alone have no quorum when they mark the paused node as failed. They gain it when two others restart.
 #[test]
 fn a_node_reconciles_even_if_the_others_gained_the_quorum_after_they_had_marked_it_as_failed() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let mut cluster = stable_cluster(5, seed);
         cluster.pause(0);
         (1..3).for_each(|index| cluster.exit_process(index));
@@ -160,7 +161,7 @@ fn a_response_to_a_probe_from_before_a_pause_does_not_restore_the_quorum() {
 
 #[test]
 fn a_minority_does_not_gain_the_quorum_when_more_nodes_join_than_it_has() {
-    for seed in 0..5 {
+    for seed in 0..sweep_size(1, 5) {
         let mut cluster = stable_cluster(5, seed);
         (2..5).for_each(|index| cluster.pause(index));
         cluster.run_for(secs(30));

@@ -2,6 +2,7 @@
 
 use super::super::{ClusterEvent, NodeState};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 #[test]
 fn a_single_node_keeps_running_and_reports_its_unreachable_seed() {
@@ -18,7 +19,7 @@ fn a_single_node_keeps_running_and_reports_its_unreachable_seed() {
 
 #[test]
 fn one_of_two_nodes_detects_a_silent_peer_after_the_maximum_timeout() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let mut cluster = SimulatedCluster::converged(2, seed);
         cluster.run_for(ms(100 * seed));
         cluster.silence_host(1);

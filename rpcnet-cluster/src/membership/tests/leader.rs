@@ -3,6 +3,7 @@
 use super::super::NodeId;
 use super::super::table::tests::test_record;
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 fn leader_seen_by(cluster: &SimulatedCluster, index: usize) -> Option<NodeId> {
     let leader = cluster.hosts[index].membership.leader(cluster.now(), "role", Some("writer"));
@@ -46,7 +47,9 @@ fn a_record_with_the_highest_start_time_is_valid() {
 
 #[test]
 fn a_joining_node_whose_clock_is_late_does_not_replace_the_leader() {
-    for (nodes, seed) in (1..7).flat_map(|nodes| (0..5).map(move |seed| (nodes, seed))) {
+    for (nodes, seed) in
+        (1..sweep_size(4, 7)).flat_map(|nodes| (0..sweep_size(1, 5)).map(move |seed| (nodes, seed)))
+    {
         let (mut cluster, leader) = cluster_with_leader(nodes, seed);
         for clock_delay in [500, 0, 900] {
             cluster.clock_delay = clock_delay;
@@ -60,7 +63,7 @@ fn a_joining_node_whose_clock_is_late_does_not_replace_the_leader() {
 /// The restarted node has no seeds: the other members contact it.
 #[test]
 fn a_restarted_seed_whose_clock_is_late_does_not_replace_the_leader() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let (mut cluster, leader) = cluster_with_leader(5, seed);
         assert_eq!(leader, 0, "all nodes started at the same time, so the lowest id decides");
         cluster.exit_process(0);
@@ -78,7 +81,7 @@ fn a_restarted_seed_whose_clock_is_late_does_not_replace_the_leader() {
 
 #[test]
 fn a_leader_that_was_marked_as_failed_does_not_replace_its_successor() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let (mut cluster, leader) = cluster_with_leader(5, seed);
         cluster.pause(leader);
         cluster.run_for(secs(40));
@@ -92,7 +95,7 @@ fn a_leader_that_was_marked_as_failed_does_not_replace_its_successor() {
 
 #[test]
 fn the_leader_of_the_majority_stays_when_a_partition_heals() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let (mut cluster, _) = cluster_with_leader(5, seed);
         cluster.split_at(2);
         cluster.run_for(secs(40));

@@ -13,6 +13,7 @@ use super::super::suspicion_reports::{SuspicionReport, SuspicionReports};
 use super::super::tags::Tags;
 use super::super::{Generation, Incarnation, NodeState};
 use super::simulation::id;
+use crate::test_support::environment::sweep_size;
 
 fn any_suspicion_reports() -> impl Strategy<Value = SuspicionReports> {
     proptest::collection::vec((0_usize..7, any::<bool>()), 0..6).prop_map(|list| {
@@ -60,7 +61,7 @@ fn merged(a: &MemberRecord, b: &MemberRecord) -> MemberRecord {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sweep_size(256, 1_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn merging_is_commutative_associative_and_idempotent(a in any_record(), b in any_record(), c in any_record()) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::super::{MembershipOutput, NodeState};
 use super::simulation::{SimulatedCluster, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 /// Returns the time until all nodes have detected that the process of the last of `nodes` exited.
 fn exit_detection_time(nodes: usize, seed: u64, icmp: bool) -> Duration {
@@ -19,9 +20,10 @@ fn exit_detection_time(nodes: usize, seed: u64, icmp: bool) -> Duration {
 fn icmp_messages_speed_up_the_detection_of_an_exited_process() {
     for nodes in [3, 5, 12] {
         let measure = |icmp| {
-            let mut durations: Vec<_> = (0..20).map(|seed| exit_detection_time(nodes, seed, icmp)).collect();
+            let mut durations: Vec<_> =
+                (0..sweep_size(5, 20)).map(|seed| exit_detection_time(nodes, seed, icmp)).collect();
             durations.sort();
-            (durations[10], durations[19])
+            (durations[durations.len() / 2], durations[durations.len() - 1])
         };
         let ((with, worst), (without, _)) = (measure(true), measure(false));
         println!("{nodes} nodes: {with:?}, worst {worst:?}; without {without:?}");

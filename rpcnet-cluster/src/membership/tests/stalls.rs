@@ -6,6 +6,7 @@ use super::super::limits::DEGRADED_INCIDENTS;
 use super::super::output::{StreamFailure, StreamRequestId};
 use super::super::{Generation, Membership, MembershipConfig, NodeIdentity, NodeState};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 #[test]
 fn a_paused_node_causes_no_failure_of_other_nodes() {
@@ -29,7 +30,7 @@ fn is_failure_of(event: &super::super::ClusterEvent, subject: usize) -> bool {
 
 #[test]
 fn a_short_pause_causes_no_suspicion() {
-    for seed in 0..10 {
+    for seed in 0..sweep_size(2, 10) {
         let mut cluster = SimulatedCluster::converged(6, seed);
         let before = cluster.elapsed();
         cluster.pause(2);

@@ -3,6 +3,7 @@
 use super::super::NodeState;
 use super::super::limits::FAILED_RETENTION;
 use super::simulation::{SimulatedCluster, addr, ms, secs};
+use crate::test_support::environment::sweep_size;
 
 /// Creates two nodes that know each other and have another seed that refuses connections.
 fn two_nodes_with_dead_seed(seed: u64) -> SimulatedCluster {
@@ -16,7 +17,7 @@ fn two_nodes_with_dead_seed(seed: u64) -> SimulatedCluster {
 
 #[test]
 fn the_last_node_detects_a_failure_although_a_seed_refuses_connections() {
-    for seed in 0..5 {
+    for seed in 0..sweep_size(2, 5) {
         let mut cluster = two_nodes_with_dead_seed(seed);
         cluster.silence_host(1);
         let elapsed = cluster.run_until(secs(40), |cluster| cluster.state(0, 1) == Some(NodeState::Failed));
@@ -50,7 +51,7 @@ fn halves_rejoin_after_they_have_removed_each_other() {
 
 #[test]
 fn a_node_joins_another_one_that_replaced_its_seed() {
-    for seed in 0..5 {
+    for seed in 0..sweep_size(2, 5) {
         let mut cluster = SimulatedCluster::converged(2, seed);
         cluster.exit_process(0);
         let newcomer = cluster.start_node(&[]);

@@ -12,6 +12,7 @@ use crate::membership::{ClusterEvent, NodeId, NodeState};
 use crate::partition::baseline::{BURST_WINDOW, Baseline};
 use crate::partition::loss::{Loss, classify_loss};
 use crate::partition::{PartitionDetector, PartitionOutput, QuorumRule, ViewSnapshot};
+use crate::test_support::environment::sweep_size;
 
 /// The loss threshold of the tests that do not vary it.
 const LOSS_THRESHOLD: f64 = 0.1;
@@ -74,7 +75,7 @@ fn expected_loss(others: usize, lost: &[LossSample], threshold: f64) -> Loss {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sweep_size(256, 2_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn the_classification_matches_the_second_implementation(
@@ -263,7 +264,7 @@ fn split_cluster(assigned: &[usize], silent_after: &[u64]) -> Vec<TestSide> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sweep_size(64, 300), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn at_most_one_side_of_a_partition_continues_as_the_cluster(

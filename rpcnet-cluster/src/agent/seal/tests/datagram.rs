@@ -5,12 +5,15 @@ use proptest::prelude::*;
 use super::super::{SEALED_MARKER, SealContext, is_sealed, open_datagram, seal_datagram};
 use super::{context, context_with_same_hash, hex, key, key_set, message};
 use crate::membership::{DATAGRAM_BYTES_MAX, DecodeError, SEAL_BYTES};
+use crate::test_support::environment::sweep_size;
 
 fn sample_datagram() -> Vec<u8> {
     seal_datagram(&context(), &key_set(7), &[9; 24], &message(&context(), b"news of the cluster"))
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep_size(64, 256)))]
+
     #[test]
     fn decrypts_with_the_same_key_for_the_same_cluster_only(
         text in proptest::collection::vec(any::<u8>(), 0..1_200),

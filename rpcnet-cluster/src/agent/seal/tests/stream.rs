@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use super::super::{FRAME_BYTES_MAX, KeySet, SealContext, SecureSession};
 use super::{context, context_with_same_hash, hex, key, key_set};
 use crate::membership::DecodeError;
+use crate::test_support::environment::sweep_size;
 
 /// One end of a stream.
 struct TestPeer {
@@ -61,6 +62,8 @@ fn handshaken_pair(initiator_salt: u8, responder_salt: u8) -> (TestPeer, TestPee
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep_size(64, 256)))]
+
     #[test]
     fn decrypts_all_frames_regardless_of_how_the_bytes_are_split(
         texts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..8),

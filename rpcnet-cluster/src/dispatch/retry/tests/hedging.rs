@@ -1,6 +1,7 @@
 //! Tests of hedges in the retry schedule.
 
 use super::*;
+use crate::test_support::environment::sweep_size;
 
 impl TestCall {
     /// Starts a hedge if the schedule permits one.
@@ -90,6 +91,8 @@ fn any_step() -> impl Strategy<Value = (u64, bool, prop::sample::Index, (u64, Re
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep_size(64, 256)))]
+
     #[test]
     fn hedges_are_only_sent_safely_and_within_all_limits(
         idempotency in prop::sample::select(vec![AtMostOnce, Idempotent, Keyed]),

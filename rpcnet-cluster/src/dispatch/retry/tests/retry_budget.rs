@@ -1,6 +1,7 @@
 //! Tests of the limit for the retries and hedges of many calls together.
 
 use super::*;
+use crate::test_support::environment::sweep_size;
 
 /// A random attempt: whether it is hedged, its duration in milliseconds, and its failure, if any.
 type RandomAttempt = (bool, u64, Option<(Reason, Executed)>);
@@ -57,6 +58,8 @@ fn any_attempt() -> impl Strategy<Value = RandomAttempt> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep_size(64, 256)))]
+
     #[test]
     fn retries_and_hedges_of_all_calls_stay_within_the_budget(
         ratio_tenths in 0..=10_u32,
