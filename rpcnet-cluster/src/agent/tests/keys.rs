@@ -6,6 +6,7 @@ use super::*;
 use crate::agent::gossip_encryption::GossipEncryption;
 use crate::agent::streams;
 use crate::membership::{DecodeError, STREAM_BYTES_MAX, StreamFailure};
+use crate::test_support::environment::sweep_size;
 use crate::{DecodeErrorCounts, Key, KeyError, Keyring};
 
 fn key(n: u8) -> Key {
@@ -103,14 +104,14 @@ async fn a_node_that_still_encrypts_with_the_old_key_works_until_the_others_remo
     others.iter().for_each(|(_, keyring)| keyring.use_primary(key(2).id()).unwrap());
     let mut events = others[0].0.subscribe();
     drain_events(&mut events);
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(sweep_size(20, 60))).await;
     assert_eq!(drain_events(&mut events), []);
     assert_eq!(decode_error_counts(&lagging.0), Default::default());
 
     // The others remove the old key too early. They now reject the datagrams of the lagging node, and the counters show the
     // reason. They still reach the node through streams, because it responds with the key of the request.
     others.iter().for_each(|(_, keyring)| keyring.remove(key(1).id()).unwrap());
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(sweep_size(20, 60))).await;
     let (datagrams, _) = decode_error_counts(&others[0].0);
     assert!(datagrams.unknown_key > 0 && datagrams.total() == datagrams.unknown_key, "{datagrams:?}");
     assert!(!drain_events(&mut events).iter().any(is_failure_of(lagging.0.local_node_id())));
@@ -170,7 +171,7 @@ async fn nodes_with_different_keys_do_not_join_and_count_the_reason() {
         let ((_, seed), (_, joiner)) = (decode_error_counts(&seed), decode_error_counts(&joiner));
         assert!(at_seed(&seed) > 0 && at_seed(&seed) == seed.total(), "{seed:?}");
         assert_eq!(at_joiner(&joiner), joiner.total(), "{joiner:?}");
-        // A seed without a key closes encrypted connections without a response, so the joining node cannot know the reason.
+        // A seed without a key closes encrypted connections without a response, so the joining node has nothing to count.
         assert!(joiner.total() > 0 || seed_key.is_none(), "{joiner:?}");
     }
 }
@@ -186,7 +187,7 @@ async fn a_failed_request_reports_whether_the_seed_has_another_configuration() {
         (with_key(1), with_key(2), undecodable(DecodeError::UnknownKey)),
         (with_key(1), encryption("other", Some(1)), undecodable(DecodeError::OtherCluster)),
         (plain(), with_key(1), undecodable(DecodeError::Sealed)),
-        (with_key(1), plain(), Err(StreamFailure::Unreachable)),
+        (with_key(1), plain(), undecodable(DecodeError::Plaintext)),
         (with_key(1), with_key(1), Ok(b"response".to_vec())),
         (plain(), plain(), Ok(b"response".to_vec())),
     ];
@@ -206,7 +207,7 @@ async fn a_failed_request_reports_whether_the_seed_has_another_configuration() {
         let to = SocketAddr::new(ip(100 + host), PORT);
         let request = vec![7; STREAM_BYTES_MAX];
         let response =
-            streams::send_request(transport(client, host), to, request, Duration::from_secs(5)).await;
+            streams::send_request(transport(client, host), to, request, Duration::from_secs(5), true).await;
         assert_eq!(response, expected, "case {host}");
     }
     let failure = StreamFailure::Undecodable(DecodeError::UnknownKey).to_string();
