@@ -91,7 +91,11 @@ fn changelog_starts_with_the_version_of_the_manifest() {
     let version =
         manifest.lines().find_map(|line| line.strip_prefix("version = ")).unwrap().trim_matches('"');
     let changelog = fs::read_to_string(repository_root().join("CHANGELOG.md")).unwrap();
-    let newest = changelog.lines().find_map(|line| line.strip_prefix("## ")).unwrap();
+    let newest = changelog
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "))
+        .find(|name| *name != "Unreleased")
+        .unwrap();
     assert!(
         newest.starts_with(version),
         "CHANGELOG.md starts with {newest}, but Cargo.toml has version {version}"

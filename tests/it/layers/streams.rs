@@ -50,9 +50,9 @@ async fn passes_every_kind_of_call_through_layers_at_both_ends() {
 #[tokio::test(start_paused = true)]
 async fn keeps_a_stream_open_after_the_timeout_of_a_layer() {
     let (kinds, handler, _test_server) = layered_client().await;
-    let mut hours = kinds.hours().await.unwrap();
-    assert_eq!(hours.next().await.unwrap().unwrap(), 1);
-    drop(hours);
+    let mut ticks = kinds.ticks().await.unwrap();
+    assert_eq!(ticks.next().await.unwrap().unwrap(), 1);
+    drop(ticks);
     wait_for_delivery().await;
     assert_eq!(handler.finished_calls(), 1);
 }
