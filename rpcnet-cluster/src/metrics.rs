@@ -17,6 +17,7 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::Mutex;
 use rpcnet::{Reason, Status};
 
+pub use crate::deprecated::metrics::*;
 use crate::{
     dispatch::CircuitState,
     membership::{ClusterEvent, NodeId},

@@ -135,7 +135,7 @@ enum BreakerState {
 /// <https://www.envoyproxy.io/docs/envoy/latest/intro/arch_overview/upstream/outlier>.
 #[derive(Debug)]
 pub(crate) struct BreakerCore {
-    limits: BreakerLimits,
+    pub(super) limits: BreakerLimits,
     state: BreakerState,
     success_rate: SuccessRateWindow,
     /// The number of state changes.

@@ -54,6 +54,7 @@ mod tests;
 mod tombstones;
 mod transition;
 
+pub use crate::deprecated::membership::*;
 pub use config::{MembershipConfig, NodeIdentity};
 pub use decode_error::DecodeError;
 #[cfg(feature = "__internals")]

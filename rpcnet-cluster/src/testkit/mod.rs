@@ -63,6 +63,7 @@ use uuid::Uuid;
 use self::node::RunningNode;
 pub use self::node::{TestNode, TestNodeBuilder};
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
+pub use crate::deprecated::testkit::*;
 use crate::membership::NodeId;
 
 const GOSSIP_PORT: u16 = 7946;

@@ -40,6 +40,8 @@ pub struct ComputeClient<C = ::rpcnet::private::Channel> {
 pub struct ComputeServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
+#[doc(hidden)]
+pub use ::rpcnet::private::LocalClient as _;
 #[allow(
     deprecated,
     non_upper_case_globals,
@@ -301,6 +303,13 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "ComputeServer")
+        }
+    }
+    #[doc(hidden)]
+    impl<S: Compute> ::rpcnet::private::LocalClient<S>
+    for ComputeClient<::rpcnet::private::InProcessChannel> {
+        fn local(service: S) -> Self {
+            Self::in_process(service)
         }
     }
 };

@@ -44,6 +44,9 @@ struct ShapesServer<S> {
     service: crate::vendored::rpcnet::private::Arc<S>,
 }
 #[cfg(feature = "shapes")]
+#[doc(hidden)]
+use crate::vendored::rpcnet::private::LocalClient as _;
+#[cfg(feature = "shapes")]
 #[allow(
     deprecated,
     non_upper_case_globals,
@@ -391,6 +394,13 @@ const _: () = {
             f: &mut crate::vendored::rpcnet::private::Formatter<'_>,
         ) -> crate::vendored::rpcnet::private::fmt::Result {
             crate::vendored::rpcnet::private::debug_server(f, "ShapesServer")
+        }
+    }
+    #[doc(hidden)]
+    impl<S: Shapes> crate::vendored::rpcnet::private::LocalClient<S>
+    for ShapesClient<crate::vendored::rpcnet::private::InProcessChannel> {
+        fn local(service: S) -> Self {
+            Self::in_process(service)
         }
     }
 };

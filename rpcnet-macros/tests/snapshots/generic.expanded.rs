@@ -39,6 +39,8 @@ where
     service: ::rpcnet::private::Arc<S>,
     types: ::rpcnet::private::PhantomData<fn() -> (K, V)>,
 }
+#[doc(hidden)]
+pub(crate) use ::rpcnet::private::LocalClient as _;
 #[allow(
     deprecated,
     non_upper_case_globals,
@@ -264,6 +266,18 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "StoreServer")
+        }
+    }
+    #[doc(hidden)]
+    impl<S: Store<K, V, N>, K, V, const N: usize> ::rpcnet::private::LocalClient<S>
+    for StoreClient<K, V, N, ::rpcnet::private::InProcessChannel>
+    where
+        K: Ord,
+        K: ::rpcnet::private::WireValue,
+        V: ::rpcnet::private::WireValue,
+    {
+        fn local(service: S) -> Self {
+            Self::in_process(service)
         }
     }
 };

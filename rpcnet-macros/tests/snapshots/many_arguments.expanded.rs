@@ -34,6 +34,8 @@ struct ManyClient<C = ::rpcnet::private::Channel> {
 struct ManyServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
+#[doc(hidden)]
+use ::rpcnet::private::LocalClient as _;
 #[allow(
     deprecated,
     non_upper_case_globals,
@@ -261,6 +263,13 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "ManyServer")
+        }
+    }
+    #[doc(hidden)]
+    impl<S: Many> ::rpcnet::private::LocalClient<S>
+    for ManyClient<::rpcnet::private::InProcessChannel> {
+        fn local(service: S) -> Self {
+            Self::in_process(service)
         }
     }
 };

@@ -24,6 +24,8 @@ pub struct RejectedClient<C = ::rpcnet::private::Channel> {
 pub struct RejectedServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
+#[doc(hidden)]
+pub use ::rpcnet::private::LocalClient as _;
 #[allow(
     deprecated,
     non_upper_case_globals,
@@ -189,6 +191,15 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "RejectedServer")
+        }
+    }
+    #[doc(hidden)]
+    impl<
+        S: ::rpcnet::private::Send + ::rpcnet::private::Sync + 'static,
+    > ::rpcnet::private::LocalClient<S>
+    for RejectedClient<::rpcnet::private::InProcessChannel> {
+        fn local(service: S) -> Self {
+            Self::in_process(service)
         }
     }
 };

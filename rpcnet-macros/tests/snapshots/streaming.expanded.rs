@@ -42,6 +42,8 @@ pub struct FeedClient<C = ::rpcnet::private::Channel> {
 pub struct FeedServer<S> {
     service: ::rpcnet::private::Arc<S>,
 }
+#[doc(hidden)]
+pub use ::rpcnet::private::LocalClient as _;
 #[allow(
     deprecated,
     non_upper_case_globals,
@@ -404,6 +406,13 @@ const _: () = {
             f: &mut ::rpcnet::private::Formatter<'_>,
         ) -> ::rpcnet::private::fmt::Result {
             ::rpcnet::private::debug_server(f, "FeedServer")
+        }
+    }
+    #[doc(hidden)]
+    impl<S: Feed> ::rpcnet::private::LocalClient<S>
+    for FeedClient<::rpcnet::private::InProcessChannel> {
+        fn local(service: S) -> Self {
+            Self::in_process(service)
         }
     }
 };

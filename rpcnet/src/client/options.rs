@@ -134,7 +134,7 @@ impl CallOptions {
     }
 
     /// Returns the deadline of a call that starts now, or `None` if neither a timeout is set nor a deadline inherited.
-    pub(crate) fn explicit_deadline(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn configured_deadline(&self, now: Instant) -> Option<Instant> {
         let own = self.timeout.map(|timeout| saturating_add(now, timeout));
         let inherited = Context::current().and_then(|context| context.deadline());
         own.into_iter().chain(inherited).min()
@@ -144,7 +144,7 @@ impl CallOptions {
     /// unchanged. For implementations of [`CallInvoker`](crate::CallInvoker).
     #[must_use]
     pub fn explain_deadline(&self, status: Status) -> Status {
-        let has_own_deadline = || self.explicit_deadline(Instant::now()).is_some();
+        let has_own_deadline = || self.configured_deadline(Instant::now()).is_some();
         if status.reason() != Reason::DeadlineExceeded || has_own_deadline() {
             return status;
         }

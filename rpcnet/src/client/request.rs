@@ -173,7 +173,7 @@ impl Request {
     /// Without both, a unary call has the timeout [`CallOptions::TIMEOUT_DEFAULT`], and a call with streams has no deadline:
     /// streams can stay open for any time, and the keepalive of the connection detects a server that vanished.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let explicit = self.options.explicit_deadline(now);
+        let explicit = self.options.configured_deadline(now);
         if self.streaming || self.options.get_timeout().is_some() {
             return explicit;
         }

@@ -88,6 +88,7 @@ mod trace;
 
 use std::{error::Error as StdError, pin::Pin};
 
+pub use crate::deprecated::layer::*;
 pub use authorize::{Authorize, AuthorizeLayer};
 pub use bearer::{Bearer, BearerLayer, TokenError};
 pub use client_request::ClientRequest;

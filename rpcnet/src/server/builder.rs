@@ -43,7 +43,7 @@ pub struct Server {
     router: Router,
     settings: ServerSettings,
     listener: Box<dyn Listener>,
-    address: Address,
+    pub(crate) address: Address,
     shutdown_signal: ShutdownSignal,
 }
 

@@ -28,6 +28,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use crate::deprecated::transport::*;
 pub use accepted_connection::{AcceptedConnection, Peer};
 pub use address::Address;
 pub use identity::{Identity, IdentityPattern, InvalidIdentityPattern};

@@ -38,6 +38,7 @@ pub use super::{
     key::{CallerId, Fingerprint, RecordId},
     outcome::{RequestOutcome, StoredResponse},
 };
+pub use crate::deprecated::store::*;
 
 /// The future that the methods of a [`RecordStore`] return.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;

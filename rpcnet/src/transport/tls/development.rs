@@ -12,6 +12,7 @@ use rcgen::{
 };
 
 use super::{Tls, TlsBuilder, TlsError, loaded_config::DEVELOPMENT_NAME, pem::Pem};
+pub use crate::deprecated::development::*;
 
 /// The validity of a development certificate.
 const VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);

@@ -36,6 +36,7 @@ use self::{
     stream::EncryptedStream,
 };
 use super::{Address, BoxFuture, BoxStream, Identity, Listener, Transport};
+pub use crate::deprecated::tls::*;
 
 /// TLS 1.3 over TCP, for servers and clients.
 ///
