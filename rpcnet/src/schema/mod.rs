@@ -30,6 +30,8 @@
 mod builder;
 mod check;
 mod report;
+#[cfg(test)]
+mod tests;
 mod types;
 
 use std::collections::BTreeMap;

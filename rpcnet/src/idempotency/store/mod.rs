@@ -24,6 +24,9 @@ mod conformance;
 mod redb;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(test)]
+#[cfg(all(feature = "redb", feature = "redis", feature = "tls", feature = "tower"))]
+mod tests;
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 

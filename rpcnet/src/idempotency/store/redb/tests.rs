@@ -28,10 +28,10 @@ use crate::{
 };
 
 /// A temporary directory that is deleted on drop.
-struct TempDir(PathBuf);
+pub(crate) struct TempDir(pub(crate) PathBuf);
 
 impl TempDir {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let path = std::env::temp_dir().join(format!("rpcnet-{}", Uuid::new_v4()));
         std::fs::create_dir(&path).expect("cannot create a temporary directory");
         Self(path)

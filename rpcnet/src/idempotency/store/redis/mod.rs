@@ -4,7 +4,7 @@ mod connection;
 mod lost_claims;
 mod settings;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -29,14 +29,14 @@ use crate::{
 };
 
 /// A Redis server on its own Unix socket. It is stopped on drop.
-struct TestRedis {
+pub(crate) struct TestRedis {
     process: Child,
     temp_dir: PathBuf,
 }
 
 impl TestRedis {
     /// Starts a server, or returns `None` if `redis-server` is not installed.
-    fn start(options: &[&str]) -> Option<Self> {
+    pub(crate) fn start(options: &[&str]) -> Option<Self> {
         let temp_dir = std::env::temp_dir().join(format!("rpcnet-{}", Uuid::new_v4()));
         std::fs::create_dir(&temp_dir).expect("cannot create a temporary directory");
         let mut command = Command::new("redis-server");
@@ -56,12 +56,12 @@ impl TestRedis {
         Some(Self { process, temp_dir })
     }
 
-    fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("redis+unix://{}", self.temp_dir.join("socket").display())
     }
 
     /// Connects a store that uses the virtual time of the test.
-    async fn connect_store(&self, settings: RedisSettings) -> RedisStore {
+    pub(crate) async fn connect_store(&self, settings: RedisSettings) -> RedisStore {
         let mut store = RedisStore::connect(&self.url(), settings).await.expect("Redis is available");
         let inner = Arc::get_mut(&mut store.inner).expect("the store has no clones yet");
         inner.test_clock_start = Some(tokio::time::Instant::now());
@@ -80,6 +80,31 @@ impl Drop for TestRedis {
         let _ = self.process.wait();
         let _ = std::fs::remove_dir_all(&self.temp_dir);
     }
+}
+
+#[cfg(all(feature = "redb", feature = "tls", feature = "tower"))]
+impl RedisStore {
+    /// Replaces the script with that of another release.
+    pub(crate) fn with_script(mut self, script: &str) -> Self {
+        Arc::get_mut(&mut self.inner).expect("the store has no clones yet").script = Script::new(script);
+        self
+    }
+}
+
+#[test]
+fn missing_redis_fails_in_ci_and_is_reported_elsewhere() {
+    let mut test = Command::new(std::env::current_exe().expect("the path of the tests"));
+    test.arg("redis_conforms").env("PATH", "").env("RUST_BACKTRACE", "0");
+
+    let local = test.env_remove("CI").output().expect("the test starts");
+    let message = String::from_utf8_lossy(&local.stderr);
+    assert!(
+        local.status.success() && message.contains("skipped") && message.contains("redis_conforms"),
+        "{local:?}"
+    );
+
+    let ci = test.env("CI", "true").output().expect("the test starts");
+    assert!(!ci.status.success() && String::from_utf8_lossy(&ci.stdout).contains("redis-server"), "{ci:?}");
 }
 
 /// Stops the virtual time until the returned sender is dropped. Otherwise it would advance whenever the test waits for

@@ -1,0 +1,250 @@
+//! Tests of servers with the records that released versions have written.
+
+#[path = "../../../../fixtures/payments.rs"]
+mod payments;
+mod redb_format;
+#[path = "../../../../fixtures/redis_dump.rs"]
+mod redis_dump;
+mod redis_format;
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use uuid::Uuid;
+
+use self::payments::{
+    Caller, Case, Encoding, PaymentsClient, TOKEN, TestServer, call, calls, describe, order, request_id,
+};
+use super::{
+    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture, redb::tests::TempDir,
+    redis::tests::TestRedis,
+};
+use crate::{CacheLimits, Context, Reason, Server, WhenFull, layer::AuthorizeLayer};
+
+fn read_fixture(release: &str, name: &str) -> Vec<u8> {
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(name)).unwrap()
+}
+
+/// Returns limits with which the records of the fixtures have not expired.
+fn limits() -> CacheLimits {
+    CacheLimits { window: Duration::MAX, ..CacheLimits::default() }
+}
+
+/// Runs `check` on redb and on Redis, each with the records of `release`.
+async fn with_each_store(release: &str, limits: CacheLimits, check: impl AsyncFn(Arc<dyn RecordStore>)) {
+    let folder = TempDir::new();
+    check(Arc::new(redb_format::restore(&folder, release, limits))).await;
+
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    check(Arc::new(redis_format::restore(&redis, release, limits).await)).await;
+}
+
+async fn start_server(store: Arc<dyn RecordStore>) -> TestServer {
+    let builder = || Server::builder().store(Arc::clone(&store));
+    let bearer = AuthorizeLayer::bearer([("shop", TOKEN)]).unwrap();
+    TestServer::start(builder(), builder().layer(bearer), Context::is_rerun).await
+}
+
+/// Returns a new client, which does not mark its calls as retries.
+fn client(server: &TestServer, caller: Caller) -> PaymentsClient {
+    PaymentsClient::new(server.channel(caller).connect_lazy())
+}
+
+fn recorded_result(case: Case) -> Result<String, Reason> {
+    match case {
+        Case::Ok => Ok(format!("{:?}", order(5030))),
+        Case::TypedError => Ok("error: declined with code 402".to_owned()),
+        Case::AppError => Ok("error: no amount".to_owned()),
+        Case::Renamed => Ok("900".to_owned()),
+        Case::Discarded => Err(Reason::AlreadyCompleted),
+        Case::Panicked | Case::Unfinished => Err(Reason::OutcomeUnknown),
+        Case::UnfinishedRerun => Ok("true".to_owned()),
+    }
+}
+
+/// Repeats the recorded calls of `callers` twice. Only an unfinished call with `on_unknown = "rerun"` may run, and only once.
+async fn repeat_calls(
+    server: &TestServer,
+    encodings: &[Encoding],
+    callers: [Caller; 3],
+    expected: fn(Case) -> Result<String, Reason>,
+) {
+    for &encoding in encodings {
+        for (caller, cases) in calls(encoding).into_iter().filter(|(caller, _)| callers.contains(caller)) {
+            let client = client(server, caller);
+            for &case in cases {
+                let executions = server.executions() + usize::from(case == Case::UnfinishedRerun);
+                for _ in 0..2 {
+                    let result = call(&client, request_id(encoding, caller, case), case).await;
+                    assert_eq!(
+                        (result, server.executions()),
+                        (expected(case), executions),
+                        "{encoding:?} {caller:?} {case:?}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+const ENCODINGS: &[Encoding] = &[Encoding::Bincode, Encoding::Postcard, Encoding::Json];
+/// The callers that had the same identity in `2b7d8f3`, and the remaining ones.
+const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsName];
+const NEW_IDENTITY: [Caller; 3] = [Caller::Token, Caller::CommonName, Caller::TokenAndUri];
+
+#[tokio::test]
+async fn records_of_92f950c_are_replayed() {
+    with_each_store("92f950c", limits(), async |store| {
+        let server = start_server(store).await;
+        repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;
+        repeat_calls(&server, &[Encoding::Bincode], NEW_IDENTITY, recorded_result).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn records_of_2b7d8f3_are_replayed() {
+    with_each_store("2b7d8f3", limits(), async |store| {
+        repeat_calls(&start_server(store).await, ENCODINGS, SAME_IDENTITY, recorded_result).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn request_of_a_caller_without_an_identity_in_2b7d8f3_does_not_run_again() {
+    let expected = |case| match case {
+        Case::Panicked | Case::Unfinished | Case::UnfinishedRerun => recorded_result(case),
+        _ => Err(Reason::AlreadyCompleted),
+    };
+    with_each_store("2b7d8f3", limits(), async |store| {
+        repeat_calls(&start_server(store).await, ENCODINGS, NEW_IDENTITY, expected).await;
+    })
+    .await;
+}
+
+/// The bincode of `Some(0)` is that of `None` after the byte 1, which `2b7d8f3` has put in front of the arguments.
+#[tokio::test]
+async fn other_arguments_are_rejected_in_a_store_with_both_forms() {
+    with_each_store("2b7d8f3", limits(), async |store| {
+        let server = start_server(store).await;
+        for caller in [Caller::Anonymous, Caller::Uri, Caller::Token] {
+            let client = client(&server, caller);
+            let old_id = request_id(Encoding::Bincode, caller, Case::AppError);
+            let new_id = Uuid::new_v4();
+            assert_eq!(client.refund(new_id, Some(0)).await.unwrap(), 0);
+
+            for (id, cents) in [(old_id, Some(0)), (old_id, Some(5)), (new_id, None), (new_id, Some(5))] {
+                let result = describe(client.refund(id, cents).await);
+                assert_eq!(result, Err(Reason::RequestIdReused), "{caller:?} {id} {cents:?}");
+            }
+            assert_eq!(client.refund(new_id, Some(0)).await.unwrap(), 0);
+        }
+        assert_eq!(server.executions(), 3);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn callers_do_not_share_the_ids_of_new_requests() {
+    with_each_store("2b7d8f3", limits(), async |store| {
+        let server = start_server(store).await;
+        for case in [Case::Ok, Case::Renamed, Case::Panicked] {
+            for caller in [Caller::Anonymous, Caller::Uri, Caller::CommonName, Caller::Token] {
+                let executions = server.executions();
+                let result = call(&client(&server, caller), Uuid::from_u128(7), case).await;
+                assert_eq!(server.executions(), executions + 1, "{caller:?} {case:?}: {result:?}");
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn old_record_of_an_identified_caller_is_not_replayed_to_another_caller() {
+    with_each_store("2b7d8f3", limits(), async |store| {
+        let server = start_server(store).await;
+        let id = request_id(Encoding::Bincode, Caller::Uri, Case::Renamed);
+        for caller in [Caller::Anonymous, Caller::DnsName, Caller::Token] {
+            client(&server, caller).capture(id).await.unwrap();
+        }
+        assert_eq!(server.executions(), 3);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn client_of_another_version_gets_the_response_that_2b7d8f3_has_recorded() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Receipt {
+        cents: u64,
+    }
+
+    #[crate::rpc_trait(crate = crate, name = "Payments")]
+    trait Checkout {
+        async fn pay(&self, request_id: Uuid, fee: u64, order: payments::Order) -> crate::Result<Receipt>;
+    }
+
+    with_each_store("2b7d8f3", limits(), async |store| {
+        let server = start_server(store).await;
+        let client = CheckoutClient::new(server.channel(Caller::Anonymous).connect_lazy());
+        for &encoding in ENCODINGS {
+            let id = request_id(encoding, Caller::Anonymous, Case::Ok);
+            assert_eq!(client.pay(id, 30, order(5000)).await.unwrap().cents, 5030);
+        }
+        assert_eq!(server.executions(), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn anonymous_records_of_2b7d8f3_make_room_for_new_ones() {
+    let limits =
+        CacheLimits { entries_max: 100, caller_percent: 10, when_full: WhenFull::BestEffort, ..limits() };
+    with_each_store("2b7d8f3", limits, async |store| {
+        let server = start_server(store).await;
+        let first_id = Uuid::from_u128(1);
+        for id in 1..=10 {
+            client(&server, Caller::Anonymous).capture(Uuid::from_u128(id)).await.unwrap();
+        }
+
+        client(&server, Caller::Anonymous).capture(first_id).await.unwrap();
+        assert_eq!(server.executions(), 10, "the old records are removed before the new ones");
+    })
+    .await;
+}
+
+/// A store of a user, with only the required methods.
+#[derive(Debug)]
+struct CountingStore(Arc<dyn RecordStore>, parking_lot::Mutex<usize>);
+
+impl RecordStore for CountingStore {
+    fn secret(&self) -> [u8; 16] {
+        self.0.secret()
+    }
+
+    fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
+        *self.1.lock() += 1;
+        self.0.claim(claim)
+    }
+
+    fn finish<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        outcome: &'a RequestOutcome,
+    ) -> StoreFuture<'a, ()> {
+        self.0.finish(record, fence, outcome)
+    }
+}
+
+#[tokio::test]
+async fn new_request_and_its_repeat_take_one_claim_each() {
+    with_each_store("2b7d8f3", limits(), async |store| {
+        let store = Arc::new(CountingStore(store, 0.into()));
+        let server = start_server(store.clone()).await;
+        for claims in 1..=2 {
+            client(&server, Caller::Token).capture(Uuid::from_u128(7)).await.unwrap();
+            assert_eq!((*store.1.lock(), server.executions()), (claims, 1));
+        }
+    })
+    .await;
+}

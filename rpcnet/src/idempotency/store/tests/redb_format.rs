@@ -1,0 +1,123 @@
+//! Tests of the content of a redb file, and of files that this release must not change.
+
+use std::{collections::BTreeSet, fs, sync::Arc};
+
+use redb::{
+    Database, Key, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _, Value,
+};
+
+use super::{Encoding, TempDir, limits, read_fixture, start_server};
+use crate::{
+    CacheLimits,
+    store::{RecordStore as _, RedbStore, StoreError},
+};
+
+const HEADER: TableDefinition<'_, &str, u128> = TableDefinition::new("rpcnet.facts");
+
+fn unpack(release: &str) -> Vec<u8> {
+    const GZIP_HEADER_BYTES: usize = 10;
+    miniz_oxide::inflate::decompress_to_vec(&read_fixture(release, "records.redb.gz")[GZIP_HEADER_BYTES..])
+        .unwrap()
+}
+
+pub(super) fn restore(folder: &TempDir, release: &str, limits: CacheLimits) -> RedbStore {
+    fs::write(folder.0.join(release), unpack(release)).unwrap();
+    RedbStore::open(folder.0.join(release), limits).unwrap()
+}
+
+fn insert(database: &Database, table: TableDefinition<'_, &'static str, u128>, key: &str, value: u128) {
+    let transaction = database.begin_write().unwrap();
+    transaction.open_table(table).unwrap().insert(key, value).unwrap();
+    transaction.commit().unwrap();
+}
+
+fn rows<K: Key + 'static, V: Value + 'static>(
+    database: &Database,
+    name: &str,
+    format: impl Fn(K::SelfType<'_>, V::SelfType<'_>) -> String,
+) -> BTreeSet<String> {
+    let table = database.begin_read().unwrap().open_table(TableDefinition::<K, V>::new(name)).unwrap();
+    table.iter().unwrap().map(Result::unwrap).map(|(key, value)| format(key.value(), value.value())).collect()
+}
+
+/// Returns the names and the rows of all tables, without the times.
+fn dump(database: &Database) -> [BTreeSet<String>; 9] {
+    [
+        database.begin_read().unwrap().list_tables().unwrap().map(|table| table.name().to_owned()).collect(),
+        rows::<&str, u128>(database, "rpcnet.facts", |name, value| {
+            format!("{name} {:?}", (name != "clock").then_some(value))
+        }),
+        rows::<u128, (u8, u128, u64, u64, u64, Vec<u8>)>(database, "rpcnet.records", |id, row| {
+            format!("{id} {:?}", (row.0, row.1, row.2, row.3, row.5))
+        }),
+        rows::<u128, ()>(database, "rpcnet.running", |id, ()| id.to_string()),
+        rows::<(u64, u128), ()>(database, "rpcnet.ended", |(_, id), ()| id.to_string()),
+        rows::<(u64, u64, u128), ()>(database, "rpcnet.ended_of", |(caller, _, id), ()| {
+            format!("{caller} {id}")
+        }),
+        rows::<(u64, u64, u128), u64>(database, "rpcnet.answers", |(caller, _, id), bytes| {
+            format!("{caller} {id} {bytes}")
+        }),
+        rows::<u64, (u64, u64)>(database, "rpcnet.callers", |caller, usage| format!("{caller} {usage:?}")),
+        rows::<(u64, u64), ()>(database, "rpcnet.keepers", |key, ()| format!("{key:?}")),
+    ]
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_tables_as_92f950c() {
+    let folder = TempDir::new();
+    let secret = restore(&folder, "92f950c", limits()).secret();
+    let database = Arc::new(Database::create(folder.0.join("new")).unwrap());
+    insert(&database, HEADER, "secret", u128::from_le_bytes(secret));
+
+    let store = RedbStore::with_database(Arc::clone(&database), limits()).unwrap();
+    start_server(Arc::new(store)).await.record(Encoding::Bincode, &|channel| channel).await;
+
+    fs::write(folder.0.join("released"), unpack("92f950c")).unwrap();
+    assert_eq!(dump(&database), dump(&Database::open(folder.0.join("released")).unwrap()));
+}
+
+#[test]
+fn file_of_a_newer_version_is_refused_and_unchanged() {
+    let folder = TempDir::new();
+    let path = folder.0.join("newer");
+    let database = Arc::new(Database::create(&path).unwrap());
+    insert(&database, HEADER, "form", 2);
+    insert(&database, TableDefinition::new("rpcnet.records"), "another type", 0);
+    let error = RedbStore::with_database(database, limits()).unwrap_err();
+    assert!(matches!(error, StoreError::UnknownFormat), "{error}");
+
+    let before = fs::read(&path).unwrap();
+    let error = RedbStore::open(&path, limits()).unwrap_err().to_string();
+    assert!(error.contains("format version 2") && error.contains("upgrade"), "{error}");
+    assert!(fs::read(&path).unwrap() == before);
+}
+
+#[test]
+fn foreign_file_is_refused_and_unchanged() {
+    let folder = TempDir::new();
+    let path = folder.0.join("foreign");
+    let starts_with_zeros = [vec![0; 8192], vec![7; 100]].concat();
+    let truncated = unpack("92f950c")[..5000].to_vec();
+    for content in [b"x".to_vec(), b"port = 7000\n".repeat(1000), vec![0; 100], starts_with_zeros, truncated]
+    {
+        fs::write(&path, &content).unwrap();
+        let result = RedbStore::open(&path, limits());
+        assert!(matches!(result, Err(StoreError::Open { .. })), "{} bytes: {result:?}", content.len());
+        assert!(fs::read(&path).unwrap() == content, "{} bytes", content.len());
+    }
+
+    RedbStore::open(&folder.0, limits()).unwrap_err();
+    assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1);
+}
+
+#[test]
+fn tables_of_the_application_are_kept() {
+    let folder = TempDir::new();
+    let path = folder.0.join("ledger");
+    insert(&Database::create(&path).unwrap(), TableDefinition::new("balances"), "ann", 5);
+
+    let store = RedbStore::open(&path, limits()).unwrap();
+    let balances = rows::<&str, u128>(store.database(), "balances", |name, cents| format!("{name} {cents}"));
+    assert_eq!(balances, ["ann 5".to_owned()].into());
+}

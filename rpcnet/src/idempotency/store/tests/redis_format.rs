@@ -1,0 +1,180 @@
+//! Tests of the keys in Redis, and of sharing them with other releases.
+
+use std::{sync::Arc, time::Duration};
+
+use data_encoding::HEXLOWER;
+use uuid::Uuid;
+
+use super::{
+    Caller, Case, Encoding, TestRedis, call, client, limits, read_fixture, recorded_result,
+    redis_dump::{dump, query},
+    request_id, start_server,
+};
+use crate::{
+    CacheLimits, Reason, WhenFull,
+    store::{RecordStore, RedisSettings, RedisStore, WhenUnavailable},
+};
+
+fn settings(limits: CacheLimits) -> RedisSettings {
+    RedisSettings {
+        limits,
+        timeout: Duration::ZERO,
+        lease: Duration::from_secs(600),
+        ..RedisSettings::default()
+    }
+}
+
+fn read_text(release: &str, name: &str) -> String {
+    String::from_utf8(read_fixture(release, name)).unwrap()
+}
+
+/// Returns the type, the key, the field and the value of each entry of a dump.
+fn entries(dump: &str) -> Vec<[&str; 4]> {
+    let mut entries = Vec::new();
+    for line in dump.lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let fields = words[2..].iter().map(|entry| entry.split_once('=').unwrap());
+        entries.extend(fields.map(|(field, value)| [words[0], words[1], field, value]));
+    }
+    entries
+}
+
+pub(super) async fn restore(redis: &TestRedis, release: &str, limits: CacheLimits) -> RedisStore {
+    let mut commands = redis::pipe();
+    for entry in entries(&read_text(release, "records.redis")) {
+        match entry {
+            ["hash", key, "a", response] => {
+                commands.hset(key, "a", HEXLOWER.decode(response.as_bytes()).unwrap())
+            }
+            ["hash", key, field, value] => commands.hset(key, field, value),
+            [_, key, member, score] => commands.zadd(key, member, score),
+        };
+    }
+    commands.exec(&mut redis::Client::open(redis.url()).unwrap()).unwrap();
+    redis.connect_store(settings(limits)).await
+}
+
+/// Returns the entries of a dump. Times, fences and tokens are replaced by their lengths.
+fn comparable_entries(dump: &str) -> Vec<String> {
+    let format = |[kind, key, field, value]: [&str; 4]| {
+        let is_time = kind == "zset" && !key.ends_with("keepers");
+        match is_time || ["clock", "forgotten", "fence", "e", "n", "t"].contains(&field) {
+            true => format!("{kind} {key} {field} ({} digits)", value.len()),
+            false => format!("{kind} {key} {field} {value}"),
+        }
+    };
+    entries(dump).into_iter().map(format).collect()
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_keys_as_92f950c_and_a_version() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    // The store keeps the secret of the fixture.
+    let store = restore(&redis, "92f950c", limits()).await;
+    query::<()>(&redis.url(), &["FLUSHALL"]);
+    start_server(Arc::new(store)).await.record(Encoding::Bincode, &|channel| channel).await;
+
+    let mut written = comparable_entries(&dump(&redis.url()));
+    let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
+    assert_eq!(written, comparable_entries(&read_text("92f950c", "records.redis")));
+    assert_eq!(version, ["hash {rpcnet}:meta version 1"]);
+}
+
+#[tokio::test]
+async fn script_of_92f950c_shares_the_keys_with_this_release() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let new = redis.connect_store(settings(limits())).await;
+    let old = redis.connect_store(settings(limits())).await.with_script(&read_text("92f950c", "records.lua"));
+    let new = start_server(Arc::new(new)).await;
+    let old = start_server(Arc::new(old)).await;
+
+    for servers in [[&old, &new], [&new, &old]] {
+        let id = Uuid::new_v4();
+        for server in servers {
+            assert_eq!(call(&client(server, Caller::Token), id, Case::Ok).await, recorded_result(Case::Ok));
+        }
+    }
+    assert_eq!((old.executions(), new.executions()), (1, 1));
+}
+
+#[tokio::test]
+async fn keys_of_a_newer_version_are_refused_and_unchanged() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let settings = RedisSettings { when_unavailable: WhenUnavailable::RunUnrecorded, ..settings(limits()) };
+    let server = start_server(Arc::new(redis.connect_store(settings.clone()).await)).await;
+    query::<()>(&redis.url(), &["HSET", "{rpcnet}:meta", "version", "2"]);
+    let before = dump(&redis.url());
+
+    let error = RedisStore::connect(&redis.url(), settings).await.unwrap_err().to_string();
+    assert!(error.contains("format version 2") && error.contains("upgrade"), "{error}");
+
+    let result = call(&client(&server, Caller::Anonymous), Uuid::new_v4(), Case::Ok).await;
+    assert_eq!((result, server.executions()), (Err(Reason::StoreUnavailable), 0));
+    assert_eq!(dump(&redis.url()), before);
+}
+
+/// Runs an operation of the script of `2b7d8f3`, without limits except for the window.
+fn run_script_of_2b7d8f3(
+    redis: &TestRedis,
+    store: &RedisStore,
+    operation: &str,
+    window: &str,
+    arguments: &[&str],
+) {
+    let script = read_text("2b7d8f3", "records.lua");
+    let secret = format!("{:032x}", u128::from_le_bytes(store.secret()));
+    let start = ["EVAL", &script, "1", "{rpcnet}", operation, &secret, "", window];
+    query::<()>(&redis.url(), &[&start[..], &["1000000"; 6], &["0"], arguments].concat());
+}
+
+#[tokio::test]
+async fn repeat_waits_for_a_request_that_is_running_in_2b7d8f3() {
+    for (caller, expected) in
+        [(Caller::Anonymous, Ok("false".to_owned())), (Caller::Token, Err(Reason::AlreadyCompleted))]
+    {
+        let Some(redis) = TestRedis::start(&[]) else { return };
+        let store = restore(&redis, "2b7d8f3", limits()).await;
+        let running: Vec<String> = query(&redis.url(), &["ZRANGE", "{rpcnet}:running", "0", "-1"]);
+        for record in &running {
+            query::<()>(&redis.url(), &["ZADD", "{rpcnet}:running", "9000000000000", record]);
+        }
+
+        let counting = Arc::new(super::CountingStore(Arc::new(store.clone()), 0.into()));
+        let server = start_server(counting.clone()).await;
+        let client = client(&server, caller);
+        let finish = async {
+            // The third claim follows the first wait.
+            while *counting.1.lock() < 3 {
+                tokio::task::yield_now().await;
+            }
+            for record in &running {
+                let fence: String = query(&redis.url(), &["HGET", &format!("{{rpcnet}}:r:{record}"), "n"]);
+                run_script_of_2b7d8f3(&redis, &store, "end", "300000", &[record, &fence, "answered", "\0\0"]);
+            }
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = call(&client, request_id(Encoding::Bincode, caller, Case::UnfinishedRerun), Case::UnfinishedRerun) => result,
+            never = finish => never,
+        };
+        assert_eq!((result, server.executions()), (expected, 0));
+    }
+}
+
+#[tokio::test]
+async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let limits =
+        CacheLimits { entries_max: 100, caller_percent: 2, when_full: WhenFull::BestEffort, ..limits() };
+    let store = redis.connect_store(settings(limits)).await;
+    let server = start_server(Arc::new(store.clone())).await;
+    let client = client(&server, Caller::Anonymous);
+    client.capture(Uuid::new_v4()).await.unwrap();
+
+    // A claim with a window of 0 removes the record, but not its entry in `ended:0`.
+    run_script_of_2b7d8f3(&redis, &store, "claim", "0", &["record", "7", "fingerprint", "", "0", "token"]);
+    for _ in 0..4 {
+        client.capture(Uuid::new_v4()).await.unwrap();
+    }
+    assert_eq!(query::<u64>(&redis.url(), &["HGET", "{rpcnet}:callers", "0"]), 2);
+}

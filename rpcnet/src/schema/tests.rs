@@ -1,0 +1,29 @@
+//! Compares schema files and method fingerprints with those of released versions.
+
+#[path = "../../fixtures/catalog.rs"]
+mod catalog;
+
+use super::Schema;
+
+const RELEASED_SCHEMA: &str = include_str!("../../fixtures/92f950c/schema.json");
+
+#[test]
+fn method_fingerprints_equal_those_of_92f950c() {
+    assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/92f950c/fingerprints.txt"));
+}
+
+#[test]
+fn schema_file_is_written_and_read_as_by_92f950c() {
+    let schema = catalog::schema();
+    assert_eq!(schema.to_json(), RELEASED_SCHEMA);
+    assert_eq!(Schema::from_json(RELEASED_SCHEMA).unwrap(), schema);
+    assert_eq!(Schema::from_json(&RELEASED_SCHEMA.replacen('{', r#"{"version":1,"#, 1)).unwrap(), schema);
+}
+
+#[test]
+fn schema_file_of_a_newer_version_is_refused() {
+    for text in [r#"{"version":2,"services":{}}"#, r#"{"services":["another structure"],"version":2}"#] {
+        let error = Schema::from_json(text).unwrap_err().to_string();
+        assert!(error.contains("format version 2") && error.contains("upgrade"), "{error}");
+    }
+}
