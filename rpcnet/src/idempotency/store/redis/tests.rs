@@ -2,7 +2,7 @@
 //! Redis.
 
 use std::{
-    io::{BufRead as _, BufReader},
+    io::{BufRead as _, BufReader, Write as _},
     path::PathBuf,
     process::{Child, Command, Stdio},
     sync::{Arc, mpsc},
@@ -35,7 +35,7 @@ pub(crate) struct TestRedis {
 }
 
 impl TestRedis {
-    /// Starts a server, or returns `None` if `redis-server` is not installed.
+    /// Starts a server, or returns `None` if `redis-server` is not installed. Panics instead if the variable `CI` is set.
     pub(crate) fn start(options: &[&str]) -> Option<Self> {
         let temp_dir = std::env::temp_dir().join(format!("rpcnet-{}", Uuid::new_v4()));
         std::fs::create_dir(&temp_dir).expect("cannot create a temporary directory");
@@ -44,13 +44,17 @@ impl TestRedis {
             .args(["--port", "0", "--save", "", "--unixsocket"])
             .arg(temp_dir.join("socket"))
             .args(options);
-        let Ok(mut process) = command.stdout(Stdio::piped()).spawn() else {
-            println!("skipped: `redis-server` is not installed");
-            return None;
+        let mut process = match command.stdout(Stdio::piped()).spawn() {
+            Ok(process) => process,
+            Err(error) => {
+                let _ = std::fs::remove_dir(&temp_dir);
+                report_skip(&error);
+                return None;
+            }
         };
         let lines = BufReader::new(process.stdout.take().expect("stdout is piped")).lines();
         let ready = |line: &std::io::Result<String>| {
-            line.as_ref().is_ok_and(|line| line.contains("ready to accept connections"))
+            line.as_ref().is_ok_and(|line| line.to_lowercase().contains("ready to accept connections"))
         };
         assert!({ lines }.any(|line| ready(&line)), "redis-server has stopped");
         Some(Self { process, temp_dir })
@@ -72,6 +76,15 @@ impl TestRedis {
         self.process.kill().expect("redis-server is running");
         self.process.wait().expect("redis-server exits");
     }
+}
+
+fn report_skip(error: &std::io::Error) {
+    let cause = format!("cannot start `redis-server`: {error}");
+    assert!(std::env::var_os("CI").is_none(), "{cause}; install it, because CI must not skip tests");
+
+    let line = format!("skipped Redis in {}: {cause}\n", std::thread::current().name().unwrap_or("a test"));
+    // The test harness hides the output of `eprintln!`.
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 impl Drop for TestRedis {
