@@ -46,7 +46,9 @@ fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
 fn read(path: &str) -> Result<Schema, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?;
     Schema::from_json(&text).map_err(|error| {
-        format!("{path} is not a schema: {error}; create it with `Schema::to_json` or `rpcnet schema fetch`")
+        format!(
+"cannot read the schema in {path}: {error} (`Schema::to_json` and `rpcnet schema fetch` create schemas)"
+)
     })
 }
 

@@ -70,6 +70,10 @@ impl Schema {
     /// [`ServerBuilder::serve_schema`](crate::ServerBuilder::serve_schema).
     pub const METHOD: &'static str = "rpcnet/schema";
 
+    /// The newest version of the file format that this release reads. Version 1 is written without the field `version`, because
+    /// programs compare the text with their committed files. Each later version must write the field.
+    const FORMAT_VERSION: u64 = 1;
+
     /// Describes the service of the generated client `C`.
     pub fn of<C: HasSchema>() -> Self {
         Self::from_layouts(&[C::service_layout()])
@@ -100,8 +104,23 @@ impl Schema {
     ///
     /// # Errors
     ///
-    /// Returns an error with the line and column if `text` is not a schema.
+    /// Returns an error with the line and column if `text` is not a schema, and an error with both versions if its field
+    /// `version` names a newer format. A file without this field has version 1.
     pub fn from_json(text: &str) -> Result<Self, CodecError> {
+        #[derive(Deserialize)]
+        struct Header {
+            version: u64,
+        }
+
+        // The version is read first, because the rest of a newer file can have any structure.
+        if let Ok(Header { version }) = serde_json::from_str(text)
+            && version > Self::FORMAT_VERSION
+        {
+            return Err(CodecError::new(format_args!(
+                "the schema has format version {version}, but this release of RpcNet reads version {}: upgrade RpcNet",
+                Self::FORMAT_VERSION
+            )));
+        }
         serde_json::from_str(text).map_err(CodecError::new)
     }
 }

@@ -230,8 +230,10 @@ pub enum StoreError {
     /// Too many operations are waiting for the store. Retry later.
     #[error("the queue of the request store is full: {0} operations are waiting; retry later")]
     QueueFull(usize),
-    /// A record was written by another version, in an unknown format.
-    #[error("the request store contains data in an unknown format: it was written by another version")]
+    /// The store or a record was written by another version, in an unknown format.
+    #[error(
+        "the request store contains data in an unknown format: it was written by another version; upgrade RpcNet, or use another store"
+    )]
     UnknownFormat,
     /// The context does not belong to a keyed call whose record is in this store.
     #[error(
@@ -241,6 +243,14 @@ pub enum StoreError {
     /// The response could not be encoded.
     #[error("cannot encode the response: {0}")]
     EncodingFailed(String),
+}
+
+/// Returns the cause of [`StoreError::Open`] for the data of a later release.
+#[cfg(any(feature = "redb", feature = "redis"))]
+fn unknown_version_cause(found: impl fmt::Display, supported: impl fmt::Display) -> String {
+    format!(
+        "it has format version {found}, but this release of RpcNet reads version {supported}: upgrade RpcNet, or use another store"
+    )
 }
 
 impl StoreError {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redb::{Database, ReadableDatabase as _, ReadableTable as _, Table, TableError, WriteTransaction};
+use redb::{Database, ReadableDatabase, ReadableTable as _, Table, TableError, WriteTransaction};
 use uuid::Uuid;
 
 use super::{
@@ -15,9 +15,23 @@ use super::{
 };
 use crate::idempotency::{limits::CacheLimits, outcome::StoredResponse};
 
+/// Returns the format version of a database if this release cannot read it. Opens only the header, because the other tables of such
+/// a version can have other types.
+pub(super) fn unknown_version(database: &impl ReadableDatabase) -> Result<Option<u128>, RedbError> {
+    let header = match database.begin_read()?.open_table(HEADER) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+        header => header?,
+    };
+    Ok(header.get("form")?.map(|version| version.value()).filter(|version| *version != FORMAT_VERSION))
+}
+
 /// Creates the tables if they do not exist. Requests that were running get an unknown outcome, because their process
 /// has ended.
 pub(super) fn initialize(database: &Database) -> Result<StoreHeader, StoreError> {
+    if unknown_version(database)?.is_some() {
+        return Err(StoreError::UnknownFormat);
+    }
+
     let transaction = database.begin_write().map_err(RedbError::from)?;
     let header = recover(&transaction)?;
     transaction.commit().map_err(RedbError::from)?;
@@ -26,9 +40,6 @@ pub(super) fn initialize(database: &Database) -> Result<StoreHeader, StoreError>
 
 fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
     let mut records = RecordTransaction::open(transaction, CacheLimits::default(), 0)?;
-    if records.format_version != FORMAT_VERSION {
-        return Err(StoreError::UnknownFormat);
-    }
     records.now = records.header.clock_millis;
     if records.header.secret == 0 {
         records.header.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
@@ -93,7 +104,6 @@ pub(super) struct RecordTransaction<'t> {
     pub(super) callers_by_bytes: Table<'t, (u64, u64), ()>,
     header_table: Table<'t, &'static str, u128>,
     pub(super) header: StoreHeader,
-    format_version: u128,
     pub(super) limits: CacheLimits,
     pub(super) now: u64,
 }
@@ -117,7 +127,6 @@ impl<'t> RecordTransaction<'t> {
             entries: read_u64("entries")?,
             response_bytes: read_u64("bytes")?,
         };
-        let format_version = read("form")?.unwrap_or(FORMAT_VERSION);
         Ok(Self {
             records: transaction.open_table(RECORDS)?,
             running: transaction.open_table(RUNNING)?,
@@ -128,7 +137,6 @@ impl<'t> RecordTransaction<'t> {
             callers_by_bytes: transaction.open_table(CALLERS_BY_BYTES)?,
             header_table,
             header,
-            format_version,
             limits,
             now: now.max(header.clock_millis),
         })
@@ -155,7 +163,7 @@ impl<'t> RecordTransaction<'t> {
             self.header_table.insert(name, u128::from(number))?;
         }
         self.header_table.insert("secret", secret)?;
-        self.header_table.insert("form", self.format_version)?;
+        self.header_table.insert("form", FORMAT_VERSION)?;
         Ok(self.header)
     }
 

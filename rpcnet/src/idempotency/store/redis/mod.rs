@@ -13,7 +13,9 @@ use uuid::Uuid;
 
 pub use self::settings::{RedisSettings, WhenUnavailable};
 use self::{connection::RedisConnection, lost_claims::LostClaims};
-use super::{Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture};
+use super::{
+    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture, unknown_version_cause,
+};
 use crate::idempotency::outcome::StoredResponse;
 
 /// Stores the records of keyed calls in Redis, where several servers share them.
@@ -83,7 +85,8 @@ impl RedisStore {
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Open`] if the connection or the login fails, or if Redis is configured to evict keys.
+    /// Returns [`StoreError::Open`] if the connection or the login fails, if Redis is configured to evict keys, or if the
+    /// keys have a newer format version.
     pub async fn connect(url: &str, settings: RedisSettings) -> Result<Self, StoreError> {
         let inner = RedisInner::connect(url, settings).await.map_err(|cause| StoreError::Open {
             // Removes the credentials of the URL.
@@ -127,6 +130,12 @@ impl RedisInner {
         // Offers a random secret. If the store exists already, the script returns its secret instead.
         inner.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
         let reply = inner.invoke("open", None, &[]).await.map_err(|error| error.to_string())?;
+        if let [Some("unknown_version"), Some(found), Some(supported)] =
+            [0, 1, 2].map(|index| reply_text(&reply, index))
+        {
+            return Err(unknown_version_cause(found, supported));
+        }
+
         let secret = reply_text(&reply, 1).and_then(|secret| u128::from_str_radix(secret, 16).ok());
         inner.secret = secret
             .ok_or("the keys with this prefix do not belong to a request store: use another `prefix`")?;

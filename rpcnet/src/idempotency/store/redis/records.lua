@@ -2,7 +2,8 @@
 --
 -- All keys start with the prefix in KEYS[1]:
 --   meta          hash: secret, fence (the last one given out), entries (number of records), bytes (of all responses), clock
---                 (the latest time seen), forgotten (the latest end time of all removed records)
+--                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
+--                 format; 1 if it is missing)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response)
 --   running       sorted set: running records by the time at which their lease expires
@@ -18,6 +19,7 @@ local bytes_max, caller_bytes_max = tonumber(ARGV[8]), tonumber(ARGV[9])
 local response_bytes_max, best_effort = tonumber(ARGV[10]), ARGV[11] == '1'
 local id = ARGV[12]
 
+local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
 
@@ -32,7 +34,9 @@ local function time()
     return tonumber(parts[1]) * 1000 + math.floor(tonumber(parts[2]) / 1000)
 end
 
-local header = redis.call('HMGET', meta, 'secret', 'entries', 'bytes', 'clock', 'forgotten')
+local header = redis.call('HMGET', meta, 'secret', 'entries', 'bytes', 'clock', 'forgotten', 'version')
+-- Each operation checks the version before its first write, because another server can raise it at any time.
+if header[6] and header[6] ~= FORMAT_VERSION then return { 'unknown_version', header[6], FORMAT_VERSION } end
 -- If the clock of Redis is set back, time stands still.
 local now = math.max(time(), tonumber(header[4]) or 0)
 if not header[1] then
@@ -44,7 +48,7 @@ elseif operation ~= 'open' and header[1] ~= secret then
     return { 'secret_mismatch' }
 end
 local entries, bytes, forgotten = tonumber(header[2]), tonumber(header[3]), tonumber(header[5])
-redis.call('HSET', meta, 'clock', integer(now))
+redis.call('HSET', meta, 'clock', integer(now), 'version', FORMAT_VERSION)
 
 local function add_entries(caller, change)
     entries = redis.call('HINCRBY', meta, 'entries', change)
