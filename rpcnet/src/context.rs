@@ -146,6 +146,11 @@ impl Context {
         self.identity().or(self.inner.peer.subject.as_ref())
     }
 
+    /// Returns the identity that the transport has verified, even if a layer has set another one.
+    pub(crate) fn connection_identity(&self) -> Option<&Identity> {
+        self.inner.peer.identity.as_ref()
+    }
+
     pub(crate) fn head(&self) -> &CallHead {
         &self.inner.head
     }

@@ -24,10 +24,10 @@ pub(crate) struct MessageType {
     /// The type itself, or the elements of a tuple of arguments.
     pub(crate) parts: &'static [Traceable],
     /// Decodes a message and passes its value to a function.
-    with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
+    pub(super) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
 }
 
-type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
+pub(super) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
 
 impl MessageType {
     pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
@@ -138,7 +138,11 @@ impl Layout {
         self.encode_checked(value, Strictness::Types, out)
     }
 
-    fn encode_json(&self, value: &dyn ErasedSerialize, out: &mut BytesMut) -> Result<(), CodecError> {
+    pub(super) fn encode_json(
+        &self,
+        value: &dyn ErasedSerialize,
+        out: &mut BytesMut,
+    ) -> Result<(), CodecError> {
         if let Support::None(error) = &self.support {
             return Err(error.clone());
         }

@@ -3,14 +3,22 @@
 
 use std::{collections::hash_map::Entry, sync::Arc, time::Instant};
 
+use bytes::Bytes;
+
 use super::{
     cache::{ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, SharedResult},
+    key::RequestKey,
+    legacy::{self, LegacyLookup},
     outcome::{RequestOutcome, StoredResponse},
     running_request::StoreRecord,
     statuses,
     store::{Claim, ClaimResult, RecordStore, StoreError},
 };
-use crate::status::{Executed, Status};
+use crate::{
+    descriptor::MethodLayout,
+    status::{Executed, Status},
+    transport::Identity,
+};
 
 /// A request's claim in the store.
 #[derive(Debug, Clone)]
@@ -26,6 +34,7 @@ pub(super) struct StoreLease {
 pub(crate) struct PendingClaim {
     lease: ExecutionLease,
     claim: Claim,
+    legacy: Option<LegacyLookup>,
 }
 
 impl IdempotencyCache {
@@ -47,21 +56,40 @@ impl IdempotencyCache {
                 vacant.insert(claim.fingerprint);
                 let store_lease = StoreLease { store: Arc::clone(store), fence: None };
                 let lease = self.create_lease_with_store(claim.record, call, false, Some(store_lease));
-                KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim }))
+                KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None }))
             }
         }
     }
 }
 
 impl PendingClaim {
+    /// Extends the look-up to the records of release `2b7d8f3`. `message` contains the arguments of the call.
+    pub(crate) fn include_legacy_records(
+        &mut self,
+        key: RequestKey<'_>,
+        connection_identity: Option<&Identity>,
+        method: &'static MethodLayout,
+        message: &Bytes,
+    ) {
+        self.claim.former_records =
+            legacy::former_records(self.lease.cache.secret, key, method, connection_identity);
+
+        let has_same_identity = key.caller == connection_identity;
+        self.legacy = Some(LegacyLookup { method, message: message.clone(), has_same_identity });
+    }
+
     /// Claims the request in the store.
     ///
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
     pub(crate) async fn resolve(self) -> KeyedCallAction {
-        let Self { lease, mut claim } = self;
+        let Self { lease, mut claim, legacy } = self;
         loop {
             let store_lease = lease.store_lease.as_ref().expect("a pending claim has a store");
-            match store_lease.store.claim(&claim).await {
+            let result = match &legacy {
+                Some(legacy) => legacy.claim(&*store_lease.store, &mut claim).await,
+                None => store_lease.store.claim(&claim).await,
+            };
+            match result {
                 Ok(ClaimResult::InFlight { retry_after }) => {
                     // The call is now known to be a retry. It must not run if the store loses the record meanwhile.
                     claim.age_at_arrival.get_or_insert_default();
@@ -94,8 +122,8 @@ impl ExecutionLease {
             ClaimResult::ResponseDiscarded => {
                 self.finish_without_running(Err(statuses::already_completed(id)), false)
             }
-            // `resolve` has already waited for `InFlight`.
-            ClaimResult::OutcomeUnknown | ClaimResult::InFlight { .. } => {
+            // `resolve` has already waited for `InFlight`, and examined each former record.
+            ClaimResult::OutcomeUnknown | ClaimResult::InFlight { .. } | ClaimResult::FormerRecord { .. } => {
                 self.finish_without_running(Err(statuses::outcome_unknown(id)), false)
             }
             ClaimResult::ArgumentsMismatch => {

@@ -10,7 +10,8 @@ use crate::status::{Executed, Reason, Status};
 pub(super) fn already_completed(id: Uuid) -> Status {
     let message = format!(
         "request {id} has completed, but its response is no longer recorded (limits: `CacheLimits::response_bytes_max`, \
-         `bytes_max`); it was not run again: read the result from the data that the method changed"
+         `bytes_max`), or an earlier release has recorded it without its caller or with other types; it was not run again: \
+         read the result from the data that the method changed"
     );
     Status::new(Reason::AlreadyCompleted, Executed::Yes, message)
 }

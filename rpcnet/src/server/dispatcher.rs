@@ -182,7 +182,15 @@ impl RequestDispatcher {
         let convert_with = route.method.filter(|_| request.responds_in_json);
         match self.cache.begin(now(), &keyed) {
             // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
-            KeyedCallAction::ClaimFromStore(claim) => {
+            KeyedCallAction::ClaimFromStore(mut claim) => {
+                if let Some(method) = route.method {
+                    claim.include_legacy_records(
+                        keyed.key,
+                        context.connection_identity(),
+                        method,
+                        &request.payload,
+                    );
+                }
                 let (context, admission) = (remove_deadline(&mut request), Arc::clone(&self.admission));
                 self.detach(route, context, claim_and_run(claim, Arc::clone(route), request, admission))
             }

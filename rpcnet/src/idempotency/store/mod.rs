@@ -152,6 +152,12 @@ pub struct Claim {
     pub caller: CallerId,
     /// The fingerprint of the arguments. It must equal that of the existing record.
     pub fingerprint: Fingerprint,
+    /// Other ids that release `2b7d8f3` can have given to the record. If `record` does not exist but one of these does, return
+    /// [`ClaimResult::FormerRecord`]. A store without records of that release can ignore them.
+    pub former_records: Vec<RecordId>,
+    /// The fingerprint of the same arguments in release `2b7d8f3`. It counts as equal to `fingerprint`, and is replaced by it if the
+    /// request runs again. If a store ignores it, the caller gets `OutcomeUnknown` instead of a rerun.
+    pub former_fingerprint: Option<Fingerprint>,
     /// For a retry: the time from the first attempt to `received_at`.
     pub(super) age_at_arrival: Option<Duration>,
     pub(super) received_at: Instant,
@@ -205,6 +211,14 @@ pub enum ClaimResult {
         retry_after: Duration,
         /// Whether the share of the caller is full, instead of the whole store.
         caller_limit_reached: bool,
+    },
+    /// The request has no record, but one of [`Claim::former_records`] exists. The store has recorded nothing. The server finds
+    /// out with further claims whether that record belongs to the request.
+    FormerRecord {
+        /// The id of the existing record.
+        record: RecordId,
+        /// Its response, if it has one.
+        response: Option<StoredResponse>,
     },
 }
 

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use redb::{Database, ReadableDatabase, ReadableTable as _, Table, TableError, WriteTransaction};
+use redb::{
+    Database, ReadableDatabase, ReadableTable as _, ReadableTableMetadata as _, Table, TableError,
+    WriteTransaction,
+};
 use uuid::Uuid;
 
 use super::{
@@ -44,6 +47,7 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
     if records.header.secret == 0 {
         records.header.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
     }
+    records.repair_ended_by_caller()?;
     let running: Result<Vec<_>, _> = records
         .running
         .iter()
@@ -79,8 +83,13 @@ pub(super) fn look_up_ended(database: &Database, claim: &Claim) -> Result<Option
     }
 }
 
+fn has_same_arguments(row: &RecordRow, claim: &Claim) -> bool {
+    row.1 == claim.fingerprint.to_bits()
+        || claim.former_fingerprint.is_some_and(|former| row.1 == former.to_bits())
+}
+
 fn claim_result(row: RecordRow, claim: &Claim) -> Result<ClaimResult, StoreError> {
-    if row.1 != claim.fingerprint.to_bits() {
+    if !has_same_arguments(&row, claim) {
         return Ok(ClaimResult::ArgumentsMismatch);
     }
     match row.0 {
@@ -181,12 +190,20 @@ impl<'t> RecordTransaction<'t> {
         let record = claim.record.to_bits();
         if let Some(row) = self.row(record)? {
             let runs_again = matches!(row.0, STATE_RUNNING | STATE_OUTCOME_UNKNOWN) && claim.rerun_on_unknown;
-            if !runs_again || row.1 != claim.fingerprint.to_bits() {
+            if !runs_again || !has_same_arguments(&row, claim) {
                 // The row exists, but in an unknown format. The request may have run.
                 return Ok(claim_result(row, claim).unwrap_or(ClaimResult::OutcomeUnknown));
             }
             self.remove_from_ended(record, &row)?;
             return self.insert_running(claim, true);
+        }
+        for &record in &claim.former_records {
+            if let Some(row) = self.row(record.to_bits())? {
+                return Ok(ClaimResult::FormerRecord {
+                    record,
+                    response: StoredResponse::from_bytes(&row.5),
+                });
+            }
         }
         let first_attempt_at = if claim.may_have_run_elsewhere {
             0
@@ -248,6 +265,22 @@ impl<'t> RecordTransaction<'t> {
             self.enforce_response_limits(caller)?;
         }
         Ok(true)
+    }
+
+    /// Rebuilds the lists per caller after `2b7d8f3` has used the file. That release has no list for callers without an identity.
+    fn repair_ended_by_caller(&mut self) -> Result<(), RedbError> {
+        if self.ended_by_caller.len()? == self.ended.len()? {
+            return Ok(());
+        }
+
+        self.ended_by_caller.retain(|_, ()| false)?;
+        for entry in self.ended.iter()? {
+            let (ended, record) = entry?.0.value();
+            if let Some(row) = self.row(record)? {
+                self.ended_by_caller.insert((row.2, ended, record), ())?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes an ended request from the lists by end time.

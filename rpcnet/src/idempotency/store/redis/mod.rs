@@ -139,7 +139,24 @@ impl RedisInner {
         let secret = reply_text(&reply, 1).and_then(|secret| u128::from_str_radix(secret, 16).ok());
         inner.secret = secret
             .ok_or("the keys with this prefix do not belong to a request store: use another `prefix`")?;
+        inner.index_anonymous_records().await.map_err(|error| error.to_string())?;
         Ok(inner)
+    }
+
+    /// Completes an index that release `2b7d8f3` does not write. Works in batches, because a script blocks Redis.
+    async fn index_anonymous_records(&self) -> Result<(), StoreError> {
+        let mut cursor = 0;
+        loop {
+            let reply = self.invoke("index", None, &[cursor.to_string().as_bytes()]).await?;
+            if reply_text(&reply, 0) != Some("indexed") {
+                return Err(StoreError::UnknownFormat);
+            }
+
+            cursor = reply_number(&reply, 1)?;
+            if cursor == 0 {
+                return Ok(());
+            }
+        }
     }
 
     /// Runs the script. The connection can repeat it, so all operations must be safe to run twice.
@@ -195,8 +212,20 @@ impl RedisInner {
         let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
         let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
         let rerun_on_unknown: &[u8] = if claim.rerun_on_unknown { b"1" } else { b"0" };
-        let arguments: [&[u8]; 5] =
-            [caller.as_bytes(), fingerprint.as_bytes(), age.as_bytes(), rerun_on_unknown, token.as_bytes()];
+        let former_fingerprint =
+            claim.former_fingerprint.map(|former| format!("{:032x}", former.to_bits())).unwrap_or_default();
+        let former_records: Vec<_> =
+            claim.former_records.iter().map(|former| format!("{:032x}", former.to_bits())).collect();
+
+        let mut arguments = vec![
+            caller.as_bytes(),
+            fingerprint.as_bytes(),
+            age.as_bytes(),
+            rerun_on_unknown,
+            token.as_bytes(),
+            former_fingerprint.as_bytes(),
+        ];
+        arguments.extend(former_records.iter().map(String::as_bytes));
         match self.invoke("claim", Some(claim.record), &arguments).await {
             Ok(reply) => self.check_claim_reply(claim, &reply).await,
             Err(error) => {
@@ -224,7 +253,7 @@ impl RedisInner {
     /// Checks the age of a retry that Redis has accepted as new. The age that Redis got lacks the time that the command
     /// was in transit.
     async fn check_claim_reply(&self, claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
-        let result = parse_claim_result(reply)?;
+        let result = parse_claim_result(claim, reply)?;
         let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(result) };
         let complete_for = reply_number(reply, 3)?;
         if self.first_attempt_age(claim).is_none_or(|age| age < complete_for) {
@@ -275,7 +304,7 @@ async fn check_no_eviction(connection: &mut ConnectionManager) -> Result<(), Str
     }
 }
 
-fn parse_claim_result(reply: &[Value]) -> Result<ClaimResult, StoreError> {
+fn parse_claim_result(claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
     /// The longest time between two polls for a request that is running in another process.
     const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
     let number = |index| reply_number(reply, index);
@@ -288,6 +317,11 @@ fn parse_claim_result(reply: &[Value]) -> Result<ClaimResult, StoreError> {
         "responded" => {
             let Some(Value::BulkString(bytes)) = reply.get(1) else { return Err(StoreError::UnknownFormat) };
             ClaimResult::Responded(StoredResponse::from_bytes(bytes).ok_or(StoreError::UnknownFormat)?)
+        }
+        "former_record" => {
+            let Some(Value::BulkString(bytes)) = reply.get(1) else { return Err(StoreError::UnknownFormat) };
+            let record = *claim.former_records.get(number(2)? as usize).ok_or(StoreError::UnknownFormat)?;
+            ClaimResult::FormerRecord { record, response: StoredResponse::from_bytes(bytes) }
         }
         "response_discarded" => ClaimResult::ResponseDiscarded,
         "outcome_unknown" => ClaimResult::OutcomeUnknown,

@@ -21,6 +21,7 @@ local id = ARGV[12]
 
 local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
+local INDEXED_PER_BATCH = 1000
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
 
 local function key(name) return prefix .. ':' .. name end
@@ -125,6 +126,11 @@ end
 
 local function evict_oldest(ended_set, caller_limit_reached)
     local oldest = redis.call('ZRANGE', ended_set, 0, 0, 'WITHSCORES')
+    -- Release 2b7d8f3 removes records without updating `ended:0`.
+    while oldest[1] and not redis.call('ZSCORE', key('ended'), oldest[1]) do
+        redis.call('ZREM', ended_set, oldest[1])
+        oldest = redis.call('ZRANGE', ended_set, 0, 0, 'WITHSCORES')
+    end
     local time_left = oldest[1] and tonumber(oldest[2]) + window - now or 0
     if oldest[1] and (best_effort or time_left <= 0) then
         delete_record(oldest[1])
@@ -152,12 +158,12 @@ local function set_running(caller, fingerprint, token, is_rerun)
     return run_reply(fence, is_rerun)
 end
 
-local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token)
+local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token, former_fingerprint, former_ids)
     expire()
     local row = redis.call('HMGET', key('r:' .. id), 's', 'f', 'c', 'n', 't', 'g')
     local state = row[1]
     if state then
-        if row[2] ~= fingerprint then return { 'arguments_mismatch' } end
+        if row[2] ~= fingerprint and row[2] ~= former_fingerprint then return { 'arguments_mismatch' } end
         if state == RUNNING then
             local lease_left = tonumber(redis.call('ZSCORE', key('running'), id) or 0) - now
             -- The same token: the response to the first claim was lost, and the server tries again.
@@ -175,6 +181,10 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
         if not rerun_on_unknown then return { 'outcome_unknown' } end
         remove_from_ended(id, row[3])
         return set_running(row[3], fingerprint, token, '1')
+    end
+    for index, former_id in ipairs(former_ids) do
+        local former = redis.call('HMGET', key('r:' .. former_id), 's', 'a')
+        if former[1] then return { 'former_record', former[2] or '', integer(index - 1) } end
     end
     local may_have_run = first_attempt_age ~= '' and now - tonumber(first_attempt_age) <= forgotten
     if may_have_run and not rerun_on_unknown then return { 'maybe_forgotten' } end
@@ -216,9 +226,23 @@ local function mark_restored()
     return { 'finished' }
 end
 
-if operation == 'claim' then return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17]) end
+-- Adds a batch of the records of callers without an identity to `ended:0`, which release 2b7d8f3 does not write. Returns the
+-- cursor of the next batch, or 0 at the end.
+local function index_anonymous(cursor)
+    local listed = redis.call('ZCARD', key('ended:0')) + redis.call('ZCARD', key('running'))
+    if cursor == '0' and listed >= tonumber(redis.call('HGET', key('callers'), '0') or 0) then return { 'indexed', '0' } end
+    local next_cursor, batch = unpack(redis.call('ZSCAN', key('ended'), cursor, 'COUNT', INDEXED_PER_BATCH))
+    for index = 1, #batch, 2 do
+        local record, ended = batch[index], batch[index + 1]
+        if redis.call('HGET', key('r:' .. record), 'c') == '0' then redis.call('ZADD', key('ended:0'), ended, record) end
+    end
+    return { 'indexed', next_cursor }
+end
+
+if operation == 'claim' then return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], { unpack(ARGV, 19) }) end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
 if operation == 'renew' then return renew(ARGV[13]) end
 if operation == 'restored' then return mark_restored() end
+if operation == 'index' then return index_anonymous(ARGV[13]) end
 if operation == 'open' then return { 'opened', redis.call('HGET', meta, 'secret') } end
 return { 'unknown_operation' }
