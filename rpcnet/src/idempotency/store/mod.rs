@@ -24,6 +24,9 @@ mod conformance;
 mod redb;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(test)]
+#[cfg(all(feature = "redb", feature = "redis", feature = "tls", feature = "tower"))]
+mod tests;
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
@@ -150,6 +153,12 @@ pub struct Claim {
     pub caller: CallerId,
     /// The fingerprint of the arguments. It must equal that of the existing record.
     pub fingerprint: Fingerprint,
+    /// Other ids that release `2b7d8f3` can have given to the record. If `record` does not exist but one of these does, return
+    /// [`ClaimResult::FormerRecord`]. A store without records of that release can ignore them.
+    pub former_records: Vec<RecordId>,
+    /// The fingerprint of the same arguments in release `2b7d8f3`. It counts as equal to `fingerprint`, and is replaced by it if the
+    /// request runs again. If a store ignores it, the caller gets `OutcomeUnknown` instead of a rerun.
+    pub former_fingerprint: Option<Fingerprint>,
     /// For a retry: the time from the first attempt to `received_at`.
     pub(super) age_at_arrival: Option<Duration>,
     pub(super) received_at: Instant,
@@ -204,6 +213,14 @@ pub enum ClaimResult {
         /// Whether the share of the caller is full, instead of the whole store.
         caller_limit_reached: bool,
     },
+    /// The request has no record, but one of [`Claim::former_records`] exists. The store has recorded nothing. The server finds
+    /// out with further claims whether that record belongs to the request.
+    FormerRecord {
+        /// The id of the existing record.
+        record: RecordId,
+        /// Its response, if it has one.
+        response: Option<StoredResponse>,
+    },
 }
 
 /// An error of a [`RecordStore`].
@@ -228,8 +245,10 @@ pub enum StoreError {
     /// Too many operations are waiting for the store. Retry later.
     #[error("the queue of the request store is full: {0} operations are waiting; retry later")]
     QueueFull(usize),
-    /// A record was written by another version, in an unknown format.
-    #[error("the request store contains data in an unknown format: it was written by another version")]
+    /// The store or a record was written by another version, in an unknown format.
+    #[error(
+        "the request store contains data in an unknown format: it was written by another version; upgrade RpcNet, or use another store"
+    )]
     UnknownFormat,
     /// The context does not belong to a keyed call whose record is in this store.
     #[error(
@@ -239,6 +258,14 @@ pub enum StoreError {
     /// The response could not be encoded.
     #[error("cannot encode the response: {0}")]
     EncodingFailed(String),
+}
+
+/// Returns the cause of [`StoreError::Open`] for the data of a later release.
+#[cfg(any(feature = "redb", feature = "redis"))]
+fn unknown_version_cause(found: impl fmt::Display, supported: impl fmt::Display) -> String {
+    format!(
+        "it has format version {found}, but this release of RpcNet reads version {supported}: upgrade RpcNet, or use another store"
+    )
 }
 
 impl StoreError {

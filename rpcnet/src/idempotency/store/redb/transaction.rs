@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use redb::{Database, ReadableDatabase as _, ReadableTable as _, Table, TableError, WriteTransaction};
+use redb::{
+    Database, ReadableDatabase, ReadableTable as _, ReadableTableMetadata as _, Table, TableError,
+    WriteTransaction,
+};
 use uuid::Uuid;
 
 use super::{
@@ -15,9 +18,23 @@ use super::{
 };
 use crate::idempotency::{limits::CacheLimits, outcome::StoredResponse};
 
+/// Returns the format version of a database if this release cannot read it. Opens only the header, because the other tables of such
+/// a version can have other types.
+pub(super) fn unknown_version(database: &impl ReadableDatabase) -> Result<Option<u128>, RedbError> {
+    let header = match database.begin_read()?.open_table(HEADER) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+        header => header?,
+    };
+    Ok(header.get("form")?.map(|version| version.value()).filter(|version| *version != FORMAT_VERSION))
+}
+
 /// Creates the tables if they do not exist. Requests that were running get an unknown outcome, because their process
 /// has ended.
 pub(super) fn initialize(database: &Database) -> Result<StoreHeader, StoreError> {
+    if unknown_version(database)?.is_some() {
+        return Err(StoreError::UnknownFormat);
+    }
+
     let transaction = database.begin_write().map_err(RedbError::from)?;
     let header = recover(&transaction)?;
     transaction.commit().map_err(RedbError::from)?;
@@ -26,13 +43,11 @@ pub(super) fn initialize(database: &Database) -> Result<StoreHeader, StoreError>
 
 fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
     let mut records = RecordTransaction::open(transaction, CacheLimits::default(), 0)?;
-    if records.format_version != FORMAT_VERSION {
-        return Err(StoreError::UnknownFormat);
-    }
     records.now = records.header.clock_millis;
     if records.header.secret == 0 {
         records.header.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
     }
+    records.repair_ended_by_caller()?;
     let running: Result<Vec<_>, _> = records
         .running
         .iter()
@@ -68,8 +83,13 @@ pub(super) fn look_up_ended(database: &Database, claim: &Claim) -> Result<Option
     }
 }
 
+fn has_same_arguments(row: &RecordRow, claim: &Claim) -> bool {
+    row.1 == claim.fingerprint.to_bits()
+        || claim.former_fingerprint.is_some_and(|former| row.1 == former.to_bits())
+}
+
 fn claim_result(row: RecordRow, claim: &Claim) -> Result<ClaimResult, StoreError> {
-    if row.1 != claim.fingerprint.to_bits() {
+    if !has_same_arguments(&row, claim) {
         return Ok(ClaimResult::ArgumentsMismatch);
     }
     match row.0 {
@@ -93,7 +113,6 @@ pub(super) struct RecordTransaction<'t> {
     pub(super) callers_by_bytes: Table<'t, (u64, u64), ()>,
     header_table: Table<'t, &'static str, u128>,
     pub(super) header: StoreHeader,
-    format_version: u128,
     pub(super) limits: CacheLimits,
     pub(super) now: u64,
 }
@@ -117,7 +136,6 @@ impl<'t> RecordTransaction<'t> {
             entries: read_u64("entries")?,
             response_bytes: read_u64("bytes")?,
         };
-        let format_version = read("form")?.unwrap_or(FORMAT_VERSION);
         Ok(Self {
             records: transaction.open_table(RECORDS)?,
             running: transaction.open_table(RUNNING)?,
@@ -128,7 +146,6 @@ impl<'t> RecordTransaction<'t> {
             callers_by_bytes: transaction.open_table(CALLERS_BY_BYTES)?,
             header_table,
             header,
-            format_version,
             limits,
             now: now.max(header.clock_millis),
         })
@@ -155,7 +172,7 @@ impl<'t> RecordTransaction<'t> {
             self.header_table.insert(name, u128::from(number))?;
         }
         self.header_table.insert("secret", secret)?;
-        self.header_table.insert("form", self.format_version)?;
+        self.header_table.insert("form", FORMAT_VERSION)?;
         Ok(self.header)
     }
 
@@ -173,12 +190,20 @@ impl<'t> RecordTransaction<'t> {
         let record = claim.record.to_bits();
         if let Some(row) = self.row(record)? {
             let runs_again = matches!(row.0, STATE_RUNNING | STATE_OUTCOME_UNKNOWN) && claim.rerun_on_unknown;
-            if !runs_again || row.1 != claim.fingerprint.to_bits() {
+            if !runs_again || !has_same_arguments(&row, claim) {
                 // The row exists, but in an unknown format. The request may have run.
                 return Ok(claim_result(row, claim).unwrap_or(ClaimResult::OutcomeUnknown));
             }
             self.remove_from_ended(record, &row)?;
             return self.insert_running(claim, true);
+        }
+        for &record in &claim.former_records {
+            if let Some(row) = self.row(record.to_bits())? {
+                return Ok(ClaimResult::FormerRecord {
+                    record,
+                    response: StoredResponse::from_bytes(&row.5),
+                });
+            }
         }
         let first_attempt_at = if claim.may_have_run_elsewhere {
             0
@@ -240,6 +265,22 @@ impl<'t> RecordTransaction<'t> {
             self.enforce_response_limits(caller)?;
         }
         Ok(true)
+    }
+
+    /// Rebuilds the lists per caller after `2b7d8f3` has used the file. That release has no list for callers without an identity.
+    fn repair_ended_by_caller(&mut self) -> Result<(), RedbError> {
+        if self.ended_by_caller.len()? == self.ended.len()? {
+            return Ok(());
+        }
+
+        self.ended_by_caller.retain(|_, ()| false)?;
+        for entry in self.ended.iter()? {
+            let (ended, record) = entry?.0.value();
+            if let Some(row) = self.row(record)? {
+                self.ended_by_caller.insert((row.2, ended, record), ())?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes an ended request from the lists by end time.

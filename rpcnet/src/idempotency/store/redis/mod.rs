@@ -4,7 +4,7 @@ mod connection;
 mod lost_claims;
 mod settings;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -13,7 +13,9 @@ use uuid::Uuid;
 
 pub use self::settings::{RedisSettings, WhenUnavailable};
 use self::{connection::RedisConnection, lost_claims::LostClaims};
-use super::{Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture};
+use super::{
+    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture, unknown_version_cause,
+};
 use crate::idempotency::outcome::StoredResponse;
 
 /// Stores the records of keyed calls in Redis, where several servers share them.
@@ -83,7 +85,8 @@ impl RedisStore {
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Open`] if the connection or the login fails, or if Redis is configured to evict keys.
+    /// Returns [`StoreError::Open`] if the connection or the login fails, if Redis is configured to evict keys, or if the
+    /// keys have a newer format version.
     pub async fn connect(url: &str, settings: RedisSettings) -> Result<Self, StoreError> {
         let inner = RedisInner::connect(url, settings).await.map_err(|cause| StoreError::Open {
             // Removes the credentials of the URL.
@@ -127,10 +130,33 @@ impl RedisInner {
         // Offers a random secret. If the store exists already, the script returns its secret instead.
         inner.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
         let reply = inner.invoke("open", None, &[]).await.map_err(|error| error.to_string())?;
+        if let [Some("unknown_version"), Some(found), Some(supported)] =
+            [0, 1, 2].map(|index| reply_text(&reply, index))
+        {
+            return Err(unknown_version_cause(found, supported));
+        }
+
         let secret = reply_text(&reply, 1).and_then(|secret| u128::from_str_radix(secret, 16).ok());
         inner.secret = secret
             .ok_or("the keys with this prefix do not belong to a request store: use another `prefix`")?;
+        inner.index_anonymous_records().await.map_err(|error| error.to_string())?;
         Ok(inner)
+    }
+
+    /// Completes an index that release `2b7d8f3` does not write. Works in batches, because a script blocks Redis.
+    async fn index_anonymous_records(&self) -> Result<(), StoreError> {
+        let mut cursor = 0;
+        loop {
+            let reply = self.invoke("index", None, &[cursor.to_string().as_bytes()]).await?;
+            if reply_text(&reply, 0) != Some("indexed") {
+                return Err(StoreError::UnknownFormat);
+            }
+
+            cursor = reply_number(&reply, 1)?;
+            if cursor == 0 {
+                return Ok(());
+            }
+        }
     }
 
     /// Runs the script. The connection can repeat it, so all operations must be safe to run twice.
@@ -186,8 +212,20 @@ impl RedisInner {
         let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
         let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
         let rerun_on_unknown: &[u8] = if claim.rerun_on_unknown { b"1" } else { b"0" };
-        let arguments: [&[u8]; 5] =
-            [caller.as_bytes(), fingerprint.as_bytes(), age.as_bytes(), rerun_on_unknown, token.as_bytes()];
+        let former_fingerprint =
+            claim.former_fingerprint.map(|former| format!("{:032x}", former.to_bits())).unwrap_or_default();
+        let former_records: Vec<_> =
+            claim.former_records.iter().map(|former| format!("{:032x}", former.to_bits())).collect();
+
+        let mut arguments = vec![
+            caller.as_bytes(),
+            fingerprint.as_bytes(),
+            age.as_bytes(),
+            rerun_on_unknown,
+            token.as_bytes(),
+            former_fingerprint.as_bytes(),
+        ];
+        arguments.extend(former_records.iter().map(String::as_bytes));
         match self.invoke("claim", Some(claim.record), &arguments).await {
             Ok(reply) => self.check_claim_reply(claim, &reply).await,
             Err(error) => {
@@ -215,7 +253,7 @@ impl RedisInner {
     /// Checks the age of a retry that Redis has accepted as new. The age that Redis got lacks the time that the command
     /// was in transit.
     async fn check_claim_reply(&self, claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
-        let result = parse_claim_result(reply)?;
+        let result = parse_claim_result(claim, reply)?;
         let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(result) };
         let complete_for = reply_number(reply, 3)?;
         if self.first_attempt_age(claim).is_none_or(|age| age < complete_for) {
@@ -266,7 +304,7 @@ async fn check_no_eviction(connection: &mut ConnectionManager) -> Result<(), Str
     }
 }
 
-fn parse_claim_result(reply: &[Value]) -> Result<ClaimResult, StoreError> {
+fn parse_claim_result(claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
     /// The longest time between two polls for a request that is running in another process.
     const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
     let number = |index| reply_number(reply, index);
@@ -279,6 +317,11 @@ fn parse_claim_result(reply: &[Value]) -> Result<ClaimResult, StoreError> {
         "responded" => {
             let Some(Value::BulkString(bytes)) = reply.get(1) else { return Err(StoreError::UnknownFormat) };
             ClaimResult::Responded(StoredResponse::from_bytes(bytes).ok_or(StoreError::UnknownFormat)?)
+        }
+        "former_record" => {
+            let Some(Value::BulkString(bytes)) = reply.get(1) else { return Err(StoreError::UnknownFormat) };
+            let record = *claim.former_records.get(number(2)? as usize).ok_or(StoreError::UnknownFormat)?;
+            ClaimResult::FormerRecord { record, response: StoredResponse::from_bytes(bytes) }
         }
         "response_discarded" => ClaimResult::ResponseDiscarded,
         "outcome_unknown" => ClaimResult::OutcomeUnknown,
