@@ -8,26 +8,30 @@ The input is the JSON output of rustdoc, from the same toolchain for both versio
 import json
 import sys
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+
+Json = Any
 
 # Programs on a stable toolchain cannot name these traits.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 
 
-def kind_of(item):
+def kind_of(item: Json) -> tuple[str, Json]:
     return next(iter(item["inner"].items()))
 
 
-def is_hidden(item):
+def is_hidden(item: Json) -> bool:
     return {"other": "#[doc(hidden)]"} in item["attrs"]
 
 
 class Api:
     """The facts of some crates. With `old`, each type gets the name that it has there, even if that is now an alias."""
 
-    def __init__(self, files, old=None):
-        self.is_old = old is None
-        self.facts = set()
+    def __init__(self, files: list[Path], old: "Api | None" = None) -> None:
+        self.is_old: bool = old is None
+        self.facts: set[str] = set()
         crates = [json.loads(Path(file).read_text()) for file in files]
 
         exports = []
@@ -36,7 +40,7 @@ class Api:
             exports += [(path, id, self.crate) for path, id in self.exports(root, root["name"])]
 
         # Maps the place of a definition to one public path, so that private modules can change.
-        self.names = {}
+        self.names: dict[tuple[str, ...], str] = {}
         old_names = set(old.names.values()) if old else set()
         exports.sort(key=lambda export: (export[0].count("::"), export[0]))
         for path, id, self.crate in exports:
@@ -48,25 +52,25 @@ class Api:
             if self.item(id) and self.name(id) == path:
                 self.add_item(path, self.item(id))
 
-    def item(self, id):
+    def item(self, id: int) -> Json:
         return self.crate["index"].get(str(id))
 
-    def definition(self, id):
+    def definition(self, id: int) -> tuple[str, ...]:
         entry = self.crate["paths"].get(str(id))
         return (entry["kind"], *entry["path"]) if entry else ("private", "private", "item")
 
-    def name(self, id):
+    def name(self, id: int) -> str:
         definition = self.definition(id)
         return self.names.get(definition, f"{definition[1]}::{definition[-1]}")
 
-    def is_promised(self, item):
+    def is_promised(self, item: Json) -> bool:
         """Hidden items are private unless they are deprecated. In the new version, they still keep old programs working."""
         return not (self.is_old and is_hidden(item) and not item["deprecation"])
 
-    def members(self, ids):
+    def members(self, ids: list[int]) -> list[Json]:
         return [item for item in map(self.item, ids) if item and self.is_promised(item)]
 
-    def exports(self, module, prefix):
+    def exports(self, module: Json, prefix: str) -> Iterator[tuple[str, int]]:
         """Yields the public paths below a module with the ids of their items."""
         for entry in map(self.item, module["inner"]["module"]["items"]):
             use = entry["inner"].get("use", {})
@@ -81,7 +85,7 @@ class Api:
             else:
                 yield path, self.resolve_alias(id)
 
-    def resolve_alias(self, id):
+    def resolve_alias(self, id: int) -> int:
         """Follows an alias that only gives another name to a type of the same crate."""
         alias = self.item(id) and self.item(id)["inner"].get("type_alias")
         target = alias and alias["type"].get("resolved_path")
@@ -93,7 +97,7 @@ class Api:
         is_plain = names == [parameter["name"] for parameter in alias["generics"]["params"]]
         return self.resolve_alias(target["id"]) if is_plain else id
 
-    def text(self, value):
+    def text(self, value: Json) -> str:
         """Formats a type, a bound or generics without ids. Unknown parts are kept, so that their changes are detected."""
         match value:
             case {"id": id, "path": _, "args": arguments}:
@@ -115,11 +119,11 @@ class Api:
                 return ", ".join(map(self.text, value))
         return "()" if value is None else str(value)
 
-    def generics(self, inner):
+    def generics(self, inner: Json) -> str:
         text = self.text(inner.get("generics", {}))
         return text and f"<{text}>"
 
-    def add_item(self, path, item):
+    def add_item(self, path: str, item: Json) -> None:
         kind, inner = kind_of(item)
         is_exhaustive = "non_exhaustive" not in item["attrs"]
         match kind:
@@ -144,7 +148,7 @@ class Api:
             for id in inner.get("impls", inner.get("implementations", [])):
                 self.add_impl(self.item(id)["inner"]["impl"])
 
-    def add_function(self, path, function):
+    def add_function(self, path: str, function: Json) -> None:
         header, signature = function["header"], function["sig"]
         qualifiers = "".join(f"{word} " for word in ("async", "unsafe") if header[f"is_{word}"])
         inputs = ", ".join(("self: " if name == "self" else "") + self.text(type) for name, type in signature["inputs"])
@@ -153,7 +157,7 @@ class Api:
         if header["is_const"]:
             self.facts.add(f"{path} is const")
 
-    def add_fields(self, path, shape, is_exhaustive):
+    def add_fields(self, path: str, shape: Json, is_exhaustive: bool) -> None:
         match shape:
             case {"tuple": ids}:
                 form, has_private = "tuple", None in ids
@@ -167,7 +171,7 @@ class Api:
         if is_exhaustive and not has_private:
             self.facts.add(f"{path} has only the {form} fields {sorted(self.item(id)['name'] for id in ids)}")
 
-    def add_variants(self, path, enum, is_exhaustive):
+    def add_variants(self, path: str, enum: Json, is_exhaustive: bool) -> None:
         for variant in self.members(enum["variants"]):
             self.add_item(f"{path}::{variant['name']}", variant)
 
@@ -181,11 +185,11 @@ class Api:
                 number = int(explicit["value"]) if explicit else number + 1
                 self.facts.add(f"{path}::{variant['name']} casts to {number}")
 
-    def add_trait(self, path, trait):
+    def add_trait(self, path: str, trait: Json) -> None:
         for member in self.members(trait["items"]):
             self.add_item(f"{path}::{member['name']}", member)
 
-        def has_default(member):
+        def has_default(member: Json) -> Json:
             kind, inner = kind_of(member)
             return inner[{"function": "has_body", "assoc_const": "value", "assoc_type": "type"}[kind]]
 
@@ -194,7 +198,7 @@ class Api:
         if trait["is_dyn_compatible"]:
             self.facts.add(f"{path} is dyn compatible")
 
-    def add_impl(self, impl):
+    def add_impl(self, impl: Json) -> None:
         trait = impl["trait"]
         if impl["blanket_impl"] or impl["is_negative"] or trait and self.definition(trait["id"])[-1] in UNSTABLE_TRAITS:
             return
@@ -208,7 +212,7 @@ class Api:
                 self.add_item(f"{owner}::{member['name']}", member)
 
 
-def libraries(source):
+def libraries(source: str) -> dict[str, dict[str, list[str]]]:
     """Returns the published library crates of a source folder with their public features."""
     found = {}
     for file in sorted(Path(source).glob("*/Cargo.toml")):
@@ -219,14 +223,14 @@ def libraries(source):
     return found
 
 
-def feature_facts(source):
+def feature_facts(source: str) -> Iterator[str]:
     for crate, features in libraries(source).items():
         for name, enabled in features.items():
             yield f"{crate} has the feature {name}"
             yield from (f"{crate}/{name} enables {other}" for other in enabled if other in features or other.startswith("rpcnet"))
 
 
-def check(old_source, old_docs, new_source, new_docs):
+def check(old_source: str, old_docs: str, new_source: str, new_docs: str) -> None:
     files = [f"{crate.replace('-', '_')}.json" for crate in libraries(old_source)]
     old = Api([Path(old_docs, file) for file in files])
     new = Api([Path(new_docs, file) for file in files], old)
