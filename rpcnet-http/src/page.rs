@@ -99,6 +99,7 @@ fn worker_row(worker: &WorkerHealth) -> Value {
         CircuitState::HalfOpen => "half-open",
         CircuitState::Open => "open",
     });
+    let ejected = Vec::from_iter(worker.ejected_methods.iter().map(ToString::to_string)).join("; ");
     json!({
         "name": display_name(&worker.label, worker.id),
         "address": worker.addr,
@@ -108,7 +109,7 @@ fn worker_row(worker: &WorkerHealth) -> Value {
         "latencyMicros": worker.latency.map(|latency| latency.as_secs_f64() * 1e6),
         "circuit": circuit,
         "reason": worker.reason,
-        "lastError": worker.last_error.as_deref(),
+        "lastError": if ejected.is_empty() { worker.last_error.as_deref() } else { Some(&*ejected) },
     })
 }
 

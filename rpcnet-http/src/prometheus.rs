@@ -3,7 +3,7 @@
 //! The counters of the cluster and the program's own metrics come from a recorder. Gauges are read for each request, so that they
 //! cost nothing between two requests and disappear with their worker.
 
-use std::{convert::Infallible, fmt::Display, sync::LazyLock, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, fmt::Display, sync::LazyLock, time::Duration};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
@@ -152,13 +152,42 @@ impl Exposition {
         let in_flight: u64 = workers.iter().map(|worker| u64::from(worker.in_flight)).sum();
         self.single("rpc_client_running_calls", "attempts that run on workers", in_flight);
 
-        let name = "circuit_state";
-        self.describe(name, "gauge", "circuit breaker of a worker: 0 closed, 1 half-open, 2 open");
         // A restarted worker can be listed twice for a moment, and Prometheus rejects equal labels.
         workers.retain(|worker| worker.circuit.is_some());
         workers.sort_by_key(|worker| worker.addr);
         workers.dedup_by_key(|worker| worker.addr);
         workers.sort_by_key(|worker| worker.circuit == Some(CircuitState::Closed));
+        self.circuit_states(&workers);
+        self.ejected_methods(&workers);
+    }
+
+    fn ejected_methods(&mut self, workers: &[WorkerHealth]) {
+        let name = "rpc_client_ejected";
+        self.describe(
+            name,
+            "gauge",
+            "1 for each method whose calls a worker has lost, with the kind of the error",
+        );
+
+        // Clients with different selectors can each eject the worker for a method, and Prometheus rejects equal labels.
+        let mut ejections = BTreeSet::new();
+        for worker in workers {
+            let methods = worker.ejected_methods.iter();
+            ejections.extend(
+                methods.map(|ejected| (&worker.label, worker.addr, &ejected.method, ejected.error_code)),
+            );
+        }
+
+        for (label, addr, method, error) in ejections.into_iter().take(WORKER_LABELS_MAX) {
+            let labels =
+                [("worker", &**label), ("address", &addr.to_string()), ("method", method), ("error", error)];
+            self.sample(name, &labels, 1);
+        }
+    }
+
+    fn circuit_states(&mut self, workers: &[WorkerHealth]) {
+        let name = "circuit_state";
+        self.describe(name, "gauge", "circuit breaker of a worker: 0 closed, 1 half-open, 2 open");
         for worker in workers.iter().take(WORKER_LABELS_MAX) {
             let value = match worker.circuit {
                 Some(CircuitState::Open) => 2,

@@ -8,13 +8,13 @@ use std::{
 
 use rpcnet::{CacheLimits, CallOptions, Channel, Limits, Server, transport::tls::Tls};
 use rpcnet_cluster::{
-    CircuitBreaker, ClusterMembership, Resilience, ResilientClient, membership::MembershipConfig,
+    CircuitBreaker, ClusterMembership, Ejection, Resilience, ResilientClient, membership::MembershipConfig,
 };
 
 const CHAPTER: &str = include_str!("../../book/src/reference/settings.md");
 
 /// The types in the chapter, with their files and their methods that are not settings.
-const TYPES: [(&str, &str, &[&str]); 15] = [
+const TYPES: [(&str, &str, &[&str]); 16] = [
     ("ServerBuilder", "rpcnet/src/server/builder.rs", &[]),
     ("Limits", "rpcnet/src/wire/limits.rs", &[]),
     ("CacheLimits", "rpcnet/src/idempotency/limits.rs", &[]),
@@ -25,6 +25,7 @@ const TYPES: [(&str, &str, &[&str]); 15] = [
     ("Resilience", "rpcnet-cluster/src/dispatch/settings.rs", &[]),
     ("CircuitBreakerBuilder", "rpcnet-cluster/src/dispatch/circuit_breaker.rs", &[]),
     ("Balancer", "rpcnet-cluster/src/balance/balancer.rs", &["new", "custom"]),
+    ("Ejection", "rpcnet-cluster/src/health/settings.rs", &[]),
     ("TlsBuilder", "rpcnet/src/transport/tls/builder.rs", &[]),
     ("QuicBuilder", "rpcnet/src/transport/quic/builder.rs", &[]),
     ("ClusterMembershipBuilder", "rpcnet-cluster/src/agent/builder.rs", &[]),
@@ -111,6 +112,7 @@ fn the_book_lists_the_defaults() {
         ("Limits", format!("{:?}", Limits::default())),
         ("CacheLimits", format!("{:?}", CacheLimits::default())),
         ("Resilience", format!("{:?}", Resilience::default())),
+        ("Ejection", format!("{:?}", Ejection::default())),
         ("TlsBuilder", format!("{:?}", Tls::builder())),
         ("ClusterMembershipBuilder", format!("{:?}", ClusterMembership::builder())),
         ("MembershipConfig", format!("{:?}", MembershipConfig::new("rpcnet"))),

@@ -3,7 +3,7 @@
 use crate::files::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
-const PURE_PATHS: [&str; 25] = [
+const PURE_PATHS: [&str; 28] = [
     "rpcnet/src/idempotency/table/",
     "rpcnet/src/server/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",
@@ -14,6 +14,9 @@ const PURE_PATHS: [&str; 25] = [
     "rpcnet-cluster/src/detector/",
     "rpcnet-cluster/src/partition/",
     "rpcnet-cluster/src/balance/",
+    "rpcnet-cluster/src/health/",
+    "rpcnet-cluster/src/dispatch/reachability.rs",
+    "rpcnet-cluster/src/dispatch/refusals.rs",
     "rpcnet-cluster/src/registry/remote/delta_applier.rs",
     "rpcnet-cluster/src/registry/failed_workers.rs",
     "rpcnet-cluster/src/registry/state.rs",

@@ -4,8 +4,8 @@ use std::{io, time::Duration};
 
 use rpcnet::prelude::*;
 use rpcnet_cluster::{
-    AttemptEnd, CircuitBreaker, CircuitError, FailedAttempts, Health, SelectorError, health_dashboard,
-    prelude::*,
+    AttemptEnd, Balancer, CircuitBreaker, CircuitError, Ejection, FailedAttempts, Health, SelectorError,
+    health_dashboard, prelude::*,
 };
 
 // ANCHOR: trait
@@ -138,4 +138,21 @@ async fn a_worker_drains_before_it_stops() {
     let start = tokio::time::Instant::now();
     assert_eq!(serve_until_shutdown(std::future::ready(()), node, shop).await, 0);
     assert!(start.elapsed() >= ClusterMembership::DRAIN_NOTICE);
+}
+
+// ANCHOR: ejection
+fn registry_with_long_ejections(cluster: &ClusterMembership) -> WorkerRegistry {
+    let ejection = Ejection::default().duration(Duration::from_secs(5), Duration::from_secs(120));
+    WorkerRegistry::new(cluster, Balancer::default().ejection(ejection))
+}
+// ANCHOR_END: ejection
+
+#[tokio::test]
+async fn a_registry_accepts_ejection_settings() {
+    let node = ClusterMembership::builder()
+        .advertise("127.0.0.1:7001")
+        .join()
+        .await
+        .expect("a node can start alone");
+    assert_eq!(registry_with_long_ejections(&node).worker_count(), 1);
 }

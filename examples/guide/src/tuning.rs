@@ -12,7 +12,7 @@ trait Quotes {
     #[rpc(read, hedge, timeout = "300ms")]
     async fn quote(&self, symbol: String) -> rpcnet::Result<u64>;
 
-    /// Takes about one second. Each of two attempts can take 3 s.
+    /// Takes about one second. After 3 s, a backup attempt starts.
     #[rpc(idempotent, timeout = "6s")]
     async fn recalculate(&self, symbol: String) -> rpcnet::Result<u64>;
 }

@@ -116,7 +116,7 @@ impl SubsetOrder {
 
     /// Finds the current subset and stores it in `subset`. `check` returns the worker with an index if it is usable.
     ///
-    /// The subset is empty if no worker is usable, or if so many are ejected that the limits of ejection may apply. The caller
+    /// The subset is empty if no worker is usable, or if more than half are ejected. The caller
     /// must then consider all workers.
     pub(crate) fn find_subset<'a>(
         &self,
@@ -164,7 +164,7 @@ impl SubsetOrder {
                 break;
             }
         }
-        if ejected > ejected_max(self.all.len()) {
+        if ejected * 2 > self.all.len() {
             subset.indexes.clear();
         }
         unusable
@@ -174,9 +174,4 @@ impl SubsetOrder {
 /// Returns whether a client uses only some of `worker_count` workers. A subset must save at least half of the connections.
 pub(crate) fn needs_subset(worker_count: usize, size_min: usize) -> bool {
     worker_count > size_min.saturating_mul(2)
-}
-
-/// Returns how many of `worker_count` workers can be ejected because their calls fail.
-pub(crate) fn ejected_max(worker_count: usize) -> usize {
-    (worker_count / 3).max(1)
 }

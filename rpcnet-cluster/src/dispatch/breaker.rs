@@ -1,15 +1,13 @@
-//! The state machine of a circuit breaker, which reacts to failed connections and to failed calls.
+//! The state machine of the public circuit breaker.
 //!
 //! ```text
-//!            opens for
-//!              connecting failed: 100 ms · 2ⁿ, at most 10 s
-//!              calls failed:      1 s · 2ⁿ, at most 60 s
-//!              connection lost:   0                     after this time: one probe
-//!   Closed ─────────────────────────────────────► Open ─────────────────────────────► HalfOpen
-//!     ▲                                            ▲  connecting or the probe failed     │ │
-//!     │                                            └─────────────────────────────────────┘ │
-//!     └────────────────────────────────────────────────────────────────────────────────────┘
-//!            after failed calls: the probe succeeded; otherwise: a connection was opened
+//!            too many calls failed:            after this time: one probe
+//!            opens for 1 s · 2ⁿ, at most 60 s
+//!   Closed ─────────────────────────────────► Open ─────────────────────────► HalfOpen
+//!     ▲                                        ▲        the probe failed         │ │
+//!     │                                        └─────────────────────────────────┘ │
+//!     └────────────────────────────────────────────────────────────────────────────┘
+//!                                    the probe succeeded
 //! ```
 //!
 //! Time and random numbers are arguments.
@@ -17,7 +15,6 @@
 use std::time::{Duration, Instant};
 
 use super::success_rate::SuccessRateWindow;
-use crate::balance::ejected_max;
 
 #[cfg(test)]
 mod tests;
@@ -38,8 +35,8 @@ pub(crate) struct BreakerLimits {
 
 impl BreakerLimits {
     /// Five consecutive failures: if one call in ten fails at random, this happens once in 100 000 calls. 80 % of 20 calls:
-    /// retries for a worker that fails every fifth call cost more than doing without it. One second covers a restarted
-    /// dependency; one minute is frequent enough for a worker that stays broken.
+    /// a service that fails every third call rarely fails five times in a row. One second covers a restarted
+    /// dependency; one minute is frequent enough for a service that stays broken.
     ///
     /// Envoy's outlier detection also uses five consecutive failures, a minimum success rate, and a growing ejection time.
     /// Its `base_ejection_time` is longer, because it sends all calls after this time, not a single probe.
@@ -55,40 +52,15 @@ impl BreakerLimits {
 /// The result of a call, as far as it affects the circuit breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BreakerOutcome {
-    /// The worker responded, possibly with an application error.
     Success,
-    /// The worker did not respond in time, the connection was lost, or the handler panicked.
     Failure,
-    /// The call was cancelled, never sent, or rejected by a healthy worker.
+    /// The call was cancelled.
     Ignored,
 }
 
 /// The number of state changes when a call started. Results of calls from an earlier epoch are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BreakerEpoch(u64);
-
-impl BreakerEpoch {
-    /// The epoch of calls whose result is always ignored. No circuit breaker reaches it.
-    const IGNORED: Self = Self(u64::MAX);
-
-    pub(crate) fn to_bits(self) -> u64 {
-        self.0
-    }
-
-    pub(crate) fn from_bits(bits: u64) -> Self {
-        Self(bits)
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OpenReason {
-    /// Connecting failed this many times in a row.
-    ConnectFailed(u32),
-    /// The connection was lost. The next call connects again.
-    ConnectionLost,
-    /// Too many calls failed.
-    CallsFailed,
-}
 
 /// The state of a [`CircuitBreaker`](crate::CircuitBreaker).
 ///
@@ -113,23 +85,17 @@ enum BreakerState {
     /// Rejects calls before `until`. The first call after it is the probe.
     Open {
         until: Instant,
-        reason: OpenReason,
     },
     /// A probe is running. If it has no result by `until`, another call can be a probe too.
     HalfOpen {
         until: Instant,
-        reason: OpenReason,
     },
 }
 
 /// A circuit breaker.
 ///
-/// Gossip takes seconds to detect a failed process, and does not detect a process that fails its calls. The calls of this
-/// process show both immediately. The breaker affects only this process.
-///
 /// Check [`admits`](Self::admits) before a call. Call [`handle_picked`](Self::handle_picked) when it starts, and
-/// [`handle_ended`](Self::handle_ended) with the returned epoch when it ends. Report connections with `handle_connected`,
-/// `handle_connection_lost` and `handle_connect_failed`.
+/// [`handle_ended`](Self::handle_ended) with the returned epoch when it ends.
 ///
 /// Sources: Nygard, "Release It!" (2007); Envoy's outlier detection,
 /// <https://www.envoyproxy.io/docs/envoy/latest/intro/arch_overview/upstream/outlier>.
@@ -153,12 +119,6 @@ impl Default for BreakerCore {
 }
 
 impl BreakerCore {
-    /// The first open time after connecting failed. Long enough to protect most calls, and short enough for a server that
-    /// only restarts its listener.
-    const CONNECT_BACKOFF_BASE: Duration = Duration::from_millis(100);
-    /// The maximum open time after failed connections. By then, gossip has detected a failed worker. If only this process
-    /// cannot reach the worker, it tries again at this interval.
-    const CONNECT_BACKOFF_MAX: Duration = Duration::from_secs(10);
     /// After this time in the closed state, the open time starts again at its base.
     const RESET_AFTER: Duration = Duration::from_secs(30);
 
@@ -176,14 +136,8 @@ impl BreakerCore {
     pub(crate) fn open_until(&self) -> Option<Instant> {
         match self.state {
             BreakerState::Closed => None,
-            BreakerState::Open { until, .. } | BreakerState::HalfOpen { until, .. } => Some(until),
+            BreakerState::Open { until } | BreakerState::HalfOpen { until } => Some(until),
         }
-    }
-
-    /// Returns the current epoch if the breaker is closed. In that state, [`handle_picked`](Self::handle_picked) changes
-    /// nothing and returns the same value.
-    pub(crate) fn epoch_if_closed(&self) -> Option<BreakerEpoch> {
-        matches!(self.state, BreakerState::Closed).then_some(BreakerEpoch(self.epoch))
     }
 
     pub(crate) fn circuit_state(&self) -> CircuitState {
@@ -194,56 +148,20 @@ impl BreakerCore {
         }
     }
 
-    /// Returns whether calls are rejected because connecting failed. A lost connection does not count: the worker may be
-    /// healthy.
-    pub(crate) fn is_unreachable(&self, now: Instant) -> bool {
-        matches!(self.open_reason(), Some(OpenReason::ConnectFailed(_))) && !self.admits(now)
-    }
-
-    /// Returns whether calls are rejected because earlier calls failed.
-    pub(crate) fn is_failing(&self, now: Instant) -> bool {
-        self.open_reason() == Some(OpenReason::CallsFailed) && !self.admits(now)
-    }
-
-    /// Returns why the worker is ejected, until a call or a connection shows that it has recovered. `None` while it is not, and
-    /// while only the connection was lost.
-    pub(crate) fn ejection_reason(&self) -> Option<&'static str> {
-        match self.open_reason()? {
-            OpenReason::ConnectFailed(_) => Some("connecting failed"),
-            OpenReason::CallsFailed => Some("too many calls failed"),
-            OpenReason::ConnectionLost => None,
-        }
-    }
-
-    /// Returns whether the open time is not over, so that not even a probe is let through.
-    pub(crate) fn is_open(&self, now: Instant) -> bool {
-        matches!(self.state, BreakerState::Open { until, .. } if now < until)
-    }
-
     /// Records that a call starts. If the breaker was open, the call is the probe.
     ///
-    /// No other call is let through until the probe ends, or until `served_by` if earlier calls failed, or until
-    /// `connected_by` if only the connection is in question. After this time, the next call is another probe. The first
-    /// result of any probe decides: if each of them takes longer than its time, the breaker can still close.
-    pub(crate) fn handle_picked(
-        &mut self,
-        now: Instant,
-        connected_by: Instant,
-        served_by: Instant,
-    ) -> BreakerEpoch {
-        let probe_until = |reason| if reason == OpenReason::CallsFailed { served_by } else { connected_by };
+    /// No other call is let through until the probe ends, or until `served_by`. After this time, the next call is another
+    /// probe. The first result of any probe decides: if each of them takes longer than its time, the breaker can still close.
+    pub(crate) fn handle_picked(&mut self, now: Instant, served_by: Instant) -> BreakerEpoch {
         match self.state {
-            BreakerState::Open { until, reason } if now >= until => {
-                self.set_state(BreakerState::HalfOpen { until: probe_until(reason), reason });
+            BreakerState::Open { until } if now >= until => {
+                self.set_state(BreakerState::HalfOpen { until: served_by });
             }
             // Not a new epoch, so that the result of the earlier probe still counts.
-            BreakerState::HalfOpen { until, reason } if now >= until => {
-                self.state = BreakerState::HalfOpen { until: probe_until(reason), reason };
+            BreakerState::HalfOpen { until } if now >= until => {
+                self.state = BreakerState::HalfOpen { until: served_by };
             }
-            // The call was sent although the breaker rejects it: there is no other worker, or it is a keyed call. If it is
-            // cancelled, this must not permit a second probe while the first one runs.
-            BreakerState::HalfOpen { .. } => return BreakerEpoch::IGNORED,
-            BreakerState::Closed | BreakerState::Open { .. } => {}
+            BreakerState::Closed | BreakerState::Open { .. } | BreakerState::HalfOpen { .. } => {}
         }
         BreakerEpoch(self.epoch)
     }
@@ -267,56 +185,18 @@ impl BreakerCore {
                     self.open_for_failures(now, random);
                 }
             }
-            (BreakerState::HalfOpen { reason: OpenReason::CallsFailed, .. }, BreakerOutcome::Success) => {
+            (BreakerState::HalfOpen { .. }, BreakerOutcome::Success) => {
                 self.close(now);
             }
-            (BreakerState::HalfOpen { reason: OpenReason::CallsFailed, .. }, BreakerOutcome::Failure) => {
+            (BreakerState::HalfOpen { .. }, BreakerOutcome::Failure) => {
                 self.open_for_failures(now, random);
             }
             // The probe has no result: the next call is the probe.
-            (BreakerState::HalfOpen { reason: OpenReason::CallsFailed, .. }, BreakerOutcome::Ignored) => {
-                self.set_state(BreakerState::Open { until: now, reason: OpenReason::CallsFailed });
+            (BreakerState::HalfOpen { .. }, BreakerOutcome::Ignored) => {
+                self.set_state(BreakerState::Open { until: now });
             }
-            (BreakerState::Closed | BreakerState::Open { .. } | BreakerState::HalfOpen { .. }, _) => {}
+            (BreakerState::Closed | BreakerState::Open { .. }, _) => {}
         }
-    }
-
-    /// Records that a connection was opened. Closes the breaker unless it is open because of failed calls.
-    pub(crate) fn handle_connected(&mut self) {
-        if matches!(self.open_reason(), Some(OpenReason::ConnectFailed(_) | OpenReason::ConnectionLost)) {
-            self.set_state(BreakerState::Closed);
-        }
-    }
-
-    /// Records that the connection was lost. The next call connects again; other calls are rejected until then.
-    ///
-    /// A lost connection counts as one failure, however many calls were using it. A worker whose connection is lost
-    /// repeatedly is therefore ejected as failing.
-    pub(crate) fn handle_connection_lost(&mut self, now: Instant, random: f64) {
-        if let BreakerState::Closed = self.state {
-            self.success_rate.add(now, false);
-            if self.success_rate.exceeds_limits(now, &self.limits) {
-                self.open_for_failures(now, random);
-            } else {
-                self.set_state(BreakerState::Open { until: now, reason: OpenReason::ConnectionLost });
-            }
-        }
-    }
-
-    /// Records that connecting failed.
-    ///
-    /// Ignored while the breaker is open: calls are then sent to the worker only if there is no other one. Otherwise the
-    /// open time would grow with the number of calls, and the first worker to recover would get all calls for a long time.
-    pub(crate) fn handle_connect_failed(&mut self, now: Instant, random: f64) {
-        if self.is_open(now) {
-            return;
-        }
-        let failures =
-            if let Some(OpenReason::ConnectFailed(failures)) = self.open_reason() { failures } else { 0 };
-        let open_duration =
-            jittered_backoff(Self::CONNECT_BACKOFF_BASE, failures, Self::CONNECT_BACKOFF_MAX, random);
-        let reason = OpenReason::ConnectFailed(failures.saturating_add(1));
-        self.set_state(BreakerState::Open { until: now + open_duration, reason });
     }
 
     fn open_for_failures(&mut self, now: Instant, random: f64) {
@@ -329,7 +209,7 @@ impl BreakerCore {
             random,
         );
         (self.open_count, self.success_rate) = (open_count.saturating_add(1), SuccessRateWindow::default());
-        self.set_state(BreakerState::Open { until: now + open_duration, reason: OpenReason::CallsFailed });
+        self.set_state(BreakerState::Open { until: now + open_duration });
     }
 
     fn close(&mut self, now: Instant) {
@@ -341,29 +221,9 @@ impl BreakerCore {
         self.state = state;
         self.epoch += 1;
     }
-
-    fn open_reason(&self) -> Option<OpenReason> {
-        match self.state {
-            BreakerState::Closed => None,
-            BreakerState::Open { reason, .. } | BreakerState::HalfOpen { reason, .. } => Some(reason),
-        }
-    }
 }
 
-fn jittered_backoff(base: Duration, exponent: u32, max: Duration, random: f64) -> Duration {
+/// Returns `base · 2^exponent`, at most `max`, changed by up to ± 50 %.
+pub(super) fn jittered_backoff(base: Duration, exponent: u32, max: Duration, random: f64) -> Duration {
     base.saturating_mul(2_u32.saturating_pow(exponent)).min(max).mul_f64(0.5 + random)
-}
-
-/// Returns the failing workers that stay in rotation, so that at most a third of the workers is ejected for failing calls.
-///
-/// At least one worker can be ejected, but never the last available one. If all workers fail, the cause is usually the calls
-/// or a common dependency, and the few workers that still look healthy would be overloaded. `failing[i]` and
-/// `otherwise_ejected[i]` state why worker `i` is ejected.
-pub(crate) fn max_ejection_override(failing: &[bool], otherwise_ejected: &[bool]) -> Vec<usize> {
-    let failing_indexes: Vec<usize> = (0..failing.len()).filter(|index| failing[*index]).collect();
-    let has_available = (0..failing.len()).any(|index| !failing[index] && !otherwise_ejected[index]);
-    let ejected_max = ejected_max(failing.len());
-    let ejected =
-        if has_available { ejected_max } else { ejected_max.min(failing_indexes.len().saturating_sub(1)) };
-    failing_indexes.into_iter().skip(ejected).collect()
 }

@@ -92,7 +92,7 @@ pub enum AttemptEnd {
     Responded,
     /// The attempt failed.
     Failed(Status),
-    /// The attempt was cancelled because the other of two parallel attempts responded first.
+    /// The attempt was cancelled because a parallel attempt responded first.
     LostRace,
 }
 

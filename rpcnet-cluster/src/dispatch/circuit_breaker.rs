@@ -165,7 +165,7 @@ impl CircuitBreaker {
             return Err(until.saturating_duration_since(now));
         }
         let until = now + self.probe_timeout;
-        let epoch = core.handle_picked(now, until, until);
+        let epoch = core.handle_picked(now, until);
         Ok(BreakerPermit { core: &self.core, epoch: Some(epoch) })
     }
 }

@@ -8,13 +8,14 @@ use crate::registry::Instance;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EndpointStatus {
     pub(crate) instance: Instance,
-    /// The cluster suspects the worker, or the worker reports itself as degraded.
+    /// The cluster suspects the worker, the worker reports itself as degraded, or the calls of the method are paused.
     pub(crate) suspected: bool,
-    /// The circuit breaker of the worker is not closed: connecting or calls failed recently, or the connection was lost and
-    /// the reconnect has not finished.
+    /// Connecting failed recently, or the connection was lost and the reconnect has not finished.
     pub(crate) ejected: bool,
     /// The worker is ejected because connecting failed.
     pub(crate) unreachable: bool,
+    /// The worker is ejected for the method of the call, or is not ready.
+    pub(crate) failing: bool,
 }
 
 impl EndpointStatus {
@@ -59,6 +60,10 @@ impl AttemptCounts {
         self.first.is_none()
     }
 
+    pub(crate) fn total(&self) -> u32 {
+        u32::from(self.first.is_some()) + self.further.values().sum::<u32>()
+    }
+
     pub(crate) fn get(&self, instance: Instance) -> u32 {
         u32::from(self.first == Some(instance)) + self.further.get(&instance).copied().unwrap_or(0)
     }
@@ -69,14 +74,16 @@ impl AttemptCounts {
 /// Each step excludes workers, unless no worker would remain:
 ///
 /// 1. ejected workers: see [`apply_panic_threshold`];
-/// 2. workers that the call has tried more often than others;
-/// 3. workers that are suspected or degraded.
+/// 2. workers that fail the method;
+/// 3. workers that the call has tried more often than others;
+/// 4. workers that are suspected or degraded.
 pub(crate) fn eligible_after_attempts(
     statuses: &[EndpointStatus],
     attempts: &AttemptCounts,
 ) -> EligibleEndpoints {
     let mut indexes: Vec<usize> = (0..statuses.len()).collect();
     apply_panic_threshold(statuses, &mut indexes);
+    retain_if_any(&mut indexes, |index| !statuses[index].failing);
     let attempts_of = |index: usize| attempts.get(statuses[index].instance);
     let fewest = indexes.iter().map(|index| attempts_of(*index)).min().unwrap_or(0);
     retain_if_any(&mut indexes, |index| attempts_of(index) == fewest);
@@ -114,13 +121,14 @@ mod tests {
     use crate::membership::{Generation, NodeId};
 
     /// Creates one worker per character: `.` healthy, `s` suspected, `e` ejected, `b` suspected and ejected, `r`
-    /// unreachable.
+    /// unreachable, `f` failing.
     fn parse_statuses(marks: &str) -> Vec<EndpointStatus> {
         let status = |(number, mark)| EndpointStatus {
             instance: instance(number),
             suspected: matches!(mark, 's' | 'b'),
             ejected: matches!(mark, 'e' | 'b' | 'r'),
             unreachable: mark == 'r',
+            failing: mark == 'f',
         };
         (0..).zip(marks.chars()).map(status).collect()
     }
@@ -157,7 +165,11 @@ mod tests {
 
     #[test]
     fn ejection_has_priority_over_earlier_attempts_and_these_over_suspicion() {
-        let table: [(&str, &[u32], &[usize], bool); 13] = [
+        let table: [(&str, &[u32], &[usize], bool); 17] = [
+            ("f.", &[0, 1], &[1], true),
+            ("fs", &[], &[1], false),
+            ("fr", &[], &[0], false),
+            ("ff", &[], &[0, 1], false),
             ("", &[], &[], false),
             ("...", &[], &[0, 1, 2], false),
             (".e.", &[], &[0, 2], false),

@@ -1,15 +1,23 @@
-//! The connection to a worker process, with its load and its circuit breaker.
+//! The connection to a worker process, with its load and its health.
 //!
 //! Each process has one connection, which the first call opens and all calls share. There is no table of connections: the
 //! [`Worker`](crate::Worker) values of the registry and the running calls hold the endpoint, and the connection closes when
 //! the last of them is dropped. A worker that leaves the registry therefore keeps its connection until its calls have ended.
 //! In a large cluster, the registry also closes idle connections.
 
-use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use rpcnet::{
-    Channel, ConnectError, Executed, Identity, MethodId, Reason, RequestIdTracker, Status,
+    Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, RequestIdTracker, Status,
     transport::Transport,
 };
 use tokio::{
@@ -18,18 +26,17 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::{
-    CircuitState,
-    atomic_breaker_state::AtomicBreakerState,
-    breaker::{BreakerCore, BreakerEpoch, BreakerOutcome},
-    circuit_breaker::CircuitBreaker,
-    missing_methods::MissingMethods,
-};
+use super::{CircuitState, missing_methods::MissingMethods, reachability::Reachability};
 use crate::{
     balance::WorkerLoad,
+    health::{Ejection, ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups},
     metrics,
     registry::{Instance, NodeReport},
 };
+
+/// The reasons of ejections, for the log and the dashboard.
+const CONNECTING_FAILED: &str = "connecting failed";
+pub(crate) const CALLS_FAILED: &str = "too many calls failed";
 
 /// Creates endpoints, with the transport of the registry and its channel for reports.
 #[derive(Debug, Clone)]
@@ -37,12 +44,17 @@ pub(crate) struct EndpointFactory {
     transport: Arc<dyn Transport>,
     /// Shared by all channels, so that they detect a retry that goes to a worker with other records.
     request_ids: Arc<RequestIdTracker<Uuid>>,
+    peer_groups: Arc<PeerGroups>,
     node_reports: mpsc::Sender<NodeReport>,
 }
 
 impl EndpointFactory {
     pub(crate) fn new(transport: Arc<dyn Transport>, node_reports: mpsc::Sender<NodeReport>) -> Self {
-        Self { transport, request_ids: Arc::default(), node_reports }
+        Self { transport, request_ids: Arc::default(), peer_groups: Arc::default(), node_reports }
+    }
+
+    pub(crate) fn with_ejection(self, settings: Ejection) -> Self {
+        Self { peer_groups: Arc::new(PeerGroups::new(settings)), ..self }
     }
 
     /// Creates the endpoint of one process. Does not connect. If `identity` is set and the transport verifies identities, it
@@ -61,7 +73,6 @@ impl EndpointFactory {
             .connect_timeout(Endpoint::CONNECT_TIMEOUT)
             .request_ids(Arc::clone(&self.request_ids))
             .connect_lazy();
-        let state = EndpointState::default();
         Arc::new(Endpoint {
             instance,
             label: Arc::clone(label),
@@ -69,15 +80,16 @@ impl EndpointFactory {
             identity: identity.map(Into::into),
             channel,
             load: WorkerLoad::new(now()),
-            breaker_state: AtomicBreakerState::new(&state.breaker),
+            health: HealthTable::new(Arc::clone(&self.peer_groups)),
+            is_reachable: AtomicBool::new(true),
             missing_methods: MissingMethods::default(),
-            state: Mutex::new(state),
+            state: Mutex::default(),
             node_reports: self.node_reports.clone(),
         })
     }
 }
 
-/// One process of a worker, as seen by this registry: the connection, the load, and the circuit breaker.
+/// One process of a worker, as seen by this registry: the connection, the load, and the health.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     instance: Instance,
@@ -87,16 +99,18 @@ pub(crate) struct Endpoint {
     identity: Option<Box<str>>,
     channel: Channel,
     load: WorkerLoad,
+    health: HealthTable,
     missing_methods: MissingMethods,
     state: Mutex<EndpointState>,
-    /// A copy of the breaker's state that calls can read without a lock.
-    breaker_state: AtomicBreakerState,
+    /// Whether `state.reachability` is `Reachable`. Each call checks several workers, and locking them would cost more than the
+    /// selection itself.
+    is_reachable: AtomicBool,
     node_reports: mpsc::Sender<NodeReport>,
 }
 
 #[derive(Debug, Default)]
 struct EndpointState {
-    breaker: BreakerCore,
+    reachability: Reachability,
     /// The result of the running connection attempt, for all calls that wait for it.
     connecting: Option<watch::Receiver<Option<ConnectResult>>>,
     last_connect_error: Option<(Instant, ConnectError)>,
@@ -167,7 +181,7 @@ impl Endpoint {
     /// Counts a call as in flight until the guard is dropped.
     pub(crate) fn track_in_flight(self: &Arc<Self>) -> InFlightGuard {
         self.load.add_in_flight();
-        InFlightGuard { endpoint: Arc::clone(self) }
+        InFlightGuard { endpoint: Arc::clone(self), has_streams: false }
     }
 
     pub(crate) fn in_flight(&self) -> u32 {
@@ -178,33 +192,41 @@ impl Endpoint {
         &self.load
     }
 
-    /// Returns whether the circuit breaker admits a call now.
-    pub(crate) fn admits(&self) -> bool {
-        self.state.lock().breaker.admits(now())
+    pub(crate) fn health(&self) -> &HealthTable {
+        &self.health
     }
 
-    /// Returns whether the worker is ejected, and whether this is because connecting failed.
+    /// Returns whether the worker is ejected because of its connection, and whether this is because connecting failed.
     pub(crate) fn ejection_status(&self, now: std::time::Instant) -> (bool, bool) {
-        if self.breaker_state.epoch_if_closed().is_some() {
+        if self.is_reachable.load(Ordering::Relaxed) {
             return (false, false);
         }
-        let state = self.state.lock();
-        (!state.breaker.admits(now), state.breaker.is_unreachable(now))
+
+        let reachability = self.state.lock().reachability;
+        let is_ejected = !reachability.admits(now);
+        (is_ejected, is_ejected && reachability.has_failed())
     }
 
-    /// Returns whether the worker is ejected because its calls failed.
-    pub(crate) fn is_failing(&self) -> bool {
-        self.state.lock().breaker.is_failing(now())
-    }
-
-    /// Returns why the worker is ejected, or `None` if it is not. Unlike [`admits`](Self::admits), this does not change while the
-    /// worker waits for its next probe.
+    /// Returns why the worker is ejected, or `None` if it is not. This does not change while the worker waits for its next probe.
     pub(crate) fn ejection_reason(&self) -> Option<&'static str> {
-        self.state.lock().breaker.ejection_reason()
+        if self.state.lock().reachability.has_failed() {
+            return Some(CONNECTING_FAILED);
+        }
+        (!self.health.ejected_methods(now()).is_empty()).then_some(CALLS_FAILED)
     }
 
+    /// Returns the state of the connection, or else the worst state of a method.
     pub(crate) fn circuit_state(&self) -> CircuitState {
-        self.state.lock().breaker.circuit_state()
+        let of_connection = self.state.lock().reachability.circuit_state();
+        let ejected = self.health.ejected_methods(now());
+
+        if of_connection != CircuitState::Closed || ejected.is_empty() {
+            of_connection
+        } else if ejected.iter().all(|(_, is_probing)| *is_probing) {
+            CircuitState::HalfOpen
+        } else {
+            CircuitState::Open
+        }
     }
 
     /// Returns the last failure of the worker.
@@ -212,30 +234,58 @@ impl Endpoint {
         self.state.lock().last_error.clone()
     }
 
-    /// Records that an attempt starts, which ends by `deadline`.
-    ///
-    /// If the attempt is the circuit breaker's probe and takes long, such as an upload, the worker gets another call after
-    /// [`CircuitBreaker::PROBE_TIMEOUT_DEFAULT`].
-    pub(crate) fn handle_picked(&self, now: Instant, deadline: Instant) -> BreakerEpoch {
-        if let Some(epoch) = self.breaker_state.epoch_if_closed() {
-            return epoch;
+    /// Records that an attempt starts. If connecting has failed before, other calls avoid the worker while this one connects.
+    pub(crate) fn handle_picked(&self, now: Instant) {
+        if !self.is_reachable.load(Ordering::Relaxed) {
+            let now = now.into_std();
+            let pick = |reachability: &mut Reachability| {
+                reachability.handle_picked(now, now + Self::CONNECT_TIMEOUT)
+            };
+            self.update_reachability(&mut self.state.lock(), pick);
         }
-        let now = now.into_std();
-        let pick = |breaker: &mut BreakerCore| {
-            let served_by = deadline.into_std().min(now + CircuitBreaker::PROBE_TIMEOUT_DEFAULT);
-            breaker.handle_picked(now, now + Self::CONNECT_TIMEOUT, served_by)
+    }
+
+    /// Records events of an attempt in the health of its method. See [`HealthTable::update`].
+    #[inline]
+    pub(super) fn update_health<T>(
+        &self,
+        now: std::time::Instant,
+        method: (HealthKey, &MethodName),
+        error: impl FnOnce() -> ErrorSummary,
+        record: impl FnOnce(&mut HealthUpdate<'_>) -> T,
+    ) -> T {
+        let (result, change) = self.health.update((now, fastrand::f64()), method, error, record);
+        if let Some(change) = change {
+            self.report_health_change(change);
+        }
+        result
+    }
+
+    #[cold]
+    fn report_health_change(&self, change: HealthChange) {
+        if let HealthChange::Ejected(ejected) | HealthChange::ProbeFailed(ejected) = &change {
+            self.state.lock().last_error = Some(ejected.to_string().into());
+        }
+
+        let circuit = match change {
+            HealthChange::Ejected(ejected) => {
+                let (method, error) = (&*ejected.method, &*ejected.error);
+                tracing::warn!(worker = %self, reason = CALLS_FAILED, method, error, "worker ejected");
+                metrics::record_circuit_opened();
+                CircuitState::Open
+            }
+            HealthChange::ProbeStarted => CircuitState::HalfOpen,
+            HealthChange::ProbeFailed(_) => CircuitState::Open,
+            HealthChange::Recovered { method } => {
+                tracing::info!(worker = %self, method = &*method, "worker recovered");
+                self.load.handle_recovered();
+                CircuitState::Closed
+            }
         };
-        self.update_breaker(&mut self.state.lock(), pick)
+        metrics::record_circuit_change(&self.label, self.addr, circuit);
     }
 
-    /// Records the result of an attempt, with the epoch that [`handle_picked`](Self::handle_picked) returned for it.
-    pub(crate) fn handle_ended(&self, now: std::time::Instant, epoch: BreakerEpoch, outcome: BreakerOutcome) {
-        let change = |breaker: &mut BreakerCore| breaker.handle_ended(now, epoch, outcome, fastrand::f64());
-        self.update_breaker(&mut self.state.lock(), change);
-    }
-
-    /// Records the error of a failed attempt. Call this before [`handle_ended`](Self::handle_ended), which can eject the worker
-    /// because of it.
+    /// Records the error of a failed attempt, for the dashboard.
     pub(crate) fn record_error(&self, error: &Status) {
         self.state.lock().last_error = Some(error.to_string().into());
     }
@@ -267,7 +317,7 @@ impl Endpoint {
         state.last_error = Some(error.to_string().into());
         // Another call may already have reconnected, or this call is one of many that used the lost connection.
         if !self.channel.is_connected() {
-            self.update_breaker(&mut state, |breaker| breaker.handle_connection_lost(now(), fastrand::f64()));
+            self.update_reachability(&mut state, |reachability| reachability.handle_connection_lost(now()));
         }
         self.report_failure(&mut state);
     }
@@ -275,9 +325,9 @@ impl Endpoint {
     /// Returns the id of the server process if the connection is open.
     pub(crate) fn connected_process(&self) -> Option<Uuid> {
         let process_id = self.channel.server_process_id();
-        if process_id.is_some() && self.breaker_state.epoch_if_closed().is_none() {
-            // The breaker does not know yet that the channel has reconnected by itself.
-            self.update_breaker(&mut self.state.lock(), BreakerCore::handle_connected);
+        if process_id.is_some() && !self.is_reachable.load(Ordering::Relaxed) {
+            // The channel has reconnected by itself.
+            self.update_reachability(&mut self.state.lock(), Reachability::handle_connected);
         }
         process_id
     }
@@ -327,7 +377,7 @@ impl Endpoint {
         state.connecting = None;
         match result {
             Ok(()) => {
-                self.update_breaker(&mut state, BreakerCore::handle_connected);
+                self.update_reachability(&mut state, Reachability::handle_connected);
                 if let Some(process_id) = self.channel.server_process_id() {
                     let _ = self.node_reports.try_send(NodeReport::Connected(self.instance.id, process_id));
                 }
@@ -335,8 +385,8 @@ impl Endpoint {
             Err(error) => {
                 tracing::debug!(worker = %self, %error, "cannot connect to a worker");
                 state.last_error = Some(error.to_string().into());
-                self.update_breaker(&mut state, |breaker| {
-                    breaker.handle_connect_failed(now(), fastrand::f64());
+                self.update_reachability(&mut state, |reachability| {
+                    reachability.handle_connect_failed(now(), fastrand::f64());
                 });
                 state.last_connect_error = Some((Instant::now(), error.clone()));
                 self.report_failure(&mut state);
@@ -344,21 +394,21 @@ impl Endpoint {
         }
     }
 
-    /// Changes the circuit breaker, updates the copy of its state, and records a change in the metrics. Logs when the worker is
-    /// ejected, but not when a probe fails.
-    fn update_breaker<T>(&self, state: &mut EndpointState, change: impl FnOnce(&mut BreakerCore) -> T) -> T {
-        let (before, reason_before) = (state.breaker.circuit_state(), state.breaker.ejection_reason());
-        let result = change(&mut state.breaker);
-        let after = state.breaker.circuit_state();
-        self.breaker_state.update(&state.breaker);
-        if before != after {
-            metrics::record_circuit_change(&self.label, self.addr, after);
+    /// Changes the reachability, and records a change in the metrics. Logs when the worker is ejected, but not when a probe fails.
+    fn update_reachability(&self, state: &mut EndpointState, change: impl FnOnce(&mut Reachability)) {
+        let before = state.reachability;
+        change(&mut state.reachability);
+        let after = state.reachability;
+        self.is_reachable.store(matches!(after, Reachability::Reachable), Ordering::Relaxed);
+
+        if before.circuit_state() != after.circuit_state() {
+            metrics::record_circuit_change(&self.label, self.addr, after.circuit_state());
         }
-        if let Some(reason) = state.breaker.ejection_reason().filter(|_| reason_before.is_none()) {
+        if after.has_failed() && !before.has_failed() {
+            let error = state.last_error.as_deref();
+            tracing::warn!(worker = %self, reason = CONNECTING_FAILED, error, "worker ejected");
             metrics::record_circuit_opened();
-            tracing::warn!(worker = %self, reason, error = state.last_error.as_deref(), "worker ejected");
         }
-        result
     }
 
     fn report_failure(&self, state: &mut EndpointState) {
@@ -377,7 +427,8 @@ impl EndpointState {
     /// Returns the last connect error if another attempt is not worthwhile yet. A probe always connects.
     fn recent_connect_error(&self) -> Option<ConnectError> {
         let (failed_at, error) = self.last_connect_error.as_ref()?;
-        let is_recent = failed_at.elapsed() < Endpoint::CONNECT_ERROR_TTL && self.breaker.is_open(now());
+        let is_recent =
+            failed_at.elapsed() < Endpoint::CONNECT_ERROR_TTL && self.reachability.is_waiting(now());
         is_recent.then(|| error.clone())
     }
 }
@@ -390,16 +441,27 @@ fn now() -> std::time::Instant {
 #[derive(Debug)]
 pub(crate) struct InFlightGuard {
     endpoint: Arc<Endpoint>,
+    has_streams: bool,
 }
 
 impl InFlightGuard {
     pub(crate) fn endpoint(&self) -> &Arc<Endpoint> {
         &self.endpoint
     }
+
+    /// Also counts the call as one with streams.
+    pub(super) fn with_streams(mut self) -> Self {
+        self.endpoint.load.add_stream();
+        self.has_streams = true;
+        self
+    }
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
+        if self.has_streams {
+            self.endpoint.load.remove_stream();
+        }
         self.endpoint.load.remove_in_flight();
     }
 }
@@ -423,28 +485,6 @@ mod tests {
     fn test_endpoint() -> Arc<Endpoint> {
         let addr = SocketAddr::from(([10, 0, 0, 1], 80));
         endpoint_factory().create_endpoint(instance(1, 1), &"".into(), addr, None)
-    }
-
-    /// Records a call that starts now and ends immediately.
-    fn run_call(endpoint: &Endpoint, outcome: BreakerOutcome) {
-        let now = Instant::now();
-        endpoint.handle_ended(now.into_std(), endpoint.handle_picked(now, now), outcome);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_worker_whose_probe_is_a_long_upload_gets_another_call_after_ten_seconds() {
-        let endpoint = test_endpoint();
-        (0..5).for_each(|_| run_call(&endpoint, BreakerOutcome::Failure));
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let upload = endpoint.handle_picked(Instant::now(), Instant::now() + Duration::from_secs(3_600));
-        tokio::time::sleep(Duration::from_millis(9_999)).await;
-        assert!(!endpoint.admits(), "the first probe has ten seconds");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        assert!(endpoint.admits());
-        endpoint.handle_picked(Instant::now(), Instant::now() + Duration::from_secs(3_600));
-        assert!(!endpoint.admits(), "the second probe is running");
-        endpoint.handle_ended(now(), upload, BreakerOutcome::Success);
-        assert!(endpoint.admits(), "the first upload has succeeded");
     }
 
     #[tokio::test(start_paused = true)]

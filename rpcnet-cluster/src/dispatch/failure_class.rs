@@ -5,8 +5,6 @@
 
 use rpcnet::{Code, Executed, Idempotency, Reason, Status};
 
-use super::breaker::BreakerOutcome;
-
 /// The classes of failures, by how they can be retried.
 ///
 /// | class | examples | retried | uses the retry budget |
@@ -15,11 +13,12 @@ use super::breaker::BreakerOutcome;
 /// | [`AtCapacity`](Self::AtCapacity) | too many calls on the connection | like `NotSent`, but until the deadline | no |
 /// | [`Draining`](Self::Draining) | the server shuts down | like `NotSent` | no |
 /// | [`MissingMethod`](Self::MissingMethod) | the worker has an older version | like `NotSent`, while a worker may have the method | no |
-/// | [`Incompatible`](Self::Incompatible) | the worker cannot decode the arguments | on workers that were not tried, unless the call is keyed | yes |
+/// | [`Incompatible`](Self::Incompatible) | the worker cannot decode the arguments | like `Refused`, unless the call is keyed | no |
+/// | [`Refused`](Self::Refused) | access denied, request too large | on workers that were not tried, unless all workers refuse such calls | no |
 /// | [`Rejected`](Self::Rejected) | overloaded, quorum lost | always, on another worker; the same worker only after its `retry_after` | yes |
 /// | [`Unknown`](Self::Unknown) | connection lost, attempt timed out | if it is safe: see [`retry_target`] | yes |
 /// | [`ServerError`](Self::ServerError) | the handler panicked | if it is safe: see [`retry_target`] | yes |
-/// | [`ClientError`](Self::ClientError) | message too large, access denied | never | no |
+/// | [`ClientError`](Self::ClientError) | response too large, request id reused | never | no |
 ///
 /// An error that the method itself returns is a response, not a failure.
 ///
@@ -32,6 +31,7 @@ pub(crate) enum FailureClass {
     Draining,
     MissingMethod,
     Incompatible,
+    Refused,
     Rejected,
     Unknown,
     ServerError,
@@ -58,6 +58,7 @@ impl FailureClass {
             {
                 FailureClass::Incompatible
             }
+            Reason::MessageTooLarge if status.executed() == Executed::No => FailureClass::Refused,
             Reason::UnknownMethod
             | Reason::UndecodableArguments
             | Reason::UndecodableResponse
@@ -86,6 +87,9 @@ impl FailureClass {
                 Executed::Yes => FailureClass::ServerError,
             },
             Code::DeadlineExceeded => Self::unknown_if_executed(status, FailureClass::NotSent),
+            Code::PermissionDenied | Code::Unauthenticated if status.executed() == Executed::No => {
+                FailureClass::Refused
+            }
             _ => FailureClass::ClientError,
         }
     }
@@ -94,25 +98,13 @@ impl FailureClass {
         if status.executed() == Executed::No { otherwise } else { FailureClass::Unknown }
     }
 
-    /// Returns how the failure affects the circuit breaker of the worker.
-    ///
-    /// A rejection does not count: an overloaded worker is healthy, and the load estimate accounts for it. Failed
-    /// connections do not count here, because the endpoint reports them to the breaker itself.
-    pub(crate) fn breaker_outcome(self) -> BreakerOutcome {
-        match self {
-            FailureClass::NotSent
-            | FailureClass::AtCapacity
-            | FailureClass::Draining
-            | FailureClass::Rejected => BreakerOutcome::Ignored,
-            FailureClass::Unknown | FailureClass::ServerError => BreakerOutcome::Failure,
-            FailureClass::MissingMethod | FailureClass::Incompatible | FailureClass::ClientError => {
-                BreakerOutcome::Success
-            }
-        }
+    /// Returns whether the worker did not accept this call, although another version or configuration may accept it.
+    pub(crate) fn is_refusal(self) -> bool {
+        matches!(self, FailureClass::Incompatible | FailureClass::Refused)
     }
 
-    /// Returns whether the attempt reached a worker. Only then does it count as an attempt and does its retry use the retry
-    /// budget. A missing method does not count, because each worker rejects it only once.
+    /// Returns whether the attempt reached a worker. Only then does it count as an attempt.
+    /// A missing method does not count, because each worker rejects it only once.
     pub(crate) fn was_sent(self) -> bool {
         !matches!(
             self,
@@ -148,6 +140,7 @@ pub(crate) fn retry_target(class: FailureClass, idempotency: Idempotency) -> Ret
         | FailureClass::Draining
         | FailureClass::MissingMethod
         | FailureClass::Incompatible
+        | FailureClass::Refused
         | FailureClass::Rejected => RetryTarget::AnyWorker,
         FailureClass::Unknown | FailureClass::ServerError if idempotency.is_idempotent() => {
             RetryTarget::AnyWorker
@@ -195,7 +188,11 @@ mod tests {
             (Reason::UndecodableArguments, NO, FailureClass::Incompatible),
             (Reason::UndecodableResponse, YES, FailureClass::ClientError),
             (Reason::Unencodable, YES, FailureClass::ClientError),
-            (Reason::MessageTooLarge, NO, FailureClass::ClientError),
+            (Reason::MessageTooLarge, NO, FailureClass::Refused),
+            (Reason::MessageTooLarge, YES, FailureClass::ClientError),
+            (Reason::PermissionDenied, NO, FailureClass::Refused),
+            (Reason::PermissionDenied, YES, FailureClass::ClientError),
+            (Reason::Unauthenticated, NO, FailureClass::Refused),
             (Reason::RequestIdReused, NO, FailureClass::ClientError),
             (Reason::AlreadyCompleted, YES, FailureClass::ClientError),
             (crate::reason::NO_WORKERS, NO, FailureClass::ClientError),
@@ -220,6 +217,7 @@ mod tests {
             (FailureClass::Rejected, [AnyWorker, AnyWorker, AnyWorker]),
             (FailureClass::MissingMethod, [AnyWorker, AnyWorker, AnyWorker]),
             (FailureClass::Incompatible, [AnyWorker, AnyWorker, Never]),
+            (FailureClass::Refused, [AnyWorker, AnyWorker, AnyWorker]),
             (FailureClass::Unknown, [Never, AnyWorker, SameInstance]),
             (FailureClass::ServerError, [Never, AnyWorker, Never]),
             (FailureClass::ClientError, [Never, Never, Never]),

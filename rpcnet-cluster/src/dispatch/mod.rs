@@ -4,20 +4,20 @@
 //!
 //! | module | decides |
 //! |---|---|
-//! | `failure_class` | whether a failed attempt can be retried, and on which worker |
+//! | `failure_class`, `refusals` | whether a failed attempt can be retried, and on which worker |
 //! | `eligibility`, `selection`, `load_shedding`, `missing_methods` | which workers can get the call |
 //! | `retry` with `backoff` and `retry_budget` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
-//! | `breaker` with `success_rate` | which workers are ejected |
+//! | `reachability` | which workers are ejected because connecting fails. `crate::health` decides about failed calls |
+//! | `breaker` with `success_rate` | when the public `circuit_breaker` rejects calls |
 //! | `throttle` | whether a call is sent at all |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
-//! attempts, `attempt` sends one of them, and `endpoint` owns the connection to a worker. `attempt_timer` records the load
-//! of workers. `call_report`, `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
+//! attempts, `attempt` sends one of them, and `endpoint` owns the connection to a worker. `attempt_recorder` records the load
+//! and health of workers. `call_report`, `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
 
-mod atomic_breaker_state;
 mod attempt;
-mod attempt_timer;
+mod attempt_recorder;
 mod backoff;
 mod breaker;
 mod broadcast;
@@ -32,6 +32,8 @@ mod latency_histogram;
 mod load_shedding;
 mod missing_methods;
 mod race;
+mod reachability;
+mod refusals;
 mod replayable_body;
 mod resilient_call;
 mod resilient_client;
@@ -56,6 +58,6 @@ pub use settings::Resilience;
 
 pub(crate) use backoff::Backoff;
 pub(crate) use eligibility::{EndpointStatus, eligible_endpoints};
-pub(crate) use endpoint::{Endpoint, EndpointFactory};
+pub(crate) use endpoint::{CALLS_FAILED, Endpoint, EndpointFactory};
 #[cfg(feature = "__internals")]
 pub(crate) use retry_budget::Budget;

@@ -6,7 +6,7 @@ use rpcnet::{Code, Executed, Idempotency, Reason, Request, Response, Status, pri
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    breaker::max_ejection_override,
+    attempt_recorder::Routing,
     call_report::ReportBuilder,
     eligibility::EndpointStatus,
     endpoint::Endpoint,
@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     balance::{PickScope, hash_key, pick_by_request_id},
+    health::{Admission, HealthKey},
     metrics,
     registry::{Snapshot, Worker},
 };
@@ -45,6 +46,7 @@ pub(super) struct ResilientCall<'a> {
 #[derive(Clone)]
 pub(super) struct StreamingParts {
     pub(super) request_body: ReplayableBody,
+    pub(super) has_request_stream: bool,
     /// When the streams must end. `None` means no deadline.
     pub(super) deadline: Option<Instant>,
 }
@@ -67,7 +69,7 @@ pub(super) enum Unavailable {
 
 /// The next step of a call, with the selected worker.
 enum CallStep {
-    Attempt { endpoint: Arc<Endpoint>, deadline: Instant },
+    Attempt(Arc<Endpoint>),
     Wait { until: Instant },
     Fail(Status),
 }
@@ -88,6 +90,7 @@ impl<'a> ResilientCall<'a> {
         }
         let deadline = request.deadline(started_at.into_std());
         let streaming = request.streaming.then(|| StreamingParts {
+            has_request_stream: request.items.is_some(),
             request_body: ReplayableBody::new(request.items.take()),
             deadline: deadline.map(Instant::from_std),
         });
@@ -126,10 +129,10 @@ impl<'a> ResilientCall<'a> {
             // Read for each step: the registry may have changed since the last one.
             let snapshot = self.shared.registry.snapshot();
             match self.next_step(now.into_std(), &snapshot) {
-                CallStep::Attempt { endpoint, deadline } => {
+                CallStep::Attempt(endpoint) => {
                     // A long call must not keep the connections of all workers of the snapshot open.
                     drop(snapshot);
-                    if let Some(response) = self.run_attempt(endpoint, now, deadline).await {
+                    if let Some(response) = self.run_attempt(endpoint, now).await {
                         return self.finish(Ok(response));
                     }
                 }
@@ -157,8 +160,7 @@ impl<'a> ResilientCall<'a> {
 
     fn next_step(&mut self, now: std::time::Instant, snapshot: &Arc<Snapshot>) -> CallStep {
         if let Some(worker) = self.pick_first_worker(now, snapshot) {
-            let deadline = Instant::from_std(self.schedule.attempt_deadline(now));
-            return CallStep::Attempt { endpoint: Arc::clone(worker.endpoint()), deadline };
+            return CallStep::Attempt(Arc::clone(worker.endpoint()));
         }
         let workers = match self.available_workers(now, snapshot) {
             Ok(workers) => workers,
@@ -171,9 +173,8 @@ impl<'a> ResilientCall<'a> {
             }
         };
         match self.schedule.next_decision(now, &workers.statuses) {
-            RetryDecision::Attempt { indexes, deadline } => {
-                let endpoint = self.pick_endpoint(now, &workers, &indexes);
-                CallStep::Attempt { endpoint, deadline: Instant::from_std(deadline) }
+            RetryDecision::Attempt { indexes } => {
+                CallStep::Attempt(self.pick_endpoint(now, &workers, &indexes))
             }
             RetryDecision::Wait { until } => CallStep::Wait { until: Instant::from_std(until) },
             RetryDecision::GiveUp(reason) => CallStep::Fail(self.give_up_error(reason, snapshot)),
@@ -189,8 +190,8 @@ impl<'a> ResilientCall<'a> {
         if !self.schedule.can_start_first_attempt(now) || self.scope() != PickScope::Sample {
             return None;
         }
-        let is_suitable = |worker: &Worker| self.may_have_method(worker) && self.has_room(worker);
-        self.shared.selection.pick_by_sampling(now, snapshot, self.request.method, is_suitable)
+        let is_suitable = |worker: &Worker| self.is_suitable(now, worker);
+        self.shared.selection.pick_by_sampling(now, snapshot, self.request, is_suitable)
     }
 
     /// Returns whether a call without a deadline has waited too long for capacity. The limit is the same as in a
@@ -207,6 +208,38 @@ impl<'a> ResilientCall<'a> {
             Some(_) => PickScope::All,
             None => self.shared.registry.balancer().scope(self.policy.affinity.is_some()),
         }
+    }
+
+    pub(super) fn health_key(&self) -> HealthKey {
+        HealthKey { method: self.request.method, selection: self.shared.selection.id() }
+    }
+
+    pub(super) fn routing(&self) -> Routing {
+        let key = match self.request.request_id {
+            Some(id) => Some(id.as_u64_pair().0 ^ id.as_u64_pair().1),
+            None => self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys()),
+        };
+        Routing { selection: self.shared.selection.id(), key }
+    }
+
+    /// Returns whether nothing that depends on this call argues against the worker.
+    fn is_suitable(&self, now: std::time::Instant, worker: &Worker) -> bool {
+        self.may_have_method(worker)
+            && self.has_room(worker)
+            && worker.endpoint().health().admission(now, Some(self.health_key())) == Admission::Admitted
+    }
+
+    fn endpoint_statuses(&self, now: std::time::Instant, workers: &[&Worker]) -> Vec<EndpointStatus> {
+        // Only the owner of a request id can have the record of an attempt from another process.
+        let stays_with_owner = self.request.idempotency == Idempotency::Keyed
+            && (self.request.options.get_first_sent_at().is_some()
+                || !self.shared.registry.balancer().ejection.moves_keyed_calls);
+
+        let status = |worker: &&Worker| {
+            let status = worker.endpoint_status(now, Some(self.health_key()));
+            EndpointStatus { failing: status.failing && !stays_with_owner, ..status }
+        };
+        workers.iter().map(status).collect()
     }
 
     fn may_have_method(&self, worker: &Worker) -> bool {
@@ -227,17 +260,14 @@ impl<'a> ResilientCall<'a> {
         snapshot: &'w Arc<Snapshot>,
     ) -> Result<AvailableWorkers<'w>, Unavailable> {
         let (selection, worker_at) = (&self.shared.selection, |index: &usize| &snapshot.workers[*index]);
-        let is_suitable = |worker: &Worker| {
-            !self.schedule.has_tried(worker.instance())
-                && self.may_have_method(worker)
-                && self.has_room(worker)
-        };
+        let is_suitable =
+            |worker: &Worker| !self.schedule.has_tried(worker.instance()) && self.is_suitable(now, worker);
         if self.scope() != PickScope::All
             && let Some(subset) = selection.subset_indexes(now, snapshot, is_suitable)
         {
             let workers: Vec<_> = subset.iter().map(worker_at).collect();
             return Ok(AvailableWorkers {
-                statuses: endpoint_statuses(now, &workers),
+                statuses: self.endpoint_statuses(now, &workers),
                 workers,
                 is_subset: true,
             });
@@ -249,7 +279,7 @@ impl<'a> ResilientCall<'a> {
             return Err(Unavailable::MissingMethod);
         }
         self.apply_load_max(AvailableWorkers {
-            statuses: endpoint_statuses(now, &workers),
+            statuses: self.endpoint_statuses(now, &workers),
             workers,
             is_subset: false,
         })
@@ -270,8 +300,9 @@ impl<'a> ResilientCall<'a> {
         let AvailableWorkers { workers, statuses, .. } = &available;
         let (with_room, their_statuses): (Vec<&Worker>, Vec<EndpointStatus>) =
             workers.iter().zip(statuses).filter(|(worker, _)| self.has_room(worker)).unzip();
-        let ejected_count = statuses.iter().filter(|status| status.ejected).count();
-        if ejected_count < workers.len() && their_statuses.iter().all(|status| status.ejected) {
+        let is_ejected = |status: &EndpointStatus| status.ejected || status.failing;
+        let ejected_count = statuses.iter().filter(|status| is_ejected(status)).count();
+        if ejected_count < workers.len() && their_statuses.iter().all(is_ejected) {
             return Err(Unavailable::Busy { worker_count: workers.len(), ejected_count });
         }
         if self.request.idempotency != Idempotency::Keyed {
@@ -302,8 +333,10 @@ impl<'a> ResilientCall<'a> {
         available: &AvailableWorkers<'_>,
         indexes: &[usize],
     ) -> Arc<Endpoint> {
-        let candidates: Vec<_> =
-            indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
+        let candidates: Vec<_> = indexes
+            .iter()
+            .map(|index| available.workers[*index].candidate(now).for_call(self.request.streaming))
+            .collect();
         let picked = match (self.request.idempotency, self.request.request_id) {
             (Idempotency::Keyed, Some(id)) => pick_by_request_id(id, &candidates),
             _ if available.is_subset => self.shared.selection.lock().picker.pick_in_subset(&candidates),
@@ -325,6 +358,9 @@ impl<'a> ResilientCall<'a> {
         let (call, executed) = (&self.request.name, self.schedule.executed());
         if reason == GiveUpReason::BudgetExhausted {
             metrics::record_budget_exhausted();
+        }
+        if self.schedule.was_refused_by_all() {
+            self.shared.common_refusals.lock().insert(now(), self.request.method);
         }
         let failed = std::mem::take(&mut self.failed_attempts);
         if reason == GiveUpReason::DeadlineExceeded && now() >= self.schedule.deadline() {
@@ -378,23 +414,6 @@ impl<'a> ResilientCall<'a> {
 
 pub(super) fn now() -> std::time::Instant {
     Instant::now().into_std()
-}
-
-/// Returns the status of each worker. At most a third of them stays ejected because of failed calls.
-fn endpoint_statuses(now: std::time::Instant, workers: &[&Worker]) -> Vec<EndpointStatus> {
-    let mut statuses: Vec<EndpointStatus> =
-        workers.iter().map(|worker| worker.endpoint_status(now)).collect();
-    if statuses.iter().any(|status| status.ejected) {
-        let is_failing =
-            |(worker, status): (&&Worker, &EndpointStatus)| status.ejected && worker.endpoint().is_failing();
-        let failing: Vec<bool> = workers.iter().zip(&statuses).map(is_failing).collect();
-        let otherwise_ejected: Vec<bool> =
-            statuses.iter().zip(&failing).map(|(status, failing)| status.ejected && !failing).collect();
-        max_ejection_override(&failing, &otherwise_ejected)
-            .into_iter()
-            .for_each(|index| statuses[index].ejected = false);
-    }
-    statuses
 }
 
 /// Waits until `deadline` or until the registry differs from `snapshot`.

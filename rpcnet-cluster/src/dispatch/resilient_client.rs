@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{
     call_report::{CallReport, ReportBuilder, ReportCallback},
     hedge::{Hedge, HedgeController},
+    refusals::CommonRefusals,
     resilient_call::ResilientCall,
     retry_budget::Budget,
     selection::WorkerSelection,
@@ -48,7 +49,7 @@ use crate::{
 /// other methods that must be retried with `#[rpc(keyed)]`.
 ///
 /// Cheap to clone. Clones share the load-balancing state and the retry budget. All clients of a registry share its
-/// connections and circuit breakers.
+/// connections and the health of its workers.
 ///
 /// # Settings
 ///
@@ -74,15 +75,19 @@ use crate::{
 /// | the worker rejected the call as overloaded | another worker | another worker | another worker |
 /// | the worker lacks the method | another worker | another worker | another worker |
 /// | the worker cannot decode the arguments | another worker | no retry | another worker |
-/// | the connection was lost or the attempt timed out | another worker | the same process | no retry: [`CallError::OutcomeUnknown`] |
+/// | the worker denies access, or the request exceeds its limit | another worker | another worker | another worker |
+/// | the connection was lost | another worker | the same process | no retry: [`CallError::OutcomeUnknown`] |
 /// | the handler panicked | another worker | no retry | no retry |
-/// | the method returned an error, the request is too large, or access is denied | no retry | no retry | no retry |
+/// | the method returned an error | no retry | no retry | no retry |
 ///
 /// The first retry starts immediately if there is a worker that the call has not tried. Each further retry waits for a
 /// random time of up to 50 ms, doubled each time, at most 2 s. A worker is tried again only after all others.
 ///
 /// Over all calls, retries and hedges are limited to 20 % of the calls of the last 10 s, plus 3 per second. Above that
 /// limit, the client returns the error of the last attempt, and its message contains `retry_budget_exhausted`.
+///
+/// If all tried workers refuse a call because of its arguments, its size or its credentials, refused calls of this method are
+/// not retried for 10 s.
 ///
 /// A worker that lacks a method gets no further calls to it until it restarts. Such attempts do not count against
 /// `attempts_max` or the limit for retries.
@@ -95,9 +100,9 @@ use crate::{
 /// The timeout covers the whole call with all its attempts. Default: 10 s, or the remaining time of the call whose handler
 /// makes this one. Calls with streams have no default timeout.
 ///
-/// An attempt of an idempotent call gets at most half of this time if another attempt can follow, so that one unresponsive
-/// worker does not use up the deadline. If a method needs more than half of its timeout, set a longer timeout or
-/// `attempts_max(1)`. Connecting may take half of the attempt's time, at most 1 s.
+/// Each attempt can run until this deadline. If an idempotent call has no response after half of its time, a backup attempt
+/// starts beside the first one, within the limit for retries. The first response is used. Connecting may take half of the
+/// remaining time, at most 1 s.
 ///
 /// # Selection of the worker
 ///
@@ -106,21 +111,18 @@ use crate::{
 /// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method.
 /// 2. Workers below [`load_max`](Self::load_max), if it is set. If there are none, the call fails with
 ///    [`Reason::Overloaded`].
-/// 3. Workers that are not ejected.
+/// 3. Workers that are ready and not ejected.
 /// 4. Workers that the call has tried least often.
 /// 5. Workers that are neither suspected by the cluster nor degraded.
 /// 6. In a large cluster: the workers of the client's [subset](crate::Balancer::subset_size), unless the call is keyed.
 /// 7. The registry's [`Balancer`](crate::Balancer) selects one of them, or the request id if the call is keyed.
 ///
-/// A worker is ejected by its circuit breaker:
+/// A worker is ejected:
 ///
-/// | cause | ejected for |
-/// |---|---|
-/// | connecting failed | 100 ms, doubled each time, at most 10 s |
-/// | 5 consecutive calls failed, or more than 20 % of at least 20 calls in 30 s | 1 s, doubled each time, at most 60 s; then a single call tests the worker for up to 10 s |
-///
-/// At most a third of the workers is ejected because of failed calls, and never the last one. If more than half of the
-/// workers are ejected, only those to which connecting failed are avoided.
+/// | cause | from | for |
+/// |---|---|---|
+/// | connecting failed | all calls | 100 ms, doubled each time, at most 10 s |
+/// | a method fails clearly more often than on other workers, or hangs | the calls of this method | see [`Ejection`](crate::Ejection) |
 ///
 /// # Hedging
 ///
@@ -163,6 +165,7 @@ pub(super) struct ClientShared {
     pub(super) budget: Mutex<Budget>,
     pub(super) hedging: Mutex<HedgeController>,
     pub(super) throttle: Mutex<Throttle>,
+    pub(super) common_refusals: Mutex<CommonRefusals>,
     pub(super) settings: Resilience,
     /// The request ids of keyed calls with the process that each was sent to. Also shared by the clients that
     /// [`select`](ResilientClient::select) and [`resilience`](ResilientClient::resilience) create.
@@ -401,6 +404,7 @@ impl ClientShared {
             budget: Mutex::new(budget),
             hedging: Mutex::new(HedgeController::new()),
             throttle: Mutex::new(Throttle::new(now)),
+            common_refusals: Mutex::default(),
             settings,
             request_ids: Arc::default(),
         }

@@ -6,10 +6,10 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use rpcnet::MethodId;
+use rpcnet::Request;
 
 use crate::{
-    balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, needs_subset},
+    balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
     registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
 
@@ -19,6 +19,8 @@ pub(super) struct WorkerSelection {
     registry: WorkerRegistry,
     /// `None` selects all workers.
     selector: Option<Selector>,
+    /// A hash of the selector.
+    id: u64,
     state: Mutex<SelectionState>,
 }
 
@@ -50,7 +52,13 @@ impl WorkerSelection {
             picker: Picker::new(registry.balancer(), fastrand::Rng::new()),
             bursts: Bursts::default(),
         };
-        Self { registry, selector, state: Mutex::new(state) }
+        let id = hash_key(selector.as_ref().map(Selector::to_string).unwrap_or_default().as_bytes());
+        Self { registry, selector, id, state: Mutex::new(state) }
+    }
+
+    /// Returns the same number for all clients with this selector.
+    pub(super) fn id(&self) -> u64 {
+        self.id
     }
 
     pub(super) fn selector(&self) -> Option<&Selector> {
@@ -96,12 +104,15 @@ impl WorkerSelection {
         &self,
         now: Instant,
         snapshot: &'a Arc<Snapshot>,
-        method: MethodId,
+        request: &Request,
         is_suitable: impl Fn(&Worker) -> bool,
     ) -> Option<&'a Worker> {
-        let check = |index: usize| check_worker(now, &snapshot.workers[index], &is_suitable);
+        let check = |index: usize| {
+            check_worker(now, &snapshot.workers[index], &is_suitable)
+                .map(|worker| worker.for_call(request.streaming))
+        };
         let state = &mut *self.state_for(now, snapshot);
-        if let Some(index) = state.bursts.join(now, method)
+        if let Some(index) = state.bursts.join(now, request.method)
             && check(index).is_ok_and(|worker| worker.can_extend_burst())
         {
             return Some(&snapshot.workers[index]);
@@ -161,7 +172,8 @@ fn check_worker(
     worker: &Worker,
     is_suitable: impl Fn(&Worker) -> bool,
 ) -> Result<Candidate<'_>, Unusable> {
-    if worker.endpoint_status(now).ejected {
+    let (is_ejected, _) = worker.endpoint().ejection_status(now);
+    if is_ejected {
         Err(Unusable::Ejected)
     } else if is_suitable(worker) {
         Ok(worker.candidate(now))

@@ -1,4 +1,4 @@
-//! The recent results of calls to a worker, by which its circuit breaker decides.
+//! The recent results of calls, by which a circuit breaker decides.
 
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,11 @@ use super::{
     failed_workers::FailedWorker,
     worker::{Worker, utilization},
 };
-use crate::{dispatch::CircuitState, membership::NodeId};
+use crate::{
+    dispatch::{CALLS_FAILED, CircuitState},
+    health::EjectedMethod,
+    membership::NodeId,
+};
 
 /// The maximum number of characters of a label in the table.
 const LABEL_MAX: usize = 32;
@@ -72,7 +76,10 @@ pub struct WorkerHealth {
     pub reason: Option<&'static str>,
     /// The error of the last failed connection or call through this registry, even if the worker has recovered since.
     pub last_error: Option<Arc<str>>,
-    /// The state of the worker's circuit breaker in this registry. `None` for a failed worker.
+    /// The methods whose calls the worker has lost in this registry. It still gets the calls of its other methods.
+    pub ejected_methods: Vec<EjectedMethod>,
+    /// The state of the worker's circuit breaker in this registry: not closed if the worker is ejected for any method.
+    /// `None` for a failed worker.
     pub circuit: Option<CircuitState>,
     /// Whether this registry has an open connection to the worker.
     pub is_connected: bool,
@@ -86,6 +93,7 @@ pub struct WorkerHealth {
 
 impl WorkerHealth {
     fn from_worker(worker: &Worker) -> Self {
+        let ejected = worker.endpoint().health().ejected_methods(tokio::time::Instant::now().into_std());
         let reason = worker.degraded_reason();
         let health = match reason {
             _ if worker.is_draining() => Health::Draining,
@@ -100,6 +108,7 @@ impl WorkerHealth {
             health,
             reason,
             last_error: worker.endpoint().last_error(),
+            ejected_methods: ejected.into_iter().map(|(method, _)| method).collect(),
             circuit: Some(worker.endpoint().circuit_state()),
             is_connected: worker.endpoint().channel().is_connected(),
             in_flight: worker.in_flight(),
@@ -118,6 +127,7 @@ impl WorkerHealth {
             health: Health::Failed,
             reason: None,
             last_error: None,
+            ejected_methods: Vec::new(),
             circuit: None,
             is_connected: false,
             in_flight: 0,
@@ -254,7 +264,11 @@ impl fmt::Display for WorkerHealth {
         if !tags.is_empty() {
             write!(f, "  {}", printable(&tags.join(",")))?;
         }
+        for ejected in &self.ejected_methods {
+            write!(f, "\n    ejected for {}", printable(&ejected.to_string()))?;
+        }
         match (self.reason, &self.last_error) {
+            (Some(CALLS_FAILED), _) => Ok(()),
             (Some(reason), Some(error)) => write!(f, "\n    {reason}: {}", printable(error)),
             (Some(reason), None) => write!(f, "\n    {reason}"),
             (None, _) => Ok(()),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     codec::Codec,
+    descriptor::MethodLayout,
     error::{AppError, CallError},
     streaming::Streaming,
 };
@@ -34,6 +35,14 @@ impl Response {
     /// Creates a response without a stream.
     pub fn new(kind: ResponseKind, payload: impl Into<Bytes>) -> Self {
         Self { kind, payload: payload.into(), items: None }
+    }
+
+    /// Returns the error of the method as text, for the logs of `rpcnet-cluster`. `layout` is that of the request.
+    #[doc(hidden)]
+    pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
+        let as_json = layout.and_then(|layout| layout.err.to_json(&self.payload, false).ok());
+        let payload = as_json.unwrap_or_else(|| self.payload.clone());
+        Self::new(self.kind, payload).into_result().err().map(|error| error.to_string()).unwrap_or_default()
     }
 
     /// Converts the response for a caller that does not know the types of the method.

@@ -59,22 +59,20 @@ async fn failure_3_routes_calls_away_from_a_slow_worker_without_failing_it() {
     let during = run_calls(&client, 2_000).await;
     assert!(
         all_succeeded_within(&during, ms(120)),
-        "a call took longer than one attempt timeout (100 ms) and a response (10 ms)"
+        "a call took longer than the delay of its backup (100 ms) and a response (10 ms)"
     );
     let retried: Vec<_> = during.iter().filter(|(_, report)| report.attempts.len() > 1).collect();
     assert!(!retried.is_empty(), "no call was retried");
     for (_, report) in &retried {
         let ends = report.attempts.iter().map(|attempt| (&*attempt.label, &attempt.end));
         let ends: Vec<_> = ends.collect();
-        assert!(
-            matches!(ends[0], ("b", AttemptEnd::Failed(status)) if status.reason() == Reason::DeadlineExceeded)
-        );
+        assert!(matches!(ends[0], ("b", AttemptEnd::LostRace)));
         assert!(matches!(ends[1], (other, AttemptEnd::Responded) if other != "b"), "{report}");
     }
     assert!(attempt_share(&during, "b") < 0.01, "{}", attempt_share(&during, "b"));
     let registry = fixture.gateway.registry();
     let slow = registry.workers().into_iter().find(|worker| &*worker.label == "b").unwrap();
-    assert!(slow.latency() > Some(ms(1_000)), "{:?}", slow.latency());
+    assert!(slow.latency() > Some(ms(30)), "{:?}", slow.latency());
     assert_no_false_failure(&fixture).await;
 
     fixture.handlers[1].set_behavior(HandlerBehavior::Responds(ms(10)));

@@ -30,7 +30,7 @@ fn is_about(elapsed: Duration, expected: Duration) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_15_limits_connecting_and_each_attempt_to_less_than_the_call() {
+async fn failure_15_limits_connecting_and_starts_a_backup_before_the_deadline() {
     let default_options = CallOptions::new();
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.cluster.disconnect(&fixture.gateway, &fixture.workers[1]);
@@ -44,8 +44,8 @@ async fn failure_15_limits_connecting_and_each_attempt_to_less_than_the_call() {
     let (response, report) =
         call_worker_b_first(&fixture.client().with(default_options.clone().idempotent(true))).await;
     assert_eq!(response.unwrap(), "x", "the idempotent call was not retried");
-    let (attempt, why) = first_attempt(&report);
-    assert_eq!(why, Reason::DeadlineExceeded);
+    assert!(matches!(report.attempts[0].end, AttemptEnd::LostRace), "{report}");
+    let backup = report.attempts[1].started_after;
 
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(60_000))));
     let mut total = Duration::ZERO;
@@ -57,16 +57,15 @@ async fn failure_15_limits_connecting_and_each_attempt_to_less_than_the_call() {
         total = report.elapsed;
         assert!(is_about(total, CallOptions::TIMEOUT_DEFAULT), "{total:?}");
     }
-    assert!(is_about(connect, ms(1_000)) && is_about(attempt, ms(5_000)), "{connect:?}, {attempt:?}");
-    assert!(connect < attempt && attempt < total);
+    assert!(is_about(connect, ms(1_000)) && is_about(backup, ms(5_000)), "{connect:?}, {backup:?}");
+    assert!(connect < backup && backup < total);
     tokio::time::sleep(ms(10)).await;
     let running: usize = fixture.handlers.iter().map(super::ComputeHandler::running_calls).sum();
     assert_eq!((running, fixture.in_flight_calls()), (0, 0), "a handler was not cancelled");
 }
 
-/// The connect timeout is a fraction of the attempt's timeout, which is a fraction of the deadline.
 #[tokio::test(start_paused = true)]
-async fn failure_15_scales_connect_and_attempt_timeouts_with_the_deadline() {
+async fn failure_15_scales_the_connect_timeout_with_the_deadline() {
     for timeout in [40, 300, 1_000, 3_000].map(ms) {
         let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
         fixture.cluster.disconnect(&fixture.gateway, &fixture.workers[1]);
@@ -74,10 +73,7 @@ async fn failure_15_scales_connect_and_attempt_timeouts_with_the_deadline() {
         let (response, report) = call_worker_b_first(&fixture.client().with(options)).await;
         assert_eq!(response.unwrap(), "x", "{timeout:?}: {report}");
         let (connect, _) = first_attempt(&report);
-        assert!(
-            connect <= timeout / 4 + ms(2),
-            "connecting took more than a quarter of {timeout:?}: {report}"
-        );
+        assert!(connect <= timeout / 2 + ms(2), "connecting took more than half of {timeout:?}: {report}");
         assert!(report.elapsed < timeout, "{timeout:?}: {report}");
     }
 }

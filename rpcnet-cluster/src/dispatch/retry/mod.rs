@@ -5,7 +5,7 @@
 //!           ▼                                                    │ it fails
 //! new ─► next_decision ─► Attempt ─► handle_started ─► the attempt runs ─► the worker responds: the call ends
 //!           │    ▲                                               │ it takes long
-//!           │    │                                               └► hedge_candidates ─► handle_hedged: a second one runs
+//!           │    │                                               └► parallel_candidates ─► handle_parallel_started
 //!           ├─► Wait  until the time is over or the registry changes
 //!           └─► GiveUp
 //! ```
@@ -43,8 +43,8 @@ pub(crate) struct RetryPolicy {
 /// The next step of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RetryDecision {
-    /// Send the call to one of these workers (indexes into the list of statuses). The attempt ends at `deadline`.
-    Attempt { indexes: Vec<usize>, deadline: Instant },
+    /// Send the call to one of these workers (indexes into the list of statuses).
+    Attempt { indexes: Vec<usize> },
     /// Request the next decision at this time, or when the registry has changed.
     Wait { until: Instant },
     /// Do not retry: the call fails for this reason.
@@ -72,6 +72,15 @@ pub(crate) enum GiveUpReason {
     MissingMethod,
 }
 
+/// Why an attempt starts beside a running one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parallel {
+    /// The response takes longer than most.
+    Hedge,
+    /// The last attempt has used half of the call's time. Its worker may hang.
+    Backup,
+}
+
 /// A failed attempt, as the schedule sees it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AttemptFailure {
@@ -80,6 +89,8 @@ pub(crate) struct AttemptFailure {
     pub(crate) retry_after: Option<Duration>,
     /// Whether the attempt has read from the request stream.
     pub(crate) stream_consumed: bool,
+    /// Whether all workers have recently refused a call of this method.
+    pub(crate) is_refusal_common: bool,
 }
 
 impl From<&Status> for AttemptFailure {
@@ -89,6 +100,7 @@ impl From<&Status> for AttemptFailure {
             executed: status.executed(),
             retry_after: status.retry_after(),
             stream_consumed: false,
+            is_refusal_common: false,
         }
     }
 }
@@ -105,8 +117,8 @@ pub(crate) fn add_clamped(start: Instant, duration: Duration) -> Instant {
 ///
 /// Execute the result of [`next_decision`](Self::next_decision). Report the selected worker with
 /// [`handle_started`](Self::handle_started) and a failure with [`handle_failure`](Self::handle_failure). While an attempt
-/// runs, [`hedge_candidates`](Self::hedge_candidates) may return workers for a second one. If one of two parallel attempts
-/// fails, wait for the other before the next decision.
+/// runs, [`parallel_candidates`](Self::parallel_candidates) may return workers for another one. If one of several parallel
+/// attempts fails, wait for the others before the next decision.
 ///
 /// One schedule decides about retries and hedges. In separate layers, each retry would send its own hedge, and neither layer
 /// would know all workers that were tried.
@@ -116,19 +128,21 @@ pub(crate) fn add_clamped(start: Instant, duration: Duration) -> Instant {
 /// - After an attempt that may have run, there is another attempt only if that is safe.
 /// - No worker is tried again before all other reachable workers, except the process that may have run a keyed call.
 /// - No wait exceeds the deadline.
-/// - At most two attempts run at the same time.
+/// - Each attempt can run until the deadline of the call.
 #[derive(Debug)]
 pub(crate) struct RetrySchedule {
     policy: RetryPolicy,
     idempotency: Idempotency,
     deadline: Instant,
-    /// The time limit of an attempt that can be followed by another one.
-    attempt_timeout: Duration,
+    /// The time after which an attempt without a response gets a backup.
+    backup_delay: Duration,
     attempt_counts: AttemptCounts,
     /// For a keyed call that may have run: the process that knows its result.
     pinned_to: Option<Instance>,
     /// The number of failed attempts that reached a worker.
     sent_failures: u32,
+    /// The number of them that the worker has refused.
+    refusals: u32,
     /// The number of running attempts.
     in_flight: u32,
     hedged: bool,
@@ -138,8 +152,8 @@ pub(crate) struct RetrySchedule {
     reached_worker: bool,
     /// The workers whose last attempt failed for lack of capacity. They are reachable.
     at_capacity: BTreeSet<Instance>,
-    /// Whether the last worker could not decode the call. Only an untried worker can then have another result.
-    was_incompatible: bool,
+    /// Whether the last worker has refused the call. Only an untried worker can then have another result.
+    was_refused: bool,
     /// Since when there is no worker, or none of the tried workers can be reached.
     unavailable_since: Option<Instant>,
     /// Whether there was no worker at the last decision. The first workers to appear then get the full waiting time.
@@ -167,17 +181,18 @@ impl RetrySchedule {
             policy,
             idempotency,
             deadline,
-            attempt_timeout: deadline.saturating_duration_since(now) / 2,
+            backup_delay: deadline.saturating_duration_since(now) / 2,
             attempt_counts: AttemptCounts::default(),
             pinned_to: None,
             sent_failures: 0,
+            refusals: 0,
             in_flight: 0,
             hedged: false,
             executed: Executed::No,
             not_before: AttemptNotBefore { untried_worker: now, tried_worker: now },
             reached_worker: false,
             at_capacity: BTreeSet::new(),
-            was_incompatible: false,
+            was_refused: false,
             unavailable_since: None,
             had_no_workers: false,
             give_up_reason: None,
@@ -227,7 +242,7 @@ impl RetrySchedule {
         }
         if eligible.indexes.is_empty() {
             self.wait_for_workers(now)
-        } else if eligible.all_tried && self.was_incompatible {
+        } else if eligible.all_tried && self.was_refused {
             self.give_up(GiveUpReason::NotRetryable)
         } else if eligible.all_tried {
             self.reached_worker |=
@@ -283,38 +298,55 @@ impl RetrySchedule {
         self.give_up_reason.get_or_insert(GiveUpReason::NoWorkers);
     }
 
-    /// Returns whether the running attempt may be hedged.
-    pub(crate) fn can_hedge(&self) -> bool {
-        let is_idempotent = self.idempotency.is_idempotent();
-        is_idempotent
-            && !self.hedged
-            && self.in_flight == 1
-            && self.sent_failures + 1 < self.policy.attempts_max
+    pub(crate) fn backup_delay(&self) -> Duration {
+        self.backup_delay
     }
 
-    /// Returns the workers for a hedge, and its deadline. They are healthy and untried.
+    /// Returns whether an attempt of this kind may start beside the running ones.
+    pub(crate) fn allows_parallel(&self, kind: Parallel) -> bool {
+        self.idempotency.is_idempotent()
+            && self.give_up_reason.is_none()
+            && self.in_flight > 0
+            && self.sent_failures + self.in_flight < self.policy.attempts_max
+            && (kind == Parallel::Backup || !self.hedged && self.in_flight == 1)
+    }
+
+    /// Returns the workers for an attempt beside the running ones, or `None` if there is none.
     ///
-    /// Returns `None` if there is no such worker, or if more than half of the workers are ejected: the others are then busy
-    /// enough.
-    pub(crate) fn hedge_candidates(
+    /// A hedge needs a healthy worker that was not tried, and at least half of the workers: fewer are busy enough. A backup can
+    /// also go to a worker whose attempt is running, because a firewall may have dropped its connection.
+    pub(crate) fn parallel_candidates(
         &self,
         now: Instant,
+        kind: Parallel,
         statuses: &[EndpointStatus],
-    ) -> Option<(Vec<usize>, Instant)> {
-        let ejected = statuses.iter().filter(|status| status.ejected).count();
-        if !self.can_hedge() || now >= self.deadline || ejected * 2 > statuses.len() {
+    ) -> Option<Vec<usize>> {
+        if !self.allows_parallel(kind) || now >= self.deadline {
             return None;
         }
-        let EligibleEndpoints { indexes, all_tried } = self.eligible_endpoints(statuses);
-        let is_healthy = |index: &usize| !statuses[*index].ejected && !statuses[*index].suspected;
-        let indexes: Vec<usize> = indexes.into_iter().filter(is_healthy).collect();
-        (!all_tried && !indexes.is_empty()).then(|| (indexes, self.attempt_deadline(now)))
+
+        let EligibleEndpoints { mut indexes, all_tried } = self.eligible_endpoints(statuses);
+        let is_ejected = |status: &EndpointStatus| status.ejected || status.failing;
+        let is_permitted = match kind {
+            Parallel::Hedge => {
+                indexes.retain(|index| !is_ejected(&statuses[*index]) && !statuses[*index].suspected);
+                !all_tried
+                    && statuses.iter().filter(|status| is_ejected(status)).count() * 2 <= statuses.len()
+            }
+            Parallel::Backup => !all_tried || self.attempt_counts.total() == self.in_flight,
+        };
+        (is_permitted && !indexes.is_empty()).then_some(indexes)
     }
 
-    /// Records that a hedge starts on this worker.
-    pub(crate) fn handle_hedged(&mut self, instance: Instance) {
+    /// Records that an attempt starts on this worker, beside the running ones.
+    pub(crate) fn handle_parallel_started(&mut self, instance: Instance) {
         self.hedged = true;
         self.handle_started(instance);
+    }
+
+    /// Returns whether the call has ended because each of several workers has refused it.
+    pub(crate) fn was_refused_by_all(&self) -> bool {
+        self.refusals > 1 && self.refusals == self.sent_failures
     }
 
     /// Records that the attempt on this worker failed. `random` is in `0.0..1.0`.
@@ -329,7 +361,7 @@ impl RetrySchedule {
         self.executed = combine_executed(self.executed, failure.executed);
         self.in_flight = self.in_flight.saturating_sub(1);
         self.at_capacity.remove(&instance);
-        self.was_incompatible = failure.class == FailureClass::Incompatible;
+        self.was_refused = failure.class.is_refusal();
         match retry_target(failure.class, self.idempotency) {
             RetryTarget::Never => return self.stop_retrying(failure.class),
             RetryTarget::SameInstance => self.pinned_to = Some(instance),
@@ -339,6 +371,8 @@ impl RetrySchedule {
         }
         if failure.stream_consumed {
             self.give_up_reason = Some(GiveUpReason::StreamConsumed);
+        } else if failure.class.is_refusal() {
+            self.handle_refusal(now, failure.is_refusal_common);
         } else if failure.class.was_sent() {
             self.handle_sent_failure(now, failure.retry_after, budget, random);
         } else {
@@ -364,8 +398,20 @@ impl RetrySchedule {
         if self.sent_failures >= self.policy.attempts_max {
             self.give_up_reason = Some(GiveUpReason::AttemptsExhausted);
         } else if self.in_flight == 0 && now < self.deadline && !budget.withdraw(now) {
-            // While the other of two parallel attempts runs, it is the retry and is already paid for.
+            // While a parallel attempt runs, it is the retry and is already paid for.
             self.give_up_reason = Some(GiveUpReason::BudgetExhausted);
+        }
+    }
+
+    /// Handles a call that a worker has refused without running it. Another worker is tried immediately.
+    fn handle_refusal(&mut self, now: Instant, is_common: bool) {
+        (self.reached_worker, self.unavailable_since) = (true, None);
+        self.sent_failures += 1;
+        self.refusals += 1;
+        self.not_before.untried_worker = now;
+
+        if is_common || self.pinned_to.is_some() || self.sent_failures >= self.policy.attempts_max {
+            self.give_up_reason = Some(GiveUpReason::NotRetryable);
         }
     }
 
@@ -417,24 +463,11 @@ impl RetrySchedule {
 
     fn attempt_or_wait(&mut self, now: Instant, not_before: Instant, indexes: Vec<usize>) -> RetryDecision {
         if now >= not_before {
-            RetryDecision::Attempt { indexes, deadline: self.attempt_deadline(now) }
+            RetryDecision::Attempt { indexes }
         } else if not_before < self.deadline {
             RetryDecision::Wait { until: not_before }
         } else {
             self.give_up(GiveUpReason::DeadlineExceeded)
-        }
-    }
-
-    /// Returns the deadline of an attempt that starts now.
-    ///
-    /// If another worker can be tried after it, the attempt gets at most half of the call's total time, so that the next one
-    /// has enough. Otherwise it gets all the remaining time.
-    pub(crate) fn attempt_deadline(&self, now: Instant) -> Instant {
-        let is_idempotent = self.idempotency.is_idempotent();
-        if is_idempotent && self.sent_failures + self.in_flight + 1 < self.policy.attempts_max {
-            self.deadline.min(now + self.attempt_timeout)
-        } else {
-            self.deadline
         }
     }
 

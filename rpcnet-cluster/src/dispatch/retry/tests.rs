@@ -38,6 +38,7 @@ impl TestCall {
             suspected: false,
             ejected: false,
             unreachable: false,
+            failing: false,
         };
         Self {
             start,
@@ -52,10 +53,10 @@ impl TestCall {
     fn next_step(&mut self) -> String {
         let elapsed = self.now - self.start;
         let decision = match self.schedule.next_decision(self.now, &self.endpoints) {
-            RetryDecision::Attempt { indexes, deadline } => {
+            RetryDecision::Attempt { indexes } => {
                 self.in_flight.push(self.endpoints[indexes[0]].instance);
                 self.schedule.handle_started(self.endpoints[indexes[0]].instance);
-                format!("try {indexes:?} for {:?}", deadline - self.now)
+                format!("try {indexes:?}")
             }
             RetryDecision::Wait { until } => {
                 let wait = format!("wait {:?}", until - self.now);
@@ -108,10 +109,10 @@ fn an_unsent_call_goes_to_every_other_worker_immediately() {
     assert_eq!(
         TestCall::with_workers(4, AtMostOnce).run_script(&[UNREACHABLE, UNREACHABLE, UNREACHABLE, PANICKED]),
         [
-            "0ns try [0, 1, 2, 3] for 10s",
-            "1ms try [1, 2, 3] for 9.999s",
-            "2ms try [2, 3] for 9.998s",
-            "3ms try [3] for 9.997s",
+            "0ns try [0, 1, 2, 3]",
+            "1ms try [1, 2, 3]",
+            "2ms try [2, 3]",
+            "3ms try [3]",
             "4ms give up: MayHaveRun",
         ]
     );
@@ -156,20 +157,20 @@ fn a_call_that_may_have_run_is_retried_only_if_it_is_idempotent() {
     {
         assert_eq!(
             TestCall::with_workers(3, AtMostOnce).run_script(&[failure]),
-            ["0ns try [0, 1, 2] for 10s", "1ms give up: MayHaveRun"],
+            ["0ns try [0, 1, 2]", "1ms give up: MayHaveRun"],
             "{failure:?}"
         );
     }
     assert_eq!(
         TestCall::with_workers(3, Idempotent).run_script(&[CONNECTION_LOST, PANICKED, CONNECTION_LOST]),
         [
-            "0ns try [0, 1, 2] for 5s",
-            "1ms try [1, 2] for 5s",
+            "0ns try [0, 1, 2]",
+            "1ms try [1, 2]",
             "2ms wait 50ms",
-            "52ms try [2] for 9.948s",
+            "52ms try [2]",
             "53ms give up: AttemptsExhausted",
         ],
-        "the first retry has no delay, the second has one, and the last attempt gets all the remaining time"
+        "the first retry has no delay, and the second has one"
     );
 }
 
@@ -177,16 +178,37 @@ fn a_call_that_may_have_run_is_retried_only_if_it_is_idempotent() {
 fn a_call_that_workers_cannot_decode_is_sent_once_to_each() {
     assert_eq!(
         TestCall::with_workers(2, AtMostOnce).run_script(&[(Reason::UndecodableArguments, No); 2]),
-        ["0ns try [0, 1] for 10s", "1ms try [1] for 9.999s", "2ms give up: NotRetryable"]
+        ["0ns try [0, 1]", "1ms try [1]", "2ms give up: NotRetryable"]
+    );
+}
+
+#[test]
+fn a_refused_call_goes_to_untried_workers_without_a_delay_or_the_budget() {
+    for reason in [Reason::PermissionDenied, Reason::Unauthenticated, Reason::MessageTooLarge] {
+        let mut call = TestCall::with_workers(4, AtMostOnce);
+        while call.budget.withdraw(call.now) {}
+        assert_eq!(
+            call.run_script(&[(reason, No)]),
+            ["0ns try [0, 1, 2, 3]", "1ms try [1, 2, 3]", "2ms try [2, 3]", "3ms give up: NotRetryable"],
+            "{reason:?}"
+        );
+    }
+}
+
+#[test]
+fn a_refused_keyed_retry_does_not_leave_its_process() {
+    assert_eq!(
+        TestCall::with_workers(2, Keyed).run_script(&[CONNECTION_LOST, (Reason::PermissionDenied, No)]),
+        ["0ns try [0, 1]", "1ms wait 25ms", "26ms try [0]", "27ms give up: NotRetryable"]
     );
 }
 
 #[test]
 fn an_invalid_call_is_not_retried() {
-    for reason in [Reason::PermissionDenied, Reason::MessageTooLarge, crate::reason::NO_WORKERS] {
+    for reason in [Reason::RequestIdReused, Reason::Unencodable, crate::reason::NO_WORKERS] {
         assert_eq!(
             TestCall::with_workers(3, Idempotent).run_script(&[(reason, No)]),
-            ["0ns try [0, 1, 2] for 5s", "1ms give up: NotRetryable"],
+            ["0ns try [0, 1, 2]", "1ms give up: NotRetryable"],
             "{reason:?}"
         );
     }
@@ -203,13 +225,13 @@ fn a_keyed_call_that_may_have_run_is_retried_on_the_same_process() {
             OVERLOADED
         ]),
         [
-            "0ns try [0, 1, 2] for 10s",
-            "1ms try [1, 2] for 9.999s",
-            "2ms try [2] for 9.998s",
+            "0ns try [0, 1, 2]",
+            "1ms try [1, 2]",
+            "2ms try [2]",
             "3ms wait 50ms",
-            "53ms try [2] for 9.947s",
+            "53ms try [2]",
             "54ms wait 50ms",
-            "104ms try [2] for 9.896s",
+            "104ms try [2]",
             "105ms give up: AttemptsExhausted",
         ]
     );
@@ -219,7 +241,7 @@ fn a_keyed_call_that_may_have_run_is_retried_on_the_same_process() {
 fn a_keyed_call_whose_handler_panicked_is_not_retried() {
     assert_eq!(
         TestCall::with_workers(3, Keyed).run_script(&[PANICKED]),
-        ["0ns try [0, 1, 2] for 10s", "1ms give up: NotRetryable"]
+        ["0ns try [0, 1, 2]", "1ms give up: NotRetryable"]
     );
 }
 
@@ -227,11 +249,11 @@ fn a_keyed_call_whose_handler_panicked_is_not_retried() {
 fn a_keyed_call_goes_to_another_worker_if_its_process_has_left() {
     let mut call = TestCall::with_workers(3, Keyed);
     call.endpoints[0].suspected = true;
-    assert_eq!(call.next_step(), "0ns try [0, 1, 2] for 10s");
+    assert_eq!(call.next_step(), "0ns try [0, 1, 2]");
     call.fail(CONNECTION_LOST.0, CONNECTION_LOST.1);
     assert_eq!(call.next_step(), "0ns wait 25ms");
     call.endpoints.remove(0);
-    assert_eq!(call.next_step(), "25ms try [0, 1] for 9.975s");
+    assert_eq!(call.next_step(), "25ms try [0, 1]");
     call.fail(Reason::DedupWindowExceeded, Unknown);
     assert_eq!(call.next_step(), "25ms give up: NotRetryable");
     assert_eq!(call.schedule.executed(), Unknown);
@@ -259,9 +281,9 @@ fn a_keyed_call_does_not_wait_for_a_draining_process() {
     let mut call = TestCall::with_workers(2, Keyed);
     call.schedule =
         RetrySchedule::new(call.start, call.start + ms(10_000), Keyed, POLICY).pin_to(Some(instance(1, 1)));
-    assert_eq!(call.next_step(), "0ns try [1] for 10s");
+    assert_eq!(call.next_step(), "0ns try [1]");
     call.fail(Reason::Draining, No);
-    assert_eq!(call.next_step(), "0ns try [0] for 10s");
+    assert_eq!(call.next_step(), "0ns try [0]");
 }
 
 #[test]
@@ -269,26 +291,26 @@ fn unreachable_workers_are_retried_with_backoff_up_to_the_ready_timeout() {
     assert_eq!(
         TestCall::with_workers(2, AtMostOnce).run_script(&[UNREACHABLE]),
         [
-            "0ns try [0, 1] for 10s",
-            "1ms try [1] for 9.999s",
+            "0ns try [0, 1]",
+            "1ms try [1]",
             "2ms wait 25ms",
-            "27ms try [0, 1] for 9.973s",
+            "27ms try [0, 1]",
             "28ms wait 50ms",
-            "78ms try [1] for 9.922s",
+            "78ms try [1]",
             "79ms wait 50ms",
-            "129ms try [0, 1] for 9.871s",
+            "129ms try [0, 1]",
             "130ms wait 100ms",
-            "230ms try [1] for 9.77s",
+            "230ms try [1]",
             "231ms wait 100ms",
-            "331ms try [0, 1] for 9.669s",
+            "331ms try [0, 1]",
             "332ms wait 200ms",
-            "532ms try [1] for 9.468s",
+            "532ms try [1]",
             "533ms wait 200ms",
-            "733ms try [0, 1] for 9.267s",
+            "733ms try [0, 1]",
             "734ms wait 400ms",
-            "1.134s try [1] for 8.866s",
+            "1.134s try [1]",
             "1.135s wait 400ms",
-            "1.535s try [0, 1] for 8.465s",
+            "1.535s try [0, 1]",
             "1.536s wait 800ms",
             "2.336s give up: NoWorkers",
         ]
@@ -305,7 +327,7 @@ fn a_call_waits_for_the_first_worker() {
     assert_eq!(call.next_step(), "0ns wait 2s");
     call.now = call.start + ms(300);
     call.endpoints = TestCall::with_workers(1, AtMostOnce).endpoints;
-    assert_eq!(call.next_step(), "300ms try [0] for 9.7s");
+    assert_eq!(call.next_step(), "300ms try [0]");
 }
 
 #[test]
@@ -314,10 +336,10 @@ fn a_worker_that_joins_late_gets_the_full_ready_timeout() {
     assert_eq!(call.next_step(), "0ns wait 2s");
     call.now = call.start + ms(1_990);
     call.endpoints = TestCall::with_workers(1, AtMostOnce).endpoints;
-    assert_eq!(call.next_step(), "1.99s try [0] for 8.01s");
+    assert_eq!(call.next_step(), "1.99s try [0]");
     call.fail(Reason::ConnectFailed, No);
     assert_eq!(call.next_step(), "1.99s wait 25ms");
-    assert_eq!(call.next_step(), "2.015s try [0] for 7.985s");
+    assert_eq!(call.next_step(), "2.015s try [0]");
 }
 
 #[test]
@@ -335,39 +357,39 @@ fn a_keyed_call_avoids_only_unreachable_workers() {
     call.endpoints[0].suspected = true;
     call.endpoints[1].ejected = true;
     (call.endpoints[2].ejected, call.endpoints[2].unreachable) = (true, true);
-    assert_eq!(call.next_step(), "0ns try [0, 1, 3] for 10s");
+    assert_eq!(call.next_step(), "0ns try [0, 1, 3]");
     call.fail(Reason::ConnectFailed, No);
-    assert_eq!(call.next_step(), "0ns try [1, 3] for 10s");
+    assert_eq!(call.next_step(), "0ns try [1, 3]");
 }
 
 #[test]
 fn a_worker_that_joins_during_a_delay_is_tried_immediately() {
     let mut call = TestCall::with_workers(1, AtMostOnce);
-    assert_eq!(call.next_step(), "0ns try [0] for 10s");
+    assert_eq!(call.next_step(), "0ns try [0]");
     call.fail(Reason::ConnectFailed, No);
     assert_eq!(call.next_step(), "0ns wait 25ms");
     call.now = call.start + ms(3);
     call.endpoints = TestCall::with_workers(2, AtMostOnce).endpoints;
-    assert_eq!(call.next_step(), "3ms try [1] for 9.997s");
+    assert_eq!(call.next_step(), "3ms try [1]");
 }
 
 #[test]
 fn retry_after_delays_only_retries_on_the_same_worker() {
     let mut call = TestCall::with_workers(2, AtMostOnce);
     let hinted = Status::new(Reason::Overloaded, No, "").with_retry_after(ms(700));
-    assert_eq!(call.next_step(), "0ns try [0, 1] for 10s");
+    assert_eq!(call.next_step(), "0ns try [0, 1]");
     call.fail_with(&hinted);
-    assert_eq!(call.next_step(), "0ns try [1] for 10s");
+    assert_eq!(call.next_step(), "0ns try [1]");
     call.fail_with(&hinted);
     assert_eq!(call.next_step(), "0ns wait 700ms");
-    assert_eq!(call.next_step(), "700ms try [0, 1] for 9.3s");
+    assert_eq!(call.next_step(), "700ms try [0, 1]");
 }
 
 #[test]
 fn gives_up_if_the_delay_would_exceed_the_deadline() {
     let mut call = TestCall::with_workers(1, AtMostOnce);
     call.schedule.deadline = call.start + ms(200);
-    assert_eq!(call.next_step(), "0ns try [0] for 200ms");
+    assert_eq!(call.next_step(), "0ns try [0]");
     call.fail_with(&Status::new(Reason::Overloaded, No, "").with_retry_after(ms(250)));
     assert_eq!(call.next_step(), "0ns give up: DeadlineExceeded");
 }
@@ -376,9 +398,9 @@ fn gives_up_if_the_delay_would_exceed_the_deadline() {
 fn without_budget_a_call_that_reached_a_worker_is_not_retried() {
     let mut call = TestCall::with_workers(3, Idempotent);
     while call.budget.withdraw(call.now) {}
-    assert_eq!(call.next_step(), "0ns try [0, 1, 2] for 5s");
+    assert_eq!(call.next_step(), "0ns try [0, 1, 2]");
     call.fail(Reason::ConnectFailed, No);
-    assert_eq!(call.next_step(), "0ns try [1, 2] for 5s", "an unsent call needs no budget");
+    assert_eq!(call.next_step(), "0ns try [1, 2]", "an unsent call needs no budget");
     call.fail(Reason::Overloaded, No);
     assert_eq!(call.next_step(), "0ns give up: BudgetExhausted");
 }
@@ -388,10 +410,10 @@ fn gives_up_after_the_maximum_number_of_attempts_on_overloaded_workers() {
     assert_eq!(
         TestCall::with_workers(5, AtMostOnce).run_script(&[OVERLOADED]),
         [
-            "0ns try [0, 1, 2, 3, 4] for 10s",
-            "1ms try [1, 2, 3, 4] for 9.999s",
+            "0ns try [0, 1, 2, 3, 4]",
+            "1ms try [1, 2, 3, 4]",
             "2ms wait 50ms",
-            "52ms try [2, 3, 4] for 9.948s",
+            "52ms try [2, 3, 4]",
             "53ms give up: AttemptsExhausted",
         ]
     );
@@ -446,8 +468,8 @@ proptest! {
                     ended = true;
                     break;
                 }
-                RetryDecision::Attempt { indexes, deadline: attempt_deadline } => {
-                    prop_assert!(attempt_deadline > call.now && attempt_deadline <= deadline);
+                RetryDecision::Attempt { indexes } => {
+                    prop_assert!(call.now < deadline);
                     let picked = call.endpoints[*pick.get(&indexes)].instance;
                     // A keyed call goes back to the same process. If that is unreachable, it goes to other workers, which
                     // reject what they cannot know.
@@ -461,7 +483,7 @@ proptest! {
                     prop_assert!(sent_attempts < attempts_max, "more attempts than `attempts_max`");
                     *attempts.entry(picked).or_default() += 1;
                     call.schedule.handle_started(picked);
-                    let elapsed = ms(millis).min(attempt_deadline - call.now);
+                    let elapsed = ms(millis).min(deadline - call.now);
                     call.now += elapsed;
                     let status = Status::new(reason, executed, "");
                     let was_sent = FailureClass::from_status(&status).was_sent();

@@ -23,7 +23,7 @@ async fn a_failing_worker_gets_only_probes() {
         tokio::time::sleep(ms(10)).await;
     }
     let call_count = call_count(&executions, 1);
-    assert!((6..=10).contains(&call_count), "five failures, then probes after 1, 2 and 4 s: {call_count}");
+    assert!((6..=10).contains(&call_count), "four failures, then a probe every few seconds: {call_count}");
     assert!(workers.worker(1).is_degraded());
 }
 
@@ -51,13 +51,12 @@ async fn a_recovered_worker_gets_its_share_after_one_successful_probe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_most_a_third_of_the_workers_is_ejected_when_all_fail() {
+async fn no_worker_is_ejected_when_all_fail() {
     let (workers, executions) = start_workers(6, |_, _| HandlerBehaviour::Panic).await;
     let client = workers.client().attempts_max(1).with(CallOptions::new().idempotent(true));
     for _ in 0..600 {
         client.call("run", vec![]).await.expect_err("all workers panic");
     }
     let counts: Vec<usize> = (1..=6).map(|worker| call_count(&executions, worker)).collect();
-    assert_eq!(counts.iter().sum::<usize>(), 600, "each call reached a worker");
-    assert!(counts.iter().filter(|count| **count > 100).count() >= 4, "{counts:?}");
+    assert_eq!(counts, [100; 6]);
 }

@@ -3,6 +3,7 @@
 mod accounting;
 mod balancing;
 mod broadcast;
+mod broken_workers;
 mod capacity;
 mod ejection;
 mod extreme_settings;

@@ -1,4 +1,4 @@
-//! Tests of hedges in the retry schedule.
+//! Tests of hedges and backups in the retry schedule.
 
 use super::*;
 use crate::test_support::environment::sweep_size;
@@ -6,13 +6,15 @@ use crate::test_support::environment::sweep_size;
 impl TestCall {
     /// Starts a hedge if the schedule permits one.
     fn start_hedge(&mut self) -> String {
-        let Some((indexes, deadline)) = self.schedule.hedge_candidates(self.now, &self.endpoints) else {
-            return "none".to_owned();
-        };
+        self.start_parallel(Parallel::Hedge).map_or("none".to_owned(), |indexes| format!("hedge {indexes:?}"))
+    }
+
+    fn start_parallel(&mut self, kind: Parallel) -> Option<Vec<usize>> {
+        let indexes = self.schedule.parallel_candidates(self.now, kind, &self.endpoints)?;
         let instance = self.endpoints[indexes[0]].instance;
         self.in_flight.push(instance);
-        self.schedule.handle_hedged(instance);
-        format!("hedge {indexes:?} for {:?}", deadline - self.now)
+        self.schedule.handle_parallel_started(instance);
+        Some(indexes)
     }
 }
 
@@ -20,17 +22,35 @@ impl TestCall {
 fn a_hedge_goes_to_another_worker_and_counts_as_an_attempt() {
     let mut call = TestCall::with_workers(3, Idempotent);
     assert_eq!(call.start_hedge(), "none", "no attempt is running");
-    assert_eq!(call.next_step(), "0ns try [0, 1, 2] for 5s");
+    assert_eq!(call.next_step(), "0ns try [0, 1, 2]");
     call.now += ms(40);
-    assert_eq!(call.start_hedge(), "hedge [1, 2] for 5s");
+    assert_eq!(call.start_hedge(), "hedge [1, 2]");
     assert_eq!(call.start_hedge(), "none", "a call is hedged only once");
     call.fail(Reason::ConnectionLost, Unknown);
     call.fail(Reason::ConnectionLost, Unknown);
     assert_eq!(call.next_step(), "40ms wait 50ms");
-    assert_eq!(call.next_step(), "90ms try [2] for 9.91s", "the third and last attempt");
+    assert_eq!(call.next_step(), "90ms try [2]", "the third and last attempt");
     assert_eq!(call.start_hedge(), "none");
     call.fail(Reason::ConnectionLost, Unknown);
     assert_eq!(call.next_step(), "90ms give up: AttemptsExhausted");
+}
+
+#[test]
+fn backups_follow_a_hedge_up_to_the_maximum_number_of_attempts() {
+    let mut call = TestCall::with_workers(4, Idempotent);
+    call.next_step();
+    call.start_hedge();
+    assert_eq!(call.start_parallel(Parallel::Backup), Some(vec![2, 3]));
+    assert_eq!(call.start_parallel(Parallel::Backup), None);
+}
+
+#[test]
+fn the_only_worker_gets_one_backup() {
+    let mut call = TestCall::with_workers(1, Idempotent);
+    call.next_step();
+    assert_eq!(call.start_parallel(Parallel::Backup), Some(vec![0]));
+    call.fail(Reason::ConnectFailed, No);
+    assert_eq!(call.start_parallel(Parallel::Backup), None);
 }
 
 #[test]
@@ -50,9 +70,9 @@ fn a_hedge_needs_a_healthy_worker() {
         change(&mut call.endpoints);
         call.start_hedge()
     };
-    assert_eq!(hedge(|_| ()), "hedge [1, 2] for 5s");
-    assert_eq!(hedge(|statuses| statuses[1].ejected = true), "hedge [2] for 5s");
-    assert_eq!(hedge(|statuses| statuses[2].suspected = true), "hedge [1] for 5s");
+    assert_eq!(hedge(|_| ()), "hedge [1, 2]");
+    assert_eq!(hedge(|statuses| statuses[1].ejected = true), "hedge [2]");
+    assert_eq!(hedge(|statuses| statuses[2].suspected = true), "hedge [1]");
     assert_eq!(hedge(|statuses| statuses[1..].iter_mut().for_each(|status| status.suspected = true)), "none");
     let two_of_three_ejected =
         hedge(|statuses| statuses[..2].iter_mut().for_each(|status| status.ejected = true));
@@ -82,7 +102,7 @@ fn a_hedge_that_was_not_sent_does_not_count_as_an_attempt() {
     call.start_hedge();
     call.fail(Reason::ConnectionLost, Unknown);
     call.fail(Reason::ConnectFailed, No);
-    assert_eq!(call.next_step(), "0ns try [2] for 5s");
+    assert_eq!(call.next_step(), "0ns try [2]");
 }
 
 /// A random step of a call.
@@ -105,8 +125,7 @@ proptest! {
         let policy = RetryPolicy { attempts_max, ..POLICY };
         call.schedule = RetrySchedule::new(call.start, deadline, idempotency, policy);
         let (mut attempts, mut sent_attempts, mut possible_executions) = (BTreeMap::<Instance, u32>::new(), 0, 0);
-        // The running attempts with their deadlines.
-        let mut running: Vec<(Instance, Instant)> = Vec::new();
+        let mut running: Vec<Instance> = Vec::new();
         let mut ended = false;
         for (millis, is_hedged, pick, (_, reason, executed), ejected) in steps {
             if running.is_empty() {
@@ -117,28 +136,28 @@ proptest! {
                         ended = true;
                         break;
                     }
-                    RetryDecision::Attempt { indexes, deadline } => {
+                    RetryDecision::Attempt { indexes } => {
                         let picked = call.endpoints[*pick.get(&indexes)].instance;
                         call.schedule.handle_started(picked);
                         *attempts.entry(picked).or_default() += 1;
-                        running.push((picked, deadline));
+                        running.push(picked);
                     }
                 }
                 prop_assert!(idempotency != AtMostOnce || possible_executions == 0 || running.is_empty(), "the call may have run twice");
                 continue;
             }
-            call.now = running.iter().map(|(_, attempt_deadline)| *attempt_deadline).fold(call.now + ms(millis), Instant::min);
-            if is_hedged && let Some((indexes, attempt_deadline)) = call.schedule.hedge_candidates(call.now, &call.endpoints) {
+            call.now = deadline.min(call.now + ms(millis));
+            if is_hedged && let Some(indexes) = call.schedule.parallel_candidates(call.now, Parallel::Hedge, &call.endpoints) {
                 let picked = call.endpoints[*pick.get(&indexes)].instance;
-                prop_assert!(idempotency == Idempotent && attempt_deadline <= deadline);
+                prop_assert!(idempotency == Idempotent);
                 prop_assert!(!attempts.contains_key(&picked), "a hedge goes to an untried worker");
-                call.schedule.handle_hedged(picked);
+                call.schedule.handle_parallel_started(picked);
                 attempts.insert(picked, 1);
-                running.push((picked, attempt_deadline));
+                running.push(picked);
                 prop_assert!(running.len() <= 2 && sent_attempts + 2 <= attempts_max);
                 continue;
             }
-            let (instance, _) = running.remove(pick.index(running.len()));
+            let instance = running.remove(pick.index(running.len()));
             let status = Status::new(reason, executed, "");
             sent_attempts += u32::from(FailureClass::from_status(&status).was_sent());
             possible_executions += u32::from(executed != No);

@@ -36,16 +36,18 @@ impl TestClient {
                 }
             }
             if *is_hedged
-                && let Some((indexes, _)) = schedule.hedge_candidates(self.now, &self.endpoints)
+                && let Some(indexes) =
+                    schedule.parallel_candidates(self.now, Parallel::Hedge, &self.endpoints)
                 && self.budget.withdraw(self.now)
             {
                 running.push(self.endpoints[indexes[0]].instance);
-                schedule.handle_hedged(running[1]);
+                schedule.handle_parallel_started(running[1]);
             }
             self.now += ms(*duration);
             let Some((reason, executed)) = failure else { break };
             let status = Status::new(*reason, *executed, "");
-            sent_attempts += usize::from(FailureClass::from_status(&status).was_sent());
+            let class = FailureClass::from_status(&status);
+            sent_attempts += usize::from(class.was_sent() && !class.is_refusal());
             schedule.handle_failure(self.now, running.remove(0), (&status).into(), &mut self.budget, 0.9);
         }
         self.retries += (sent_attempts + running.len()).saturating_sub(1);

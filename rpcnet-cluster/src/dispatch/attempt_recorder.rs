@@ -1,0 +1,247 @@
+//! Records the events of an attempt in the load estimate and the health of its worker.
+
+use std::time::{Duration, Instant};
+
+use rpcnet::{Code, MethodLayout, MethodName, Reason, Request, Response, ResponseKind, Status};
+
+use super::{
+    endpoint::{Endpoint, InFlightGuard},
+    failure_class::FailureClass,
+};
+use crate::{
+    balance::AttemptOutcome,
+    health::{Ending, ErrorSummary, HealthKey, HealthUpdate, Ticket, UsualTimes},
+};
+
+/// How the worker of an attempt was selected.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Routing {
+    /// See [`HealthKey::selection`].
+    pub(crate) selection: u64,
+    /// The key of a call that always goes to the same worker.
+    pub(crate) key: Option<u64>,
+}
+
+impl Routing {
+    /// The program has selected the worker itself.
+    pub(crate) const DIRECT: Self = Self { selection: 0, key: None };
+}
+
+/// A running attempt, which counts as in flight. Dropping it before the response records it as cancelled.
+#[derive(Debug)]
+pub(super) struct AttemptRecorder {
+    permit: InFlightGuard,
+    key: HealthKey,
+    name: MethodName,
+    layout: Option<&'static MethodLayout>,
+    ticket: Ticket,
+    /// The start of the attempt, and later the end of its request stream.
+    measured_from: Instant,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The request stream has not ended. Its duration depends on the caller.
+    Sending,
+    Waiting,
+    /// The method has returned a stream.
+    Receiving,
+    Ended,
+}
+
+impl AttemptRecorder {
+    /// Starts an attempt. Call it after the connection is open: connecting does not show how fast the worker responds.
+    #[inline]
+    pub(super) fn start(permit: InFlightGuard, request: &Request, routing: Routing, now: Instant) -> Self {
+        let key = HealthKey { method: request.method, selection: routing.selection };
+        let stage = if request.items.is_some() { Stage::Sending } else { Stage::Waiting };
+
+        let endpoint = permit.endpoint();
+        match stage {
+            Stage::Sending => endpoint.load().handle_upload_started(now),
+            _ => endpoint.load().handle_started(now),
+        }
+        let ticket = endpoint.update_health(now, (key, &request.name), no_response, |health| {
+            let mut ticket = health.started(routing.key);
+            if stage == Stage::Waiting {
+                health.sent(&mut ticket);
+            }
+            ticket
+        });
+
+        let name = request.name.clone();
+        Self { permit, key, name, layout: request.layout, ticket, measured_from: now, stage }
+    }
+
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        self.permit.endpoint()
+    }
+
+    /// Records that the request stream has ended.
+    pub(super) fn handle_sent(&mut self) {
+        let now = now();
+        self.stage = Stage::Waiting;
+        self.measured_from = now;
+
+        self.endpoint().load().handle_started(now);
+        self.update_health(now, no_response, |health, ticket| health.sent(ticket));
+    }
+
+    /// Records the response or the failure. If the method has returned a stream, the attempt continues.
+    #[inline]
+    pub(super) fn handle_result(&mut self, result: &Result<Response, Status>) {
+        match result {
+            Ok(response) if response.kind == ResponseKind::Ok => {
+                self.handle_responded(response.items.is_some())
+            }
+            Ok(response) => {
+                let layout = self.layout;
+                self.end(Ending::Failed, None, || ("APP_ERROR", response.error_text(layout)));
+            }
+            Err(status) => self.handle_failed(status),
+        }
+    }
+
+    /// Records the failure of the call or of its response stream.
+    pub(super) fn handle_failed(&mut self, status: &Status) {
+        self.end(ending_of(status), Some(status), || (status.code().name(), status.to_string()));
+    }
+
+    fn handle_responded(&mut self, has_stream: bool) {
+        let now = now();
+        self.update_health(now, no_response, |health, ticket| {
+            health.responded(ticket);
+            if !has_stream {
+                health.ended(*ticket, Ending::Succeeded);
+            }
+        });
+
+        self.update_load(now, AttemptOutcome::Responded);
+        self.stage = if has_stream { Stage::Receiving } else { Stage::Ended };
+    }
+
+    fn end(&mut self, ending: Ending, status: Option<&Status>, error: impl FnOnce() -> ErrorSummary) {
+        let now = now();
+        let elapsed = now.saturating_duration_since(self.measured_from);
+        let usual = self.update_health(now, error, |health, ticket| health.ended(*ticket, ending));
+
+        // The time since the start is a response time only if the attempt was waiting for the response.
+        let is_waiting = self.stage == Stage::Waiting;
+        let outcome = match (ending, status) {
+            (Ending::Succeeded, _) => AttemptOutcome::Ignored,
+            (Ending::Cancelled | Ending::TimedOut, _) if !is_waiting => AttemptOutcome::Ignored,
+            (Ending::Cancelled, _) => AttemptOutcome::Cancelled,
+            (Ending::TimedOut, _) if usual.is_some_and(|usual| elapsed <= usual.slow_response()) => {
+                AttemptOutcome::Cancelled
+            }
+            (Ending::TimedOut, _) => AttemptOutcome::TimedOut,
+            (_, Some(status)) if is_penalized(status, self.stage) => {
+                AttemptOutcome::Failed { retry_after: status.retry_after() }
+            }
+            _ => as_usual_call(usual, elapsed),
+        };
+
+        self.update_load(now, outcome);
+        self.stage = Stage::Ended;
+    }
+
+    fn update_load(&self, now: Instant, outcome: AttemptOutcome) {
+        let load = self.endpoint().load();
+        let elapsed = now.saturating_duration_since(self.measured_from);
+        match (self.stage, outcome) {
+            (Stage::Waiting, _) => load.handle_ended(now, elapsed, outcome),
+            (_, AttemptOutcome::Responded) => load.handle_outcome(now, elapsed, outcome),
+            _ => load.handle_outcome(now, Duration::ZERO, outcome),
+        }
+    }
+
+    fn update_health<T>(
+        &mut self,
+        now: Instant,
+        error: impl FnOnce() -> ErrorSummary,
+        record: impl FnOnce(&mut HealthUpdate<'_>, &mut Ticket) -> T,
+    ) -> T {
+        let record = |health: &mut HealthUpdate<'_>| record(health, &mut self.ticket);
+        self.permit.endpoint().update_health(now, (self.key, &self.name), error, record)
+    }
+}
+
+impl Drop for AttemptRecorder {
+    fn drop(&mut self) {
+        match self.stage {
+            Stage::Sending | Stage::Waiting => self.end(Ending::Cancelled, None, no_response),
+            Stage::Receiving => self.end(Ending::Succeeded, None, no_response),
+            Stage::Ended => {}
+        }
+    }
+}
+
+fn ending_of(status: &Status) -> Ending {
+    match (status.reason(), FailureClass::from_status(status)) {
+        (Reason::DeadlineExceeded, _) => Ending::TimedOut,
+        (Reason::ConnectionLost, _) => Ending::ConnectionLost,
+        (Reason::Draining, _) => Ending::Unrelated,
+        (_, class) if !class.was_sent() => Ending::Unrelated,
+        (_, FailureClass::Rejected) if status.code() == Code::ResourceExhausted => Ending::Overloaded,
+        _ => Ending::Failed,
+    }
+}
+
+/// Returns whether a failure shows a problem of the worker by itself, without a comparison with other workers.
+///
+/// A handler can end its stream with any status, such as "not found".
+fn is_penalized(status: &Status, stage: Stage) -> bool {
+    if stage == Stage::Receiving {
+        return matches!(status.reason(), Reason::ConnectionLost | Reason::Panicked);
+    }
+
+    let class = FailureClass::from_status(status);
+    matches!(class, FailureClass::Rejected | FailureClass::Unknown | FailureClass::ServerError)
+}
+
+/// Returns the outcome with which an error costs its worker as much as a successful call.
+fn as_usual_call(usual: Option<UsualTimes>, elapsed: Duration) -> AttemptOutcome {
+    AttemptOutcome::Errored {
+        usual_latency: usual.map_or(Duration::ZERO, UsualTimes::slow_response),
+        time_saved: usual.map_or(Duration::ZERO, |usual| usual.call().saturating_sub(elapsed)),
+    }
+}
+
+fn no_response() -> ErrorSummary {
+    ("NO_RESPONSE", "no response in the time in which other workers respond".to_owned())
+}
+
+fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet::Executed::{No, Unknown, Yes};
+
+    use super::*;
+
+    #[test]
+    fn each_status_has_its_effect_on_health_and_load() {
+        let table = [
+            (Reason::ConnectFailed, No, Ending::Unrelated, false),
+            (Reason::Draining, No, Ending::Unrelated, false),
+            (Reason::TooManyCalls, No, Ending::Unrelated, false),
+            (Reason::UnknownMethod, No, Ending::Unrelated, false),
+            (Reason::UndecodableArguments, No, Ending::Failed, false),
+            (Reason::PermissionDenied, No, Ending::Failed, false),
+            (Reason::MessageTooLarge, No, Ending::Failed, false),
+            (Reason::StoreUnavailable, No, Ending::Failed, true),
+            (Reason::DeadlineExceeded, Unknown, Ending::TimedOut, true),
+            (Reason::Overloaded, No, Ending::Overloaded, true),
+            (Reason::ConnectionLost, Unknown, Ending::ConnectionLost, true),
+            (Reason::Panicked, Yes, Ending::Failed, true),
+        ];
+        for (reason, executed, ending, has_penalty) in table {
+            let status = Status::new(reason, executed, "");
+            let effect = (ending_of(&status), is_penalized(&status, Stage::Waiting));
+            assert_eq!(effect, (ending, has_penalty), "{reason:?}");
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! The state machine for the health of one method on one worker.
+//!
+//! ```text
+//!               unusual failures, or          the peers succeed       the ejection has ended,
+//!               overdue responses             in the same period      and a call starts
+//!   Admitted ─────────────────────► Paused ───────────────► Ejected ───────────────────────► Probing
+//!     ▲  ▲       a call succeeds      │                        ▲          the call fails       │ │
+//!     │  └────────────────────────────┘                        └───────────────────────────────┘ │
+//!     └──────────────────────────────────────────────────────────────────────────────────────────┘
+//!                                          the call succeeds
+//! ```
+//!
+//! A pause sends the next calls to the peers, so that there are results to compare with, even if load balancing prefers this
+//! worker. It is skipped if the peers already have enough results.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    counts::Counts,
+    peer_group::PeerGroup,
+    settings::Ejection,
+    streak::{Finding, PeerResults, Streak},
+};
+
+/// The health of one method on one worker.
+///
+/// For each attempt, call [`handle_started`](Self::handle_started), [`handle_sent`](Self::handle_sent) when the request is
+/// complete, [`handle_responded`](Self::handle_responded) if the method returns `Ok`, and [`handle_ended`](Self::handle_ended).
+#[derive(Debug)]
+pub(super) struct MethodHealth {
+    state: State,
+    /// Increases with each ejection, probe and recovery. Attempts from an earlier epoch are ignored.
+    epoch: u64,
+    results: Counts,
+    /// Two earlier values of the results of the peers. The recent results are those since the first.
+    peer_checkpoints: [Counts; 2],
+    streak: Option<Box<Streak>>,
+    /// The attempts that were sent since the last response, and have not ended.
+    waiting: u32,
+    /// Since when `failures_min` attempts are waiting.
+    stalled_since: Option<Instant>,
+    last_response_at: Option<Instant>,
+    last_connection_loss_at: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum State {
+    Admitted,
+    Paused(Hold),
+    Ejected(Hold),
+    /// One call tests the worker. After `until`, another call can start.
+    Probing {
+        until: Instant,
+        has_responded: bool,
+        failures: u32,
+    },
+}
+
+/// A time without calls. It ends between `earliest` and `latest`, as soon as the peers have `peer_calls` results.
+#[derive(Debug, Clone, Copy)]
+struct Hold {
+    earliest: Instant,
+    latest: Instant,
+    peer_calls: u64,
+}
+
+/// Whether a worker should get a call of the method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Admission {
+    Admitted,
+    /// The worker may be failing. Calls that can go to any worker should avoid it.
+    Paused,
+    Ejected,
+}
+
+/// How an attempt has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The method returned `Ok`, and its stream ended without an error or was dropped.
+    Succeeded,
+    /// The method or its stream returned an error, or the worker failed or refused the call.
+    Failed,
+    ConnectionLost,
+    /// The worker has no capacity for the call.
+    Overloaded,
+    TimedOut,
+    /// The caller dropped the attempt before the response.
+    Cancelled,
+    /// The ending does not depend on the health of the worker.
+    Unrelated,
+}
+
+/// The state of an attempt.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ticket {
+    /// `None` for an attempt that was sent although the worker is ejected.
+    epoch: Option<u64>,
+    started_at: Instant,
+    /// When the request was complete. `None` before this, and after the response.
+    waiting_since: Option<Instant>,
+    /// The key of a call that always goes to the same worker.
+    key: Option<u64>,
+}
+
+/// The inputs of a state change.
+#[derive(Debug)]
+pub(super) struct Inputs<'a> {
+    pub(super) now: Instant,
+    /// A random number in `0.0..1.0`.
+    pub(super) random: f64,
+    pub(super) settings: &'a Ejection,
+    pub(super) group: &'a mut PeerGroup,
+}
+
+impl MethodHealth {
+    /// The number of results of the peers that a pause waits for, and the longest pause.
+    const PAUSE_PEER_CALLS: u64 = 16;
+    const PAUSE_MAX: Duration = Duration::from_secs(2);
+    /// The number of results of the peers between two probes. Probes are then at most 0.5 % of the calls.
+    const EJECTION_PEER_CALLS: u64 = 200;
+    /// The shortest stall that ejects a worker. It is longer than a TCP retransmission or the throttling of a container.
+    const STALL_MIN: Duration = Duration::from_millis(500);
+    /// The time after which a long probe, such as an upload, permits another one.
+    const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+    /// A probe has succeeded if its response stream stays open for this time.
+    const PROBE_STREAM_DURATION: Duration = Duration::from_secs(1);
+    /// Probes are repeated until a healthy worker would fail all of them with less than this probability.
+    const PROBE_CHANCE_MAX: f64 = 0.05;
+    /// An overloaded worker is healthy if it has responded within this time. Ejecting it would overload its peers.
+    const OVERLOAD_GRACE: Duration = Duration::from_secs(1);
+    /// The number of results of the peers between two checkpoints.
+    const CHECKPOINT_CALLS: u64 = 500;
+
+    /// Adds a worker to the group. Call [`leave`](Self::leave) before the value is dropped.
+    pub(super) fn join(group: &mut PeerGroup) -> Self {
+        group.worker_count += 1;
+        Self {
+            state: State::Admitted,
+            epoch: 0,
+            results: Counts::default(),
+            peer_checkpoints: [group.results; 2],
+            streak: None,
+            waiting: 0,
+            stalled_since: None,
+            last_response_at: None,
+            last_connection_loss_at: None,
+        }
+    }
+
+    pub(super) fn leave(&self, group: &mut PeerGroup) {
+        group.worker_count -= 1;
+        group.ejected_count -= usize::from(self.is_ejected());
+    }
+
+    pub(super) fn admission(&self, now: Instant, group: &PeerGroup) -> Admission {
+        let peer_calls = self.peers(group).all.calls;
+        let is_held = |hold: Hold| now < hold.earliest || now < hold.latest && peer_calls < hold.peer_calls;
+        match self.state {
+            State::Paused(hold) if is_held(hold) => Admission::Paused,
+            State::Ejected(hold) if is_held(hold) => Admission::Ejected,
+            State::Probing { until, .. } if now < until => Admission::Ejected,
+            _ => Admission::Admitted,
+        }
+    }
+
+    /// Returns whether [`admission`](Self::admission) can be other than `Admitted`.
+    pub(super) fn is_restricted(&self) -> bool {
+        !matches!(self.state, State::Admitted)
+    }
+
+    /// Returns whether the worker was ejected, and no probe has succeeded yet.
+    pub(super) fn is_ejected(&self) -> bool {
+        self.probe_due_at().is_some()
+    }
+
+    pub(super) fn is_probing(&self) -> bool {
+        matches!(self.state, State::Probing { .. })
+    }
+
+    /// Returns the latest time from which an ejected worker can get a probe.
+    pub(super) fn probe_due_at(&self) -> Option<Instant> {
+        match self.state {
+            State::Admitted | State::Paused(_) => None,
+            State::Ejected(Hold { latest: time, .. }) | State::Probing { until: time, .. } => Some(time),
+        }
+    }
+
+    pub(super) fn handle_started(&mut self, inputs: &mut Inputs<'_>, key: Option<u64>) -> Ticket {
+        let ignored = Ticket { epoch: None, started_at: inputs.now, waiting_since: None, key };
+        let until = inputs.now + Self::PROBE_TIMEOUT;
+
+        match self.state {
+            State::Admitted | State::Paused(_) => {}
+            // There is no other worker, or the call must go to this one.
+            _ if self.admission(inputs.now, inputs.group) == Admission::Ejected => return ignored,
+            State::Ejected(_) => {
+                self.start_epoch(State::Probing { until, has_responded: false, failures: 0 })
+            }
+            State::Probing { has_responded: true, .. } => self.restore(inputs),
+            // The same epoch, so that an earlier probe that is still running can decide.
+            State::Probing { failures, .. } => {
+                self.state = State::Probing { until, has_responded: false, failures }
+            }
+        }
+        Ticket { epoch: Some(self.epoch), ..ignored }
+    }
+
+    pub(super) fn handle_sent(&mut self, inputs: &mut Inputs<'_>, ticket: &mut Ticket) {
+        ticket.waiting_since = Some(inputs.now);
+        if ticket.epoch != Some(self.epoch) || self.is_ejected() {
+            return;
+        }
+
+        self.waiting = self.waiting.saturating_add(1);
+        match self.stalled_since {
+            Some(since) => self.check_stall(inputs, since),
+            None if self.waiting >= inputs.settings.failures_min => self.stalled_since = Some(inputs.now),
+            None => {}
+        }
+    }
+
+    pub(super) fn handle_responded(&mut self, inputs: &mut Inputs<'_>, ticket: &mut Ticket) {
+        let now = inputs.now;
+        let sent_at = ticket.waiting_since.take().unwrap_or(ticket.started_at);
+        if ticket.epoch != Some(self.epoch) {
+            return;
+        }
+
+        inputs.group.handle_responded(sent_at, now.saturating_duration_since(sent_at));
+        self.last_response_at = Some(now);
+        self.clear_waiting();
+
+        self.state = match self.state {
+            State::Paused(_) => State::Admitted,
+            State::Probing { failures, .. } => {
+                State::Probing { until: now + Self::PROBE_STREAM_DURATION, has_responded: true, failures }
+            }
+            state => state,
+        };
+    }
+
+    pub(super) fn handle_ended(&mut self, inputs: &mut Inputs<'_>, ticket: Ticket, ending: Ending) {
+        if ticket.epoch != Some(self.epoch) {
+            return;
+        }
+
+        if ticket.waiting_since.is_some() {
+            self.waiting = self.waiting.saturating_sub(1);
+            self.stalled_since = self.stalled_since.filter(|_| self.waiting >= inputs.settings.failures_min);
+        }
+        if ending == Ending::Succeeded {
+            inputs.group.handle_completed(inputs.now.saturating_duration_since(ticket.started_at));
+        }
+
+        match (self.state, self.has_failed(inputs, ticket, ending)) {
+            (State::Probing { .. }, Some(false)) => self.restore(inputs),
+            (State::Probing { failures, .. }, has_failed) => {
+                self.handle_probe_ended(inputs, failures.saturating_add(has_failed.is_some().into()));
+            }
+            (_, Some(has_failed)) => self.add_result(inputs, has_failed, ticket.key),
+            (_, None) => {}
+        }
+    }
+
+    /// Returns whether an ending is a failure of the worker, or `None` if it shows nothing about the worker.
+    fn has_failed(&mut self, inputs: &Inputs<'_>, ticket: Ticket, ending: Ending) -> Option<bool> {
+        let elapsed_since = |time| inputs.now.saturating_duration_since(time);
+        let waited = elapsed_since(ticket.waiting_since.unwrap_or(ticket.started_at));
+        let usual = inputs.group.usual();
+
+        let counts = match ending {
+            Ending::Succeeded => return Some(false),
+            Ending::Failed => true,
+            // A lost connection counts once, however many calls were using it.
+            Ending::ConnectionLost => {
+                let is_first = self.last_connection_loss_at <= Some(ticket.started_at);
+                if is_first {
+                    self.last_connection_loss_at = Some(inputs.now + Duration::from_nanos(1));
+                }
+                is_first
+            }
+            Ending::Overloaded => {
+                self.last_response_at.is_none_or(|at| elapsed_since(at) >= Self::OVERLOAD_GRACE)
+            }
+            Ending::TimedOut => usual.is_none_or(|usual| waited > usual.slow_response()),
+            Ending::Cancelled => {
+                ticket.waiting_since.is_some() && usual.is_some_and(|usual| waited >= usual.overdue_after())
+            }
+            Ending::Unrelated => false,
+        };
+        counts.then_some(true)
+    }
+
+    fn add_result(&mut self, inputs: &mut Inputs<'_>, has_failed: bool, key: Option<u64>) {
+        let peers = self.peers(inputs.group);
+        if peers.all.calls - self.peer_checkpoints[1].calls >= Self::CHECKPOINT_CALLS {
+            self.peer_checkpoints = [self.peer_checkpoints[1], peers.all];
+        }
+
+        if has_failed {
+            self.streak.get_or_insert_with(|| Box::new(Streak::new(peers)));
+        }
+        if self.streak.as_mut().is_none_or(|streak| streak.add(has_failed, key)) {
+            self.results.add(has_failed);
+            inputs.group.results.add(has_failed);
+        }
+
+        self.streak.take_if(|streak| streak.has_ended(peers));
+        let Some(streak) = self.streak.as_ref().filter(|_| has_failed) else { return };
+        match streak.finding(peers, inputs.settings.failures_min) {
+            Finding::Inconclusive => {}
+            // Without a limit, the streak would eject the worker long after it has recovered.
+            _ if !inputs.group.can_eject(inputs.settings) => self.streak = None,
+            Finding::NeedsPeerResults => self.pause(inputs),
+            Finding::WorseThanPeers => self.eject(inputs),
+        }
+    }
+
+    /// Reacts to a worker that hangs, without waiting for the deadlines of its calls.
+    fn check_stall(&mut self, inputs: &mut Inputs<'_>, since: Instant) {
+        let Some(usual) = inputs.group.usual() else { return };
+        let overdue_at = since + usual.overdue_after();
+        if inputs.now < overdue_at || !inputs.group.can_eject(inputs.settings) {
+            return;
+        }
+
+        if inputs.now >= since + Self::STALL_MIN && inputs.group.has_served_since(overdue_at) {
+            self.eject(inputs);
+        } else {
+            self.pause(inputs);
+        }
+    }
+
+    /// Handles a probe that has not succeeded. `failures` is the number of failed probes since the last ejection.
+    fn handle_probe_ended(&mut self, inputs: &mut Inputs<'_>, failures: u32) {
+        let peers = self.peers(inputs.group);
+        let peer_rate = self.streak.as_ref().map_or(0.0, |streak| streak.peer_rate(peers));
+
+        if libm::pow(peer_rate, failures.into()) < Self::PROBE_CHANCE_MAX {
+            self.eject(inputs);
+        } else {
+            self.state = State::Probing { until: inputs.now, has_responded: false, failures };
+        }
+    }
+
+    fn pause(&mut self, inputs: &Inputs<'_>) {
+        self.state = State::Paused(Hold {
+            earliest: inputs.now,
+            latest: inputs.now + Self::PAUSE_MAX,
+            peer_calls: self.peers(inputs.group).all.calls + Self::PAUSE_PEER_CALLS,
+        });
+    }
+
+    fn eject(&mut self, inputs: &mut Inputs<'_>) {
+        let Ejection { duration_base, duration_max, .. } = *inputs.settings;
+        let peers = self.peers(inputs.group);
+
+        let streak = self.streak.get_or_insert_with(|| Box::new(Streak::new(peers)));
+        let duration = duration_base.saturating_mul(2_u32.saturating_pow(streak.ejections)).min(duration_max);
+        streak.ejections = streak.ejections.saturating_add(1);
+
+        // Clients that have ejected the worker at the same time must not return at the same time.
+        let jitter = 1.0 - inputs.random / 4.0;
+        let hold = Hold {
+            earliest: inputs.now + duration.mul_f64(jitter),
+            latest: inputs.now + duration_max.mul_f64(jitter),
+            peer_calls: peers.all.calls + Self::EJECTION_PEER_CALLS,
+        };
+
+        inputs.group.ejected_count += usize::from(!self.is_ejected());
+        self.start_epoch(State::Ejected(hold));
+    }
+
+    fn restore(&mut self, inputs: &mut Inputs<'_>) {
+        if let Some(streak) = &mut self.streak {
+            streak.start_probation(inputs.settings.failures_min);
+        }
+
+        inputs.group.ejected_count -= 1;
+        self.start_epoch(State::Admitted);
+    }
+
+    fn start_epoch(&mut self, state: State) {
+        self.state = state;
+        self.epoch += 1;
+        self.clear_waiting();
+    }
+
+    fn clear_waiting(&mut self) {
+        self.waiting = 0;
+        self.stalled_since = None;
+    }
+
+    fn peers(&self, group: &PeerGroup) -> PeerResults {
+        let all = group.results - self.results;
+        PeerResults { all, recent: all - self.peer_checkpoints[0] }
+    }
+}

@@ -1,0 +1,30 @@
+//! The health of workers: compares each worker with its peers, per method, and ejects one that fails clearly more.
+//!
+//! An error alone does not show a broken worker. "Not found", a wrong token or a common database that is down make calls fail
+//! on all workers, and ejecting any of them would only overload the rest. Only the difference between workers is evidence.
+//!
+//! | module | content |
+//! |---|---|
+//! | `method_health` | the state machine of one method on one worker: admitted, paused, ejected, probing |
+//! | `streak` with `counts` | whether recent failures are more than chance |
+//! | `peer_group` | the results and the usual response time of all workers that serve the method |
+//! | `table` | the locks and lookups that share these between calls |
+//! | `settings` | the public settings |
+//!
+//! Contains no I/O: the time and random numbers are arguments.
+
+mod counts;
+mod method_health;
+mod peer_group;
+mod settings;
+mod streak;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use settings::Ejection;
+pub use table::EjectedMethod;
+
+pub(crate) use method_health::{Admission, Ending, Ticket};
+pub(crate) use peer_group::UsualTimes;
+pub(crate) use table::{ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups};

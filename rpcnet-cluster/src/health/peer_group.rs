@@ -1,0 +1,95 @@
+//! The combined results of all workers that serve a method.
+
+use std::time::{Duration, Instant};
+
+use super::{counts::Counts, settings::Ejection};
+
+/// The workers that are compared with each other.
+#[derive(Debug, Default)]
+pub(super) struct PeerGroup {
+    /// The results of all workers since the group was created.
+    pub(super) results: Counts,
+    /// The number of workers that were called.
+    pub(super) worker_count: usize,
+    pub(super) ejected_count: usize,
+    /// `None` before the first response.
+    usual: Option<UsualTimes>,
+    /// The latest start of an attempt that got a response.
+    latest_served: Option<Instant>,
+}
+
+/// The durations of the successful calls of a method.
+///
+/// These are moving averages with the weights of TCP's round-trip time (RFC 6298), in seconds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct UsualTimes {
+    response_mean: f64,
+    response_deviation: f64,
+    /// The time until the call and its streams have ended.
+    call_mean: f64,
+}
+
+impl PeerGroup {
+    /// Records that a method returned `Ok`.
+    pub(super) fn handle_responded(&mut self, sent_at: Instant, elapsed: Duration) {
+        let elapsed = elapsed.as_secs_f64();
+        let first =
+            UsualTimes { response_mean: elapsed, response_deviation: elapsed / 2.0, call_mean: elapsed };
+        let usual = self.usual.get_or_insert(first);
+
+        let error = elapsed - usual.response_mean;
+        usual.response_mean += error / 8.0;
+        usual.response_deviation += (error.abs() - usual.response_deviation) / 4.0;
+
+        self.latest_served = self.latest_served.max(Some(sent_at));
+    }
+
+    /// Records the duration of a successful call with its streams.
+    pub(super) fn handle_completed(&mut self, elapsed: Duration) {
+        if let Some(usual) = &mut self.usual {
+            usual.call_mean += (elapsed.as_secs_f64() - usual.call_mean) / 8.0;
+        }
+    }
+
+    pub(super) fn usual(&self) -> Option<UsualTimes> {
+        self.usual
+    }
+
+    /// Returns whether a worker has responded to an attempt that was sent at or after `time`.
+    pub(super) fn has_served_since(&self, time: Instant) -> bool {
+        self.latest_served >= Some(time)
+    }
+
+    /// Returns whether a further worker can be ejected.
+    pub(super) fn can_eject(&self, settings: &Ejection) -> bool {
+        let by_share = (settings.share_max * self.worker_count as f64) as usize;
+        let ejected_max = by_share.min(self.worker_count.saturating_sub(1)).max(1);
+        settings.share_max > 0.0 && self.ejected_count < ejected_max
+    }
+}
+
+impl UsualTimes {
+    /// The shortest time after which a response is overdue. Shorter delays are normal on a busy machine.
+    const OVERDUE_MIN: Duration = Duration::from_millis(50);
+
+    /// Returns the mean time until the method responds.
+    pub(crate) fn response(self) -> Duration {
+        Duration::from_secs_f64(self.response_mean)
+    }
+
+    /// Returns a response time that about one call in ten exceeds.
+    pub(crate) fn slow_response(self) -> Duration {
+        Duration::from_secs_f64(self.response_mean + 2.0 * self.response_deviation)
+    }
+
+    /// Returns the mean duration of a call with its streams.
+    pub(crate) fn call(self) -> Duration {
+        Duration::from_secs_f64(self.call_mean)
+    }
+
+    /// Returns the time within which a healthy worker responds to nearly all calls.
+    pub(super) fn overdue_after(self) -> Duration {
+        let seconds = 4.0 * (self.response_mean + self.response_deviation);
+        Duration::from_secs_f64(seconds).max(Self::OVERDUE_MIN)
+    }
+}

@@ -1,0 +1,262 @@
+//! The health of all methods of a worker, shared by the calls of a registry.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use rpcnet::{MethodId, MethodName};
+
+use super::{
+    method_health::{Admission, Ending, Inputs, MethodHealth, Ticket},
+    peer_group::{PeerGroup, UsualTimes},
+    settings::Ejection,
+};
+
+/// Identifies the calls whose results are compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HealthKey {
+    pub(crate) method: MethodId,
+    /// A hash of the client's selector. Workers that different selectors match, such as shards, can have different errors.
+    pub(crate) selection: u64,
+}
+
+/// A method whose calls a worker has lost, because they failed more often than on other workers.
+///
+/// ```
+/// use rpcnet_cluster::WorkerHealth;
+///
+/// fn log(worker: &WorkerHealth) {
+///     for ejected in &worker.ejected_methods {
+///         println!("{} gets no calls of {}: {}", worker.label, ejected.method, ejected.error);
+///     }
+/// }
+/// # let _ = log;
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EjectedMethod {
+    /// The full name of the method, such as `Orders/get`.
+    pub method: Arc<str>,
+    /// The kind of the error, for metrics: `APP_ERROR`, `NO_RESPONSE`, or the [name](rpcnet::Code::name) of a status code.
+    pub error_code: &'static str,
+    /// The error that ejected the worker or failed its last test, shortened to 256 characters.
+    pub error: Arc<str>,
+}
+
+impl fmt::Display for EjectedMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.method, self.error)
+    }
+}
+
+/// The code and the text of an error, as in [`EjectedMethod`].
+pub(crate) type ErrorSummary = (&'static str, String);
+
+/// A change that operators should see.
+#[derive(Debug)]
+pub(crate) enum HealthChange {
+    Ejected(EjectedMethod),
+    ProbeStarted,
+    ProbeFailed(EjectedMethod),
+    Recovered { method: Arc<str> },
+}
+
+/// The peer groups of a registry. A group exists while a worker refers to it.
+#[derive(Debug, Default)]
+pub(crate) struct PeerGroups {
+    settings: Ejection,
+    groups: Mutex<BTreeMap<HealthKey, Weak<Mutex<PeerGroup>>>>,
+}
+
+/// The health of the methods of one worker.
+#[derive(Debug)]
+pub(crate) struct HealthTable {
+    peer_groups: Arc<PeerGroups>,
+    entries: Mutex<BTreeMap<HealthKey, Entry>>,
+    /// The number of entries that can restrict calls. Lets the selection of a healthy worker skip the lock.
+    restricted_count: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    name: Arc<str>,
+    health: MethodHealth,
+    /// Locked after the entries of a table.
+    group: Arc<Mutex<PeerGroup>>,
+    /// `None` unless the worker is ejected.
+    ejected: Option<EjectedMethod>,
+}
+
+/// Records the events of an attempt. See [`HealthTable::update`].
+#[derive(Debug)]
+pub(crate) struct HealthUpdate<'a> {
+    health: &'a mut MethodHealth,
+    inputs: Inputs<'a>,
+}
+
+impl PeerGroups {
+    pub(crate) fn new(settings: Ejection) -> Self {
+        Self { settings, groups: Mutex::default() }
+    }
+
+    fn get_or_create(&self, key: HealthKey) -> Arc<Mutex<PeerGroup>> {
+        let mut groups = self.groups.lock();
+        if let Some(group) = groups.get(&key).and_then(Weak::upgrade) {
+            return group;
+        }
+
+        groups.retain(|_, group| group.strong_count() > 0);
+        let group = Arc::default();
+        groups.insert(key, Arc::downgrade(&group));
+        group
+    }
+}
+
+impl HealthTable {
+    /// The maximum number of entries. Untyped calls can have any number of names.
+    const ENTRIES_MAX: usize = 1_024;
+    const ERROR_CHARS_MAX: usize = 256;
+    /// An ejection is no longer reported if the method has had no call for this time after a probe was due.
+    const REPORTED_MAX: Duration = Duration::from_secs(60);
+
+    pub(crate) fn new(peer_groups: Arc<PeerGroups>) -> Self {
+        Self { peer_groups, entries: Mutex::default(), restricted_count: AtomicUsize::new(0) }
+    }
+
+    /// Returns whether the worker should get a call. Without a key, returns the strictest value of all methods.
+    pub(crate) fn admission(&self, now: Instant, key: Option<HealthKey>) -> Admission {
+        if self.restricted_count.load(Ordering::Relaxed) == 0 {
+            return Admission::Admitted;
+        }
+
+        let entries = self.entries.lock();
+        let admission = |entry: &Entry| entry.health.admission(now, &entry.group.lock());
+        let strictest = match key {
+            Some(key) => entries.get(&key).map(admission),
+            None => entries.values().filter(|entry| entry.health.is_restricted()).map(admission).max(),
+        };
+        strictest.unwrap_or(Admission::Admitted)
+    }
+
+    /// Returns the ejected methods, each with whether a probe is running.
+    pub(crate) fn ejected_methods(&self, now: Instant) -> Vec<(EjectedMethod, bool)> {
+        let is_current =
+            |entry: &&Entry| entry.health.probe_due_at().is_some_and(|at| now < at + Self::REPORTED_MAX);
+        let report = |entry: &Entry| Some((entry.ejected.clone()?, entry.health.is_probing()));
+        self.entries.lock().values().filter(is_current).filter_map(report).collect()
+    }
+
+    /// Returns the usual durations of a method on all workers.
+    pub(crate) fn usual_times(&self, key: HealthKey) -> Option<UsualTimes> {
+        self.entries.lock().get(&key)?.group.lock().usual()
+    }
+
+    /// Runs `record` on the health of a method. Calls `error` if this ejects the worker. `random` is in `0.0..1.0`.
+    pub(crate) fn update<T>(
+        &self,
+        (now, random): (Instant, f64),
+        (key, name): (HealthKey, &MethodName),
+        error: impl FnOnce() -> ErrorSummary,
+        record: impl FnOnce(&mut HealthUpdate<'_>) -> T,
+    ) -> (T, Option<HealthChange>) {
+        let mut entries = self.entries.lock();
+        if entries.len() >= Self::ENTRIES_MAX && !entries.contains_key(&key) {
+            self.make_room(&mut entries);
+        }
+        let entry =
+            entries.entry(key).or_insert_with(|| Entry::new(name, self.peer_groups.get_or_create(key)));
+
+        let was_restricted = entry.health.is_restricted();
+        let was_probing = entry.health.is_probing();
+
+        let mut group = entry.group.lock();
+        let inputs = Inputs { now, random, settings: &self.peer_groups.settings, group: &mut group };
+        let result = record(&mut HealthUpdate { health: &mut entry.health, inputs });
+        drop(group);
+
+        match (was_restricted, entry.health.is_restricted()) {
+            (false, false) => return (result, None),
+            (false, true) => _ = self.restricted_count.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.restricted_count.fetch_sub(1, Ordering::Relaxed),
+            (true, true) => {}
+        }
+        (result, entry.take_change(was_probing, error))
+    }
+
+    /// Removes the entries that restrict no calls, or all entries if half of them do.
+    #[cold]
+    fn make_room(&self, entries: &mut BTreeMap<HealthKey, Entry>) {
+        entries.retain(|_, entry| entry.health.is_restricted());
+        if entries.len() >= Self::ENTRIES_MAX / 2 {
+            entries.clear();
+            self.restricted_count.store(0, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Entry {
+    fn new(name: &str, group: Arc<Mutex<PeerGroup>>) -> Self {
+        let health = MethodHealth::join(&mut group.lock());
+        Self { name: name.into(), health, group, ejected: None }
+    }
+
+    /// Brings `ejected` up to date, and returns how the health has changed.
+    fn take_change(
+        &mut self,
+        was_probing: bool,
+        error: impl FnOnce() -> ErrorSummary,
+    ) -> Option<HealthChange> {
+        if !self.health.is_ejected() {
+            return self.ejected.take().map(|ejected| HealthChange::Recovered { method: ejected.method });
+        }
+        if self.health.is_probing() {
+            return (!was_probing).then_some(HealthChange::ProbeStarted);
+        }
+        if self.ejected.is_some() && !was_probing {
+            return None;
+        }
+
+        let (error_code, error) = error();
+        let error: String = error.chars().take(HealthTable::ERROR_CHARS_MAX).collect();
+        let ejected = EjectedMethod { method: Arc::clone(&self.name), error_code, error: error.into() };
+
+        self.ejected = Some(ejected.clone());
+        Some(if was_probing { HealthChange::ProbeFailed(ejected) } else { HealthChange::Ejected(ejected) })
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.health.leave(&mut self.group.lock());
+    }
+}
+
+impl HealthUpdate<'_> {
+    /// Records that an attempt starts. `key` is the key of a call that always goes to the same worker.
+    pub(crate) fn started(&mut self, key: Option<u64>) -> Ticket {
+        self.health.handle_started(&mut self.inputs, key)
+    }
+
+    /// Records that the request is complete, so that the attempt waits only for the worker.
+    pub(crate) fn sent(&mut self, ticket: &mut Ticket) {
+        self.health.handle_sent(&mut self.inputs, ticket);
+    }
+
+    /// Records that the method returned `Ok`.
+    pub(crate) fn responded(&mut self, ticket: &mut Ticket) {
+        self.health.handle_responded(&mut self.inputs, ticket);
+    }
+
+    /// Records the end of an attempt. Returns the usual durations of the method.
+    pub(crate) fn ended(&mut self, ticket: Ticket, ending: Ending) -> Option<UsualTimes> {
+        self.health.handle_ended(&mut self.inputs, ticket, ending);
+        self.inputs.group.usual()
+    }
+}
