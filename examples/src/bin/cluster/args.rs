@@ -9,7 +9,8 @@ use std::{
 
 /// The output of `--help`.
 pub(crate) const HELP: &str = "\
-Compresses and hashes files with a gateway and three workers. One worker is killed, and no call fails.
+Compresses and hashes files with a gateway and three workers. One worker breaks and is ejected until it is repaired.
+Then another one is killed, and no call fails.
 
 Usage: cluster [OPTIONS]
 

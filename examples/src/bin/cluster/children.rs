@@ -69,6 +69,11 @@ impl ChildProcesses {
         self.running[0].ready.rpc_addr
     }
 
+    /// Returns the address of the RPC server of a running worker.
+    pub(crate) fn worker_addr(&self, label: &str) -> Option<SocketAddr> {
+        Some(self.running.iter().find(|child| child.label == label)?.ready.rpc_addr)
+    }
+
     /// Returns the process id of a running process.
     pub(crate) fn pid(&self, label: &str) -> Option<u32> {
         self.running.iter().find(|child| child.label == label)?.process.id()

@@ -57,6 +57,9 @@ pub(crate) enum CompressError {
     /// The worker is shutting down, or its computation panicked.
     #[error("the compression was aborted: {0}")]
     TaskFailed(String),
+    /// The example has broken the worker on purpose.
+    #[error("the disk of the worker is full")]
+    DiskFull,
 }
 
 /// Used by the gateway. Forwards an error of the worker unchanged.

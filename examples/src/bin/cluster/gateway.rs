@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rpcnet::{AppError, Server};
 use rpcnet_cluster::{
     ClusterEvent, ClusterMembership, LoadBalancing, MemberView, ResilientClient, WorkerRegistry,
+    health_dashboard,
 };
 use rpcnet_http::{HttpExt, HttpServer};
 
@@ -118,13 +119,14 @@ impl MonitorService {
     const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 
     fn worker_status(&self, member: &MemberView) -> WorkerStatus {
-        let workers = self.registry.workers();
-        let worker = workers.iter().find(|worker| worker.id == member.node.id);
+        let dashboard = health_dashboard(&self.registry);
+        let worker = dashboard.workers().iter().find(|worker| worker.id == member.node.id);
         WorkerStatus {
             label: member.node.label.to_string(),
             state: format!("{:?}", member.state).to_lowercase(),
             phi: member.phi,
-            in_flight: worker.map_or(0, rpcnet_cluster::Worker::in_flight),
+            in_flight: worker.map_or(0, |worker| worker.in_flight),
+            ejected_for: worker.and_then(|worker| worker.ejected_methods.first()).map(ToString::to_string),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::CallOptions;
+use rpcnet::{CallError, CallOptions};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    compression::CompressionClient,
+    compression::{CompressError, CompressionClient},
     corpus::Corpus,
     measure::{CallStats, Outcome},
     pacer::{Pacer, Rate},
@@ -104,6 +104,7 @@ impl LoadGenerator {
             let outcome = match client.compress(chunk.bytes.clone()).await {
                 Ok(response) if response.chunk == chunk.expected => Outcome::Correct(response.worker),
                 Ok(response) => Outcome::Incorrect(response.worker),
+                Err(CallError::App(CompressError::DiskFull)) => Outcome::BrokenWorker,
                 Err(error) => Outcome::Failed(error.to_string()),
             };
             stats.record(start, outcome);

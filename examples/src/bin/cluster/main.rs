@@ -1,4 +1,5 @@
-//! A cluster of a gateway and three workers that compresses files. One worker is killed, and no call fails. See `--help`.
+//! A cluster of a gateway and three workers that compresses files. One worker breaks and is ejected. Another one is
+//! killed, and no call fails. See `--help`.
 //!
 //! ```text
 //! this process                  gateway                                        workers
@@ -11,6 +12,7 @@
 //! processes, generate the load and measure.
 
 mod args;
+mod breakage;
 mod child;
 mod children;
 mod compression;

@@ -16,6 +16,8 @@ pub(crate) enum Outcome {
     Incorrect(String),
     /// The error of a failed call.
     Failed(String),
+    /// The error of the worker that was broken on purpose.
+    BrokenWorker,
 }
 
 /// Collects the results of all calls.
@@ -37,6 +39,8 @@ pub(crate) struct Counts {
     pub(crate) ok: u64,
     pub(crate) failed: u64,
     pub(crate) wrong: u64,
+    /// The errors of the worker that was broken on purpose. They are not part of the other numbers.
+    pub(crate) broken_errors: u64,
     /// The number of responses from each worker.
     pub(crate) by_worker: BTreeMap<String, u64>,
 }
@@ -62,6 +66,7 @@ impl CallStats {
                 let error = format!("{worker} returned an incorrect response");
                 (&mut state.counts.wrong, Some(worker), Some(error))
             }
+            Outcome::BrokenWorker => (&mut state.counts.broken_errors, None, None),
             Outcome::Failed(error) => {
                 (&mut state.counts.failed, None, Some(format!("a call failed: {error}")))
             }

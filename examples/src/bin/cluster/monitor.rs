@@ -42,6 +42,8 @@ pub(crate) struct WorkerStatus {
     pub(crate) phi: f64,
     /// The gateway's calls to this worker that are in flight.
     pub(crate) in_flight: u32,
+    /// The method and the error for which the gateway has ejected the worker.
+    pub(crate) ejected_for: Option<String>,
 }
 
 /// A cluster event.

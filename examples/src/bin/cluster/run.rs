@@ -1,4 +1,4 @@
-//! Runs the example: starts the processes and the load, kills and restarts a worker, and collects the results.
+//! Runs the example: starts the processes and the load, breaks one worker, kills another one, and collects the results.
 
 use std::{
     fmt::Display,
@@ -15,12 +15,13 @@ use tokio::{
 };
 
 use crate::{
+    breakage::{Breakage, FaultClient},
     children::{ChildError, ChildProcesses, StderrSender},
     compression::CompressionClient,
     corpus::Corpus,
     load::LoadGenerator,
     measure::CallStats,
-    monitor::{EventKind, KillReport, MonitorClient, WorkerEvent},
+    monitor::{EventKind, KillReport, MonitorClient, WorkerEvent, WorkerStatus},
     pacer::Rate,
     screen::{Progress, Screen},
     script::{Script, Step},
@@ -33,10 +34,10 @@ use crate::{
 pub(crate) enum RunError {
     #[error(transparent)]
     Child(#[from] ChildError),
-    #[error("cannot connect to the gateway: {0}")]
+    #[error("cannot connect to a process: {0}")]
     Connect(#[from] ConnectError),
-    #[error("call to the gateway failed: {0}")]
-    Gateway(#[from] CallError<AppError>),
+    #[error("call to a process failed: {0}")]
+    Call(#[from] CallError<AppError>),
     #[error("the workers did not join the cluster within {0:?}")]
     WorkersNotJoined(Duration),
     #[error("cannot write to standard output: {0}")]
@@ -45,6 +46,7 @@ pub(crate) enum RunError {
 
 const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
 const KILLED_WORKER: &str = WORKERS[1];
+const BROKEN_WORKER: &str = WORKERS[2];
 
 /// The time between two updates of the table.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -102,6 +104,7 @@ async fn run_with_children(
         start: Instant::now(),
         events: Vec::new(),
         kill: None,
+        breakage: Breakage::default(),
         unexpected_exits: Vec::new(),
     };
     let page_url = run.monitor.page_url().await?;
@@ -134,6 +137,7 @@ struct ClusterRun<'a> {
     /// The cluster events that the gateway has reported.
     events: Vec<WorkerEvent>,
     kill: Option<KillReport>,
+    breakage: Breakage,
     /// The error messages of workers that exited unexpectedly.
     unexpected_exits: Vec<String>,
 }
@@ -197,12 +201,42 @@ impl ClusterRun<'_> {
             Some(Step::Restart) => self.restart_worker().await?,
             None => {}
         }
+        self.advance_breakage(&report.workers).await?;
         let rate = self.rate.borrow().map(Rate::per_second);
         let progress = Progress { elapsed: self.start.elapsed(), duration: self.script.duration(), rate };
         let (counts, slowest) = (self.stats.counts(), self.stats.take_slowest());
         let table =
             self.throughput.table(StatsSample { at: Instant::now(), counts, slowest }, &report.workers);
         Ok(self.screen.show(progress, &table)?)
+    }
+
+    async fn advance_breakage(&mut self, workers: &[WorkerStatus]) -> Result<(), RunError> {
+        let status = workers.iter().find(|worker| worker.label == BROKEN_WORKER);
+        let ejected_for = status.and_then(|worker| worker.ejected_for.as_deref());
+        let Some(next) = self.breakage.next(self.start.elapsed(), ejected_for.is_some()) else {
+            return Ok(());
+        };
+        self.breakage = next;
+
+        let text = match next {
+            Breakage::NotStarted => return Ok(()),
+            Breakage::Broken => {
+                self.set_broken(true).await?;
+                "is broken: it stays alive and returns errors".to_owned()
+            }
+            Breakage::Ejected { .. } => format!("is ejected for {}", ejected_for.unwrap_or_default()),
+            Breakage::Repaired { .. } => {
+                self.set_broken(false).await?;
+                "is repaired".to_owned()
+            }
+            Breakage::Recovered { .. } => "gets calls again".to_owned(),
+        };
+        Ok(self.note(format_args!("{BROKEN_WORKER} {text}"))?)
+    }
+
+    async fn set_broken(&self, is_broken: bool) -> Result<(), RunError> {
+        let Some(addr) = self.children.worker_addr(BROKEN_WORKER) else { return Ok(()) };
+        Ok(FaultClient::new(Channel::connect(addr).await?).set_broken(is_broken).await?)
     }
 
     async fn kill_worker(&mut self) -> Result<(), RunError> {
@@ -247,6 +281,8 @@ impl ClusterRun<'_> {
             suspected: self.time_after_kill(|kind| matches!(kind, EventKind::Suspected { .. })),
             failed_event: self.time_after_kill(|kind| kind == EventKind::Failed),
             rejoined: self.stats.rejoin_duration(),
+            broken_worker: BROKEN_WORKER.to_owned(),
+            recovered: self.breakage.recovery_time(),
             unexpected_exits: self.unexpected_exits.clone(),
         }
     }

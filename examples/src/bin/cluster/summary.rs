@@ -19,6 +19,9 @@ pub(crate) struct Summary {
     pub(crate) failed_event: Option<Duration>,
     /// The time from the restart to the first response of the worker.
     pub(crate) rejoined: Option<Duration>,
+    pub(crate) broken_worker: String,
+    /// The time from the repair of the broken worker until the end of its ejection.
+    pub(crate) recovered: Option<Duration>,
     /// The error messages of workers that exited unexpectedly.
     pub(crate) unexpected_exits: Vec<String>,
 }
@@ -35,6 +38,10 @@ impl Summary {
             (self.in_flight_at_kill == 0, format!("{killed} had no call in flight when it was killed")),
             (self.failed_event.is_none(), format!("the gateway did not detect the failure of {killed}")),
             (self.rejoined.is_none(), format!("{killed} did not serve calls after its restart")),
+            (
+                self.recovered.is_none(),
+                format!("{} was not ejected, or did not return after its repair", self.broken_worker),
+            ),
         ];
         let failures = failures.into_iter().filter_map(|(applies, failure)| applies.then_some(failure));
         failures.chain(self.unexpected_exits.iter().cloned()).collect()
@@ -47,7 +54,9 @@ impl fmt::Display for Summary {
         write!(f, "summary: calls={} ok={ok} failed={failed} wrong={wrong}", self.counts.calls())?;
         write!(f, " killed={} in_flight_at_kill={}", self.killed_worker, self.in_flight_at_kill)?;
         write!(f, " rerouted_ms={} suspected_ms={}", Millis(self.rerouted), Millis(self.suspected))?;
-        write!(f, " failed_event_ms={} rejoined_ms={}", Millis(self.failed_event), Millis(self.rejoined))
+        write!(f, " failed_event_ms={} rejoined_ms={}", Millis(self.failed_event), Millis(self.rejoined))?;
+        write!(f, " broken={} broken_errors={}", self.broken_worker, self.counts.broken_errors)?;
+        write!(f, " recovered_ms={}", Millis(self.recovered))
     }
 }
 
@@ -69,13 +78,15 @@ mod tests {
 
     fn sample_summary() -> Summary {
         Summary {
-            counts: Counts { ok: 9000, ..Counts::default() },
+            counts: Counts { ok: 9000, broken_errors: 5, ..Counts::default() },
             killed_worker: "worker-2".into(),
             in_flight_at_kill: 3,
             rerouted: Some(Duration::from_micros(14_001)),
             suspected: Some(Duration::from_millis(900)),
             failed_event: Some(Duration::from_millis(5000)),
             rejoined: Some(Duration::from_millis(800)),
+            broken_worker: "worker-3".into(),
+            recovered: Some(Duration::from_millis(1500)),
             unexpected_exits: Vec::new(),
         }
     }
@@ -85,7 +96,7 @@ mod tests {
         assert_eq!(
             sample_summary().to_string(),
             "summary: calls=9000 ok=9000 failed=0 wrong=0 killed=worker-2 in_flight_at_kill=3 rerouted_ms=15 \
-             suspected_ms=900 failed_event_ms=5000 rejoined_ms=800"
+             suspected_ms=900 failed_event_ms=5000 rejoined_ms=800 broken=worker-3 broken_errors=5 recovered_ms=1500"
         );
         assert_eq!(sample_summary().failures(), [""; 0]);
     }
@@ -96,8 +107,9 @@ mod tests {
         summary.counts = Counts { ok: 1, failed: 2, wrong: 3, ..Counts::default() };
         summary.unexpected_exits.push("worker-3 exited unexpectedly".into());
         (summary.in_flight_at_kill, summary.failed_event, summary.rejoined) = (0, None, None);
+        summary.recovered = None;
         assert!(summary.to_string().contains("calls=6 ok=1 failed=2 wrong=3"));
-        assert!(summary.to_string().ends_with("failed_event_ms=none rejoined_ms=none"));
-        assert_eq!(summary.failures().len(), 6);
+        assert!(summary.to_string().contains("failed_event_ms=none rejoined_ms=none"));
+        assert_eq!(summary.failures().len(), 7);
     }
 }

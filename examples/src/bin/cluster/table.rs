@@ -22,7 +22,7 @@ pub(crate) struct Table {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct WorkerRow {
     pub(crate) label: String,
-    /// The member state, or `unknown` if the gateway does not know the worker.
+    /// The member state, `ejected`, or `unknown` if the gateway does not know the worker.
     pub(crate) state: String,
     pub(crate) phi: f64,
     pub(crate) in_flight: u32,
@@ -75,7 +75,9 @@ impl Throughput {
             let own = per_second(responses(&counts, label), responses(before, label));
             WorkerRow {
                 label: label.clone(),
-                state: status.map_or("unknown", |row| &row.state).to_owned(),
+                state: status
+                    .map_or("unknown", |row| if row.ejected_for.is_some() { "ejected" } else { &row.state })
+                    .to_owned(),
                 phi: status.map_or(0.0, |row| row.phi),
                 in_flight: status.map_or(0, |row| row.in_flight),
                 share: if all > 0.0 { own / all } else { 0.0 },
@@ -100,8 +102,13 @@ mod tests {
     #[test]
     fn the_throughput_is_the_average_of_the_last_second() {
         let (start, mut throughput) = (Instant::now(), Throughput::new(&["a", "b"]));
-        let statuses =
-            [monitor::WorkerStatus { label: "a".into(), state: "alive".into(), phi: 0.5, in_flight: 2 }];
+        let statuses = [monitor::WorkerStatus {
+            label: "a".into(),
+            state: "alive".into(),
+            phi: 0.5,
+            in_flight: 2,
+            ejected_for: None,
+        }];
         // One sample every 250 ms. `b` stops after one second, and the latency decreases.
         let mut add_sample = |quarter: u32| {
             let at = start + Duration::from_millis(250) * quarter;

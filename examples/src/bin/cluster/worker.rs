@@ -1,6 +1,13 @@
 //! The worker process.
 
-use std::{error::Error, net::SocketAddr};
+use std::{
+    error::Error,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use rpcnet::Server;
@@ -8,6 +15,7 @@ use rpcnet_cluster::ClusterMembership;
 use tokio::task::JoinSet;
 
 use crate::{
+    breakage::{Fault, FaultServer},
     child::ReadyMessage,
     compression::{
         CHUNK_BYTES_MAX, CompressError, CompressResponse, CompressedChunk, Compression, CompressionServer,
@@ -16,8 +24,12 @@ use crate::{
 
 /// Joins the cluster, and serves [`Compression`] until the process exits.
 pub(crate) async fn run(label: String, seeds: Vec<SocketAddr>) -> Result<(), Box<dyn Error>> {
-    let service = CompressionService { label: label.clone() };
-    let server = Server::builder().service(CompressionServer::new(service)).bind("127.0.0.1:0").await?;
+    let service = CompressionService { label: label.clone(), is_broken: Arc::default() };
+    let server = Server::builder()
+        .service(CompressionServer::new(service.clone()))
+        .service(FaultServer::new(service))
+        .bind("127.0.0.1:0")
+        .await?;
     let cluster = ClusterMembership::builder()
         .bind_addr("127.0.0.1:0")
         .seeds(seeds)
@@ -35,12 +47,24 @@ pub(crate) async fn run(label: String, seeds: Vec<SocketAddr>) -> Result<(), Box
     Ok(())
 }
 
+#[derive(Clone)]
 struct CompressionService {
     label: String,
+    is_broken: Arc<AtomicBool>,
+}
+
+impl Fault for CompressionService {
+    async fn set_broken(&self, is_broken: bool) -> rpcnet::Result<()> {
+        self.is_broken.store(is_broken, Ordering::Relaxed);
+        Ok(())
+    }
 }
 
 impl Compression for CompressionService {
     async fn compress(&self, chunk: Bytes) -> Result<CompressResponse, CompressError> {
+        if self.is_broken.load(Ordering::Relaxed) {
+            return Err(CompressError::DiskFull);
+        }
         if chunk.len() > CHUNK_BYTES_MAX {
             return Err(CompressError::TooLarge { bytes: chunk.len() });
         }
