@@ -12,6 +12,7 @@ pub mod processes;
 mod report;
 mod samples;
 mod scenarios;
+mod shop;
 
 use std::{future::Future, pin::Pin, time::Duration};
 
@@ -44,10 +45,14 @@ pub type ScenarioFuture = Pin<Box<dyn Future<Output = Report>>>;
 ///
 /// Panics if it is called within a tokio runtime.
 pub fn run_scenario(scenario: &Scenario, seed: u64) -> Report {
+    in_virtual_time(seed, async { (scenario.run)(seed).await })
+}
+
+fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
     // Code that does not take a seed uses the generator of this thread.
     fastrand::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-    runtime.expect("cannot create a tokio runtime").block_on((scenario.run)(seed))
+    runtime.expect("cannot create a tokio runtime").block_on(future)
 }
 
 pub(crate) fn format_millis(duration: Duration) -> String {

@@ -73,7 +73,12 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "setup: {}", self.setup)?;
         writeln!(f, "reference: {}", self.reference)?;
-        let width = self.metrics.iter().map(|metric| metric.description.chars().count()).max().unwrap_or(0);
+        let width = self
+            .metrics
+            .iter()
+            .map(|metric| metric.description.find('\n').unwrap_or(metric.description.len()))
+            .max()
+            .unwrap_or(0);
         for Metric { description, value, goal, is_met, .. } in &self.metrics {
             write!(f, "  {description:width$}  {value:>12}")?;
             match (goal.is_empty(), is_met) {

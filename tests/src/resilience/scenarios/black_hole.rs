@@ -25,15 +25,15 @@ async fn run(seed: u64) -> Report {
     cluster.test_cluster.network().disconnect(cluster.client_node.ip(), cluster.workers[1].node.ip());
     let samples = load.await.expect("the load generator does not panic");
     let slow = samples.iter().filter(|sample| sample.duration > Duration::from_millis(500)).count();
-    let (attempt_timeout, longest) = (secs(1), samples.longest());
+    let (backup_delay, longest) = (secs(1), samples.longest());
     Report {
-        setup: "3 workers, 20 ms ± 2; 300 calls/s for 30 s, timeout 2 s, thus 1 s per attempt; the packets of one worker are \
+        setup: "3 workers, 20 ms ± 2; 300 calls/s for 30 s, timeout 2 s, thus a backup after 1 s; the packets of one worker are \
                     lost from 5 s on"
             .into(),
         reference: "none published",
         metrics: vec![
             Metric::with_goal("failed", format!("failed calls out of {}", samples.count()), samples.failed_count(), "0", samples.failed_count() == 0),
-            Metric::with_goal("worst_ms", "the longest call", format_millis(longest), "one attempt plus 100 ms", longest <= attempt_timeout + Duration::from_millis(100)),
+            Metric::with_goal("worst_ms", "the longest call", format_millis(longest), "the backup plus 100 ms", longest <= backup_delay + Duration::from_millis(100)),
             Metric::informational("waited", "calls that took over 500 ms", slow),
         ],
     }

@@ -1,6 +1,8 @@
 //! The simulated scenarios, one per file.
 
 mod black_hole;
+mod broken_worker;
+mod business_errors;
 mod fast_failer;
 mod hedging;
 mod kill;
@@ -21,6 +23,8 @@ use super::{HandlerBehavior, Scenario, SimulatedHandler};
 /// All scenarios, sorted by name.
 pub const SCENARIOS: &[Scenario] = &[
     black_hole::SCENARIO,
+    broken_worker::SCENARIO,
+    business_errors::SCENARIO,
     fast_failer::SCENARIO,
     hedging::SCENARIO,
     kill::SCENARIO,
