@@ -251,10 +251,12 @@ impl Endpoint {
         })
     }
 
-    /// Records a lost connection or a missing method. `process_id` is that of the server when the call started.
+    /// Records a lost connection, a draining server or a missing method. `process_id` is that of the server when the call started.
     pub(crate) fn handle_call_failed(&self, method: MethodId, process_id: Option<Uuid>, error: &Status) {
         match (error.reason(), error.executed(), process_id) {
             (Reason::ConnectionLost, _, _) => self.handle_connection_lost(error),
+            // The DNS name of a static list may already lead to its successor.
+            (Reason::Draining, _, _) => self.report_failure(&mut self.state.lock()),
             (Reason::UnknownMethod, Executed::No, Some(id)) => self.missing_methods.insert(method, id),
             _ => {}
         }
