@@ -25,7 +25,8 @@ use super::state_file::StatePersister;
 use super::streams::{self, StreamRequest};
 use super::view_publisher::ViewPublisher;
 use crate::membership::{
-    ClusterEvent, DecodeError, Membership, MembershipOutput, StreamFailure, StreamRequestId,
+    ClusterEvent, DecodeError, Membership, MembershipOutput, STREAM_SYNC_TIMEOUT, StreamFailure,
+    StreamRequestId,
 };
 use crate::metrics::HealthyNodes;
 
@@ -40,6 +41,9 @@ const INPUTS_BEFORE_TIMER_MAX: u32 = 4_096;
 const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout while no timer is set.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long a new node expects its first list of members: the timeout of a join request. The first node of a cluster never
+/// gets one, and its calls must not keep waiting.
+const LOADING_TIMEOUT: Duration = STREAM_SYNC_TIMEOUT;
 
 /// The sockets, transports and callbacks of a driver.
 pub(super) struct DriverParts {
@@ -78,6 +82,8 @@ pub(super) struct Driver {
     reconcile: Option<ReconcileFn>,
     reconciliations_started: u64,
     joined: watch::Sender<bool>,
+    is_loading: watch::Sender<bool>,
+    started_at: Instant,
     healthy_nodes: HealthyNodes,
     leader_log: LeaderLog,
     /// Another node was found, and `joined` has not been updated yet.
@@ -118,6 +124,7 @@ impl Driver {
         tracing::debug!(%id, %addr, seeds = ?seeds.addrs(), "node started");
         let (commands, command_receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
         let (joined, joined_receiver) = watch::channel(seeds.is_empty());
+        let (is_loading, is_loading_receiver) = watch::channel(true);
         let publisher = Arc::new(ViewPublisher::new());
         let counters = parts.counters;
         let server_task = tokio::spawn(parts.server.serve()).abort_handle();
@@ -143,6 +150,8 @@ impl Driver {
             reconcile: parts.reconcile,
             reconciliations_started: 0,
             joined,
+            is_loading,
+            started_at: Instant::now(),
             peer_found: false,
             leave_waiters: Vec::new(),
             has_left: false,
@@ -150,9 +159,9 @@ impl Driver {
         };
         // The view must contain this node before the caller gets the handle.
         driver.membership.join(now(), &driver.seeds.addrs());
-        driver.process_outputs();
         driver.seeds.mark_own(addr);
         driver.mark_joined_if_only_seed();
+        driver.process_outputs();
         tokio::spawn(driver.run());
         ClusterMembership {
             inner: Arc::new(Inner {
@@ -162,6 +171,7 @@ impl Driver {
                 publisher,
                 counters,
                 joined: joined_receiver,
+                is_loading: is_loading_receiver,
                 call_transport: parts.call_transport,
             }),
         }
@@ -345,6 +355,18 @@ impl Driver {
         // `joined` is updated last, so that the view contains the other nodes when a waiting program continues.
         if std::mem::take(&mut self.peer_found) {
             self.joined.send_replace(true);
+        }
+        self.update_loading();
+    }
+
+    fn update_loading(&self) {
+        if !*self.is_loading.borrow() {
+            return;
+        }
+
+        let has_members = *self.joined.borrow() && !self.membership.is_receiving_members(now());
+        if has_members || self.started_at.elapsed() >= LOADING_TIMEOUT {
+            self.is_loading.send_replace(false);
         }
     }
 

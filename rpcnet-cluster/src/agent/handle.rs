@@ -43,6 +43,7 @@ pub(super) struct Inner {
     pub(super) publisher: Arc<ViewPublisher>,
     pub(super) counters: Arc<AtomicCounters>,
     pub(super) joined: watch::Receiver<bool>,
+    pub(super) is_loading: watch::Receiver<bool>,
     pub(super) call_transport: Arc<dyn Transport>,
 }
 
@@ -141,6 +142,11 @@ impl ClusterMembership {
     /// Returns a receiver for the state that [`joined`](Self::joined) waits for.
     pub(crate) fn watch_joined(&self) -> watch::Receiver<bool> {
         self.inner.joined.clone()
+    }
+
+    /// Returns a receiver that is true while this node waits for its first list of members. It changes only once.
+    pub(crate) fn watch_loading(&self) -> watch::Receiver<bool> {
+        self.inner.is_loading.clone()
     }
 
     /// Leaves the cluster and stops the node, for all its handles.

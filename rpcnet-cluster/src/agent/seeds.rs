@@ -1,6 +1,7 @@
 //! The configured seeds, and the addresses that their host names resolve to.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,38 +13,54 @@ use super::resolver::ResolveResult;
 /// The interval at which host names are resolved. After an outage in which all hosts were replaced, the node finds the
 /// cluster again by its host names.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
-/// The delay until host names are resolved again after a lookup failed or a resolved address did not respond.
-const RESOLVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval of lookups while an address of the name fails. It limits the load on the DNS servers, and lets a call see
+/// several lookups within its default `ready_timeout`.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How long lookups are repeated after the failure of an address. A name can change shortly after its old servers have stopped,
+/// and a worker is reported only once in this time.
+const WATCH_DURATION: Duration = Duration::from_secs(1);
+/// The delay after a failed lookup. It doubles with each further failure.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The configured seeds and their current addresses.
 #[derive(Debug)]
 pub(crate) struct Seeds {
     /// Seeds with an IP address, and their configured text.
     literal_addrs: BTreeMap<SocketAddr, String>,
-    host_names: Vec<String>,
-    /// The last known addresses of each host name. Several names can have the same address.
-    resolved_addrs: BTreeMap<String, BTreeSet<SocketAddr>>,
-    pending_lookups: BTreeSet<String>,
+    host_names: BTreeMap<String, HostName>,
     /// Seed addresses that belong to this node.
     own_addrs: BTreeSet<SocketAddr>,
-    next_resolve: Option<Instant>,
+}
+
+/// The addresses of a host name, and the schedule of its lookups.
+#[derive(Debug)]
+struct HostName {
+    /// The last known addresses. Several names can have the same address.
+    addrs: BTreeSet<SocketAddr>,
+    /// When the next lookup starts. `None` while one is running.
+    resolve_at: Option<Instant>,
+    /// The number of consecutive lookups that failed.
+    failures: u32,
+    /// Until when the name is resolved frequently, because one of its addresses has failed.
+    watched_until: Option<Instant>,
 }
 
 impl Seeds {
     /// Creates the seeds from their configured texts. Host names are resolved later, see
     /// [`take_due_names`](Self::take_due_names).
     pub(crate) fn new(seeds: Vec<String>) -> Self {
-        let (mut literal_addrs, mut host_names) = (BTreeMap::new(), Vec::new());
+        let mut literal_addrs = BTreeMap::new();
+        let mut host_names = BTreeMap::new();
+
         for seed in seeds {
             match Address::from(&seed).socket_addr() {
                 Some(addr) => drop(literal_addrs.insert(addr, seed)),
-                None => host_names.push(seed),
+                None => drop(host_names.insert(seed, HostName::new(Instant::now()))),
             }
         }
-        let next_resolve = (!host_names.is_empty()).then(Instant::now);
-        let (resolved_addrs, pending_lookups, own_addrs) =
-            (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { literal_addrs, host_names, resolved_addrs, pending_lookups, own_addrs, next_resolve }
+
+        Self { literal_addrs, host_names, own_addrs: BTreeSet::new() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -52,48 +69,44 @@ impl Seeds {
 
     /// Returns all known addresses, sorted and without duplicates.
     pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
-        let resolved = self.resolved_addrs.values().flatten();
+        let resolved = self.host_names.values().flat_map(|host| &host.addrs);
         let all: BTreeSet<_> = self.literal_addrs.keys().chain(resolved).copied().collect();
         all.into_iter().collect()
     }
 
     /// Returns the configured text of the seed with this address.
     pub(crate) fn display_name(&self, addr: SocketAddr) -> String {
-        let host_name = || self.host_names_for(addr).next().cloned();
-        self.literal_addrs.get(&addr).cloned().or_else(host_name).unwrap_or_else(|| addr.to_string())
-    }
-
-    fn host_names_for(&self, addr: SocketAddr) -> impl Iterator<Item = &String> {
-        self.resolved_addrs.iter().filter(move |(_, addrs)| addrs.contains(&addr)).map(|(name, _)| name)
+        let host_name =
+            || self.host_names.iter().find(|(_, host)| host.addrs.contains(&addr)).map(|(name, _)| name);
+        self.literal_addrs.get(&addr).or_else(host_name).cloned().unwrap_or_else(|| addr.to_string())
     }
 
     /// Returns the host names that must be resolved now. Each name is not returned again until its result was passed to
     /// [`handle_resolved`](Self::handle_resolved).
     pub(crate) fn take_due_names(&mut self) -> Vec<String> {
-        if self.next_resolve.take_if(|at| *at <= Instant::now()).is_none() {
-            return Vec::new();
-        }
-        let due: Vec<_> =
-            self.host_names.iter().filter(|name| !self.pending_lookups.contains(*name)).cloned().collect();
-        self.pending_lookups.extend(due.iter().cloned());
-        due
+        let now = Instant::now();
+        let take_if_due = |(name, host): (&String, &mut HostName)| {
+            host.resolve_at.take_if(|at| *at <= now).map(|_| name.clone())
+        };
+
+        self.host_names.iter_mut().filter_map(take_if_due).collect()
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        self.next_resolve
+        self.host_names.values().filter_map(|host| host.resolve_at).min()
     }
 
-    /// Handles a seed that did not respond. If the address came from a host name, the name is resolved again soon, because
-    /// its address may have changed.
+    /// Returns whether a running lookup is likely to return other addresses.
+    pub(crate) fn expects_new_addrs(&self) -> bool {
+        self.host_names.values().any(HostName::expects_new_addrs)
+    }
+
+    /// Handles a seed that did not respond. If the address came from a host name, the name is resolved again, because its
+    /// addresses may have changed.
     pub(crate) fn handle_unreachable(&mut self, addr: SocketAddr) {
-        if self.host_names_for(addr).next().is_some() {
-            self.schedule_resolve(RESOLVE_RETRY_INTERVAL);
+        for host in self.host_names.values_mut().filter(|host| host.addrs.contains(&addr)) {
+            host.watch(Instant::now());
         }
-    }
-
-    fn schedule_resolve(&mut self, delay: Duration) {
-        let at = Instant::now() + delay;
-        self.next_resolve = Some(self.next_resolve.map_or(at, |earlier| earlier.min(at)));
     }
 
     /// Records that an address belongs to this node.
@@ -104,36 +117,78 @@ impl Seeds {
     /// Returns whether all seeds are resolved and belong to this node.
     pub(crate) fn are_all_own(&self) -> bool {
         let addrs = self.addrs();
-        self.host_names.iter().all(|name| self.resolved_addrs.contains_key(name))
+        self.host_names.values().all(|host| !host.addrs.is_empty())
             && !addrs.is_empty()
             && addrs.iter().all(|addr| self.own_addrs.contains(addr))
     }
 
     /// Handles the result of a lookup. If it failed, the name keeps its last known addresses.
     pub(crate) fn handle_resolved(&mut self, (name, result): ResolveResult) {
-        self.pending_lookups.remove(&name);
-        self.schedule_resolve(RESOLVE_INTERVAL);
-        match result {
+        let Some(host) = self.host_names.get_mut(&name) else { return };
+
+        match result.and_then(connectable_addrs) {
             Ok(addrs) => {
-                let addrs: BTreeSet<_> = addrs.into_iter().filter(is_connectable).collect();
-                if addrs.is_empty() {
-                    self.handle_unresolved(&name, "the resolver returned no usable address");
-                } else {
-                    tracing::trace!(name, ?addrs, "seed resolved");
-                    self.resolved_addrs.insert(name, addrs);
+                tracing::trace!(name, ?addrs, "seed resolved");
+                host.addrs = addrs;
+                host.failures = 0;
+            }
+            Err(error) => {
+                host.failures = host.failures.saturating_add(1);
+                if host.failures.is_power_of_two() {
+                    tracing::warn!(
+                        name,
+                        %error,
+                        attempts = host.failures,
+                        "cannot resolve seed; its last known addresses stay in use, and the lookup is retried"
+                    );
                 }
             }
-            Err(error) => self.handle_unresolved(&name, &error.to_string()),
         }
+
+        host.schedule_lookup(Instant::now());
+    }
+}
+
+impl HostName {
+    fn new(now: Instant) -> Self {
+        Self { addrs: BTreeSet::new(), resolve_at: Some(now), failures: 0, watched_until: None }
     }
 
-    fn handle_unresolved(&mut self, name: &str, error: &str) {
-        tracing::warn!(
-            name,
-            error,
-            "cannot resolve seed; its last known addresses stay in use, and the lookup is retried"
-        );
-        self.schedule_resolve(RESOLVE_RETRY_INTERVAL);
+    /// Starts a lookup now, unless the name is already watched: a lookup then follows within [`WATCH_INTERVAL`].
+    fn watch(&mut self, now: Instant) {
+        if self.watched_until.is_none() {
+            self.resolve_at = self.resolve_at.map(|_| now);
+        }
+
+        self.watched_until = Some(now + WATCH_DURATION);
+    }
+
+    fn schedule_lookup(&mut self, now: Instant) {
+        self.watched_until.take_if(|until| *until <= now);
+
+        let delay = match self.failures {
+            _ if self.watched_until.is_some() => WATCH_INTERVAL,
+            0 => RESOLVE_INTERVAL,
+            failures => {
+                RETRY_DELAY_MIN.saturating_mul(2_u32.saturating_pow(failures - 1)).min(RETRY_DELAY_MAX)
+            }
+        };
+        self.resolve_at = Some(now + delay);
+    }
+
+    /// Returns `false` after a failed lookup, so that calls do not wait for each timeout while DNS is down.
+    fn expects_new_addrs(&self) -> bool {
+        let is_running = self.resolve_at.is_none();
+        is_running && self.failures == 0 && (self.addrs.is_empty() || self.watched_until.is_some())
+    }
+}
+
+fn connectable_addrs(addrs: Vec<SocketAddr>) -> io::Result<BTreeSet<SocketAddr>> {
+    let addrs: BTreeSet<_> = addrs.into_iter().filter(is_connectable).collect();
+    if addrs.is_empty() {
+        Err(io::Error::other("the resolver returned no usable address"))
+    } else {
+        Ok(addrs)
     }
 }
 
@@ -146,8 +201,6 @@ fn is_connectable(addr: &SocketAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
 
     const NAME: &str = "seed.example:2";
@@ -169,13 +222,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn resolves_a_name_again_when_its_address_does_not_respond() {
+    async fn resolves_a_name_at_once_when_its_address_does_not_respond() {
         let mut seeds = seeds_from(&["127.0.0.1:1", NAME]);
         assert_eq!(seeds.take_due_names(), [NAME]);
         resolve_to(&mut seeds, NAME, &[1]);
         assert_eq!((seeds.display_name(addr(1)).as_str(), seeds.take_due_names().len()), (NAME, 0));
         seeds.handle_unreachable(addr(1));
-        tokio::time::advance(RESOLVE_RETRY_INTERVAL).await;
         assert_eq!(seeds.take_due_names(), [NAME]);
         assert_eq!(seeds.take_due_names(), [""; 0], "the lookup is still in progress");
         resolve_to(&mut seeds, NAME, &[2]);
@@ -189,7 +241,37 @@ mod tests {
         resolve_to(&mut seeds, NAME, &[1]);
         fail_to_resolve(&mut seeds, NAME);
         assert_eq!(seeds.addrs(), [addr(1)]);
-        assert_eq!(seeds.next_timeout(), Some(Instant::now() + RESOLVE_RETRY_INTERVAL));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_delay_after_failed_lookups_doubles_up_to_five_seconds() {
+        let mut seeds = seeds_from(&[NAME]);
+        for millis in [250, 500, 1_000, 2_000, 4_000, 5_000, 5_000] {
+            fail_to_resolve(&mut seeds, NAME);
+            assert_eq!(seeds.next_timeout(), Some(Instant::now() + Duration::from_millis(millis)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn continuous_failures_cause_two_lookups_per_second_of_their_name_only() {
+        let mut seeds = seeds_from(&[NAME, "other.example:2"]);
+        resolve_to(&mut seeds, NAME, &[1]);
+        resolve_to(&mut seeds, "other.example:2", &[2]);
+
+        let mut lookup_millis = Vec::new();
+        for millis in (0..10_000).step_by(10) {
+            if millis < 1_000 {
+                seeds.handle_unreachable(addr(1));
+            }
+            for name in seeds.take_due_names() {
+                assert_eq!(name, NAME);
+                resolve_to(&mut seeds, NAME, &[1]);
+                lookup_millis.push(millis);
+            }
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+
+        assert_eq!(lookup_millis, [0, 500, 1_000, 1_500, 2_000]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -215,7 +297,7 @@ mod tests {
             assert_eq!(seeds.take_due_names(), [NAME]);
         }
         fail_to_resolve(&mut seeds, "hangs.example:2");
-        tokio::time::advance(RESOLVE_RETRY_INTERVAL).await;
+        tokio::time::advance(RETRY_DELAY_MIN).await;
         assert_eq!(seeds.take_due_names(), ["hangs.example:2"]);
     }
 

@@ -72,6 +72,11 @@ impl AntiEntropy {
         self.not_before = Some(now + SYNC_INTERVAL_MIN);
     }
 
+    /// Returns whether a sync is running or overdue.
+    pub(super) fn is_syncing(&self, now: Instant) -> bool {
+        self.in_flight || self.differing_peers.values().any(|differing| differing.sync_at <= now)
+    }
+
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         if self.in_flight {
             return None;

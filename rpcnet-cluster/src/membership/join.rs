@@ -110,6 +110,13 @@ impl Membership {
         !self.seeds.has_joined && others.peek().is_some() && !others.any(|addr| self.is_member_addr(addr))
     }
 
+    /// Returns whether this node still waits for the members that a seed knows. In a large cluster, the response to a join
+    /// request has only a part of them, and a sync follows.
+    pub(crate) fn is_receiving_members(&self, now: Instant) -> bool {
+        let awaits_response = !self.seeds.has_joined && self.seeds.seeds.iter().any(|seed| seed.in_flight);
+        awaits_response || self.is_join_pending() || self.anti_entropy.is_syncing(now)
+    }
+
     /// Returns whether this node must not found a cluster, because a seed responds but cannot be joined.
     pub(super) fn is_founding_blocked(&self) -> bool {
         self.is_without_cluster() && self.seeds.seeds.iter().any(|seed| seed.rejected_at.is_some())

@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use uuid::Uuid;
 
 use crate::{
@@ -19,15 +19,7 @@ use crate::{
 /// Implemented by cluster members, remote registries, static lists, and test doubles.
 pub(crate) trait EventSource: Send + 'static {
     /// Returns the next event, or `None` if there are no more. The first events announce the current nodes. Cancel-safe.
-    fn recv(&mut self) -> impl Future<Output = Option<ClusterEvent>> + Send;
-
-    /// Called after the registry has applied all events that were returned so far.
-    fn handle_applied(&mut self) {}
-
-    /// Returns a receiver that is true while the first list of nodes is incomplete.
-    fn watch_loading(&self) -> watch::Receiver<bool> {
-        watch::channel(false).1
-    }
+    fn recv(&mut self) -> impl Future<Output = Option<SourceEvent>> + Send;
 
     /// Reports that this process could not reach a node, so that it is probed.
     fn report_failure(&mut self, node: NodeId);
@@ -36,30 +28,79 @@ pub(crate) trait EventSource: Send + 'static {
     fn handle_connected(&mut self, _node: NodeId, _process_id: Uuid) {}
 }
 
+/// A change of the list of nodes, or of its quality. Both are in one sequence, so that a reader never gets an incomplete list
+/// that is marked as complete.
+#[derive(Debug)]
+pub(crate) enum SourceEvent {
+    Cluster(ClusterEvent),
+    /// The source expects further nodes soon.
+    Loading,
+    /// The source has received no changes since this time.
+    Stale(Instant),
+    /// The events so far contain the complete and current list. Ends `Loading` and `Stale`.
+    Complete,
+}
+
 /// The state of a node as observed by the calls of this process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NodeReport {
-    /// Connecting or a call failed.
+    /// Connecting or a call failed, or the server is draining.
     Unreachable(NodeId),
     /// A connection is open. Contains the random id of the server process.
     Connected(NodeId, Uuid),
 }
 
-/// The events of this process's own node. Keeps the node running.
+/// The events of this process's own node. Does not keep the node running, and ignores failure reports.
+#[derive(Debug)]
+pub(super) struct NodeEvents {
+    events: MembershipEvents,
+    is_node_loading: watch::Receiver<bool>,
+    /// Whether the returned events have marked the list as loading.
+    is_loading: bool,
+}
+
+impl NodeEvents {
+    pub(super) fn new(cluster: &ClusterMembership) -> Self {
+        Self { events: cluster.subscribe(), is_node_loading: cluster.watch_loading(), is_loading: false }
+    }
+}
+
+impl EventSource for NodeEvents {
+    async fn recv(&mut self) -> Option<SourceEvent> {
+        if !self.is_loading && *self.is_node_loading.borrow() {
+            self.is_loading = true;
+            return Some(SourceEvent::Loading);
+        }
+
+        // The node publishes the members before it ends the loading, so they are in the same batch as `Complete` or earlier.
+        tokio::select! {
+            biased;
+            event = self.events.recv() => event.map(SourceEvent::Cluster),
+            Ok(_) = self.is_node_loading.wait_for(|is_loading| !is_loading), if self.is_loading => {
+                self.is_loading = false;
+                Some(SourceEvent::Complete)
+            }
+        }
+    }
+
+    fn report_failure(&mut self, _: NodeId) {}
+}
+
+/// The events of this process's own node. Keeps the node running, and passes failure reports to it.
 #[derive(Debug)]
 pub(super) struct MembershipSource {
-    events: MembershipEvents,
+    events: NodeEvents,
     cluster: ClusterMembership,
 }
 
 impl MembershipSource {
     pub(super) fn new(cluster: &ClusterMembership) -> Self {
-        Self { events: cluster.subscribe(), cluster: cluster.clone() }
+        Self { events: NodeEvents::new(cluster), cluster: cluster.clone() }
     }
 }
 
 impl EventSource for MembershipSource {
-    async fn recv(&mut self) -> Option<ClusterEvent> {
+    async fn recv(&mut self) -> Option<SourceEvent> {
         self.events.recv().await
     }
 
@@ -69,7 +110,7 @@ impl EventSource for MembershipSource {
 }
 
 /// Returns the events that are ready, without waiting.
-pub(super) fn ready_events(source: &mut impl EventSource) -> Vec<ClusterEvent> {
+pub(super) fn ready_events(source: &mut impl EventSource) -> Vec<SourceEvent> {
     let mut batch = Vec::new();
     drain_ready(source, &mut batch, &mut Context::from_waker(Waker::noop()));
     batch
@@ -79,7 +120,7 @@ pub(super) fn ready_events(source: &mut impl EventSource) -> Vec<ClusterEvent> {
 ///
 /// Reading all ready events at once turns a complete view, such as after a lag, into a single update of the registry.
 /// Cancel-safe: events that were read are in `batch`.
-pub(super) async fn next_batch(source: &mut impl EventSource, batch: &mut Vec<ClusterEvent>) -> bool {
+pub(super) async fn next_batch(source: &mut impl EventSource, batch: &mut Vec<SourceEvent>) -> bool {
     let Some(first) = source.recv().await else { return false };
     batch.push(first);
     poll_fn(|cx| {
@@ -90,7 +131,7 @@ pub(super) async fn next_batch(source: &mut impl EventSource, batch: &mut Vec<Cl
     true
 }
 
-fn drain_ready(source: &mut impl EventSource, batch: &mut Vec<ClusterEvent>, cx: &mut Context<'_>) {
+fn drain_ready(source: &mut impl EventSource, batch: &mut Vec<SourceEvent>, cx: &mut Context<'_>) {
     while batch.len() < BATCH_MAX {
         // Not subject to tokio's cooperative budget. When the budget is used up, `recv` returns `Pending` although events
         // are ready, and the batch would end in the middle of a view.

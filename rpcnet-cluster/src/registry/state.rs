@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
+    time::Instant,
 };
 
 use super::{
@@ -41,6 +42,11 @@ pub(crate) struct Snapshot {
     pub(crate) workers: Vec<Worker>,
     /// The workers that failed recently, sorted by id.
     pub(crate) failed_workers: Vec<FailedWorker>,
+    /// Whether further workers are expected soon, so that the absence of a worker proves nothing. A new snapshot follows when
+    /// this changes.
+    pub(crate) is_loading: bool,
+    /// Since when a remote registry has not been up to date.
+    pub(super) stale_since: Option<Instant>,
 }
 
 impl Snapshot {
@@ -79,13 +85,13 @@ impl RegistryState {
         }
     }
 
-    /// Returns a copy of the current state. The caller adds the failed workers.
+    /// Returns a copy of the nodes and workers. The caller sets the other fields.
     pub(crate) fn snapshot(&mut self) -> Snapshot {
         self.endpoints.retain(|_, endpoint| endpoint.strong_count() > 0);
         Snapshot {
             nodes: self.nodes.values().map(|entry| entry.node.clone()).collect(),
             workers: self.workers(),
-            failed_workers: Vec::new(),
+            ..Snapshot::default()
         }
     }
 

@@ -11,7 +11,7 @@ use rpcnet::transport::memory::MemoryNetwork;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::source::EventSource;
+use super::source::{EventSource, SourceEvent};
 use crate::{
     dispatch::EndpointFactory,
     membership::{ClusterEvent, Generation, Incarnation, Node, NodeId},
@@ -71,8 +71,8 @@ impl TestSource {
 }
 
 impl EventSource for TestSource {
-    async fn recv(&mut self) -> Option<ClusterEvent> {
-        self.events.recv().await
+    async fn recv(&mut self) -> Option<SourceEvent> {
+        self.events.recv().await.map(SourceEvent::Cluster)
     }
 
     fn report_failure(&mut self, node: NodeId) {

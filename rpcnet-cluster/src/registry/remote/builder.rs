@@ -66,7 +66,7 @@ impl RemoteRegistryBuilder {
     ///
     /// Panics outside of a tokio runtime.
     pub fn build(self) -> WorkerRegistry {
-        let (source, stale_since) = RemoteSource::start(self.addresses, Arc::clone(&self.transport));
-        WorkerRegistry::from_source(source, self.transport, self.balancer).with_stale_since(stale_since)
+        let source = RemoteSource::start(self.addresses, Arc::clone(&self.transport));
+        WorkerRegistry::from_source(source, self.transport, self.balancer)
     }
 }

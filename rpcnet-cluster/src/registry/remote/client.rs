@@ -3,14 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use rpcnet::{Address, Channel, Codec, Streaming, transport::Transport};
+use rpcnet::{Address, Channel, Codec, Status, Streaming, transport::Transport};
 use tokio::{
-    sync::{mpsc, watch},
-    time::{Instant, timeout},
+    sync::{Notify, mpsc},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{
-    super::source::EventSource,
+    super::source::{EventSource, SourceEvent},
     delta_applier::DeltaApplier,
     protocol::{FeedUpdate, RegistryFeedClient},
 };
@@ -32,88 +32,58 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// limit the time until all clients have returned after an outage.
 const RECONNECT_BACKOFF: Backoff = Backoff { base: Duration::from_millis(50), cap: Duration::from_secs(5) };
 
-const REGISTRY_DROPPED: &str = "the registry was dropped";
+/// The longest delay before following the next node if calls fail: the workers may have been replaced in the meantime.
+const URGENT_RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// The time since which the registry has been outdated, or `None` while it is up to date.
-pub(crate) type StaleSince = Option<Instant>;
+const REGISTRY_DROPPED: &str = "the registry was dropped";
 
 /// The event source of a remote registry. A background task receives the feed.
 #[derive(Debug)]
 pub(super) struct RemoteSource {
-    events: mpsc::Receiver<FollowEvent>,
-    stale_since: watch::Sender<StaleSince>,
-    /// Whether events were returned that the registry has not applied yet.
-    has_unapplied_events: bool,
-    /// Whether the registry is up to date once it has applied the returned events.
-    fresh_when_applied: bool,
-}
-
-#[derive(Debug)]
-enum FollowEvent {
-    Cluster(ClusterEvent),
-    /// The events so far contain the complete snapshot of a node.
-    SnapshotComplete,
+    events: mpsc::Receiver<SourceEvent>,
+    worker_failed: Arc<Notify>,
 }
 
 impl RemoteSource {
     /// Starts following the first node that responds. The background task ends when the source is dropped.
-    pub(super) fn start(
-        addresses: Vec<Address>,
-        transport: Arc<dyn Transport>,
-    ) -> (Self, watch::Receiver<StaleSince>) {
-        let (stale_since, stale_since_receiver) = watch::channel(Some(Instant::now()));
-        let (events, event_receiver) = mpsc::channel(EVENTS_BUFFERED_MAX);
+    pub(super) fn start(addresses: Vec<Address>, transport: Arc<dyn Transport>) -> Self {
+        let (sender, events) = mpsc::channel(EVENTS_BUFFERED_MAX);
+        for event in [SourceEvent::Loading, SourceEvent::Stale(Instant::now())] {
+            sender.try_send(event).expect("the channel is new");
+        }
+
+        let worker_failed = Arc::default();
         let follower = Follower {
             transport,
             applier: DeltaApplier::default(),
-            events,
-            stale_since: stale_since.clone(),
+            events: sender,
+            is_fresh: false,
+            worker_failed: Arc::clone(&worker_failed),
         };
         tokio::spawn(follower.run(addresses));
-        (
-            Self {
-                events: event_receiver,
-                stale_since,
-                has_unapplied_events: false,
-                fresh_when_applied: false,
-            },
-            stale_since_receiver,
-        )
+
+        Self { events, worker_failed }
     }
 }
 
 impl EventSource for RemoteSource {
-    async fn recv(&mut self) -> Option<ClusterEvent> {
-        loop {
-            match self.events.recv().await? {
-                FollowEvent::Cluster(event) => {
-                    self.has_unapplied_events = true;
-                    return Some(event);
-                }
-                FollowEvent::SnapshotComplete if self.has_unapplied_events => self.fresh_when_applied = true,
-                FollowEvent::SnapshotComplete => {
-                    self.stale_since.send_replace(None);
-                }
-            }
-        }
+    async fn recv(&mut self) -> Option<SourceEvent> {
+        self.events.recv().await
     }
 
-    fn handle_applied(&mut self) {
-        self.has_unapplied_events = false;
-        if std::mem::take(&mut self.fresh_when_applied) {
-            self.stale_since.send_replace(None);
-        }
+    /// Shortens the wait for the next node, if none is followed. Only members can suspect a worker.
+    fn report_failure(&mut self, _: NodeId) {
+        self.worker_failed.notify_one();
     }
-
-    /// Does nothing: only members can suspect a node. Clients still avoid a worker whose calls fail.
-    fn report_failure(&mut self, _: NodeId) {}
 }
 
 struct Follower {
     transport: Arc<dyn Transport>,
     applier: DeltaApplier,
-    events: mpsc::Sender<FollowEvent>,
-    stale_since: watch::Sender<StaleSince>,
+    events: mpsc::Sender<SourceEvent>,
+    /// Whether the sent events have marked the list as up to date.
+    is_fresh: bool,
+    worker_failed: Arc<Notify>,
 }
 
 impl Follower {
@@ -136,14 +106,22 @@ impl Follower {
             let (address, started_at) = (&addresses[index], Instant::now());
             let reason = self.follow_node(address).await;
             tracing::info!(%address, reason, "registry feed ended, trying the next node");
-            self.stale_since
-                .send_if_modified(|since| since.is_none() && since.replace(Instant::now()).is_none());
+            if std::mem::take(&mut self.is_fresh) {
+                // If the registry was dropped, `run` ends this loop.
+                let _ = self.send(SourceEvent::Stale(Instant::now())).await;
+            }
+
             failures = if started_at.elapsed() < HEALTHY_AFTER { failures.saturating_add(1) } else { 0 };
             index = (index + 1) % addresses.len();
             // The delay grows only after all nodes were tried.
             let rounds = failures / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-            tokio::time::sleep(RECONNECT_BACKOFF.delay(rounds, fastrand::f64())).await;
+            let _ = timeout(RECONNECT_BACKOFF.delay(rounds, fastrand::f64()), self.wait_until_urgent()).await;
         }
+    }
+
+    async fn wait_until_urgent(&self) {
+        sleep(URGENT_RECONNECT_DELAY).await;
+        self.worker_failed.notified().await;
     }
 
     /// Follows one node until the stream ends. Returns the reason.
@@ -156,9 +134,11 @@ impl Follower {
             Ok(Err(reason)) => return reason,
             Err(_) => return format!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}"),
         };
-        if self.events.send(FollowEvent::SnapshotComplete).await.is_err() {
-            return REGISTRY_DROPPED.to_owned();
+        if let Err(reason) = self.send(SourceEvent::Complete).await {
+            return reason;
         }
+        self.is_fresh = true;
+
         loop {
             if let Err(reason) = self.receive_update(&mut stream).await {
                 return reason;
@@ -178,15 +158,32 @@ impl Follower {
         Ok(stream)
     }
 
+    /// Applies the next message, or removes the nodes that the followed node has not confirmed in time.
     async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<(), String> {
-        let update = match stream.next().await {
-            None => return Err("the node is shutting down or has left its cluster".to_owned()),
-            Some(update) => update.map_err(|status| status.to_string())?,
+        let expires_at = self.applier.next_timeout().map(Instant::from_std);
+        let events = tokio::select! {
+            biased;
+            item = stream.next() => self.handle_item(item)?,
+            () = sleep_until(expires_at.unwrap_or_else(Instant::now)), if expires_at.is_some() => {
+                self.applier.handle_timeout()
+            }
         };
-        let update: FeedUpdate = Codec::Bincode.decode(&update).map_err(|error| error.to_string())?;
-        for event in self.applier.handle_update(update).map_err(|error| error.to_string())? {
-            self.events.send(FollowEvent::Cluster(event)).await.map_err(|_| REGISTRY_DROPPED.to_owned())?;
+
+        for event in events {
+            self.send(SourceEvent::Cluster(event)).await?;
         }
         Ok(())
+    }
+
+    fn handle_item(&mut self, item: Option<Result<Bytes, Status>>) -> Result<Vec<ClusterEvent>, String> {
+        let item = item.ok_or("the node is shutting down or has left its cluster")?;
+        let bytes = item.map_err(|status| status.to_string())?;
+        let update: FeedUpdate = Codec::Bincode.decode(&bytes).map_err(|error| error.to_string())?;
+
+        self.applier.handle_update(Instant::now().into_std(), update).map_err(|error| error.to_string())
+    }
+
+    async fn send(&self, event: SourceEvent) -> Result<(), String> {
+        self.events.send(event).await.map_err(|_| REGISTRY_DROPPED.to_owned())
     }
 }

@@ -1,14 +1,20 @@
 //! Turns the messages of the registry feed into cluster events.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
 use super::protocol::{FeedUpdate, ObservedNode, RemovedNode, WireNode};
-use crate::membership::{ClusterEvent, NodeId};
+use crate::membership::{ClusterEvent, NodeId, SEED_BACKOFF_MAX, STREAM_SYNC_TIMEOUT};
 
 /// The nodes that a remote registry knows.
 ///
-/// They are always those of the followed member, so its messages replace them even if they look older. When the registry
-/// switches to another member, the snapshot of that member causes events only for the differences.
+/// The messages of the followed member replace them even if they look older. When the registry switches to another member, the
+/// snapshot of that member causes events only for the differences.
+///
+/// A member that has just started may not know the cluster yet: if it is the only seed, it has to wait until the other members
+/// contact it. Nodes that are missing in its snapshot therefore stay for [`CONFIRMATION_TIMEOUT`].
 #[derive(Debug, Default)]
 pub(super) struct DeltaApplier {
     nodes: BTreeMap<NodeId, ObservedNode>,
@@ -16,7 +22,14 @@ pub(super) struct DeltaApplier {
     version: Option<u64>,
     /// The version and the received nodes of an incomplete snapshot.
     snapshot_chunks: Option<(u64, Vec<WireNode>)>,
+    /// The nodes that an earlier member has sent, but not the followed one.
+    unconfirmed: BTreeSet<NodeId>,
+    /// When the unconfirmed nodes are removed.
+    confirm_by: Option<Instant>,
 }
+
+/// The longest time in which running members contact a seed that has returned: 20 s.
+const CONFIRMATION_TIMEOUT: Duration = SEED_BACKOFF_MAX.saturating_add(STREAM_SYNC_TIMEOUT);
 
 /// The maximum number of nodes. A member has at most half as many in its table.
 const NODES_MAX: usize = 65_536;
@@ -45,10 +58,14 @@ impl DeltaApplier {
     }
 
     /// Applies a message and returns the resulting events.
-    pub(super) fn handle_update(&mut self, update: FeedUpdate) -> Result<Vec<ClusterEvent>, FeedError> {
+    pub(super) fn handle_update(
+        &mut self,
+        now: Instant,
+        update: FeedUpdate,
+    ) -> Result<Vec<ClusterEvent>, FeedError> {
         match update {
             FeedUpdate::Snapshot { version, nodes, is_last } => {
-                self.handle_snapshot_chunk(version, nodes, is_last)
+                self.handle_snapshot_chunk(now, version, nodes, is_last)
             }
             FeedUpdate::Changed { version, nodes, removed } => {
                 let expected = self.version.map(|version| version.wrapping_add(1));
@@ -62,8 +79,23 @@ impl DeltaApplier {
         }
     }
 
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout).
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.confirm_by.filter(|_| self.has_snapshot())
+    }
+
+    /// Removes the unconfirmed nodes and returns the resulting events.
+    pub(super) fn handle_timeout(&mut self) -> Vec<ClusterEvent> {
+        self.confirm_by = None;
+
+        let unconfirmed = std::mem::take(&mut self.unconfirmed);
+        let removed = unconfirmed.iter().filter_map(|id| self.nodes.remove(id));
+        removed.map(|entry| ClusterEvent::NodeFailed(entry.node)).collect()
+    }
+
     fn handle_snapshot_chunk(
         &mut self,
+        now: Instant,
         version: u64,
         nodes: Vec<WireNode>,
         is_last: bool,
@@ -78,17 +110,42 @@ impl DeltaApplier {
             self.snapshot_chunks = Some((version, chunks));
             return Ok(Vec::new());
         }
+
+        let current =
+            chunks.into_iter().map(ObservedNode::from).map(|entry| (entry.node.id, entry)).collect();
+        if !self.has_snapshot() && self.has_new_process(&current) {
+            self.keep_missing_nodes(now, &current);
+        }
+
         self.version = Some(version);
-        Ok(self.apply_snapshot(chunks))
+        Ok(self.apply_snapshot(current))
     }
 
-    /// Replaces the known nodes and returns the differences. A missing node is reported as failed, because it is unknown
-    /// whether it left.
-    fn apply_snapshot(&mut self, nodes: Vec<WireNode>) -> Vec<ClusterEvent> {
-        let current: BTreeMap<_, _> =
-            nodes.into_iter().map(ObservedNode::from).map(|entry| (entry.node.id, entry)).collect();
+    /// Returns whether a snapshot has an unknown process. If it has none, its sender has been a member for some time.
+    fn has_new_process(&self, current: &BTreeMap<NodeId, ObservedNode>) -> bool {
+        current.iter().any(|(id, entry)| {
+            self.nodes.get(id).is_none_or(|known| known.node.generation != entry.node.generation)
+        })
+    }
+
+    /// Marks the nodes that are missing in a snapshot as unconfirmed, unless another node has taken their address.
+    fn keep_missing_nodes(&mut self, now: Instant, current: &BTreeMap<NodeId, ObservedNode>) {
+        let addrs = |entry: &ObservedNode| [Some(entry.node.addr), entry.node.rpc_addr].into_iter().flatten();
+        let used_addrs: BTreeSet<_> = current.values().flat_map(addrs).collect();
+
+        let missing = self.nodes.values().filter(|entry| !current.contains_key(&entry.node.id));
+        let kept = missing.filter(|entry| !addrs(entry).any(|addr| used_addrs.contains(&addr)));
+
+        self.unconfirmed = kept.map(|entry| entry.node.id).take(NODES_MAX - current.len()).collect();
+        self.confirm_by = Some(now + CONFIRMATION_TIMEOUT);
+    }
+
+    /// Replaces the known nodes, except the unconfirmed ones, and returns the differences. A missing node is reported as failed,
+    /// because it is unknown whether it left.
+    fn apply_snapshot(&mut self, current: BTreeMap<NodeId, ObservedNode>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
-        let missing = self.nodes.extract_if(.., |id, _| !current.contains_key(id));
+        let missing =
+            self.nodes.extract_if(.., |id, _| !current.contains_key(id) && !self.unconfirmed.contains(id));
         events.extend(missing.map(|(_, entry)| ClusterEvent::NodeFailed(entry.node)));
         current.into_values().for_each(|entry| self.upsert_node(entry, &mut events));
         events
@@ -129,6 +186,7 @@ impl DeltaApplier {
             (true, false) => events.push(ClusterEvent::NodeRecovered(node.clone())),
             _ => {}
         }
+        self.unconfirmed.remove(&entry.node.id);
         self.nodes.insert(entry.node.id, entry);
     }
 }
@@ -148,6 +206,12 @@ mod tests {
     };
     use ClusterEvent::{NodeFailed, NodeJoined, NodeLeft, NodeRecovered, NodeSuspected, TagsChanged};
 
+    impl DeltaApplier {
+        fn apply(&mut self, update: FeedUpdate) -> Result<Vec<ClusterEvent>, FeedError> {
+            self.handle_update(Instant::now(), update)
+        }
+    }
+
     fn wire_node(number: u8, suspected: bool) -> WireNode {
         WireNode::from(&ObservedNode { node: node(number, 1), suspected })
     }
@@ -159,7 +223,7 @@ mod tests {
 
     fn applier_with(numbers: &[u8]) -> DeltaApplier {
         let mut applier = DeltaApplier::default();
-        applier.handle_update(snapshot_update(5, numbers)).expect("a snapshot can have any version");
+        applier.apply(snapshot_update(5, numbers)).expect("a snapshot can have any version");
         applier
     }
 
@@ -172,10 +236,38 @@ mod tests {
         let mut applier = applier_with(&[1, 2]);
         applier.handle_reconnected();
         assert!(!applier.has_snapshot());
-        let events = applier.handle_update(snapshot_update(900, &[2, 3]));
-        assert_eq!(events, Ok(vec![NodeFailed(node(1, 1)), NodeJoined(node(3, 1))]));
+        assert_eq!(applier.apply(snapshot_update(900, &[2])), Ok(vec![NodeFailed(node(1, 1))]));
         applier.handle_reconnected();
-        assert_eq!(applier.handle_update(snapshot_update(7, &[2, 3])), Ok(vec![]));
+        assert_eq!(applier.apply(snapshot_update(7, &[2])), Ok(vec![]));
+    }
+
+    #[test]
+    fn nodes_that_a_new_member_lacks_stay_until_the_timeout_unless_it_confirms_them() {
+        let mut applier = applier_with(&[1, 2]);
+        let now = Instant::now();
+
+        applier.handle_reconnected();
+        assert_eq!(applier.handle_update(now, snapshot_update(1, &[3])), Ok(vec![NodeJoined(node(3, 1))]));
+
+        // A further stream of the same member neither ends nor extends the wait.
+        applier.handle_reconnected();
+        assert_eq!(applier.next_timeout(), None, "nothing is removed while no member is reachable");
+        assert_eq!(applier.handle_update(now + Duration::from_secs(9), snapshot_update(1, &[3])), Ok(vec![]));
+        assert_eq!(applier.next_timeout(), Some(now + Duration::from_secs(20)));
+
+        assert_eq!(applier.apply(changes_update(2, vec![wire_node(2, false)], vec![])), Ok(vec![]));
+        assert_eq!(applier.handle_timeout(), [NodeFailed(node(1, 1))]);
+        assert_eq!(applier.next_timeout(), None);
+    }
+
+    #[test]
+    fn a_node_whose_address_another_node_has_taken_is_removed_at_once() {
+        let mut applier = applier_with(&[1, 2]);
+        let successor = Node { id: node(9, 1).id, ..node(1, 1) };
+
+        applier.handle_reconnected();
+        let events = applier.apply(snapshot_of(1, successor.clone()));
+        assert_eq!(events, Ok(vec![NodeFailed(node(1, 1)), NodeJoined(successor)]));
     }
 
     #[test]
@@ -183,23 +275,20 @@ mod tests {
         let mut applier = applier_with(&[1]);
         let chunk =
             FeedUpdate::Snapshot { version: 6, nodes: vec![wire_node(1, false); 10_000], is_last: false };
-        assert_eq!(
-            (0..7).find_map(|_| applier.handle_update(chunk.clone()).err()),
-            Some(FeedError::TooLarge)
-        );
+        assert_eq!((0..7).find_map(|_| applier.apply(chunk.clone()).err()), Some(FeedError::TooLarge));
         let node = Node { label: "x".repeat(10_000).into(), ..node(2, 1) };
         let update =
             changes_update(6, vec![WireNode::from(&ObservedNode { node, suspected: false })], vec![]);
-        assert_eq!(applier.handle_update(update), Err(FeedError::TooLarge));
+        assert_eq!(applier.apply(update), Err(FeedError::TooLarge));
     }
 
     #[test]
     fn a_missing_or_repeated_version_is_an_error() {
         for found in [5, 7] {
             let gap = FeedError::VersionGap { expected: Some(6), found };
-            assert_eq!(applier_with(&[1]).handle_update(changes_update(found, vec![], vec![])), Err(gap));
+            assert_eq!(applier_with(&[1]).apply(changes_update(found, vec![], vec![])), Err(gap));
         }
-        let early = DeltaApplier::default().handle_update(changes_update(1, vec![], vec![]));
+        let early = DeltaApplier::default().apply(changes_update(1, vec![], vec![]));
         assert_eq!(early, Err(FeedError::VersionGap { expected: None, found: 1 }));
     }
 
@@ -208,12 +297,12 @@ mod tests {
         let mut applier = applier_with(&[1]);
         applier.handle_reconnected();
         let chunk = FeedUpdate::Snapshot { version: 1, nodes: vec![wire_node(2, false)], is_last: false };
-        assert_eq!((applier.handle_update(chunk.clone()), applier.has_snapshot()), (Ok(vec![]), false));
-        assert_eq!(applier.handle_update(snapshot_update(1, &[1])), Ok(vec![NodeJoined(node(2, 1))]));
+        assert_eq!((applier.apply(chunk.clone()), applier.has_snapshot()), (Ok(vec![]), false));
+        assert_eq!(applier.apply(snapshot_update(1, &[1])), Ok(vec![NodeJoined(node(2, 1))]));
         let mut interrupted = DeltaApplier::default();
-        interrupted.handle_update(chunk).expect("the first chunk is valid");
+        interrupted.apply(chunk).expect("the first chunk is valid");
         assert_eq!(
-            interrupted.handle_update(snapshot_update(2, &[1])),
+            interrupted.apply(snapshot_update(2, &[1])),
             Err(FeedError::VersionGap { expected: Some(1), found: 2 })
         );
     }
@@ -236,11 +325,7 @@ mod tests {
             (vec![], vec![removed(2, false)], vec![NodeFailed(node(2, 1))]),
         ];
         for (version, (nodes, removed, expected)) in (6..).zip(steps) {
-            assert_eq!(
-                applier.handle_update(changes_update(version, nodes, removed)),
-                Ok(expected),
-                "{version}"
-            );
+            assert_eq!(applier.apply(changes_update(version, nodes, removed)), Ok(expected), "{version}");
         }
     }
 
@@ -259,9 +344,9 @@ mod tests {
             (wrong_in_same_generation, vec![TagsChanged(node(1, 1))]),
         ] {
             let mut applier = DeltaApplier::default();
-            applier.handle_update(snapshot_of(1, wrong)).expect("the snapshot is complete");
+            applier.apply(snapshot_of(1, wrong)).expect("the snapshot is complete");
             applier.handle_reconnected();
-            assert_eq!(applier.handle_update(snapshot_of(1, node(1, 1))), Ok(expected));
+            assert_eq!(applier.apply(snapshot_of(1, node(1, 1))), Ok(expected));
         }
     }
 }

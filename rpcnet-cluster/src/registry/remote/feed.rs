@@ -11,7 +11,7 @@ use rpcnet::Codec;
 use tokio::sync::{broadcast, oneshot};
 
 use super::{
-    super::source::{EventSource, next_batch},
+    super::source::{EventSource, SourceEvent, next_batch, ready_events},
     protocol::{FeedUpdate, NODES_PER_MESSAGE_MAX, ObservedNode, RemovedNode, WireNode},
 };
 use crate::membership::{ClusterEvent, Node, NodeId};
@@ -32,6 +32,7 @@ pub(super) struct FeedPublisher {
 struct FeedState {
     nodes: BTreeMap<NodeId, ObservedNode>,
     version: u64,
+    is_loading: bool,
     /// The encoded snapshot of the current version, if a subscriber has requested it.
     encoded_snapshot: Option<Arc<[Bytes]>>,
     /// The sender of changes to remote registries, or `None` after the node has left its cluster.
@@ -51,13 +52,27 @@ pub(super) type FeedSubscription = (Arc<[Bytes]>, broadcast::Receiver<Bytes>);
 
 impl FeedPublisher {
     /// Starts a publisher and its background task.
-    pub(super) fn start(source: impl EventSource) -> Arc<Self> {
+    pub(super) fn start(mut source: impl EventSource) -> Arc<Self> {
         let (alive, dropped) = oneshot::channel();
         let changes = Some(broadcast::Sender::new(CHANGES_BUFFERED_MAX));
-        let state = FeedState { nodes: BTreeMap::new(), version: 0, encoded_snapshot: None, changes };
+        let mut state = FeedState {
+            nodes: BTreeMap::new(),
+            version: 0,
+            is_loading: false,
+            encoded_snapshot: None,
+            changes,
+        };
+        // The first subscriber can arrive before the task has run.
+        state.apply_events(ready_events(&mut source));
+
         let feed = Arc::new(Self { state: Mutex::new(state), _alive: alive });
         tokio::spawn(run(Arc::downgrade(&feed), source, dropped));
         feed
+    }
+
+    /// Returns whether the member still waits for its first list of nodes.
+    pub(super) fn is_loading(&self) -> bool {
+        self.state.lock().is_loading
     }
 
     /// Returns the current snapshot and all later changes, or `None` if the node has left its cluster.
@@ -88,11 +103,16 @@ async fn run(feed: Weak<FeedPublisher>, mut source: impl EventSource, mut droppe
 
 impl FeedState {
     /// Applies a batch of events and publishes the nodes that it changed.
-    fn apply_events(&mut self, events: Vec<ClusterEvent>) {
+    fn apply_events(&mut self, events: Vec<SourceEvent>) {
         let mut changed_nodes = BTreeMap::new();
         for event in events {
-            self.apply(event, &mut changed_nodes);
+            match event {
+                SourceEvent::Cluster(event) => self.apply(event, &mut changed_nodes),
+                SourceEvent::Loading | SourceEvent::Stale(_) => self.is_loading = true,
+                SourceEvent::Complete => self.is_loading = false,
+            }
         }
+
         let (mut nodes, mut removed) = (Vec::new(), Vec::new());
         for (id, NodeChange { before, left }) in changed_nodes {
             match (before, self.nodes.get(&id)) {

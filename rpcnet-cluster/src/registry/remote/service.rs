@@ -7,21 +7,18 @@ use rpcnet::{AppError, Context, Service, StreamSender, Streaming};
 use tokio::sync::{broadcast::error::RecvError, watch};
 
 use super::{
-    super::source::EventSource,
+    super::source::NodeEvents,
     feed::FeedPublisher,
     protocol::{RegistryFeed, RegistryFeedServer},
 };
-use crate::{
-    agent::{ClusterMembership, MembershipEvents},
-    membership::{ClusterEvent, NodeId},
-};
+use crate::agent::ClusterMembership;
 
 /// The maximum number of messages between the shared buffer and the stream of a client. The stream has its own flow control.
 const STREAM_BUFFER: usize = 1;
 
 /// Creates the feed service of a member. Does not keep the node running.
 pub(in crate::registry) fn feed_service(cluster: &ClusterMembership) -> impl Service + use<> {
-    let feed = FeedPublisher::start(cluster.subscribe());
+    let feed = FeedPublisher::start(NodeEvents::new(cluster));
     RegistryFeedServer::new(FeedService { feed, is_joined: cluster.watch_joined() })
 }
 
@@ -31,19 +28,10 @@ struct FeedService {
     is_joined: watch::Receiver<bool>,
 }
 
-/// The events of a node without failure reports, which remote registries cannot send.
-impl EventSource for MembershipEvents {
-    async fn recv(&mut self) -> Option<ClusterEvent> {
-        Self::recv(self).await
-    }
-
-    fn report_failure(&mut self, _: NodeId) {}
-}
-
 impl RegistryFeed for FeedService {
     async fn follow(&self, ctx: Context) -> Result<Streaming<Bytes>, AppError> {
-        // A restarted node knows only itself at first. Its snapshot would remove all other nodes from the registry.
-        if !*self.is_joined.borrow() {
+        // A node that has just started knows only some nodes, and the registry would take them for the whole cluster.
+        if !*self.is_joined.borrow() || self.feed.is_loading() {
             return Err(AppError::msg("this node has not joined its cluster yet"));
         }
         let (sender, stream) = Streaming::channel(STREAM_BUFFER);

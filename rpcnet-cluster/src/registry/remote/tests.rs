@@ -14,6 +14,8 @@ use crate::{
     testkit::{TestCluster, TestNode},
 };
 
+mod restarts;
+
 /// The port of the registry feed.
 const FEED_PORT: u16 = 7100;
 
@@ -222,15 +224,15 @@ async fn a_node_that_has_not_joined_rejects_remote_registries() {
 
 #[tokio::test(start_paused = true)]
 async fn the_background_task_ends_with_the_last_handle() {
-    let (cluster, first, _) = start_cluster().await;
-    let registry = start_follower(&cluster, &[&first]).await;
-    let mut stale = registry.stale_since.clone();
-    let client = ResilientClient::new(registry);
+    let (cluster, _, second) = start_cluster().await;
+    let server = serve_feed(&cluster, &second).await;
+    let client = ResilientClient::new(start_follower(&cluster, &[&second]).await);
     assert!(client.with(CallOptions::new()).call("echo", vec![1]).await.is_ok());
+    assert_eq!(server.load().connections(), 1);
+
     drop(client);
-    let ended =
-        tokio::time::timeout(Duration::from_secs(1), async { while stale.changed().await.is_ok() {} });
-    assert!(ended.await.is_ok(), "the background tasks have ended");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(server.load().connections(), 0);
 }
 
 /// Starts a feed whose events come from the test, with one node.
@@ -278,7 +280,8 @@ async fn a_slow_subscriber_gets_a_new_snapshot() {
             Codec::Bincode.decode(&update.expect("the item is complete")).expect("the message is valid");
         snapshot_count += u32::from(matches!(update, FeedUpdate::Snapshot { .. }));
         update_count += 1;
-        events.extend(applier.handle_update(update).expect("no message is missing"));
+        events
+            .extend(applier.handle_update(std::time::Instant::now(), update).expect("no message is missing"));
     }
     assert!(snapshot_count == 2 && update_count < 10, "{snapshot_count} snapshots, {update_count} messages");
 }
@@ -293,10 +296,16 @@ async fn after_a_lag_only_differences_are_published() {
     let mut applier = DeltaApplier::default();
     for chunk in feed.subscribe().expect("the feed is running").0.iter() {
         applier
-            .handle_update(Codec::Bincode.decode(chunk).expect("the chunk is valid"))
+            .handle_update(
+                std::time::Instant::now(),
+                Codec::Bincode.decode(chunk).expect("the chunk is valid"),
+            )
             .expect("the chunk is applied");
     }
     let change = changes.recv().await.expect("the change is published");
-    let events = applier.handle_update(Codec::Bincode.decode(&change).expect("the message is valid"));
+    let events = applier.handle_update(
+        std::time::Instant::now(),
+        Codec::Bincode.decode(&change).expect("the message is valid"),
+    );
     assert_eq!(events, Ok(vec![ClusterEvent::NodeJoined(node(2, 1))]));
 }

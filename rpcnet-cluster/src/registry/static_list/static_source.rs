@@ -8,10 +8,13 @@ use std::{
     sync::Arc,
 };
 
-use tokio::{sync::watch, task::JoinSet, time::Instant};
+use tokio::{task::JoinSet, time::Instant};
 use uuid::Uuid;
 
-use super::super::{Instance, source::EventSource};
+use super::super::{
+    Instance,
+    source::{EventSource, SourceEvent},
+};
 use crate::{
     agent::{
         resolver::{BoundedResolver, ResolveResult, Resolver},
@@ -35,10 +38,8 @@ pub(super) struct StaticSource {
     lookups: BoundedResolver,
     /// The running lookups. Stored here, so that cancelling [`recv`](EventSource::recv) does not repeat them.
     pending_lookups: JoinSet<ResolveResult>,
-    /// Whether the registry has not yet applied an event that it has received.
-    has_unapplied_events: bool,
-    /// True until the registry has applied the first result for each DNS name.
-    is_loading: watch::Sender<bool>,
+    /// Whether the returned events have marked the list as loading.
+    is_loading: bool,
 }
 
 impl StaticSource {
@@ -57,8 +58,7 @@ impl StaticSource {
             events: VecDeque::new(),
             lookups: BoundedResolver::new(resolver),
             pending_lookups: JoinSet::new(),
-            has_unapplied_events: false,
-            is_loading: watch::Sender::new(true),
+            is_loading: false,
         };
         source.queue_changes();
         source
@@ -131,18 +131,21 @@ fn node_id(addr: SocketAddr) -> NodeId {
 }
 
 impl EventSource for StaticSource {
-    async fn recv(&mut self) -> Option<ClusterEvent> {
+    async fn recv(&mut self) -> Option<SourceEvent> {
         loop {
             if let Some(event) = self.events.pop_front() {
-                self.has_unapplied_events = true;
-                return Some(event);
+                return Some(SourceEvent::Cluster(event));
             }
+
             for name in self.seeds.take_due_names() {
                 self.pending_lookups.spawn(self.lookups.clone().resolve(name));
             }
-            if self.pending_lookups.is_empty() && !self.has_unapplied_events {
-                self.is_loading.send_replace(false);
+
+            if self.is_loading != self.seeds.expects_new_addrs() {
+                self.is_loading = !self.is_loading;
+                return Some(if self.is_loading { SourceEvent::Loading } else { SourceEvent::Complete });
             }
+
             let resolve_at = self.seeds.next_timeout();
             tokio::select! {
                 biased;
@@ -157,15 +160,7 @@ impl EventSource for StaticSource {
         }
     }
 
-    fn handle_applied(&mut self) {
-        self.has_unapplied_events = false;
-    }
-
-    fn watch_loading(&self) -> watch::Receiver<bool> {
-        self.is_loading.subscribe()
-    }
-
-    /// Resolves the DNS name of an unreachable worker again, because its address may have changed. Other addresses of its
+    /// Resolves the DNS name of a failed worker again, because its address may have changed. Other addresses of its
     /// server process become workers again, because they may still be reachable.
     fn report_failure(&mut self, node: NodeId) {
         if let Some(addr) = self.addr_of(node) {

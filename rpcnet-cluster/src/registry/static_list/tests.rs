@@ -4,10 +4,12 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rpcnet::{Server, transport::memory::MemoryNetwork};
+use rpcnet::{Server, ServerHandle, transport::memory::MemoryNetwork};
 
 use super::{static_source::WORKERS_MAX, *};
 use crate::{ClusterEvent, LoadBalancing, ResilientClient, agent::resolver::ResolveFuture};
+
+mod replacement;
 
 const NAME: &str = "workers.example:80";
 
@@ -38,7 +40,7 @@ fn addr(host: u8) -> SocketAddr {
 
 /// Starts a worker whose method `whoami` returns its host number. The number of request bytes is the response time in
 /// milliseconds.
-async fn start_worker(network: &MemoryNetwork, host: u8) {
+async fn start_worker(network: &MemoryNetwork, host: u8) -> ServerHandle {
     let server = Server::builder().transport(network.host([10, 0, 0, host])).register(
         "whoami",
         move |bytes: Bytes| async move {
@@ -47,7 +49,9 @@ async fn start_worker(network: &MemoryNetwork, host: u8) {
         },
     );
     let server = server.bind("0.0.0.0:80").await.expect("the port is free");
+    let handle = server.handle();
     tokio::spawn(server.serve());
+    handle
 }
 
 /// Makes calls and returns the hosts that responded.
