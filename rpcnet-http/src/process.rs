@@ -22,6 +22,8 @@ pub(crate) struct Process {
     pub(crate) server_requires_credentials: OnceLock<bool>,
     server_schema: OnceLock<Schema>,
     pub(crate) node: OnceLock<ClusterMembership>,
+    /// Why the process is not ready, as long as it has no node. A node has its own report.
+    not_ready_reason: Mutex<Option<String>>,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
     /// The services to which calls are forwarded, or `None` for all.
@@ -49,7 +51,13 @@ impl Process {
     }
 
     pub(crate) fn attach_node(&self, node: &ClusterMembership) -> Result<(), HttpError> {
+        let mut not_ready_reason = self.not_ready_reason.lock();
         self.node.set(node.clone()).map_err(|_| HttpError::AlreadyAttached("a node"))?;
+        if let Some(reason) = not_ready_reason.take() {
+            node.set_not_ready(reason);
+        }
+        drop(not_ready_reason);
+
         self.runtimes.lock().push(Handle::current());
         let create_client = || ResilientClient::new(WorkerRegistry::new(node, LoadBalancing::default()));
         self.client.lock().get_or_insert_with(create_client);
@@ -75,8 +83,35 @@ impl Process {
         }
     }
 
+    /// Records why the process is not ready, or with `None` that it is ready.
+    pub(crate) fn set_not_ready_reason(&self, reason: Option<String>) {
+        let mut current = self.not_ready_reason.lock();
+
+        if let Some(node) = self.node.get() {
+            return reason.map_or_else(|| node.set_ready(), |reason| node.set_not_ready(reason));
+        }
+
+        match &reason {
+            _ if reason == *current => {}
+            Some(reason) => tracing::warn!(reason, "process is not ready"),
+            None => tracing::info!("process is ready again"),
+        }
+        *current = reason;
+    }
+
     /// Returns an error if the process must not get new calls.
-    pub(crate) fn check_ready(&self) -> Result<(), &'static str> {
+    pub(crate) fn check_ready(&self) -> Result<(), String> {
+        self.check_serving()?;
+
+        let own_reason = self.not_ready_reason.lock().clone();
+        match own_reason.or_else(|| self.node.get()?.not_ready_reason()) {
+            Some(reason) => Err(format!("not ready: {reason}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns an error if the process is starting or shutting down.
+    fn check_serving(&self) -> Result<(), &'static str> {
         if self.server.get().is_none() && self.client.lock().is_none() {
             Err("the process is starting: the HTTP server has no server, node or client yet")
         } else if self.server.get().is_some_and(|server| !server.is_serving()) {

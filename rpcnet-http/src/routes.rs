@@ -1,6 +1,6 @@
 //! The paths of the HTTP server.
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use axum::{
     Extension, Router,
@@ -81,7 +81,7 @@ async fn close_unless_ready(State(process): ProcessState, mut response: Response
     response
 }
 
-fn health(result: Result<(), &str>) -> (StatusCode, String) {
+fn health(result: Result<(), impl Display>) -> (StatusCode, String) {
     match result {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),

@@ -1,6 +1,6 @@
 //! The handle of a running HTTP server.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use rpcnet::{Address, schema::Schema, transport::Listener};
 use rpcnet_cluster::ResilientClient;
@@ -84,6 +84,21 @@ impl HttpServer {
     /// Forwarded calls have the settings and the metadata of `client`, but their own retry budget and throttle.
     pub fn set_client(&self, client: &ResilientClient) {
         *self.process.client.lock() = Some(client.with_own_budgets());
+    }
+
+    /// Makes `/readyz` fail with `reason`, for example while the process has lost its database. **`/readyz` needs no
+    /// credentials, so the reason must not contain secrets.** Repeating the same reason logs nothing.
+    ///
+    /// If this HTTP server has a node, or gets one later, this is the same as
+    /// [`ClusterMembership::set_not_ready`](rpcnet_cluster::ClusterMembership::set_not_ready). Without a node, RPC clients do not
+    /// get the report.
+    pub fn set_not_ready(&self, reason: impl fmt::Display) {
+        self.process.set_not_ready_reason(Some(reason.to_string()));
+    }
+
+    /// Ends the effect of [`set_not_ready`](Self::set_not_ready).
+    pub fn set_ready(&self) {
+        self.process.set_not_ready_reason(None);
     }
 
     /// Closes the port, and waits up to `grace` until the running HTTP requests have their responses. Then closes all connections.

@@ -21,6 +21,7 @@ mod migration;
 mod not_executed;
 mod performance;
 mod quic;
+mod readiness;
 mod readme;
 mod recipes;
 mod return_types;

@@ -7,6 +7,8 @@ use rpcnet::{DrainReport, ServerHandle};
 use super::ClusterMembership;
 use crate::membership::DRAINING_TAG;
 
+pub(super) const DRAINING_VALUE: &str = "yes";
+
 impl ClusterMembership {
     /// The time in which a worker still accepts calls after it has announced that it is draining: 2 s.
     ///
@@ -53,7 +55,7 @@ impl ClusterMembership {
     /// # Ok(()) }
     /// ```
     pub async fn drain(&self, server: &ServerHandle, grace: Duration) -> DrainReport {
-        match self.set_tag(DRAINING_TAG, "yes").await {
+        match self.set_tag(DRAINING_TAG, DRAINING_VALUE).await {
             Ok(()) => tokio::time::sleep(Self::DRAIN_NOTICE).await,
             // The other nodes do not get the announcement, so there is no reason to wait.
             Err(error) => tracing::warn!(%error, "cannot announce that this worker is draining"),

@@ -14,10 +14,11 @@ use tokio::time::{Instant, Sleep};
 use super::ClusterMembership;
 use super::clock::{self, now};
 use super::counters::{AtomicCounters, increment};
-use super::event_log::{LeaderLog, log_event};
+use super::event_log::{LeaderLog, log_event, log_readiness};
 use super::gossip_encryption::GossipEncryption;
 use super::gossip_transport::GossipTransport;
 use super::handle::{Command, Inner, ReconcileFn};
+use super::readiness::announce_readiness;
 use super::resolver::{BoundedResolver, ResolveResult, SystemResolver};
 use super::seeds::Seeds;
 use super::socket::DatagramSocket;
@@ -64,6 +65,7 @@ type ReceiveFuture = BoxFuture<'static, std::io::Result<(Vec<u8>, SocketAddr)>>;
 pub(super) struct Driver {
     membership: Membership,
     commands: mpsc::Receiver<Command>,
+    not_ready_reason: watch::Receiver<Option<String>>,
     datagram_socket: Arc<dyn DatagramSocket>,
     receive_future: ReceiveFuture,
     unreachable_future: BoxFuture<'static, SocketAddr>,
@@ -104,6 +106,7 @@ enum TaskResult {
 
 enum DriverInput {
     Command(Option<Command>),
+    ReadinessChanged,
     Datagram(std::io::Result<(Vec<u8>, SocketAddr)>),
     PortUnreachable(SocketAddr),
     StreamRequest(StreamRequest),
@@ -125,12 +128,14 @@ impl Driver {
         let (commands, command_receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
         let (joined, joined_receiver) = watch::channel(seeds.is_empty());
         let (is_loading, is_loading_receiver) = watch::channel(true);
+        let (not_ready_reason, not_ready_reason_receiver) = watch::channel(None);
         let publisher = Arc::new(ViewPublisher::new());
         let counters = parts.counters;
         let server_task = tokio::spawn(parts.server.serve()).abort_handle();
         let mut driver = Self {
             membership,
             commands: command_receiver,
+            not_ready_reason: not_ready_reason_receiver,
             receive_future: Arc::clone(&parts.datagram_socket).receive(),
             unreachable_future: Arc::clone(&parts.datagram_socket).next_unreachable(),
             datagram_socket: parts.datagram_socket,
@@ -172,6 +177,7 @@ impl Driver {
                 counters,
                 joined: joined_receiver,
                 is_loading: is_loading_receiver,
+                not_ready_reason,
                 call_transport: parts.call_transport,
             }),
         }
@@ -186,6 +192,10 @@ impl Driver {
             match input {
                 DriverInput::Command(None) => return,
                 DriverInput::Command(Some(command)) => self.handle_command(command),
+                DriverInput::ReadinessChanged => {
+                    let reason = self.not_ready_reason.borrow_and_update().clone();
+                    announce_readiness(&mut self.membership, reason.as_deref());
+                }
                 DriverInput::Datagram(result) => self.handle_datagram(result),
                 DriverInput::PortUnreachable(addr) => self.handle_unreachable(addr),
                 DriverInput::StreamRequest(request) => self.handle_request(request),
@@ -216,6 +226,7 @@ impl Driver {
             },
             result = self.receive_future.as_mut() => DriverInput::Datagram(result),
             addr = self.unreachable_future.as_mut() => DriverInput::PortUnreachable(addr),
+            Ok(()) = self.not_ready_reason.changed() => DriverInput::ReadinessChanged,
             Some(request) = self.requests.recv() => DriverInput::StreamRequest(request),
             () = self.timer.as_mut() => DriverInput::Timer,
         }
@@ -451,6 +462,9 @@ impl Driver {
 
     fn publish_event(&mut self, event: ClusterEvent) {
         log_event(&event);
+        if let ClusterEvent::NodeJoined(node) | ClusterEvent::TagsChanged(node) = &event {
+            log_readiness(self.publisher.node(node.id).as_ref(), node);
+        }
         self.healthy_nodes.handle_event(&event);
         if let (ClusterEvent::ViewsMerged { rejoined, .. }, Some(reconcile)) = (&event, &self.reconcile) {
             tracing::debug!(rejoined = rejoined.len(), "reconciliation started");

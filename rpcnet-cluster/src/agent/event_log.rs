@@ -57,6 +57,19 @@ pub(super) fn log_event(event: &ClusterEvent) {
     }
 }
 
+/// Logs if the readiness of a node differs from its `previous` state.
+pub(super) fn log_readiness(previous: Option<&Node>, node: &Node) {
+    if node.not_ready_reason() == previous.and_then(Node::not_ready_reason) {
+        return;
+    }
+
+    let label = node_label(node);
+    match node.not_ready_reason() {
+        Some(reason) => tracing::warn!(id = %node.id, label, addr = %node.addr, reason, "node is not ready"),
+        None => tracing::info!(id = %node.id, label, addr = %node.addr, "node is ready again"),
+    }
+}
+
 /// Returns the node's label, or `None` if it is empty: `tracing` omits fields that are `None`.
 fn node_label(node: &Node) -> Option<&str> {
     Some(&*node.label).filter(|label| !label.is_empty())

@@ -44,6 +44,7 @@ pub(super) struct Inner {
     pub(super) counters: Arc<AtomicCounters>,
     pub(super) joined: watch::Receiver<bool>,
     pub(super) is_loading: watch::Receiver<bool>,
+    pub(super) not_ready_reason: watch::Sender<Option<String>>,
     pub(super) call_transport: Arc<dyn Transport>,
 }
 

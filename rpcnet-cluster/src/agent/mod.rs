@@ -24,6 +24,7 @@ mod icmp_errors;
 mod join_error;
 mod keyring;
 mod quorum;
+mod readiness;
 mod rejection_log;
 pub(crate) mod resolver;
 mod seal;

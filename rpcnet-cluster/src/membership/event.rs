@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Generation, Incarnation, NodeId};
+use super::{Generation, Incarnation, NOT_READY_TAG, NodeId};
 
 /// A process in the cluster, as it describes itself. Cheap to clone: strings and tags are shared.
 ///
@@ -49,6 +49,11 @@ impl Node {
     /// Returns the value of a tag.
     pub fn tag(&self, key: &str) -> Option<&str> {
         self.tags.get(key).map(String::as_str)
+    }
+
+    /// Returns why the node [reports itself as not ready](crate::ClusterMembership::set_not_ready), or `None` if it is ready.
+    pub fn not_ready_reason(&self) -> Option<&str> {
+        self.tag(NOT_READY_TAG)
     }
 }
 

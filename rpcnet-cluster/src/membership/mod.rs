@@ -68,7 +68,8 @@ pub use tags::{DRAINING_TAG, IDENTITY_TAG, TagError};
 
 pub(crate) use limits::{
     CLOCK_GENERATION_MAX, DATAGRAM_BYTES_MAX, DEPARTED_MEMBERS_MAX, SEAL_BYTES, SEED_BACKOFF_MAX,
-    STREAM_BYTES_MAX, STREAM_SYNC_TIMEOUT,
+    STREAM_BYTES_MAX, STREAM_SYNC_TIMEOUT, TAGS_BYTES_MAX,
 };
 pub(crate) use message::{VERSION_RANGE, cluster_hash, is_version_compatible, message_prefix};
 pub(crate) use record::is_loopback;
+pub(crate) use tags::{NOT_READY_TAG, tags_bytes};

@@ -24,6 +24,9 @@ use super::limits::{LABEL_BYTES_MAX, TAG_KEY_BYTES_MAX, TAGS_BYTES_MAX, TAGS_MAX
 /// ```
 pub const DRAINING_TAG: &str = "rpcnet.draining";
 
+/// The tag of a worker that reports itself as not ready. Its value is the reason.
+pub(crate) const NOT_READY_TAG: &str = "rpcnet.not_ready";
+
 /// The tag with the identity in a worker's certificate, such as `spiffe://prod/workers/7`. Clients that use TLS or QUIC connect
 /// to the worker only if its server has this identity.
 ///

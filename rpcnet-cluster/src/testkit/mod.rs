@@ -8,6 +8,7 @@
 //! | a node starts or restarts | [`TestCluster::node`], [`TestNodeBuilder::start`] |
 //! | a node crashes | [`TestNode::kill`] |
 //! | a node shuts down, without or with draining | [`TestNode::shutdown`], [`TestNode::drain`] |
+//! | a worker reports itself as not ready, or as ready again | [`TestNode::set_not_ready`], [`TestNode::set_ready`] |
 //! | a process is suspended and resumed | [`TestNode::pause`], [`TestNode::resume`] |
 //! | the packets of a node are delayed | [`TestNode::set_extra_latency`] |
 //! | a network partition starts | [`TestCluster::partition`] |

@@ -257,6 +257,16 @@ impl TestNode {
         labels
     }
 
+    /// Reports the node as not ready; see [`ClusterMembership::set_not_ready`]. The other nodes follow within about a second.
+    pub fn set_not_ready(&self, reason: impl std::fmt::Display) {
+        self.membership.set_not_ready(reason);
+    }
+
+    /// Reports the node as ready again.
+    pub fn set_ready(&self) {
+        self.membership.set_ready();
+    }
+
     /// Suspends the node's network, which looks like SIGSTOP to the other nodes. It sends and receives nothing until
     /// [`resume`](Self::resume) is called.
     ///

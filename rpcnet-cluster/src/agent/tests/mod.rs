@@ -4,6 +4,7 @@ mod attacks;
 mod gossip_transport;
 mod incompatible_seeds;
 mod keys;
+mod readiness;
 mod state_file;
 
 use std::net::{IpAddr, SocketAddr};
