@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rpcnet::ServerBuilder;
+use rpcnet::{ServerBuilder, prelude::*};
 use rpcnet_cluster::{
     ResilientClient,
     testkit::{TestCluster, TestNode},
@@ -84,4 +84,59 @@ async fn a_node_whose_seeds_are_down_waits_only_in_its_first_seconds() {
     let started_at = Instant::now();
     assert_eq!(count_broadcast_responses(&alone).await, 1);
     assert!(started_at.elapsed() < Duration::from_millis(50), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_waits_for_slow_seeds_up_to_the_ready_timeout() {
+    let (cluster, workers) = start_cluster().await;
+    workers.iter().for_each(TestNode::pause);
+    let new = start_worker(&cluster, "new", "whoami").await;
+
+    let resume = async {
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        workers.iter().for_each(TestNode::resume);
+    };
+    assert_eq!(tokio::join!(count_broadcast_responses(&new), resume).0, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_method_that_the_node_itself_lacks_is_found_on_the_other_workers() {
+    let (cluster, workers) = start_cluster().await;
+    workers.iter().for_each(|worker| worker.set_extra_latency(Duration::from_millis(50)));
+    let client = ResilientClient::new(start_worker(&cluster, "new", "other").await.registry());
+
+    client.call("whoami", "").await.unwrap();
+}
+
+#[rpc_trait]
+trait Payments {
+    /// Returns the label of the worker that ran the call.
+    async fn charge(&self, request_id: Uuid) -> rpcnet::Result<String>;
+}
+
+struct Terminal(String);
+
+impl Payments for Terminal {
+    async fn charge(&self, _request_id: Uuid) -> rpcnet::Result<String> {
+        Ok(self.0.clone())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_sends_a_keyed_call_to_the_same_worker_as_the_other_clients() {
+    let cluster = TestCluster::new(7);
+    let start_terminal = |label: String| {
+        let node = cluster.node(&label);
+        node.serve(|server| server.service(PaymentsServer::new(Terminal(label)))).start()
+    };
+    let first = PaymentsClient::new(ResilientClient::new(start_terminal("first".into()).await.registry()));
+
+    for number in 1..=5 {
+        let id = Uuid::from_u128(number);
+        let new = start_terminal(number.to_string()).await;
+        let early = PaymentsClient::new(ResilientClient::new(new.registry())).charge(id).await.unwrap();
+
+        cluster.converged().await;
+        assert_eq!(first.charge(id).await.unwrap(), early, "the call ran twice");
+    }
 }

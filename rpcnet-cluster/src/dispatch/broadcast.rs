@@ -79,9 +79,10 @@ impl ResilientClient {
     async fn wait_for_workers(&self, selector: &Selector, deadline: Instant) -> Vec<Worker> {
         let matches =
             |worker: &Worker| self.shared.selection.matches(worker) && selector.matches(&worker.tags);
-        let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
         // A lookup that hangs must leave time for the calls to the other workers.
-        let _ = timeout_at(connect_deadline(deadline), self.registry().wait_until_loaded()).await;
+        let loaded_by = connect_deadline(deadline);
+        let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
+        let _ = timeout_at(loaded_by.min(deadline), self.registry().wait_until_loaded()).await;
         let mut snapshots = self.registry().watch();
         match timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await
         {

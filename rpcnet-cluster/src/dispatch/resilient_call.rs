@@ -156,6 +156,11 @@ impl<'a> ResilientCall<'a> {
     }
 
     fn next_step(&mut self, now: std::time::Instant, snapshot: &Arc<Snapshot>) -> CallStep {
+        if snapshot.is_loading
+            && let Some(until) = self.wait_for_loading(now, snapshot)
+        {
+            return CallStep::Wait { until };
+        }
         if let Some(worker) = self.pick_first_worker(now, snapshot) {
             let deadline = Instant::from_std(self.schedule.attempt_deadline(now));
             return CallStep::Attempt { endpoint: Arc::clone(worker.endpoint()), deadline };
@@ -178,6 +183,25 @@ impl<'a> ResilientCall<'a> {
             RetryDecision::Wait { until } => CallStep::Wait { until: Instant::from_std(until) },
             RetryDecision::GiveUp(reason) => CallStep::Fail(self.give_up_error(reason, snapshot)),
         }
+    }
+
+    /// Returns until when the call waits for a list of workers that is loading, or `None` if the known workers are sufficient.
+    ///
+    /// A key must select the same worker as in other clients, and a method that all known workers lack may exist on others.
+    #[cold]
+    fn wait_for_loading(&self, now: std::time::Instant, snapshot: &Arc<Snapshot>) -> Option<Instant> {
+        let selects_by_key = self.attempt_count == 0 && self.affinity_key().is_some();
+        let lacks_method =
+            || matches!(self.available_workers(now, snapshot), Err(Unavailable::MissingMethod));
+
+        // A lookup that hangs must leave time for the call.
+        let started_at = self.started_at.into_std();
+        let half_timeout = self.schedule.deadline().saturating_duration_since(started_at) / 2;
+        let until = started_at + half_timeout.min(self.policy.ready_timeout);
+
+        // Without any worker, the schedule waits.
+        let must_wait = now < until && !snapshot.workers.is_empty() && (selects_by_key || lacks_method());
+        must_wait.then(|| until.into())
     }
 
     /// Selects a healthy worker in constant time for a call that starts now. Returns `None` if the call needs a list of workers.
