@@ -14,10 +14,11 @@ use tokio::time::{Instant, Sleep};
 use super::ClusterMembership;
 use super::clock::{self, now};
 use super::counters::{AtomicCounters, increment};
-use super::event_log::{LeaderLog, log_event};
+use super::event_log::{LeaderLog, log_event, log_readiness};
 use super::gossip_encryption::GossipEncryption;
 use super::gossip_transport::GossipTransport;
 use super::handle::{Command, Inner, ReconcileFn};
+use super::readiness::announce_readiness;
 use super::resolver::{BoundedResolver, ResolveResult, SystemResolver};
 use super::seeds::Seeds;
 use super::socket::DatagramSocket;
@@ -25,7 +26,8 @@ use super::state_file::StatePersister;
 use super::streams::{self, StreamRequest};
 use super::view_publisher::ViewPublisher;
 use crate::membership::{
-    ClusterEvent, DecodeError, Membership, MembershipOutput, StreamFailure, StreamRequestId,
+    ClusterEvent, DecodeError, Membership, MembershipOutput, STREAM_SYNC_TIMEOUT, StreamFailure,
+    StreamRequestId,
 };
 use crate::metrics::HealthyNodes;
 
@@ -40,6 +42,9 @@ const INPUTS_BEFORE_TIMER_MAX: u32 = 4_096;
 const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout while no timer is set.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long a new node expects its first list of members: the timeout of a join request. The first node of a cluster never
+/// gets one, and its calls must not keep waiting.
+const LOADING_TIMEOUT: Duration = STREAM_SYNC_TIMEOUT;
 
 /// The sockets, transports and callbacks of a driver.
 pub(super) struct DriverParts {
@@ -60,6 +65,7 @@ type ReceiveFuture = BoxFuture<'static, std::io::Result<(Vec<u8>, SocketAddr)>>;
 pub(super) struct Driver {
     membership: Membership,
     commands: mpsc::Receiver<Command>,
+    not_ready_reason: watch::Receiver<Option<String>>,
     datagram_socket: Arc<dyn DatagramSocket>,
     receive_future: ReceiveFuture,
     unreachable_future: BoxFuture<'static, SocketAddr>,
@@ -78,6 +84,8 @@ pub(super) struct Driver {
     reconcile: Option<ReconcileFn>,
     reconciliations_started: u64,
     joined: watch::Sender<bool>,
+    is_loading: watch::Sender<bool>,
+    started_at: Instant,
     healthy_nodes: HealthyNodes,
     leader_log: LeaderLog,
     /// Another node was found, and `joined` has not been updated yet.
@@ -98,6 +106,7 @@ enum TaskResult {
 
 enum DriverInput {
     Command(Option<Command>),
+    ReadinessChanged,
     Datagram(std::io::Result<(Vec<u8>, SocketAddr)>),
     PortUnreachable(SocketAddr),
     StreamRequest(StreamRequest),
@@ -118,12 +127,15 @@ impl Driver {
         tracing::debug!(%id, %addr, seeds = ?seeds.addrs(), "node started");
         let (commands, command_receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
         let (joined, joined_receiver) = watch::channel(seeds.is_empty());
+        let (is_loading, is_loading_receiver) = watch::channel(true);
+        let (not_ready_reason, not_ready_reason_receiver) = watch::channel(None);
         let publisher = Arc::new(ViewPublisher::new());
         let counters = parts.counters;
         let server_task = tokio::spawn(parts.server.serve()).abort_handle();
         let mut driver = Self {
             membership,
             commands: command_receiver,
+            not_ready_reason: not_ready_reason_receiver,
             receive_future: Arc::clone(&parts.datagram_socket).receive(),
             unreachable_future: Arc::clone(&parts.datagram_socket).next_unreachable(),
             datagram_socket: parts.datagram_socket,
@@ -143,6 +155,8 @@ impl Driver {
             reconcile: parts.reconcile,
             reconciliations_started: 0,
             joined,
+            is_loading,
+            started_at: Instant::now(),
             peer_found: false,
             leave_waiters: Vec::new(),
             has_left: false,
@@ -150,9 +164,9 @@ impl Driver {
         };
         // The view must contain this node before the caller gets the handle.
         driver.membership.join(now(), &driver.seeds.addrs());
-        driver.process_outputs();
         driver.seeds.mark_own(addr);
         driver.mark_joined_if_only_seed();
+        driver.process_outputs();
         tokio::spawn(driver.run());
         ClusterMembership {
             inner: Arc::new(Inner {
@@ -162,6 +176,8 @@ impl Driver {
                 publisher,
                 counters,
                 joined: joined_receiver,
+                is_loading: is_loading_receiver,
+                not_ready_reason,
                 call_transport: parts.call_transport,
             }),
         }
@@ -176,6 +192,10 @@ impl Driver {
             match input {
                 DriverInput::Command(None) => return,
                 DriverInput::Command(Some(command)) => self.handle_command(command),
+                DriverInput::ReadinessChanged => {
+                    let reason = self.not_ready_reason.borrow_and_update().clone();
+                    announce_readiness(&mut self.membership, reason.as_deref());
+                }
                 DriverInput::Datagram(result) => self.handle_datagram(result),
                 DriverInput::PortUnreachable(addr) => self.handle_unreachable(addr),
                 DriverInput::StreamRequest(request) => self.handle_request(request),
@@ -206,6 +226,7 @@ impl Driver {
             },
             result = self.receive_future.as_mut() => DriverInput::Datagram(result),
             addr = self.unreachable_future.as_mut() => DriverInput::PortUnreachable(addr),
+            Ok(()) = self.not_ready_reason.changed() => DriverInput::ReadinessChanged,
             Some(request) = self.requests.recv() => DriverInput::StreamRequest(request),
             () = self.timer.as_mut() => DriverInput::Timer,
         }
@@ -346,6 +367,18 @@ impl Driver {
         if std::mem::take(&mut self.peer_found) {
             self.joined.send_replace(true);
         }
+        self.update_loading();
+    }
+
+    fn update_loading(&self) {
+        if !*self.is_loading.borrow() {
+            return;
+        }
+
+        let has_members = *self.joined.borrow() && !self.membership.is_receiving_members(now());
+        if has_members || self.started_at.elapsed() >= LOADING_TIMEOUT {
+            self.is_loading.send_replace(false);
+        }
     }
 
     fn handle_output(&mut self, output: MembershipOutput) {
@@ -429,6 +462,9 @@ impl Driver {
 
     fn publish_event(&mut self, event: ClusterEvent) {
         log_event(&event);
+        if let ClusterEvent::NodeJoined(node) | ClusterEvent::TagsChanged(node) = &event {
+            log_readiness(self.publisher.node(node.id).as_ref(), node);
+        }
         self.healthy_nodes.handle_event(&event);
         if let (ClusterEvent::ViewsMerged { rejoined, .. }, Some(reconcile)) = (&event, &self.reconcile) {
             tracing::debug!(rejoined = rejoined.len(), "reconciliation started");
