@@ -42,8 +42,8 @@ pub struct Request {
     pub prior_attempt: Option<PriorAttempt>,
     /// Whether the trait marks the method with `#[rpc(hedge)]`. Only clients of a cluster use this.
     pub hedge: bool,
-    /// Whether a [`Channel`](crate::Channel) whose connection has reached a limit waits until the deadline. Default: true. Set it
-    /// to false if another server can run the call.
+    /// Whether a [`Channel`](crate::Channel) whose connection has reached a limit waits until the deadline, and whether it
+    /// retries a call that did not run over a new connection. Default: true. Set it to false if another server can run the call.
     pub wait_for_capacity: bool,
     /// Whether the invoker records the call in the [metrics](crate::metrics) of the client. Default: true.
     pub measure: bool,

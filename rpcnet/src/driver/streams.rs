@@ -128,6 +128,8 @@ pub(crate) struct OutboundStreamTask<C: ConnectionRef> {
     source: Option<Streaming<Bytes>>,
     queue: ItemQueue,
     end: Option<Result<(), Status>>,
+    /// Whether the last write had to wait. No further items are taken then: a rejected call could not replay all of them.
+    is_blocked: bool,
 }
 
 /// The size of the items that are taken from the source at once. Batches reduce locking, and small items of a batch share a frame.
@@ -136,7 +138,14 @@ const BATCH_BYTES: usize = 60 << 10;
 
 impl<C: ConnectionRef> OutboundStreamTask<C> {
     pub(crate) fn new(connection: C, id: StreamId, items: Streaming<Bytes>) -> Self {
-        Self { connection, id, source: Some(items), queue: ItemQueue::default(), end: None }
+        Self {
+            connection,
+            id,
+            source: Some(items),
+            queue: ItemQueue::default(),
+            end: None,
+            is_blocked: false,
+        }
     }
 
     /// Sends the stream after one round trip. If the server rejects the call, no item is read, so that it can be retried.
@@ -189,8 +198,11 @@ impl<C: ConnectionRef> Future for OutboundStreamTask<C> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let more = self.fill_queue(cx);
-        match self.write_queue(more, cx) {
+        let more = self.is_blocked || self.fill_queue(cx);
+        let status = self.write_queue(more, cx);
+        self.is_blocked = status == WriteStatus::Blocked;
+
+        match status {
             WriteStatus::Closed => {
                 self.source = None;
                 return Poll::Ready(());

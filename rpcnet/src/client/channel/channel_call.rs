@@ -16,8 +16,7 @@ use super::{
         request_ids::PriorAttempt,
         response::Response,
     },
-    Channel,
-    other_runtime::{self, TimedStream},
+    Channel, other_runtime,
     reconnecting::ReconnectingConnection,
 };
 use crate::{
@@ -26,8 +25,13 @@ use crate::{
     metrics::CallTimer,
     span::Destination,
     status::{Executed, Reason, Status},
-    wire::{RetryHead, is_large_call},
+    streaming::{Streaming, replay::ReplayableBody},
+    wire::{CloseReason, RetryHead, is_large_call},
 };
+
+/// The maximum number of retries of a call that did not run. One is enough if a server is replaced. Behind a load balancer,
+/// the new connection can lead to another server that is shutting down.
+const RETRIES_MAX: u8 = 3;
 
 /// A call of a channel.
 #[derive(Debug)]
@@ -39,6 +43,11 @@ struct ChannelCall<'a> {
     is_first_attempt: bool,
     /// Whether the connection of the last attempt was opened in another runtime.
     is_in_other_runtime: bool,
+    /// The client's stream after it was passed to a connection.
+    body: ReplayableBody,
+    retry_count: u8,
+    /// Why the first attempt did not run, if the call is retried.
+    first_failure: Option<Status>,
 }
 
 impl CallInvoker for Channel {
@@ -53,23 +62,33 @@ impl CallInvoker for Channel {
             let mut timer = CallTimer::start(&mut request, now);
             request.options = std::mem::take(&mut request.options).or(&self.options);
             let deadline = request.deadline(now.into_std()).map(Instant::from_std);
-            // The client's stream can be sent only once.
-            let can_resend = request.items.is_none();
             let mut call = ChannelCall {
                 channel: self,
                 request: &mut request,
                 deadline,
                 is_first_attempt: false,
                 is_in_other_runtime: false,
+                body: ReplayableBody::default(),
+                retry_count: 0,
+                first_failure: None,
             };
-            let result = match call.start(now).await {
-                // Boxed, because it is rare and needs memory for a timer.
-                Ok(sent) if call.is_in_other_runtime => {
-                    Box::pin(call.await_other_runtime(sent, can_resend)).await
+
+            let mut attempt_at = now;
+            let result = loop {
+                let result = match call.start(attempt_at).await {
+                    // Boxed, because it is rare and needs memory for a timer.
+                    Ok(sent) if call.is_in_other_runtime => {
+                        Box::pin(other_runtime::await_response(sent, call.deadline)).await
+                    }
+                    Ok(sent) => sent.await,
+                    Err(status) => Err(status),
+                };
+                match result {
+                    Err(status) if call.prepare_retry(&status) => attempt_at = Instant::now(),
+                    result => break result,
                 }
-                Ok(sent) => sent.await,
-                Err(status) => Err(status),
             };
+
             timer.finish(result.as_ref());
             result.map_err(|status| call.handle_failure(now, status))
         }
@@ -85,7 +104,40 @@ impl CallInvoker for Channel {
 }
 
 impl ChannelCall<'_> {
+    /// Returns whether this channel retries the call if it does not run. A client of several servers does this itself, on
+    /// another server, unless only this one has the record of the call.
+    fn is_retried_here(&self) -> bool {
+        self.request.wait_for_capacity || self.request.prior_attempt.is_some() || self.is_in_other_runtime
+    }
+
+    /// Prepares a further attempt if the call did not run and a new connection can help. Returns false otherwise.
+    #[cold]
+    fn prepare_retry(&mut self, status: &Status) -> bool {
+        let can_retry = self.retry_count < RETRIES_MAX && self.is_retried_here();
+        if !can_retry || !needs_new_connection(status) || !self.body.reclaim() {
+            return false;
+        }
+
+        if let Some(items) = std::mem::take(&mut self.body).replay() {
+            self.request.items = Some(items);
+        }
+        self.forget_attempt();
+        self.retry_count += 1;
+        self.first_failure.get_or_insert_with(|| status.clone());
+
+        trace!(address = %self.channel.address(), method = %self.request.name, %status, "retrying a call that did not run");
+        true
+    }
+
     fn handle_failure(&mut self, started_at: Instant, status: Status) -> Status {
+        let status = match self.first_failure.take() {
+            Some(first) if status.reason() == Reason::ConnectFailed => {
+                let message = format!("{}; the retry failed: {}", first.message(), status.message());
+                first.with_message(message)
+            }
+            _ => status,
+        };
+
         match (status.reason(), status.executed()) {
             (_, Executed::No) => self.forget_attempt(),
             // The connection may be dead.
@@ -191,18 +243,26 @@ impl ChannelCall<'_> {
         let result = connection.start_call(now, &mut head, &self.request.payload, cx.waker());
         match &result {
             Ok(call) => {
-                if let Some(items) = self.request.items.take() {
+                if let Some(items) = self.take_items() {
                     // The arguments are JSON if the server has not announced this version of the method.
                     call.send_items(items, Codec::of_message(&self.request.payload) == Codec::Json);
-                }
-                // A call on a connection of another runtime may have to be sent again.
-                if !self.is_in_other_runtime {
-                    self.request.payload = Bytes::new();
                 }
             }
             Err(_) => self.forget_attempt(),
         }
         result
+    }
+
+    /// Returns the client's stream for the attempt that has started.
+    #[inline]
+    fn take_items(&mut self) -> Option<Streaming<Bytes>> {
+        let items = self.request.items.take()?;
+        if !self.is_retried_here() {
+            return Some(items);
+        }
+
+        self.body = ReplayableBody::new(Some(items));
+        self.body.replay()
     }
 
     /// Records an attempt of a keyed call, and returns the earlier ones.
@@ -242,31 +302,16 @@ impl ChannelCall<'_> {
             self.channel.inner.request_ids.forget(id);
         }
     }
+}
 
-    /// Waits for the response over a connection that another runtime drives. If that runtime is not running, only this
-    /// timer ends the call. If it shuts down before the call was sent, the call is sent over a new connection.
-    async fn await_other_runtime(
-        &mut self,
-        mut call: InFlightCall,
-        can_resend: bool,
-    ) -> Result<Response, Status> {
-        let deadline = self.deadline;
-        loop {
-            let result = tokio::select! {
-                biased;
-                result = &mut call => result,
-                () = other_runtime::sleep_until(deadline) => return Err(other_runtime::timeout_status()),
-            };
-            match result {
-                Err(status) if can_resend && other_runtime::is_unsent(&status) => {
-                    self.forget_attempt();
-                    call = self.start(Instant::now()).await?;
-                }
-                Ok(response) => return Ok(TimedStream::wrap(response, deadline)),
-                Err(status) => return Err(status),
-            }
-        }
-    }
+/// Returns whether a call did not run because its connection was draining or closed. A connection that the program has closed
+/// does not count: [`Channel::disconnect`] fails its calls.
+fn needs_new_connection(status: &Status) -> bool {
+    let close_reason = status.cause().and_then(|cause| cause.downcast_ref());
+
+    status.executed() == Executed::No
+        && matches!(status.reason(), Reason::Draining | Reason::ConnectionLost)
+        && close_reason != Some(&CloseReason::ShutDown)
 }
 
 /// Describes the earlier attempts of a keyed call. Returns `None` for the first attempt.

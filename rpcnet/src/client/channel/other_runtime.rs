@@ -14,48 +14,36 @@ use futures_core::Stream;
 use tokio::time::{Instant, Sleep};
 
 use crate::{
-    client::response::Response,
+    client::{in_flight::InFlightCall, response::Response},
     status::{Executed, Reason, Status},
     streaming::Streaming,
-    wire::CloseReason,
 };
 
-/// Waits until the deadline, or forever without one.
-pub(super) async fn sleep_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        None => std::future::pending().await,
-    }
+/// Waits for the response. If the runtime of the connection is not running, only this timer ends the call.
+pub(super) async fn await_response(
+    call: InFlightCall,
+    deadline: Option<Instant>,
+) -> Result<Response, Status> {
+    let Some(deadline) = deadline else { return call.await };
+    let response = tokio::time::timeout_at(deadline, call).await.map_err(|_| timeout_status())??;
+
+    let items = response.items.map(|items| {
+        let timer = Box::pin(tokio::time::sleep_until(deadline));
+        Streaming::from_results(TimedStream { items, timer })
+    });
+    Ok(Response { items, ..response })
 }
 
-pub(super) fn timeout_status() -> Status {
+fn timeout_status() -> Status {
     let message = "the deadline passed before the response arrived; the connection was opened in another tokio runtime, which \
                    must keep running";
     Status::new(Reason::DeadlineExceeded, Executed::Unknown, message)
 }
 
-/// Returns whether the call was not sent because the runtime of its connection shut down.
-pub(super) fn is_unsent(status: &Status) -> bool {
-    let reason = status.cause().and_then(|cause| cause.downcast_ref());
-    status.executed() == Executed::No && matches!(reason, Some(CloseReason::RuntimeShutDown))
-}
-
 /// A response stream that ends at its deadline even if the runtime of its connection is not running.
-pub(super) struct TimedStream {
+struct TimedStream {
     items: Streaming<Bytes>,
     timer: Pin<Box<Sleep>>,
-}
-
-impl TimedStream {
-    /// Adds the deadline to the stream of a response, if it has one.
-    pub(super) fn wrap(response: Response, deadline: Option<Instant>) -> Response {
-        let Some(deadline) = deadline else { return response };
-        let timed = |items| {
-            let timer = Box::pin(tokio::time::sleep_until(deadline));
-            Streaming::from_results(Self { items, timer })
-        };
-        Response { items: response.items.map(timed), ..response }
-    }
 }
 
 impl Stream for TimedStream {

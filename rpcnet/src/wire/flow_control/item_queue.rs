@@ -62,6 +62,17 @@ impl ItemQueue {
         Ok(())
     }
 
+    /// Appends the items of `other`. Large ones are shared, not copied.
+    pub(crate) fn append(&mut self, other: &Self) {
+        self.small.extend_from_slice(&other.small);
+        for run in &other.runs {
+            match run {
+                ItemRun::Small(bytes) => self.extend_small_run(*bytes),
+                ItemRun::Large(item) => self.push(item.clone()),
+            }
+        }
+    }
+
     /// Appends the items of a PACK frame.
     pub(super) fn push_pack(&mut self, pack: &[u8]) {
         self.small.extend_from_slice(pack);
