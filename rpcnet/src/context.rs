@@ -24,7 +24,7 @@ use crate::{
 /// The context of a call: the identity of the client, the deadline, the request id, the metadata and the trace.
 ///
 /// A method with a parameter `ctx: Context` receives it. Other code that runs in the handler gets it from
-/// [`Context::current`]. Calls that the handler makes inherit its deadline and its trace.
+/// [`Context::current`]. Calls that the handler makes inherit its [deadline](crate::CallOptions::inherit_deadline) and its trace.
 ///
 /// Cloning is cheap. All clones refer to the same call.
 ///

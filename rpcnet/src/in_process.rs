@@ -82,8 +82,7 @@ impl InProcessChannel {
     }
 
     /// Runs a call until the method has responded or the deadline has passed.
-    async fn run(&self, mut request: Request) -> Result<Response, Status> {
-        let deadline = request.deadline(Instant::now().into_std()).map(Instant::from_std);
+    async fn run(&self, mut request: Request, deadline: Option<Instant>) -> Result<Response, Status> {
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             let message = "the deadline had passed before the call was sent";
             return Err(Status::new(Reason::DeadlineExceeded, Executed::No, message));
@@ -132,19 +131,19 @@ impl InProcessChannel {
 
 impl CallInvoker for InProcessChannel {
     async fn invoke(&self, mut request: Request) -> Result<Response, Status> {
-        let (name, options) = (request.name.clone(), (!request.streaming).then(|| request.options.clone()));
+        let now = Instant::now();
+        let name = request.name.clone();
+        let (deadline, origin) = request.deadline_with_origin(now.into_std());
         let new_id = request.tracking_id().filter(|id| self.request_ids.first_target(*id).is_none());
-        let mut timer = CallTimer::start(&mut request, Instant::now());
-        let result = self.run(request).await;
+
+        let mut timer = CallTimer::start(&mut request, now);
+        let result = self.run(request, deadline.map(Instant::from_std)).await;
         timer.finish(result.as_ref());
-        result.map_err(|status| {
+
+        origin.explain_result(result).map_err(|status| {
             if let (Some(id), Executed::No) = (new_id, status.executed()) {
                 self.request_ids.forget(id);
             }
-            let status = match options {
-                Some(options) => options.explain_deadline(status),
-                None => status,
-            };
             status.with_context(name)
         })
     }

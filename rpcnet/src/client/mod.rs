@@ -7,6 +7,7 @@ mod capacity;
 pub(crate) mod channel;
 pub(crate) mod connect;
 mod connection;
+pub(crate) mod deadline;
 mod in_flight;
 pub(crate) mod invoker;
 pub(crate) mod options;

@@ -5,12 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use super::deadline::DeadlineOrigin;
 use crate::{
-    context::Context,
-    descriptor::Idempotency,
-    metadata::Metadata,
-    status::{Reason, Status},
-    time::saturating_add,
+    context::Context, descriptor::Idempotency, metadata::Metadata, status::Status, time::saturating_add,
     trace::TraceContext,
 };
 
@@ -35,6 +32,7 @@ pub struct CallOptions {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct ExtraOptions {
+    inherit_deadline: Option<bool>,
     idempotent: Option<bool>,
     metadata: Option<Arc<Metadata>>,
     trace: Option<TraceContext>,
@@ -45,6 +43,7 @@ struct ExtraOptions {
 impl ExtraOptions {
     fn or(&self, base: &Self) -> Self {
         Self {
+            inherit_deadline: self.inherit_deadline.or(base.inherit_deadline),
             idempotent: self.idempotent.or(base.idempotent),
             metadata: self.metadata.as_ref().or(base.metadata.as_ref()).cloned(),
             trace: self.trace.or(base.trace),
@@ -73,6 +72,16 @@ impl CallOptions {
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets whether a call that a handler makes ends at the latest at the deadline of the handler's own call. By default it
+    /// does, unless it has streams and a timeout.
+    ///
+    /// Turn it off for a stream that the handler passes to a background task.
+    #[must_use]
+    pub fn inherit_deadline(mut self, inherit: bool) -> Self {
+        self.extra_mut().inherit_deadline = Some(inherit);
         self
     }
 
@@ -136,23 +145,25 @@ impl CallOptions {
     /// Returns the deadline of a call that starts now, or `None` if neither a timeout is set nor a deadline inherited.
     pub(crate) fn configured_deadline(&self, now: Instant) -> Option<Instant> {
         let own = self.timeout.map(|timeout| saturating_add(now, timeout));
-        let inherited = Context::current().and_then(|context| context.deadline());
-        own.into_iter().chain(inherited).min()
+        own.into_iter().chain(self.inherited_deadline()).min()
     }
 
-    /// Adds to the status of a unary call that exceeded the default timeout how to change it. Returns any other status
-    /// unchanged. For implementations of [`CallInvoker`](crate::CallInvoker).
+    /// Returns the deadline that a unary call inherits.
+    fn inherited_deadline(&self) -> Option<Instant> {
+        Context::current().filter(|_| self.get_inherit_deadline() != Some(false))?.deadline()
+    }
+
+    /// Adds to the status of a unary call that exceeded the default timeout or an inherited deadline how to change it. Returns
+    /// any other status unchanged. For implementations of [`CallInvoker`](crate::CallInvoker), right after the call has failed.
     #[must_use]
     pub fn explain_deadline(&self, status: Status) -> Status {
-        let has_own_deadline = || self.configured_deadline(Instant::now()).is_some();
-        if status.reason() != Reason::DeadlineExceeded || has_own_deadline() {
-            return status;
-        }
-        let seconds = Self::TIMEOUT_DEFAULT.as_secs();
-        let hint =
-            format!(" (timeout: {seconds} s by default; set `#[rpc(timeout)]` or `CallOptions::timeout`)");
-        let message = format!("{}{hint}", status.message().trim_end_matches(&hint));
-        status.with_message(message)
+        let now = tokio::time::Instant::now().into_std();
+        let origin = match (self.inherited_deadline(), self.timeout) {
+            (Some(inherited), _) if inherited <= now => DeadlineOrigin::Inherited,
+            (None, None) => DeadlineOrigin::Default,
+            _ => DeadlineOrigin::Timeout,
+        };
+        origin.explain(status)
     }
 
     /// Returns the trace of a call that starts now: its own, or the [default](Self::trace).
@@ -166,6 +177,10 @@ impl CallOptions {
     /// Returns the timeout, if one is set.
     pub fn get_timeout(&self) -> Option<Duration> {
         self.timeout
+    }
+
+    pub(super) fn get_inherit_deadline(&self) -> Option<bool> {
+        self.extra(|extra| extra.inherit_deadline)
     }
 
     /// Returns the metadata, if any is set.

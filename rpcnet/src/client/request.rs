@@ -11,12 +11,15 @@ use bytes::Bytes;
 use tracing::debug;
 use uuid::Uuid;
 
-use super::{options::CallOptions, request_ids::PriorAttempt};
+use super::{
+    deadline::{DeadlineOrigin, select_deadline},
+    options::CallOptions,
+    request_ids::PriorAttempt,
+};
 use crate::{
     descriptor::{Idempotency, MethodId, MethodLayout},
     status::{Executed, Reason, Status},
     streaming::Streaming,
-    time::saturating_add,
     wire::{CallHead, MethodVersions},
 };
 
@@ -166,19 +169,22 @@ impl Request {
         }
     }
 
-    /// Returns the deadline of the call if it starts now: the earliest of its own timeout and the deadline of the call whose
-    /// handler makes it ([`Context::current`](crate::Context::current)). For implementations of
+    /// Returns the deadline of the call if it starts now: the earliest of its own timeout and the deadline that it
+    /// [inherits](CallOptions::inherit_deadline) from the call whose handler makes it. For implementations of
     /// [`CallInvoker`](crate::CallInvoker).
     ///
     /// Without both, a unary call has the timeout [`CallOptions::TIMEOUT_DEFAULT`], and a call with streams has no deadline:
-    /// streams can stay open for any time, and the keepalive of the connection detects a server that vanished.
+    /// streams can stay open for any time, and the keepalive of the connection detects a server that vanished. The default also
+    /// limits a unary call that inherits from a call with streams.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let explicit = self.options.configured_deadline(now);
-        if self.streaming || self.options.get_timeout().is_some() {
-            return explicit;
-        }
-        let default = saturating_add(now, CallOptions::TIMEOUT_DEFAULT);
-        Some(explicit.map_or(default, |explicit| explicit.min(default)))
+        self.deadline_with_origin(now).0
+    }
+
+    /// Returns the [deadline](Self::deadline), and its origin for the error of the call. Not part of the API.
+    #[doc(hidden)]
+    #[inline]
+    pub fn deadline_with_origin(&self, now: Instant) -> (Option<Instant>, DeadlineOrigin) {
+        select_deadline(now, &self.options, self.streaming)
     }
 }
 

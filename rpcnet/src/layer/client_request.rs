@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::execution_tracker::ExecutionTracker;
 use crate::{
-    client::{options::CallOptions, request::Request},
+    client::{deadline::DeadlineOrigin, options::CallOptions, request::Request},
     metadata::Metadata,
     span::Destination,
 };
@@ -17,6 +17,7 @@ use crate::{
 pub struct ClientRequest {
     request: Request,
     deadline: Option<Instant>,
+    pub(super) deadline_origin: DeadlineOrigin,
     pub(super) destination: Destination,
     pub(super) tracker: ExecutionTracker,
 }
@@ -27,9 +28,9 @@ impl ClientRequest {
     pub(super) fn new(mut request: Request, defaults: &CallOptions, destination: Destination) -> Self {
         request.options = request.options.or(defaults);
         request.options.set_trace(request.options.current_trace());
-        let deadline = request.deadline(Instant::now().into_std()).map(Instant::from_std);
+        let (deadline, deadline_origin) = request.deadline_with_origin(Instant::now().into_std());
         let tracker = ExecutionTracker::new(Some(request.name.clone()));
-        Self { request, deadline, destination, tracker }
+        Self { request, deadline: deadline.map(Instant::from_std), deadline_origin, destination, tracker }
     }
 
     /// Returns the encoded call.
@@ -61,6 +62,7 @@ impl ClientRequest {
         Some(Self {
             request,
             deadline: self.deadline,
+            deadline_origin: self.deadline_origin,
             destination: self.destination.clone(),
             tracker: self.tracker.clone(),
         })

@@ -2,6 +2,7 @@
 
 use std::task::{Context, Poll};
 
+use tokio::time::Instant;
 use tower::{Layer, Service};
 
 use super::{BoxError, ClientRequest, ResponseFuture, execution_tracker::ExecutionTracker};
@@ -109,6 +110,7 @@ where
     async fn invoke(&self, request: Request) -> Result<Response, Status> {
         let request = ClientRequest::new(request, &self.default_options, self.destination());
         let (tracker, deadline) = (request.tracker.clone(), request.deadline());
+        let origin = request.deadline_origin;
         let response = ready_and_call(self.service.clone(), request, &tracker);
         let result = match deadline {
             None => response.await,
@@ -116,7 +118,11 @@ where
                 .await
                 .unwrap_or_else(|_| Err(deadline_exceeded(&tracker))),
         };
-        result.map_err(|status| tracker.finish(status))
+        let result = result.map_err(|status| tracker.finish(status));
+
+        // A layer can have a timeout of its own, which passes before the deadline.
+        let is_early_error = result.is_err() && deadline.is_some_and(|deadline| Instant::now() < deadline);
+        if is_early_error { result } else { origin.explain_result(result) }
     }
 
     fn default_options(&self) -> CallOptions {

@@ -61,11 +61,11 @@ impl CallInvoker for Channel {
             let now = Instant::now();
             let mut timer = CallTimer::start(&mut request, now);
             request.options = std::mem::take(&mut request.options).or(&self.options);
-            let deadline = request.deadline(now.into_std()).map(Instant::from_std);
+            let (deadline, origin) = request.deadline_with_origin(now.into_std());
             let mut call = ChannelCall {
                 channel: self,
                 request: &mut request,
-                deadline,
+                deadline: deadline.map(Instant::from_std),
                 is_first_attempt: false,
                 is_in_other_runtime: false,
                 body: ReplayableBody::default(),
@@ -90,7 +90,7 @@ impl CallInvoker for Channel {
             };
 
             timer.finish(result.as_ref());
-            result.map_err(|status| call.handle_failure(now, status))
+            origin.explain_result(result.map_err(|status| call.handle_failure(now, status)))
         }
     }
 
@@ -144,10 +144,6 @@ impl ChannelCall<'_> {
             (Reason::DeadlineExceeded, Executed::Unknown) => self.channel.ping_if_silent_since(started_at),
             _ => {}
         }
-        let status = match self.request.streaming {
-            true => status,
-            false => self.request.options.explain_deadline(status),
-        };
         status.with_context(format_args!("{} at {}", self.request.name, self.channel.address()))
     }
 
