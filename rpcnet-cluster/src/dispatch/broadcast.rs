@@ -1,10 +1,16 @@
 //! Calls to all workers that match a selector.
 
-use std::{collections::BTreeSet, fmt, pin::Pin, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use rpcnet::{CallError, CallOptions, Executed, Reason, Request, Status};
+use rpcnet::{CallError, CallOptions, Executed, Reason, Request, Status, private::DeadlineOrigin};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -71,8 +77,14 @@ impl ResilientClient {
         F: FnMut(Worker) -> Fut,
         Fut: Future<Output = Result<T, CallError<E>>>,
     {
-        let (selector, options) = (selector.parse()?, self.options.clone());
-        Ok(Broadcast { client: self, selector, options, concurrency_max: CONCURRENCY_MAX_DEFAULT, call })
+        let selector = selector.parse()?;
+        Ok(Broadcast {
+            client: self,
+            selector,
+            timeout: None,
+            concurrency_max: CONCURRENCY_MAX_DEFAULT,
+            call,
+        })
     }
 
     /// Returns the workers of a broadcast. Waits while there are none, because a new registry can still be empty.
@@ -96,19 +108,19 @@ impl ResilientClient {
 pub struct Broadcast<'a, F> {
     client: &'a ResilientClient,
     selector: Selector,
-    options: CallOptions,
+    timeout: Option<Duration>,
     concurrency_max: usize,
     call: F,
 }
 
 impl<F> Broadcast<'_, F> {
-    /// Limits the time of the whole broadcast. Default: the timeout of the client, or 10 s. In a handler, the deadline of its
-    /// call also applies.
+    /// Limits the time of the whole broadcast. Default: the timeout of the client, or 10 s. A call with a longer timeout of its
+    /// own, such as `#[rpc(timeout = "10m")]`, extends this default. In a handler, the deadline of its call also applies.
     ///
     /// At the deadline, running calls fail with [`CallError::OutcomeUnknown`]. Workers that were not called yet get
     /// [`Reason::DeadlineExceeded`] with [`Executed::No`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.options = self.options.timeout(timeout);
+        self.timeout = Some(timeout);
         self
     }
 
@@ -131,14 +143,14 @@ where
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let deadline = Request::untyped("", "", self.options.clone()).deadline(Instant::now().into_std());
-            let deadline = Instant::from_std(deadline.expect("a call without streams has a deadline"));
-            let mut workers = self.client.wait_for_workers(&self.selector, deadline).await;
+            let deadline =
+                Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, &self.client.options));
+            let mut workers = self.client.wait_for_workers(&self.selector, deadline.get()).await;
             // Healthy workers first: unresponsive ones can occupy all concurrent calls until the deadline.
             workers.sort_by_cached_key(Worker::is_degraded);
             let run = BroadcastRun {
                 call: Mutex::new(self.call),
-                options: self.options,
+                options: self.client.options.clone(),
                 deadline,
                 called_processes: Mutex::default(),
             };
@@ -164,7 +176,7 @@ where
 struct BroadcastRun<F> {
     call: Mutex<F>,
     options: CallOptions,
-    deadline: Instant,
+    deadline: Arc<BroadcastDeadline>,
     /// A process can have several entries in the registry: two addresses of a static list, or the entry of a stopped member
     /// whose address it has taken over.
     called_processes: Mutex<BTreeSet<Uuid>>,
@@ -177,35 +189,91 @@ impl<F> BroadcastRun<F> {
         F: FnMut(Worker) -> Fut,
         Fut: Future<Output = Result<T, CallError<E>>>,
     {
-        if Instant::now() >= self.deadline {
-            return Err(deadline_error(worker, Executed::No));
+        if Instant::now() >= self.deadline.get() {
+            return Err(self.deadline.error(worker, Executed::No).into());
         }
+
         let endpoint = worker.endpoint();
-        endpoint.ready(connect_deadline(self.deadline)).await?;
+        endpoint.ready(connect_deadline(Instant::now() + self.deadline.call_timeout())).await?;
         if endpoint.connected_process().is_some_and(|id| !self.called_processes.lock().insert(id)) {
             return Ok(None);
         }
-        let remaining = self.deadline.saturating_duration_since(Instant::now());
-        let call = (self.call.lock())(worker.with_options(self.options.clone().timeout(remaining)));
-        let result = timeout_at(self.deadline, call).await;
-        result.unwrap_or_else(|_| Err(deadline_error(worker, Executed::Unknown))).map(Some)
+
+        let options = self.options.clone().timeout(self.deadline.call_timeout());
+        let mut call = pin!((self.call.lock())(worker.for_broadcast(options, Arc::clone(&self.deadline))));
+        loop {
+            let deadline = self.deadline.get();
+            match timeout_at(deadline, &mut call).await {
+                Ok(result) => return result.map(Some),
+                Err(_) if self.deadline.get() > deadline => {}
+                Err(_) => return Err(self.deadline.error(worker, Executed::Unknown).into()),
+            }
+        }
     }
 }
 
-fn deadline_error<E>(worker: &Worker, executed: Executed) -> CallError<E> {
-    let detail = match executed {
-        Executed::No => "was called; raise `timeout` or `concurrency_max`",
-        Executed::Unknown | Executed::Yes => "responded; check the worker or raise `timeout`",
-    };
-    let message = format!("the deadline of the broadcast passed before {worker} {detail}");
-    Status::new(Reason::DeadlineExceeded, executed, message).into()
+/// The deadline of a broadcast. The broadcast does not know which methods its closure calls, so these calls extend a deadline
+/// that is only a default.
+#[derive(Debug)]
+pub(crate) struct BroadcastDeadline {
+    current: Mutex<Instant>,
+    /// The time from the start to the first deadline.
+    initial_timeout: Duration,
+    /// The limit for extensions: [`Broadcast::timeout`], or an inherited deadline.
+    latest: Instant,
+    latest_origin: DeadlineOrigin,
+}
+
+impl BroadcastDeadline {
+    fn new(now: Instant, timeout: Option<Duration>, options: &CallOptions) -> Self {
+        let deadline_with = |options| {
+            let (deadline, origin) = Request::untyped("", "", options).deadline_with_origin(now.into_std());
+            (Instant::from_std(deadline.expect("a call without streams has a deadline")), origin)
+        };
+
+        let (latest, latest_origin) =
+            deadline_with(options.clone().timeout(timeout.unwrap_or(Duration::MAX)));
+        let first = if timeout.is_some() { latest } else { deadline_with(options.clone()).0 };
+
+        let initial_timeout = first.saturating_duration_since(now);
+        Self { current: Mutex::new(first), initial_timeout, latest, latest_origin }
+    }
+
+    fn get(&self) -> Instant {
+        *self.current.lock()
+    }
+
+    /// Lets the broadcast wait for a call that starts now, if it has a timeout of its own.
+    pub(super) fn extend_for(&self, request: &Request) {
+        let Some(timeout) = request.options.get_timeout() else { return };
+        let deadline = Instant::from_std(add_clamped(Instant::now().into_std(), timeout));
+
+        let mut current = self.current.lock();
+        *current = deadline.min(self.latest).max(*current);
+    }
+
+    /// Returns the timeout for a call that starts now and has none of its own.
+    fn call_timeout(&self) -> Duration {
+        self.get().saturating_duration_since(Instant::now()).min(self.initial_timeout)
+    }
+
+    fn error(&self, worker: &Worker, executed: Executed) -> Status {
+        let detail = match executed {
+            Executed::No => "was called; raise `timeout` or `concurrency_max`",
+            Executed::Unknown | Executed::Yes => "responded; check the worker or raise `timeout`",
+        };
+        let message = format!("the deadline of the broadcast passed before {worker} {detail}");
+        let status = Status::new(Reason::DeadlineExceeded, executed, message);
+
+        if self.get() == self.latest { self.latest_origin.explain(status) } else { status }
+    }
 }
 
 impl<F> fmt::Debug for Broadcast<'_, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Broadcast")
             .field("selector", &self.selector)
-            .field("timeout", &self.options.get_timeout())
+            .field("timeout", &self.timeout)
             .field("concurrency_max", &self.concurrency_max)
             .finish_non_exhaustive()
     }

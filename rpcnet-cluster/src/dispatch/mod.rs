@@ -55,6 +55,7 @@ pub use resilient_client::ResilientClient;
 pub use settings::Resilience;
 
 pub(crate) use backoff::Backoff;
+pub(crate) use broadcast::BroadcastDeadline;
 pub(crate) use eligibility::{EndpointStatus, eligible_endpoints};
 pub(crate) use endpoint::{Endpoint, EndpointFactory};
 #[cfg(feature = "__internals")]

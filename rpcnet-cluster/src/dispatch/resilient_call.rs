@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::{Code, Executed, Idempotency, Reason, Request, Response, Status, private::CallSpan};
+use rpcnet::{
+    Code, Executed, Idempotency, Reason, Request, Response, Status,
+    private::{CallSpan, DeadlineOrigin},
+};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
@@ -29,6 +32,7 @@ pub(super) struct ResilientCall<'a> {
     pub(super) shared: &'a ClientShared,
     pub(super) request: &'a mut Request,
     started_at: Instant,
+    deadline_origin: DeadlineOrigin,
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
     pub(super) failed_attempts: FailedAttempts,
@@ -86,7 +90,7 @@ impl<'a> ResilientCall<'a> {
             // The channel of a stopped worker would keep the call until its deadline.
             request.options = std::mem::take(&mut request.options).wait_for_ready(false);
         }
-        let deadline = request.deadline(started_at.into_std());
+        let (deadline, deadline_origin) = request.deadline_with_origin(started_at.into_std());
         let streaming = request.streaming.then(|| StreamingParts {
             request_body: ReplayableBody::new(request.items.take()),
             deadline: deadline.map(Instant::from_std),
@@ -108,6 +112,7 @@ impl<'a> ResilientCall<'a> {
             shared,
             request,
             started_at,
+            deadline_origin,
             policy,
             schedule,
             failed_attempts,
@@ -139,17 +144,14 @@ impl<'a> ResilientCall<'a> {
                         report.add_wait(now.elapsed());
                     }
                 }
-                CallStep::Fail(status) if self.streaming.is_some() => return self.finish(Err(status)),
-                CallStep::Fail(status) => {
-                    let status = self.request.options.explain_deadline(status);
-                    return self.finish(Err(status));
-                }
+                CallStep::Fail(status) => return self.finish(Err(status)),
             }
             now = Instant::now();
         }
     }
 
     fn finish(&mut self, result: Result<Response, Status>) -> Result<Response, Status> {
+        let result = self.deadline_origin.explain_result(result);
         self.span.span().record("rpcnet.attempts", i64::from(self.attempt_count));
         self.span.finish(&result);
         result
