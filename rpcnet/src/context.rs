@@ -108,6 +108,8 @@ pub(crate) struct PeerInfo {
     pub(crate) subject: Option<Identity>,
     pub(crate) accepted_at: Option<Instant>,
     pub(crate) drain_notice: Option<DrainNotice>,
+    /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
+    pub(crate) is_replay_only: bool,
 }
 
 static EMPTY_METADATA: std::sync::LazyLock<Metadata> = std::sync::LazyLock::new(Metadata::new);
@@ -157,6 +159,10 @@ impl Context {
 
     pub(crate) fn retry(&self) -> Option<RetryHistory> {
         self.inner.retry.as_deref().copied()
+    }
+
+    pub(crate) fn is_replay_only(&self) -> bool {
+        self.inner.peer.is_replay_only
     }
 
     pub(crate) fn is_in_process(&self) -> bool {

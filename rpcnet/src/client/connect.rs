@@ -64,6 +64,16 @@ impl ConnectError {
     pub fn is_refused(&self) -> bool {
         matches!(self, Self::Dial { cause, .. } if cause.kind() == std::io::ErrorKind::ConnectionRefused)
     }
+
+    /// Returns whether the server closed the connection before its hello, as a draining server does that still answers retries of
+    /// keyed calls. Not part of the API.
+    #[doc(hidden)]
+    pub fn may_be_draining(&self) -> bool {
+        matches!(
+            self,
+            Self::Handshake { reason: CloseReason::PeerClosed | CloseReason::TransportFailed(_), .. }
+        )
+    }
 }
 
 impl From<ConnectError> for Status {
@@ -87,6 +97,8 @@ pub(super) struct Connector {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) limits: Limits,
     pub(super) timeout: Duration,
+    /// Whether the connections are for keyed calls to a draining server.
+    pub(super) is_keyed_only: bool,
 }
 
 impl Connector {
@@ -111,7 +123,7 @@ impl Connector {
         let dial_error = |error| ConnectError::Dial { address: address(), cause: Arc::new(error) };
         self.address.check_connectable().map_err(dial_error)?;
         let stream = self.transport.connect(&self.address).await.map_err(dial_error)?;
-        let connection = ClientConnection::start(stream, address(), self.limits);
+        let connection = ClientConnection::start(stream, address(), self.limits, self.is_keyed_only);
         match std::future::poll_fn(|cx| connection.poll_handshake(cx)).await {
             Ok(()) => Ok(connection),
             Err(reason) => Err(ConnectError::Handshake { address: address(), reason }),

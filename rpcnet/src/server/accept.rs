@@ -1,14 +1,16 @@
 //! The accept loop of a server, and its graceful shutdown.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     io::{self, ErrorKind},
     sync::Arc,
+    task::Poll,
     time::Duration,
 };
 
 use tokio::{
+    sync::mpsc,
     task::{Id, JoinError, JoinSet},
     time::Instant,
 };
@@ -36,9 +38,13 @@ const RETIRING_CONNECTIONS_MAX: usize = 1024;
 
 /// The accept loop and the connections that it has accepted.
 pub(super) struct AcceptLoop {
-    listener: Box<dyn Listener>,
+    /// `None` after the server has stopped listening.
+    listener: Option<Box<dyn Listener>>,
+    /// The connections from this process. `None` while the server does not listen.
+    local_connections: Option<mpsc::Receiver<AcceptedConnection>>,
     dispatcher: Arc<RequestDispatcher>,
     shutdown_timeout: Duration,
+    replay_during_shutdown: bool,
     tasks: JoinSet<()>,
     connections: BTreeMap<Id, ConnectionHandle>,
     /// The connections that count towards the limits: all except those that are being closed to make room for others.
@@ -47,34 +53,61 @@ pub(super) struct AcceptLoop {
 
 impl AcceptLoop {
     pub(super) fn new(listener: Box<dyn Listener>, router: Router, settings: ServerSettings) -> Self {
-        let ServerSettings { connections_max, shutdown_timeout, .. } = settings;
+        let ServerSettings { connections_max, shutdown_timeout, replay_during_shutdown, .. } = settings;
         let dispatcher = RequestDispatcher::new(router, settings, Instant::now().into_std());
         let (tasks, connections) = (JoinSet::new(), BTreeMap::new());
         let table = ConnectionTable::new(connections_max);
-        Self { listener, dispatcher, shutdown_timeout, tasks, connections, table }
+        Self {
+            listener: Some(listener),
+            local_connections: None,
+            dispatcher,
+            shutdown_timeout,
+            replay_during_shutdown,
+            tasks,
+            connections,
+            table,
+        }
     }
 
     /// Accepts connections until `shutdown` completes or a handle requests a drain. Then drains the server.
     pub(super) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
         let (mut shutdown, mut drain_requested) =
             (std::pin::pin!(shutdown), std::pin::pin!(signal.drain_requested()));
-        let mut local_connections = signal.start_serving();
+        self.local_connections = Some(signal.start_serving());
         let grace = loop {
-            let listener = &mut self.listener;
             tokio::select! {
                 // A fixed order keeps simulations reproducible: the same seed always gives the same run.
                 biased;
                 () = &mut shutdown => break self.shutdown_timeout,
                 grace = &mut drain_requested => break grace,
-                Some(finished) = self.tasks.join_next_with_id() => self.remove_finished(finished),
-                Some(accepted) = local_connections.recv() => self.handle_accepted(Ok(accepted), &signal).await,
-                accepted = poll_fn(|cx| listener.poll_accept(cx)) => self.handle_accepted(accepted, &signal).await,
+                _ = self.handle_next_event(&signal) => {}
             }
         };
-        drop(local_connections);
         signal.start_drain(grace);
         let report = self.drain(grace, &signal).await;
         signal.finish(report);
+    }
+
+    /// Accepts a connection, or removes one that has ended and returns its id. Cancel safe.
+    async fn handle_next_event(&mut self, signal: &ShutdownSignal) -> Option<Id> {
+        let Self { listener, local_connections, tasks, .. } = self;
+        let local = async { local_connections.as_mut()?.recv().await };
+        let remote =
+            poll_fn(|cx| listener.as_mut().map_or(Poll::Pending, |listener| listener.poll_accept(cx)));
+
+        let accepted = tokio::select! {
+            biased;
+            Some(finished) = tasks.join_next_with_id() => return Some(self.remove_finished(finished)),
+            Some(accepted) = local => Ok(accepted),
+            accepted = remote => accepted,
+        };
+        self.handle_accepted(accepted, signal).await;
+        None
+    }
+
+    fn stop_listening(&mut self) {
+        self.listener = None;
+        self.local_connections = None;
     }
 
     /// Starts to serve a connection. An error never ends the accept loop, because it concerns one connection or is
@@ -128,7 +161,7 @@ impl AcceptLoop {
         false
     }
 
-    fn remove_finished(&mut self, finished: Result<(Id, ()), JoinError>) {
+    fn remove_finished(&mut self, finished: Result<(Id, ()), JoinError>) -> Id {
         let id = match finished {
             Ok((id, ())) => id,
             Err(error) => {
@@ -138,10 +171,10 @@ impl AcceptLoop {
         };
         self.connections.remove(&id);
         self.table.remove(id);
+        id
     }
 
-    /// Stops accepting connections and calls, and waits up to `grace` for the accepted calls to finish. Aborts the calls
-    /// that are left.
+    /// Stops accepting calls, and waits up to `grace` for the accepted ones to finish. Aborts the calls that are left.
     async fn drain(mut self, grace: Duration, signal: &ShutdownSignal) -> DrainReport {
         let admission = Arc::clone(&self.dispatcher.admission);
         tracing::debug!(
@@ -150,17 +183,20 @@ impl AcceptLoop {
             ?grace,
             "drain started"
         );
-        drop(self.listener);
+
+        // The address is released as early as possible, because another server may wait for it.
+        if !(self.replay_during_shutdown && self.dispatcher.has_exclusive_records()) {
+            self.stop_listening();
+        }
         self.connections.values().for_each(ConnectionHandle::drain);
+
         let finish = async {
-            while !self.tasks.is_empty() {
-                let joined = tokio::time::timeout(IDLE_CLOSE_DELAY, self.tasks.join_next()).await;
-                if joined.is_err() {
-                    let (connections, calls) = (self.tasks.len(), admission.in_flight());
-                    tracing::debug!(connections, calls, "drain in progress");
-                    self.connections.values().for_each(ConnectionHandle::close_if_idle);
-                }
-            }
+            self.finish_connections(signal).await;
+            self.finish_detached_calls(signal).await;
+
+            self.stop_listening();
+            self.close_replay_connections().await;
+            // A retry may have started a look-up in the store.
             self.dispatcher.join_detached().await;
             signal.run_before_stop().await;
         };
@@ -170,8 +206,63 @@ impl AcceptLoop {
         }
         let (connections, calls_aborted) = (self.tasks.len(), admission.in_flight());
         tracing::warn!(connections, calls_aborted, ?grace, "drain timed out: aborting the remaining calls");
+        self.stop_listening();
         self.connections.values().for_each(ConnectionHandle::close);
-        while self.tasks.join_next().await.is_some() {}
+        self.join_connections().await;
         DrainReport { calls_aborted }
+    }
+
+    /// Waits until the current connections have ended. Connections that are accepted in the meantime only get recorded results, and
+    /// are not waited for.
+    async fn finish_connections(&mut self, signal: &ShutdownSignal) {
+        let mut remaining: BTreeSet<Id> = self.connections.keys().copied().collect();
+        let mut close_idle_at = Instant::now() + IDLE_CLOSE_DELAY;
+
+        while !remaining.is_empty() {
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(close_idle_at) => {
+                    let calls = self.dispatcher.admission.in_flight();
+                    tracing::debug!(connections = remaining.len(), calls, "drain in progress");
+                    remaining.iter().filter_map(|id| self.connections.get(id)).for_each(ConnectionHandle::close_if_idle);
+                }
+                ended = self.handle_next_event(signal) => {
+                    if !ended.is_some_and(|id| remaining.remove(&id)) {
+                        continue;
+                    }
+                }
+            }
+            close_idle_at = Instant::now() + IDLE_CLOSE_DELAY;
+        }
+    }
+
+    /// Waits for the calls that continue without their connection. Their clients may connect again to get the result.
+    async fn finish_detached_calls(&mut self, signal: &ShutdownSignal) {
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let mut finished = std::pin::pin!(dispatcher.join_detached());
+
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut finished => return,
+                _ = self.handle_next_event(signal) => {}
+            }
+        }
+    }
+
+    /// Closes the connections that were accepted during the shutdown. The requests that their calls wait for have ended, so their
+    /// clients need only one round trip to read the responses and close them.
+    async fn close_replay_connections(&mut self) {
+        self.connections.values().for_each(ConnectionHandle::drain);
+        let _ = tokio::time::timeout(IDLE_CLOSE_DELAY, self.join_connections()).await;
+
+        self.connections.values().for_each(ConnectionHandle::close);
+        self.join_connections().await;
+    }
+
+    async fn join_connections(&mut self) {
+        while let Some(finished) = self.tasks.join_next_with_id().await {
+            self.remove_finished(finished);
+        }
     }
 }

@@ -176,8 +176,8 @@ impl Server {
 
     /// Serves until `shutdown` completes or its [`handle`](Self::handle) shuts it down. Then finishes the running calls.
     ///
-    /// After `shutdown` has completed, the server accepts neither connections nor calls, and clients that know other servers
-    /// continue there. Calls that still run after [`shutdown_timeout`](ServerBuilder::shutdown_timeout) are aborted.
+    /// After `shutdown` has completed, the server runs no new calls, and clients that know other servers continue
+    /// there. Calls that still run after [`shutdown_timeout`](ServerBuilder::shutdown_timeout) are aborted.
     /// [`ServerHandle::drain`] does the same with a timeout of its own, and returns the number of aborted calls.
     pub async fn serve_with_shutdown(self, shutdown: impl Future<Output = ()>) {
         let Self { router, settings, listener, shutdown_signal, .. } = self;
@@ -374,6 +374,15 @@ impl ServerBuilder {
     /// [`Server::SHUTDOWN_TIMEOUT_DEFAULT`]. [`ServerHandle::drain`] has a time of its own.
     pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
         self.settings.shutdown_timeout = timeout;
+        self
+    }
+
+    /// Sets whether the server answers retries of keyed calls during a graceful shutdown. Default: true.
+    ///
+    /// For this, a server that has received keyed calls and has no shared [store](crate::store) listens until its running calls
+    /// have finished. Turn it off if a new process must bind the same address before that.
+    pub fn replay_during_shutdown(mut self, replay: bool) -> Self {
+        self.settings.replay_during_shutdown = replay;
         self
     }
 

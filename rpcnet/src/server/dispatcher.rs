@@ -2,7 +2,7 @@
 
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context as TaskContext, Poll, Waker},
 };
 
@@ -53,6 +53,8 @@ pub(crate) struct RequestDispatcher {
     /// The tasks of calls that run to their end even if the client gives up. They outlive their connection, and are aborted
     /// when the server is dropped.
     detached: Mutex<JoinSet<()>>,
+    /// Set by the first keyed call.
+    has_keyed_calls: OnceLock<()>,
 }
 
 /// A call after it was dispatched.
@@ -105,6 +107,7 @@ impl RequestDispatcher {
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
             detached: Mutex::default(),
+            has_keyed_calls: OnceLock::new(),
         })
     }
 
@@ -168,6 +171,7 @@ impl RequestDispatcher {
     ) -> Result<StartedCall, Status> {
         let context = &request.context;
         let request_id = require_request_id(context)?;
+        self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
             self.cache.warn_if_not_shared(&route.name);
         }
@@ -196,11 +200,7 @@ impl RequestDispatcher {
             }
             KeyedCallAction::Run(lease) => {
                 let context = remove_deadline(&mut request);
-                self.detach(
-                    route,
-                    context,
-                    run_keyed(Execution::admit(route, request, &self.admission), lease),
-                )
+                self.detach(route, context, run_keyed(admit_keyed(route, request, &self.admission), lease))
             }
             KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
                 response: Box::pin(await_attached(response, convert_with, request.permits.memory)),
@@ -231,6 +231,11 @@ impl RequestDispatcher {
             detached.spawn(async move { drop(sender.send(call.await)) }.in_current_span());
         }
         Ok(started)
+    }
+
+    /// Returns whether there can be retries of keyed calls that no other server can answer.
+    pub(crate) fn has_exclusive_records(&self) -> bool {
+        self.has_keyed_calls.get().is_some() && !self.cache.is_shared()
     }
 
     /// Waits until all detached calls have finished.
@@ -328,12 +333,25 @@ async fn claim_and_run(
     admission: Arc<Admission>,
 ) -> Result<Response, Status> {
     match claim.resolve().await {
-        KeyedCallAction::Run(lease) => run_keyed(Execution::admit(&route, request, &admission), lease).await,
+        KeyedCallAction::Run(lease) => run_keyed(admit_keyed(&route, request, &admission), lease).await,
         KeyedCallAction::Replay(result) => result.map(|stored| stored.to_response()),
         KeyedCallAction::Reject(status) => Err(status),
         KeyedCallAction::Wait(response) => await_attached(response, None, request.permits.memory).await,
         KeyedCallAction::ClaimFromStore(_) => unreachable!("`resolve` has already asked the store"),
     }
+}
+
+/// Admits a keyed request that has no recorded result, unless its connection was accepted during the shutdown.
+fn admit_keyed(
+    route: &Arc<Route>,
+    request: ReceivedRequest,
+    admission: &Arc<Admission>,
+) -> Result<Execution, Status> {
+    if request.context.is_replay_only() {
+        let message = "the server is draining and accepts no new calls: it has no result for this request id";
+        return Err(Status::new(Reason::Draining, Executed::No, message));
+    }
+    Execution::admit(route, request, admission)
 }
 
 /// Runs a keyed request, and records its response before returning it.
@@ -358,7 +376,11 @@ async fn run_keyed(
             result
         }
     };
-    let result = result.map_err(|status| lease.rejected_status(status));
+    let result = result.map_err(|status| match status.reason() {
+        // Unchanged, so that the client continues with another server.
+        Reason::Draining => status,
+        _ => lease.rejected_status(status),
+    });
     lease.finish(result.as_ref().map(StoredResponse::new)).await;
     result
 }

@@ -180,7 +180,14 @@ impl ServerHandle {
     /// The channel has its own connection in memory, to which all limits, layers and access rules apply. The server treats
     /// `identity` as authenticated.
     pub fn channel_for(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
-        let server = self.channel.local_connections.get().filter(|_| self.is_serving())?.clone();
+        self.channel_for_keyed_calls(peer, identity).filter(|_| self.is_serving())
+    }
+
+    /// Like [`channel_for`](Self::channel_for), but also returns a channel while the server answers retries during its shutdown.
+    /// For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn channel_for_keyed_calls(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
+        let server = self.channel.local_connections.get().filter(|server| !server.is_closed())?.clone();
         // The transport ignores the address.
         Some(
             Channel::builder("unix:@this-process")
@@ -191,7 +198,8 @@ impl ServerHandle {
 
     /// Shuts the server down gracefully, and waits until it has stopped.
     ///
-    /// 1. The server stops accepting connections, and tells each client which of its calls was the last to be accepted.
+    /// 1. The server tells each client which of its calls was the last to be accepted. It accepts no further connections, except
+    ///    for [retries of keyed calls](crate::ServerBuilder::replay_during_shutdown).
     /// 2. It rejects later calls with [`Reason::Draining`](crate::Reason::Draining). They have not run, so a client that knows
     ///    other servers retries them there.
     /// 3. Accepted calls, including the queued ones, may continue for `grace`. Their clients get the responses. A method that

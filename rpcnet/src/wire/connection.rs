@@ -6,7 +6,7 @@ use bytes::{Buf, BytesMut};
 use tracing::{debug, trace};
 
 use super::{
-    frame::{Frame, FrameKind},
+    frame::{Frame, FrameKind, flags},
     hello::{Hello, MethodVersions, ServerIds},
     inbound_calls::{InboundAction, InboundCalls},
     keepalive::{Keepalive, KeepaliveAction, KeepaliveMode},
@@ -45,6 +45,8 @@ pub(crate) struct Connection {
     pub(super) keepalive: Keepalive,
     /// This end accepts no new calls.
     draining: bool,
+    /// See [`keyed_only`](Self::keyed_only).
+    is_keyed_only: bool,
     has_received: bool,
     /// The arrival of the last call of the peer, or the start of the connection.
     pub(crate) last_call_at: Instant,
@@ -102,6 +104,7 @@ impl Connection {
             outbox,
             keepalive: Keepalive::new(now, &limits),
             draining: false,
+            is_keyed_only: false,
             has_received: false,
             last_call_at: now,
             pending_pong: None,
@@ -122,6 +125,17 @@ impl Connection {
     ) -> Self {
         self.inbound_calls.memory = ConnectionMemory::new(memory, &self.limits);
         Self { server_ids: Some(ids), server_methods: methods, ..self }
+    }
+
+    /// Restricts a new connection to keyed calls. A connector announces this in its hello. An acceptor rejects other calls, and
+    /// closes the connection without a hello if the connector has not announced it: such a client then treats the server as stopped.
+    pub(crate) fn keyed_only(mut self, is_keyed_only: bool) -> Self {
+        if is_keyed_only && self.role == Role::Connector {
+            let hello = Hello { is_keyed_only, ..Hello::new(&self.limits, None) };
+            self.outbox = Outbox::default();
+            self.outbox.write_with(|out| hello.encode(&MethodVersions::default(), out));
+        }
+        Self { is_keyed_only, ..self }
     }
 
     // ── input ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -348,6 +362,11 @@ impl Connection {
         if matches!(self.state, ConnectionState::Handshaking { .. }) {
             match Hello::decode(bytes) {
                 Ok(None) => return Ok(()),
+                Ok(Some((hello, _)))
+                    if self.role == Role::Acceptor && self.is_keyed_only && !hello.is_keyed_only =>
+                {
+                    return Err(CloseReason::ShutDown);
+                }
                 Ok(Some((hello, methods))) => self.handle_hello(hello, methods),
                 Err(reason) => return Err(self.reject_peer(reason)),
             }
@@ -392,7 +411,8 @@ impl Connection {
         let action = match frame.header.kind {
             FrameKind::Call => {
                 self.last_call_at = now;
-                self.inbound_calls.handle_call(now, frame, &self.limits, !self.draining)?
+                let admit = !self.draining && (!self.is_keyed_only || frame.header.has_flag(flags::KEYED));
+                self.inbound_calls.handle_call(now, frame, &self.limits, admit)?
             }
             FrameKind::Data | FrameKind::Pack | FrameKind::Reply if self.outbound_calls.owns(id) => {
                 self.handle_response_frame(frame)?;
@@ -458,7 +478,7 @@ impl Connection {
 
     fn handle_response_frame(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
         let id = frame.header.stream_id;
-        let is_last_frame = frame.header.has_flag(super::frame::flags::END);
+        let is_last_frame = frame.header.has_flag(flags::END);
         match self.outbound_calls.handle_response_frame(frame, &self.limits)? {
             FrameOutcome::Incomplete => self.grant_credit(id),
             FrameOutcome::StreamReadable(id) => self.outputs.push_back(ConnectionOutput::StreamReadable(id)),

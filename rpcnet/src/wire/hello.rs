@@ -3,9 +3,9 @@
 //! ```text
 //!  0       4     5     6       7     8             12          16            20              24        26
 //! +-------+-----+-----+-------+-----+-------------+-----------+-------------+---------------+---------+-----------+
-//! | magic | min | max | 0     | 0   | message max | calls max | streams max | stream window | ext len | extension |
+//! | magic | min | max | flags | 0   | message max | calls max | streams max | stream window | ext len | extension |
 //! +-------+-----+-----+-------+-----+-------------+-----------+-------------+---------------+---------+-----------+
-//!   "RpcN"  u8    u8                  u32           u32         u32           u32             u16
+//!   "RpcN"  u8    u8    u8            u32           u32         u32           u32             u16
 //! ```
 //!
 //! `min` and `max` are the supported protocol versions. Both ends use the highest version that they have in common.
@@ -41,6 +41,9 @@ pub(crate) const MAGIC: [u8; 4] = *b"RpcN";
 pub(crate) const VERSION: u8 = 2;
 
 const FIXED_BYTES: usize = 26;
+
+/// The flag of a connector that sends only keyed calls. A draining server accepts no other connections.
+const KEYED_ONLY: u8 = 1;
 
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
@@ -137,6 +140,8 @@ impl MethodVersions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) versions: (u8, u8),
+    /// The flag [`KEYED_ONLY`].
+    pub(crate) is_keyed_only: bool,
     pub(crate) message_bytes_max: u32,
     pub(crate) calls_max: u32,
     /// The number of concurrent calls that can have streams.
@@ -152,6 +157,7 @@ impl Hello {
         let buffered_bytes_max = u32::try_from(limits.buffered_bytes_max).unwrap_or(u32::MAX);
         Self {
             versions: (VERSION, VERSION),
+            is_keyed_only: false,
             message_bytes_max: limits.message_bytes_max,
             calls_max: limits.calls_max,
             streams_max: limits.streams_max,
@@ -162,8 +168,10 @@ impl Hello {
 
     /// Appends the hello to `out`. Only an acceptor sends `methods`.
     pub(crate) fn encode(&self, methods: &MethodVersions, out: &mut BytesMut) {
+        let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
+
         out.put_slice(&MAGIC);
-        out.put_slice(&[self.versions.0, self.versions.1, 0, 0]);
+        out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
         out.put_u32_le(self.message_bytes_max);
         out.put_u32_le(self.calls_max);
         out.put_u32_le(self.streams_max);
@@ -189,7 +197,8 @@ impl Hello {
         }
         let Some(fixed) = bytes.get(..FIXED_BYTES) else { return Ok(None) };
         let mut rest = &fixed[MAGIC.len() + 2..];
-        rest.advance(2);
+        let is_keyed_only = rest.get_u8() & KEYED_ONLY != 0;
+        rest.advance(1);
         let (message_bytes_max, calls_max) = (rest.get_u32_le(), rest.get_u32_le());
         let (streams_max, stream_window) = (rest.get_u32_le(), rest.get_u32_le());
         if stream_window < STREAM_WINDOW_MIN {
@@ -207,8 +216,15 @@ impl Hello {
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
         let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
         bytes.advance(length);
-        let hello =
-            Self { versions: (min, max), message_bytes_max, calls_max, streams_max, stream_window, server };
+        let hello = Self {
+            versions: (min, max),
+            is_keyed_only,
+            message_bytes_max,
+            calls_max,
+            streams_max,
+            stream_window,
+            server,
+        };
         Ok(Some((hello, methods)))
     }
 }

@@ -61,6 +61,7 @@ impl ChannelBuilder {
             transport: Arc::new(SystemTransport::loopback()),
             limits: Limits::default(),
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
+            is_keyed_only: false,
         };
         Self { connector, connections: NonZeroUsize::MIN, options: CallOptions::new(), request_ids: None }
     }
@@ -129,6 +130,10 @@ impl ChannelBuilder {
         let inner = Inner {
             address,
             connections,
+            keyed_connection: ReconnectingConnection::new(Connector {
+                is_keyed_only: true,
+                ..self.connector
+            }),
             next_index: AtomicUsize::new(0),
             request_ids: self.request_ids.unwrap_or_default(),
         };

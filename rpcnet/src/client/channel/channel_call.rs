@@ -48,6 +48,16 @@ struct ChannelCall<'a> {
     retry_count: u8,
     /// Why the first attempt did not run, if the call is retried.
     first_failure: Option<Status>,
+    keyed_connection: KeyedConnectionUse,
+}
+
+/// Whether a call has used the connection for keyed calls to a draining server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KeyedConnectionUse {
+    Unused,
+    InUse,
+    /// The server has no result for the call, which therefore needs another server.
+    Rejected,
 }
 
 impl CallInvoker for Channel {
@@ -71,6 +81,7 @@ impl CallInvoker for Channel {
                 body: ReplayableBody::default(),
                 retry_count: 0,
                 first_failure: None,
+                keyed_connection: KeyedConnectionUse::Unused,
             };
 
             let mut attempt_at = now;
@@ -120,6 +131,9 @@ impl ChannelCall<'_> {
 
         if let Some(items) = std::mem::take(&mut self.body).replay() {
             self.request.items = Some(items);
+        }
+        if self.keyed_connection == KeyedConnectionUse::InUse && status.reason() == Reason::Draining {
+            self.keyed_connection = KeyedConnectionUse::Rejected;
         }
         self.forget_attempt();
         self.retry_count += 1;
@@ -201,24 +215,47 @@ impl ChannelCall<'_> {
         }
     }
 
-    /// Waits for an open connection until the deadline. With `wait_for_ready`, failed attempts to connect are repeated.
+    /// Waits for an open connection until the deadline.
     async fn wait_for_connection(
-        &self,
+        &mut self,
         connection: &Arc<ReconnectingConnection>,
     ) -> Result<Arc<ClientConnection>, Status> {
-        let connected = async {
-            match self.request.options.get_wait_for_ready() {
-                true => Ok(connection.connect_with_retry().await),
-                false => connection.connect_unless_backing_off().await.map_err(Status::from),
-            }
-        };
-        let Some(deadline) = self.deadline else { return connected.await };
-        tokio::time::timeout_at(deadline, connected).await.unwrap_or_else(|_| {
+        let Some(deadline) = self.deadline else { return self.connect(connection).await };
+        tokio::time::timeout_at(deadline, self.connect(connection)).await.unwrap_or_else(|_| {
             let last_error = connection.last_error();
             let last_error = last_error.map(|error| format!("; last error: {error}")).unwrap_or_default();
             let message = format!("the deadline passed before the connection was open{last_error}");
             Err(Status::new(Reason::DeadlineExceeded, Executed::No, message))
         })
+    }
+
+    /// Returns an open connection. With `wait_for_ready`, failed attempts to connect are repeated.
+    async fn connect(
+        &mut self,
+        connection: &Arc<ReconnectingConnection>,
+    ) -> Result<Arc<ClientConnection>, Status> {
+        let may_have_record =
+            self.request.request_id.is_some() && self.keyed_connection != KeyedConnectionUse::Rejected;
+
+        loop {
+            let error = match connection.connect_unless_backing_off().await {
+                Ok(current) => return Ok(current),
+                Err(error) => error,
+            };
+
+            if may_have_record
+                && error.may_be_draining()
+                && let Ok(keyed) = self.channel.inner.keyed_connection.connect_unless_backing_off().await
+            {
+                self.keyed_connection = KeyedConnectionUse::InUse;
+                return Ok(keyed);
+            }
+
+            if !self.request.options.get_wait_for_ready() {
+                return Err(error.into());
+            }
+            connection.wait_for_backoff().await;
+        }
     }
 
     /// Queues the call on this connection, if it accepts the call now.

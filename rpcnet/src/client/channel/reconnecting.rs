@@ -90,15 +90,10 @@ impl ReconnectingConnection {
         }
     }
 
-    /// Connects, and retries until an attempt succeeds.
-    pub(super) async fn connect_with_retry(self: &Arc<Self>) -> Arc<ClientConnection> {
-        loop {
-            if let Some((retry_at, _)) = self.active_backoff() {
-                tokio::time::sleep_until(retry_at).await;
-            }
-            if let Ok(connection) = self.connect().await {
-                return connection;
-            }
+    /// Waits until the delay after a failure has passed.
+    pub(super) async fn wait_for_backoff(&self) {
+        if let Some((retry_at, _)) = self.active_backoff() {
+            tokio::time::sleep_until(retry_at).await;
         }
     }
 
