@@ -157,9 +157,11 @@ impl Gateway {
     }
 
     async fn invoke_locally(&self, caller: Caller, request: Request) -> Result<rpcnet::Response, Status> {
-        let Some(channel) =
-            self.process.server.get().and_then(|server| server.channel_for(caller.peer, caller.identity))
-        else {
+        let channel = self.process.server.get().and_then(|server| match request.request_id {
+            Some(_) => server.channel_for_keyed_calls(caller.peer, caller.identity),
+            None => server.channel_for(caller.peer, caller.identity),
+        });
+        let Some(channel) = channel else {
             let message =
                 "the server has not started to serve, or is shutting down; retry later or on another node";
             return Err(Status::new(Reason::Draining, Executed::No, message));

@@ -5,6 +5,7 @@
 mod book;
 mod calls;
 mod credentials;
+mod drain;
 mod forwarding;
 mod operations;
 mod test_server;
