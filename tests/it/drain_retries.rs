@@ -14,6 +14,10 @@ use rpcnet::{
     store::RedbStore,
     transport::{Transport, memory::MemoryNetwork},
 };
+use rpcnet_cluster::{
+    ResilientClient,
+    testkit::{TestCluster, TestNode},
+};
 use rpcnet_tests::temp_dir::TempDir;
 use tokio::{
     sync::Semaphore,
@@ -270,4 +274,79 @@ async fn a_draining_server_keeps_its_address_only_if_it_answers_retries() {
         let successor = Server::builder().transport(network.host([10, 0, 0, 1])).bind(ADDRESS).await;
         assert_eq!(successor.is_err(), has_keyed_calls && replays);
     }
+}
+
+/// Starts a gateway, a worker with this service, and a slow call that keeps a drain of the worker running.
+async fn start_cluster(
+    cluster: &TestCluster,
+    service: &PaymentService,
+) -> (PaymentsClient<ResilientClient>, TestNode, TestNode) {
+    let gateway = cluster.node("gateway").start().await;
+    let worker = start_worker(cluster, "a", service).await;
+    let client = PaymentsClient::new(ResilientClient::new(gateway.registry()));
+
+    let patient = client.with(CallOptions::new().timeout(Duration::MAX));
+    tokio::spawn(async move { patient.tip(true).await });
+    service.wait_for_slow_call().await;
+    (client, gateway, worker)
+}
+
+async fn start_worker(cluster: &TestCluster, label: &str, service: &PaymentService) -> TestNode {
+    let worker = cluster.node(label).serve(|server| server.service(PaymentsServer::new(service.clone())));
+    let worker = worker.start().await;
+    cluster.converged().await;
+    worker
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resilient_client_gets_the_recorded_result_from_a_draining_worker() {
+    let cluster = TestCluster::new(7);
+    let service = PaymentService::new();
+    let (client, gateway, worker) = start_cluster(&cluster, &service).await;
+    let direct = PaymentsClient::new(gateway.registry().select_worker(None).unwrap());
+    let receipt = client.pay(FIRST_ID, false).await.unwrap();
+
+    let other = PaymentService::new();
+    let _other_worker = start_worker(&cluster, "b", &other).await;
+    tokio::spawn(async move { worker.drain(60 * SECOND).await });
+
+    // The server stops accepting calls after two seconds.
+    for second in 1..=10 {
+        sleep(SECOND).await;
+        assert_eq!(client.pay(FIRST_ID, false).await.unwrap(), receipt, "after {second} s");
+        assert_eq!(direct.pay(FIRST_ID, false).await.unwrap(), receipt, "after {second} s");
+        client.pay(Uuid::from_u128(100 + second), false).await.unwrap();
+    }
+    assert_eq!((service.runs(), other.runs()), (2, 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resilient_client_waits_for_the_first_attempt_after_losing_the_connection_to_a_draining_worker() {
+    let cluster = TestCluster::new(7);
+    let service = PaymentService::new();
+    let (client, gateway, worker) = start_cluster(&cluster, &service).await;
+    let client = client.with(CallOptions::new().timeout(60 * SECOND));
+    let call = tokio::spawn(async move { client.pay(FIRST_ID, true).await });
+    service.wait_for_slow_call().await;
+
+    let other = PaymentService::new();
+    let _other_worker = start_worker(&cluster, "b", &other).await;
+    let draining = tokio::spawn({
+        let worker = worker.clone();
+        async move { worker.drain(60 * SECOND).await }
+    });
+    sleep(3 * SECOND).await;
+
+    // The network heals when the keepalive has closed the connection.
+    let in_flight = || gateway.registry().workers().iter().map(|worker| worker.in_flight()).sum::<u32>();
+    cluster.disconnect(&gateway, &worker);
+    while in_flight() == 2 {
+        wait_for_delivery().await;
+    }
+    cluster.heal();
+    sleep(5 * SECOND).await;
+
+    service.gate.close();
+    assert_eq!(call.await.unwrap().unwrap(), 2);
+    assert_eq!((draining.await.unwrap().calls_aborted, service.runs(), other.runs()), (0, 2, 0));
 }

@@ -118,7 +118,8 @@ impl FailedAttempts {
                 "not retried: it may have run, and its method is not marked `#[rpc(idempotent)]`: ".into()
             }
             GiveUpReason::StreamConsumed => {
-                "not retried: part of the request stream was already sent: ".into()
+                "not retried: more of the request stream was already sent than the client keeps (512 KiB): "
+                    .into()
             }
             GiveUpReason::MissingMethod => "no worker has the method: ".into(),
             GiveUpReason::AttemptsExhausted => format!("gave up after {attempts} attempts: "),

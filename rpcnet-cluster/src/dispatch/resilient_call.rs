@@ -250,6 +250,11 @@ impl<'a> ResilientCall<'a> {
         if workers.is_empty() && !matching.is_empty() {
             return Err(Unavailable::MissingMethod);
         }
+        if let Some(pinned) = self.schedule.pinned_to() {
+            // A draining worker gets no new calls, but returns the results of its earlier ones.
+            let is_pinned = |worker: &&Worker| worker.instance() == pinned && worker.is_draining();
+            workers.extend(snapshot.workers.iter().find(is_pinned));
+        }
         self.apply_load_max(AvailableWorkers {
             statuses: endpoint_statuses(now, &workers),
             workers,

@@ -87,7 +87,7 @@ use crate::{
 /// A worker that lacks a method gets no further calls to it until it restarts. Such attempts do not count against
 /// `attempts_max` or the limit for retries.
 ///
-/// A call with streams is retried only until the method has responded, and only if no item of the request stream was sent.
+/// A call with streams is retried only until the method has responded, and only if it has sent at most 512 KiB of its stream.
 /// If a stream breaks later, the program must decide where to continue.
 ///
 /// # Deadlines

@@ -190,6 +190,10 @@ impl RetrySchedule {
         self
     }
 
+    pub(crate) fn pinned_to(&self) -> Option<Instance> {
+        self.pinned_to
+    }
+
     pub(crate) fn deadline(&self) -> Instant {
         self.deadline
     }
@@ -333,7 +337,7 @@ impl RetrySchedule {
         match retry_target(failure.class, self.idempotency) {
             RetryTarget::Never => return self.stop_retrying(failure.class),
             RetryTarget::SameInstance => self.pinned_to = Some(instance),
-            // A draining process accepts no more calls.
+            // A draining process rejects only calls for which it has no result.
             RetryTarget::AnyWorker if failure.class == FailureClass::Draining => self.pinned_to = None,
             RetryTarget::AnyWorker => {}
         }
