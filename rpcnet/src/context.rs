@@ -24,7 +24,7 @@ use crate::{
 /// The context of a call: the identity of the client, the deadline, the request id, the metadata and the trace.
 ///
 /// A method with a parameter `ctx: Context` receives it. Other code that runs in the handler gets it from
-/// [`Context::current`]. Calls that the handler makes inherit its deadline and its trace.
+/// [`Context::current`]. Calls that the handler makes inherit its [deadline](crate::CallOptions::inherit_deadline) and its trace.
 ///
 /// Cloning is cheap. All clones refer to the same call.
 ///
@@ -108,6 +108,8 @@ pub(crate) struct PeerInfo {
     pub(crate) subject: Option<Identity>,
     pub(crate) accepted_at: Option<Instant>,
     pub(crate) drain_notice: Option<DrainNotice>,
+    /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
+    pub(crate) is_replay_only: bool,
 }
 
 static EMPTY_METADATA: std::sync::LazyLock<Metadata> = std::sync::LazyLock::new(Metadata::new);
@@ -157,6 +159,10 @@ impl Context {
 
     pub(crate) fn retry(&self) -> Option<RetryHistory> {
         self.inner.retry.as_deref().copied()
+    }
+
+    pub(crate) fn is_replay_only(&self) -> bool {
+        self.inner.peer.is_replay_only
     }
 
     pub(crate) fn is_in_process(&self) -> bool {

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::{Code, Executed, Idempotency, Reason, Request, Response, Status, private::CallSpan};
+use rpcnet::{
+    Code, Executed, Idempotency, Reason, Request, Response, Status,
+    private::{CallSpan, DeadlineOrigin},
+};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
@@ -30,6 +33,7 @@ pub(super) struct ResilientCall<'a> {
     pub(super) shared: &'a ClientShared,
     pub(super) request: &'a mut Request,
     started_at: Instant,
+    deadline_origin: DeadlineOrigin,
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
     pub(super) failed_attempts: FailedAttempts,
@@ -88,7 +92,7 @@ impl<'a> ResilientCall<'a> {
             // The channel of a stopped worker would keep the call until its deadline.
             request.options = std::mem::take(&mut request.options).wait_for_ready(false);
         }
-        let deadline = request.deadline(started_at.into_std());
+        let (deadline, deadline_origin) = request.deadline_with_origin(started_at.into_std());
         let streaming = request.streaming.then(|| StreamingParts {
             has_request_stream: request.items.is_some(),
             request_body: ReplayableBody::new(request.items.take()),
@@ -111,6 +115,7 @@ impl<'a> ResilientCall<'a> {
             shared,
             request,
             started_at,
+            deadline_origin,
             policy,
             schedule,
             failed_attempts,
@@ -142,17 +147,14 @@ impl<'a> ResilientCall<'a> {
                         report.add_wait(now.elapsed());
                     }
                 }
-                CallStep::Fail(status) if self.streaming.is_some() => return self.finish(Err(status)),
-                CallStep::Fail(status) => {
-                    let status = self.request.options.explain_deadline(status);
-                    return self.finish(Err(status));
-                }
+                CallStep::Fail(status) => return self.finish(Err(status)),
             }
             now = Instant::now();
         }
     }
 
     fn finish(&mut self, result: Result<Response, Status>) -> Result<Response, Status> {
+        let result = self.deadline_origin.explain_result(result);
         self.span.span().record("rpcnet.attempts", i64::from(self.attempt_count));
         self.span.finish(&result);
         result
@@ -301,6 +303,11 @@ impl<'a> ResilientCall<'a> {
         workers.retain(|worker| self.may_have_method(worker));
         if workers.is_empty() && !matching.is_empty() {
             return Err(Unavailable::MissingMethod);
+        }
+        if let Some(pinned) = self.schedule.pinned_to() {
+            // A draining worker gets no new calls, but returns the results of its earlier ones.
+            let is_pinned = |worker: &&Worker| worker.instance() == pinned && worker.is_draining();
+            workers.extend(snapshot.workers.iter().find(is_pinned));
         }
         self.apply_load_max(AvailableWorkers {
             statuses: self.endpoint_statuses(now, &workers),
