@@ -101,7 +101,7 @@ impl PaymentServer {
         client_transport: impl Transport,
     ) -> Self {
         let service = PaymentService::new();
-        let server = settings(service.server()).bind(address).await.unwrap();
+        let server = settings(service.server().replay_during_shutdown(true)).bind(address).await.unwrap();
         let channel = Channel::builder(server.local_addr()).transport(client_transport).connect_lazy();
         let handle = server.handle();
         tokio::spawn(server.serve());
@@ -274,6 +274,20 @@ async fn a_draining_server_keeps_its_address_only_if_it_answers_retries() {
         let successor = Server::builder().transport(network.host([10, 0, 0, 1])).bind(ADDRESS).await;
         assert_eq!(successor.is_err(), has_keyed_calls && replays);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_a_cluster_releases_its_address_by_default() {
+    let network = MemoryNetwork::new(1);
+    let service = PaymentService::new();
+    let server = PaymentServer::in_memory(&network, |_| service.server()).await;
+    let server = PaymentServer { service, ..server };
+
+    server.client.pay(FIRST_ID, false).await.unwrap();
+    server.start_slow_call().await;
+    let _draining = server.start_drain().await;
+
+    assert!(Server::builder().transport(network.host([10, 0, 0, 1])).bind(ADDRESS).await.is_ok());
 }
 
 /// Starts a gateway, a worker with this service, and a slow call that keeps a drain of the worker running.

@@ -61,7 +61,7 @@ impl ClusterMembership {
             Err(error) => tracing::warn!(%error, "cannot announce that this worker is draining"),
         }
         tracing::debug!(?grace, "server stops accepting calls");
-        let report = server.drain(grace).await;
+        let report = server.drain_worker(grace).await;
         tracing::debug!(?report, "server drained");
         self.leave().await;
         report

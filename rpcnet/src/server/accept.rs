@@ -44,7 +44,7 @@ pub(super) struct AcceptLoop {
     local_connections: Option<mpsc::Receiver<AcceptedConnection>>,
     dispatcher: Arc<RequestDispatcher>,
     shutdown_timeout: Duration,
-    replay_during_shutdown: bool,
+    replay_during_shutdown: Option<bool>,
     tasks: JoinSet<()>,
     connections: BTreeMap<Id, ConnectionHandle>,
     /// The connections that count towards the limits: all except those that are being closed to make room for others.
@@ -185,7 +185,8 @@ impl AcceptLoop {
         );
 
         // The address is released as early as possible, because another server may wait for it.
-        if !(self.replay_during_shutdown && self.dispatcher.has_exclusive_records()) {
+        let replays = self.replay_during_shutdown.unwrap_or_else(|| signal.is_worker());
+        if !(replays && self.dispatcher.has_exclusive_records()) {
             self.stop_listening();
         }
         self.connections.values().for_each(ConnectionHandle::drain);

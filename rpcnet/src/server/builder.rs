@@ -377,12 +377,13 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets whether the server answers retries of keyed calls during a graceful shutdown. Default: true.
+    /// Sets whether the server answers retries of keyed calls during a graceful shutdown. Default: only if
+    /// `ClusterMembership::drain` shuts it down.
     ///
     /// For this, a server that has received keyed calls and has no shared [store](crate::store) listens until its running calls
-    /// have finished. Turn it off if a new process must bind the same address before that.
+    /// have finished. A new process cannot bind the same address before that.
     pub fn replay_during_shutdown(mut self, replay: bool) -> Self {
-        self.settings.replay_during_shutdown = replay;
+        self.settings.replay_during_shutdown = Some(replay);
         self
     }
 

@@ -1,7 +1,10 @@
 //! The handle of a server, and the graceful shutdown that it requests.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -18,6 +21,8 @@ use crate::{
 /// The state that a server shares with its handles.
 #[derive(Debug, Default)]
 struct DrainChannel {
+    /// Whether the node of a cluster has requested the shutdown.
+    is_worker: AtomicBool,
     /// Passes connections from this process to the server. Set when it starts to serve.
     local_connections: OnceLock<mpsc::Sender<AcceptedConnection>>,
     /// The time that accepted calls have to finish. `None` until a shutdown is requested.
@@ -103,6 +108,11 @@ impl ShutdownSignal {
 
     pub(super) fn notice(&self) -> DrainNotice {
         DrainNotice(self.0.grace.subscribe())
+    }
+
+    /// Returns whether the shutdown was requested by [`ServerHandle::drain_worker`].
+    pub(super) fn is_worker(&self) -> bool {
+        self.0.is_worker.load(Ordering::Acquire)
     }
 
     /// Reports that the server has stopped.
@@ -234,6 +244,14 @@ impl ServerHandle {
     pub async fn drain(&self, grace: Duration) -> DrainReport {
         self.channel.request_drain(grace);
         self.stopped().await
+    }
+
+    /// Like [`drain`](Self::drain), but answers retries of keyed calls by default. For `rpcnet-cluster`: a node keeps its gossip
+    /// address during the drain, so no successor waits for the address of its server.
+    #[doc(hidden)]
+    pub async fn drain_worker(&self, grace: Duration) -> DrainReport {
+        self.channel.is_worker.store(true, Ordering::Release);
+        self.drain(grace).await
     }
 
     /// Returns a future that runs `cleanup` when a shutdown has finished the accepted calls, or when the server has stopped. The

@@ -26,7 +26,7 @@ pub(crate) struct ServerSettings {
     /// The admission control of the server. Created at the first use, when the limits are final.
     pub(crate) admission: OnceLock<Arc<Admission>>,
     pub(crate) shutdown_timeout: Duration,
-    pub(crate) replay_during_shutdown: bool,
+    pub(crate) replay_during_shutdown: Option<bool>,
     #[cfg(feature = "tower")]
     pub(crate) layers: crate::layer::stack::Layers,
 }
@@ -44,7 +44,7 @@ impl Default for ServerSettings {
             request_bytes_max: Server::REQUEST_BYTES_MAX_DEFAULT,
             admission: OnceLock::new(),
             shutdown_timeout: Server::SHUTDOWN_TIMEOUT_DEFAULT,
-            replay_during_shutdown: true,
+            replay_during_shutdown: None,
             #[cfg(feature = "tower")]
             layers: crate::layer::stack::Layers::default(),
         }
