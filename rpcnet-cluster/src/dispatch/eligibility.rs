@@ -14,7 +14,7 @@ pub(crate) struct EndpointStatus {
     pub(crate) ejected: bool,
     /// The worker is ejected because connecting failed.
     pub(crate) unreachable: bool,
-    /// The worker is ejected for the method of the call, or is not ready.
+    /// The worker is ejected for the method of the call. For a new keyed call, also: it is not ready.
     pub(crate) failing: bool,
 }
 

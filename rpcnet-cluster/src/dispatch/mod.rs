@@ -34,7 +34,6 @@ mod missing_methods;
 mod race;
 mod reachability;
 mod refusals;
-mod replayable_body;
 mod resilient_call;
 mod resilient_client;
 mod retry;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     Code, Executed, Idempotency, Reason, Request, Response, Status,
-    private::{CallSpan, DeadlineOrigin},
+    private::{CallSpan, DeadlineOrigin, ReplayableBody},
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -15,7 +15,6 @@ use super::{
     endpoint::Endpoint,
     failed_attempts::FailedAttempts,
     load_shedding::is_below_max_load,
-    replayable_body::ReplayableBody,
     resilient_client::ClientShared,
     retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule, add_clamped},
     settings::CallPolicy,
@@ -257,13 +256,15 @@ impl<'a> ResilientCall<'a> {
 
     fn endpoint_statuses(&self, now: std::time::Instant, workers: &[&Worker]) -> Vec<EndpointStatus> {
         // Only the owner of a request id can have the record of an attempt from another process.
-        let stays_with_owner = self.request.idempotency == Idempotency::Keyed
-            && (self.request.options.get_first_sent_at().is_some()
-                || !self.shared.registry.balancer().ejection.moves_keyed_calls);
+        let can_move = self.request.options.get_first_sent_at().is_none()
+            && self.shared.registry.balancer().ejection.moves_keyed_calls;
 
         let status = |worker: &&Worker| {
-            let status = worker.endpoint_status(now, Some(self.health_key()));
-            EndpointStatus { failing: status.failing && !stays_with_owner, ..status }
+            let mut status = worker.endpoint_status(now, Some(self.health_key()));
+            if self.request.idempotency == Idempotency::Keyed {
+                status.failing = can_move && (status.failing || !worker.is_ready());
+            }
+            status
         };
         workers.iter().map(status).collect()
     }

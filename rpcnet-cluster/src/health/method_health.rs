@@ -37,6 +37,8 @@ pub(super) struct MethodHealth {
     streak: Option<Box<Streak>>,
     /// The attempts that were sent since the last response, and have not ended.
     waiting: u32,
+    /// When the first of them was sent.
+    first_sent_at: Option<Instant>,
     /// Since when `failures_min` attempts are waiting.
     stalled_since: Option<Instant>,
     last_response_at: Option<Instant>,
@@ -141,6 +143,7 @@ impl MethodHealth {
             peer_checkpoints: [group.results; 2],
             streak: None,
             waiting: 0,
+            first_sent_at: None,
             stalled_since: None,
             last_response_at: None,
             last_connection_loss_at: None,
@@ -211,11 +214,14 @@ impl MethodHealth {
             return;
         }
 
+        if self.waiting == 0 {
+            self.first_sent_at = Some(inputs.now);
+        }
         self.waiting = self.waiting.saturating_add(1);
-        match self.stalled_since {
-            Some(since) => self.check_stall(inputs, since),
-            None if self.waiting >= inputs.settings.failures_min => self.stalled_since = Some(inputs.now),
-            None => {}
+
+        if self.waiting >= inputs.settings.failures_min {
+            let since = *self.stalled_since.get_or_insert(inputs.now);
+            self.check_stall(inputs, since);
         }
     }
 
@@ -318,13 +324,14 @@ impl MethodHealth {
 
     /// Reacts to a worker that hangs, without waiting for the deadlines of its calls.
     fn check_stall(&mut self, inputs: &mut Inputs<'_>, since: Instant) {
-        let Some(usual) = inputs.group.usual() else { return };
-        let overdue_at = since + usual.overdue_after();
-        if inputs.now < overdue_at || !inputs.group.can_eject(inputs.settings) {
+        let (Some(usual), Some(first_sent_at)) = (inputs.group.usual(), self.first_sent_at) else { return };
+        let overdue_after = usual.overdue_after();
+        if inputs.now < first_sent_at + overdue_after || !inputs.group.can_eject(inputs.settings) {
             return;
         }
 
-        if inputs.now >= since + Self::STALL_MIN && inputs.group.has_served_since(overdue_at) {
+        // If all workers hang, none responds to a call that was sent after the stall had begun.
+        if inputs.now >= since + Self::STALL_MIN && inputs.group.has_served_since(since + overdue_after) {
             self.eject(inputs);
         } else {
             self.pause(inputs);

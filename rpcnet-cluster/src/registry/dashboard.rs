@@ -74,7 +74,8 @@ pub struct WorkerHealth {
     pub health: Health,
     /// The reason why the worker is [`Health::Degraded`], for example `connecting failed`.
     pub reason: Option<&'static str>,
-    /// The error of the last failed connection or call through this registry, even if the worker has recovered since.
+    /// The error of the last failed connection or call through this registry, even if the worker has recovered since. While
+    /// the worker is not ready, its own reason.
     pub last_error: Option<Arc<str>>,
     /// The methods whose calls the worker has lost in this registry. It still gets the calls of its other methods.
     pub ejected_methods: Vec<EjectedMethod>,
@@ -107,7 +108,7 @@ impl WorkerHealth {
             tags: Arc::clone(&worker.tags),
             health,
             reason,
-            last_error: worker.endpoint().last_error(),
+            last_error: worker.not_ready_reason().map(Arc::from).or_else(|| worker.endpoint().last_error()),
             ejected_methods: ejected.into_iter().map(|(method, _)| method).collect(),
             circuit: Some(worker.endpoint().circuit_state()),
             is_connected: worker.endpoint().channel().is_connected(),

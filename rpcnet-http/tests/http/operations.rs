@@ -95,6 +95,38 @@ async fn counts_each_call_once_by_method_and_outcome() {
 }
 
 #[tokio::test]
+async fn the_metrics_and_the_page_name_an_ejected_worker_with_its_method_and_error() {
+    let mut addresses = Vec::new();
+    for is_broken in [true, false] {
+        let thumbnail =
+            move |image| async move { if is_broken { Err(AppError::msg("disk full")) } else { Ok(image) } };
+        let server = Server::builder().register("thumbnail", thumbnail).bind(ANY_PORT).await.unwrap();
+        addresses.push(server.local_addr().to_string());
+        tokio::spawn(server.serve());
+    }
+
+    let registry =
+        WorkerRegistry::static_list(addresses.clone()).balancing(LoadBalancing::RoundRobin).build();
+    let (http, client) = (&HttpServer::bind(ANY_PORT).await.unwrap(), ResilientClient::new(registry));
+    http.set_client(&client);
+    for _ in 0..50 {
+        let _ = client.call("thumbnail", vec![1]).await;
+    }
+
+    let labels = format!(r#"address="{}",method="thumbnail",error="APP_ERROR"}} 1"#, addresses[0]);
+    get(http, "/metrics").await.assert(200, &labels).assert(200, "rpc_client_workers{health=\"degraded\"} 1");
+
+    let mut lines = BufReader::new(send(http, "GET /events", &[], b"").await).lines();
+    let update = loop {
+        let line = lines.next_line().await.unwrap().unwrap();
+        if line.starts_with("data:") {
+            break line;
+        }
+    };
+    assert!(update.contains(r#""lastError":"thumbnail: disk full""#), "{update}");
+}
+
+#[tokio::test]
 async fn the_book_lists_all_exported_metrics() {
     let book =
         include_str!("../../../book/src/reference/metrics.md").replace('.', "_").replace("_total`", "`");

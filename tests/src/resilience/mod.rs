@@ -51,7 +51,7 @@ pub fn run_scenario(scenario: &Scenario, seed: u64) -> Report {
 fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
     // Code that does not take a seed uses the generator of this thread.
     fastrand::seed(seed);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("cannot create a tokio runtime").block_on(future)
 }
 

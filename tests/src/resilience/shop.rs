@@ -18,8 +18,7 @@ trait Shop {
 
     async fn put(&self, order: u64) -> rpcnet::Result<u64>;
 
-    #[rpc(keyed)]
-    async fn pay(&self, order: u64) -> rpcnet::Result<u64>;
+    async fn pay(&self, request_id: Uuid, order: u64) -> rpcnet::Result<u64>;
 
     #[rpc(read)]
     async fn list(&self) -> rpcnet::Result<Streaming<u64>>;
@@ -96,7 +95,9 @@ struct WorkerState {
 const CLIENT_IP: [u8; 4] = [10, 0, 1, 1];
 
 impl ShopCluster {
+    /// Starts the workers. The same seed gives the client the same subset.
     pub(super) async fn start(worker_count: usize, balancer: Balancer, seed: u64) -> Self {
+        fastrand::seed(seed);
         let network = MemoryNetwork::new(seed);
         let mut rng = fastrand::Rng::with_seed(seed);
 
@@ -177,7 +178,7 @@ async fn call(shop: &ShopClient<ResilientClient>, kind: Kind, order: u64) -> Res
     let mut items = match kind {
         Kind::Read => return shop.get(order).await.map(drop),
         Kind::Write => return shop.put(order).await.map(drop),
-        Kind::Keyed => return shop.pay(order).await.map(drop),
+        Kind::Keyed => return shop.pay(Uuid::from_u64_pair(order, 1), order).await.map(drop),
         Kind::Upload => return shop.import(orders()).await.map(drop),
         Kind::Download => shop.list().await?,
         Kind::Bidirectional => shop.sync(orders()).await?,
@@ -267,7 +268,7 @@ impl Shop for ShopWorker {
         self.respond(order).await
     }
 
-    async fn pay(&self, order: u64) -> rpcnet::Result<u64> {
+    async fn pay(&self, _request_id: Uuid, order: u64) -> rpcnet::Result<u64> {
         self.respond(order).await
     }
 

@@ -10,7 +10,12 @@ use tokio::{task::JoinSet, time::sleep};
 use super::test_workers::{TestWorkers, let_tasks_run, ms, worker_ip};
 use crate::{
     Balancer, Ejection, Health, LoadBalancing, ResilientClient, health_dashboard,
-    membership::ClusterEvent::NodeJoined, registry::testing::node, test_support::log::TestLog,
+    membership::{
+        ClusterEvent::{NodeJoined, TagsChanged},
+        NOT_READY_TAG,
+    },
+    registry::testing::node,
+    test_support::log::TestLog,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -286,6 +291,21 @@ async fn new_keyed_calls_leave_an_ejected_worker_and_retries_stay() {
     assert_eq!(reserve(stock, id).await.unwrap(), 1, "the retry of the same client");
     let restarted = StockClient::new(workers.client()).with(CallOptions::new().first_sent_at(first_sent_at));
     assert_eq!(reserve(restarted, id).await.unwrap(), 1, "a marked retry of another client");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_keyed_calls_avoid_a_worker_that_is_not_ready() {
+    let (workers, _) = start(LoadBalancing::default()).await;
+    let mut not_ready = node(1, 1);
+    Arc::make_mut(&mut not_ready.tags).insert(NOT_READY_TAG.to_owned(), "no database".to_owned());
+    workers.membership.send(TagsChanged(not_ready));
+    let_tasks_run().await;
+
+    let results = run_calls(&workers.client(), 40, reserve).await;
+    assert_eq!((count(&results, Some(1)), count(&results, None)), (0, 0));
+    assert!(
+        health_dashboard(&workers.registry).to_string().contains("reports itself as not ready: no database")
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use std::{
 };
 
 use rpcnet_cluster::{Balancer, Ejection, LoadBalancing};
+use tokio::time::Instant;
 
 use super::{format_percent, secs};
 use crate::resilience::{
@@ -83,8 +84,8 @@ fn run(seed: u64) -> Report {
     let failed = |cell: &Cell| cell.failed as f64 / cell.calls as f64;
     let fully_broken =
         |rate| cells.iter().filter(move |cell| cell.row.rate == rate && cell.row.is_full_fault());
-    let movable = |rate| fully_broken(rate).filter(|cell| !cell.row.keeps_keyed_calls());
-    let keyed = |rate| fully_broken(rate).filter(|cell| cell.row.keeps_keyed_calls());
+    let (keyed, movable): (Vec<_>, Vec<_>) =
+        fully_broken(FAST_RATE).partition(|cell| cell.row.keeps_keyed_calls());
     let worse: Vec<_> = cells.iter().filter(|cell| cell.failed > cell.failed_undetected).collect();
 
     Report {
@@ -98,28 +99,21 @@ fn run(seed: u64) -> Report {
             worst(
                 "failed_10",
                 "failed calls at 10 calls/s",
-                movable(SLOW_RATE),
+                fully_broken(SLOW_RATE),
                 failed,
                 ("at most 2 %", 0.02),
             ),
             worst(
                 "failed_1000",
                 "failed calls at 1 000 calls/s",
-                movable(FAST_RATE),
+                movable.into_iter(),
                 failed,
                 ("at most 0.2 %", 0.002),
             ),
             worst(
-                "keyed_10",
-                "keyed calls to a silent worker at 10 calls/s",
-                keyed(SLOW_RATE),
-                failed,
-                ("at most 3 %", 0.03),
-            ),
-            worst(
                 "keyed_1000",
-                "the same at 1 000 calls/s",
-                keyed(FAST_RATE),
+                "the same for keyed calls to a silent worker",
+                keyed.into_iter(),
                 failed,
                 ("at most 0.5 %", 0.005),
             ),
@@ -202,14 +196,15 @@ impl Row {
 
     /// Returns the cluster, the broken worker, and the number of calls during its fault.
     async fn break_and_repair(self, balancer: Balancer, seed: u64) -> (ShopCluster, (usize, u64)) {
-        let mut cluster = ShopCluster::start(self.worker_count, balancer, seed).await;
-        if self.fault != Fault::ReturnsErrorFromStart {
-            cluster.run_load(self.kind, self.rate, secs(1_000) / self.rate).await;
-        }
+        let mut cluster = ShopCluster::start(self.worker_count, balancer.clone(), seed).await;
+        cluster.run_load(self.kind, self.rate, secs(1_000) / self.rate).await;
 
         let attempts = cluster.attempts();
         let worker =
             (0..self.worker_count).max_by_key(|worker| attempts[*worker]).expect("there are workers");
+        if self.fault == Fault::ReturnsErrorFromStart {
+            cluster = ShopCluster::start(self.worker_count, balancer, seed).await;
+        }
         let calls_before = cluster.tally().calls;
 
         cluster.set_fault(worker, Some(self.fault));
@@ -220,17 +215,27 @@ impl Row {
         (cluster, (worker, calls))
     }
 
+    /// Returns the share of the worker from the end of its ejection, at the latest from [`RECOVERY_MAX`].
     async fn share_after_recovery(self, cluster: &mut ShopCluster, worker: usize) -> f64 {
-        // The worker is not in the subset of the client.
-        if cluster.attempts()[worker] == 0 {
-            return 1.0;
+        let deadline = Instant::now() + RECOVERY_MAX;
+        while cluster.has_ejected_worker() && Instant::now() < deadline {
+            cluster.run_load(self.kind, self.rate, secs(1)).await;
         }
 
-        cluster.run_load(self.kind, self.rate, RECOVERY_MAX).await;
+        // A short measurement is enough if it finds the full share.
+        let share = self.measure_share(cluster, worker, SHARE_CALLS / 10).await;
+        if share >= 0.95 {
+            return share;
+        }
+
+        cluster.run_load(self.kind, self.rate, deadline.saturating_duration_since(Instant::now())).await;
+        self.measure_share(cluster, worker, SHARE_CALLS).await
+    }
+
+    async fn measure_share(self, cluster: &mut ShopCluster, worker: usize, calls_per_worker: u32) -> f64 {
         let before = cluster.attempts();
-        cluster
-            .run_load(self.kind, self.rate, secs(SHARE_CALLS.into()) * self.worker_count as u32 / self.rate)
-            .await;
+        let duration = secs(calls_per_worker.into()) * self.worker_count as u32 / self.rate;
+        cluster.run_load(self.kind, self.rate, duration).await;
 
         let attempts: Vec<_> =
             cluster.attempts().iter().zip(before).map(|(after, before)| after - before).collect();
