@@ -3,8 +3,8 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::ToTokens;
 use syn::{
-    Attribute, Block, FnArg, GenericArgument, Item, ItemTrait, Pat, PathArguments, ReturnType, Signature,
-    TraitItem, TraitItemFn, Type, TypeParamBound, Visibility,
+    Attribute, Block, FnArg, GenericArgument, Item, ItemTrait, Pat, PathArguments, PathSegment, ReturnType,
+    Signature, TraitItem, TraitItemFn, Type, TypeParamBound, Visibility,
     parse::{ParseStream, Parser},
 };
 
@@ -211,8 +211,7 @@ impl Method {
 
     /// The `T` and `E` if the return type is written as `Result<T, E>`.
     pub(crate) fn result_types(&self) -> Option<(&Type, &Type)> {
-        let Some(Type::Path(path)) = &self.return_type else { return None };
-        let last = path.path.segments.last()?;
+        let last = last_segment(self.return_type.as_ref()?)?;
         let PathArguments::AngleBracketed(arguments) = &last.arguments else { return None };
         let mut arguments = arguments.args.iter();
         match (last.ident == "Result", arguments.next(), arguments.next(), arguments.next()) {
@@ -229,17 +228,30 @@ impl Method {
     }
 }
 
+/// A type without the parentheses around it. These include the invisible ones around a `$t:ty` of `macro_rules!`.
+pub(crate) fn ungrouped(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(group) => ungrouped(&group.elem),
+        Type::Paren(paren) => ungrouped(&paren.elem),
+        _ => ty,
+    }
+}
+
+/// The `Name<…>` of a type that is written as `path::to::Name<…>`.
+fn last_segment(ty: &Type) -> Option<&PathSegment> {
+    let Type::Path(path) = ungrouped(ty) else { return None };
+    path.path.segments.last()
+}
+
 /// The `T` of a type that is written as `Streaming<T>`.
 pub(crate) fn stream_item(ty: &Type) -> Option<&Type> {
-    let Type::Path(path) = ty else { return None };
-    path.path.segments.last().filter(|last| last.ident == "Streaming")?;
+    last_segment(ty).filter(|last| last.ident == "Streaming")?;
     first_type_argument(ty)
 }
 
 /// The `T` of `Name<T, …>`.
 fn first_type_argument(ty: &Type) -> Option<&Type> {
-    let Type::Path(path) = ty else { return None };
-    let PathArguments::AngleBracketed(arguments) = &path.path.segments.last()?.arguments else { return None };
+    let PathArguments::AngleBracketed(arguments) = &last_segment(ty)?.arguments else { return None };
     match arguments.args.first()? {
         GenericArgument::Type(ty) => Some(ty),
         _ => None,
@@ -248,10 +260,7 @@ fn first_type_argument(ty: &Type) -> Option<&Type> {
 
 /// The types after `T` in `Name<T, …>`.
 pub(crate) fn remaining_type_arguments(ty: &Type) -> impl Iterator<Item = &Type> {
-    let arguments = match ty {
-        Type::Path(path) => path.path.segments.last().map(|last| &last.arguments),
-        _ => None,
-    };
+    let arguments = last_segment(ty).map(|last| &last.arguments);
     let arguments = arguments.into_iter().filter_map(|arguments| match arguments {
         PathArguments::AngleBracketed(arguments) => Some(&arguments.args),
         _ => None,
@@ -294,7 +303,7 @@ fn parse_return_type(sig: &Signature) -> (MethodSyntax, Option<Type>) {
 
 /// The `T` of `impl Future<Output = T>`.
 fn future_output(ty: &Type) -> Option<&Type> {
-    let Type::ImplTrait(future) = ty else { return None };
+    let Type::ImplTrait(future) = ungrouped(ty) else { return None };
     future.bounds.iter().find_map(|bound| {
         let TypeParamBound::Trait(bound) = bound else { return None };
         let last = bound.path.segments.last().filter(|last| last.ident == "Future")?;
@@ -340,8 +349,7 @@ fn parameter_role(ident: &Ident, ty: &Type) -> ParameterRole {
 
 /// Whether a type is a path that ends with `name` and has no type arguments.
 pub(crate) fn last_segment_is(ty: &Type, name: &str) -> bool {
-    let Type::Path(path) = ty else { return false };
-    path.path.segments.last().is_some_and(|last| last.ident == name && last.arguments.is_none())
+    last_segment(ty).is_some_and(|last| last.ident == name && last.arguments.is_none())
 }
 
 impl ToTokens for Parameter {

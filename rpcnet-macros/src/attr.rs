@@ -307,12 +307,16 @@ pub(crate) fn parse_crate_path(meta: &Meta, errors: &mut Errors) -> Option<Path>
 /// The value of an argument `name = value`.
 pub(crate) fn name_value_expr(meta: &Meta) -> Option<&Expr> {
     let Meta::NameValue(pair) = meta else { return None };
-    let mut value = &pair.value;
-    // A `$path` from a `macro_rules!` macro is in a group with invisible delimiters.
-    while let Expr::Group(group) = value {
-        value = &group.expr;
+    Some(ungrouped_expr(&pair.value))
+}
+
+/// A value without the parentheses around it. These include the invisible ones around a fragment of `macro_rules!`.
+fn ungrouped_expr(value: &Expr) -> &Expr {
+    match value {
+        Expr::Group(group) => ungrouped_expr(&group.expr),
+        Expr::Paren(paren) => ungrouped_expr(&paren.expr),
+        _ => value,
     }
-    Some(value)
 }
 
 #[cfg(test)]

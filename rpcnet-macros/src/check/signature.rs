@@ -6,7 +6,7 @@ use syn::{GenericParam, Pat, ReceiverKind, Safety, Type};
 
 use super::types;
 use crate::{
-    ast::{Method, MethodSyntax, Parameter, ParameterRole, last_segment_is},
+    ast::{Method, MethodSyntax, Parameter, ParameterRole, last_segment_is, ungrouped},
     diagnostics::Errors,
     names,
 };
@@ -174,7 +174,12 @@ fn check_role(parameter: &Parameter, method_errors: &mut MethodErrors<'_>) {
             &parameter.ty,
             "`request_id` identifies the retries of a call and must be a `Uuid`: change the type, or rename the parameter",
         ),
-        ParameterRole::Argument if name == "_request_id" && last_segment_is(&parameter.ty, "Uuid") => {
+        // With a type from `macro_rules!` or in parentheses, released programs can have this as an ordinary argument.
+        ParameterRole::Argument
+            if name == "_request_id"
+                && matches!(parameter.ty, Type::Path(_))
+                && last_segment_is(&parameter.ty, "Uuid") =>
+        {
             let message = "the request id of a keyed method must be named `request_id`: remove the underscore";
             method_errors.reject(&parameter.pat, message);
         }
@@ -183,7 +188,7 @@ fn check_role(parameter: &Parameter, method_errors: &mut MethodErrors<'_>) {
 }
 
 fn check_return_type(method: &Method, method_errors: &mut MethodErrors<'_>) {
-    match &method.return_type {
+    match method.return_type.as_ref().map(ungrouped) {
         // `check_qualifiers` has reported that the method is not asynchronous.
         Some(Type::ImplTrait(_))
             if method.syntax == MethodSyntax::Synchronous && method.options.blocking.is_none() => {}

@@ -10,7 +10,7 @@ use crate::{ast, names};
 
 /// Checks the type of an argument.
 pub(super) fn check_argument(ty: &Type, method_errors: &mut MethodErrors<'_>) {
-    match ty {
+    match ast::ungrouped(ty) {
         Type::Reference(reference) => {
             let owned = owned_type_text(reference);
             method_errors.reject(
@@ -37,7 +37,7 @@ pub(super) fn check_stream_argument(ty: &Type, method_errors: &mut MethodErrors<
 
 /// Checks the return type. `items` is the type of the items if the method returns a stream.
 pub(super) fn check_return_type(ty: &Type, items: Option<&Type>, method_errors: &mut MethodErrors<'_>) {
-    match ty {
+    match ast::ungrouped(ty) {
         _ if ast::stream_item(ty).is_some() => {
             method_errors.reject(
                 ty,
@@ -142,7 +142,7 @@ fn is_punct(token: Option<&TokenTree>, punct: char) -> bool {
 
 /// The owned type to use instead of a reference, as text.
 fn owned_type_text(reference: &TypeReference) -> String {
-    let owned = match &*reference.elem {
+    let owned = match ast::ungrouped(&reference.elem) {
         Type::Slice(slice) => {
             let elem = &slice.elem;
             quote!(Vec<#elem>)

@@ -5,6 +5,7 @@ pub mod every_kind_of_method;
 pub mod futures_are_send;
 pub mod generic_traits;
 pub mod hygiene;
+pub mod macro_fragments;
 pub mod many_arguments;
 pub mod places_and_visibilities;
 pub mod stable_ids;
