@@ -67,8 +67,11 @@ const _: () = {
     >
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         ::rpcnet::private::Method::new(
             &__RPCNET_get,
@@ -80,8 +83,11 @@ const _: () = {
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::Channel>
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         /// Connects to the server at `address`.
         ///
@@ -102,8 +108,11 @@ const _: () = {
     impl<K, V, const N: usize> StoreClient<K, V, N, ::rpcnet::private::InProcessChannel>
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         /// Creates a client that calls `service` in this process, without a network. Useful in unit tests.
         #[must_use]
@@ -120,8 +129,11 @@ const _: () = {
     impl<K, V, const N: usize, C: ::rpcnet::private::CallInvoker> StoreClient<K, V, N, C>
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         /// Creates a client that sends its calls through `channel`: a `Channel` to one server, a client of a
         /// cluster, or any other `CallInvoker`.
@@ -166,8 +178,11 @@ const _: () = {
     > ::rpcnet::private::HasSchema for StoreClient<K, V, N, C>
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         fn service_layout() -> (
             &'static ::rpcnet::private::ServiceDescriptor,
@@ -226,8 +241,11 @@ const _: () = {
     for StoreServer<S, K, V, N>
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         fn descriptor(&self) -> &'static ::rpcnet::private::ServiceDescriptor {
             &__RPCNET_SERVICE
@@ -273,8 +291,11 @@ const _: () = {
     for StoreClient<K, V, N, ::rpcnet::private::InProcessChannel>
     where
         K: Ord,
+        K: 'static,
+        V: 'static,
         K: ::rpcnet::private::WireValue,
-        V: ::rpcnet::private::WireValue,
+        Option<V>: ::rpcnet::private::WireValue,
+        [u8; N]: ::rpcnet::private::WireValue,
     {
         fn local(service: S) -> Self {
             Self::in_process(service)

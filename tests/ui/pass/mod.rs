@@ -3,6 +3,7 @@
 pub mod conditional_methods;
 pub mod every_kind_of_method;
 pub mod futures_are_send;
+pub mod generic_bounds;
 pub mod generic_traits;
 pub mod hygiene;
 pub mod macro_fragments;
