@@ -267,7 +267,8 @@ pub enum Reason {
     DeadlineExceeded,
     /// The request id was used before with other arguments, or the method is not keyed on the server.
     ///
-    /// The method did not run. Use a new request id for each request, and the same arguments for a retry.
+    /// This call did not run, but the first call with its id may have run. Retry with the arguments of the first call, or check the
+    /// data that the method changes before you send a new request id.
     RequestIdReused,
     /// An earlier call with this request id has completed, but its response is no longer recorded.
     ///

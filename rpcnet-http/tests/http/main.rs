@@ -7,4 +7,5 @@ mod calls;
 mod credentials;
 mod forwarding;
 mod operations;
+mod retries;
 mod test_server;

@@ -1,7 +1,5 @@
 //! Checks that the arguments of `#[rpc(…)]` are compatible with each other and with the signature.
 
-use proc_macro2::{Ident, TokenStream, TokenTree};
-use quote::ToTokens;
 use syn::Path;
 
 use crate::{
@@ -12,7 +10,6 @@ use crate::{
 pub(super) fn check(method: &mut Method, errors: &mut Errors) {
     check_idempotency(method, errors);
     check_keyed_streams(method, errors);
-    check_keyed_collections(method, errors);
     check_on_unknown(method, errors);
     check_blocking(method, errors);
     check_hedge(method, errors);
@@ -60,36 +57,6 @@ fn check_keyed_streams(method: &mut Method, errors: &mut Errors) {
     if method.response_stream().is_some() {
         errors.report(&method.return_type, MESSAGE);
     }
-}
-
-/// The server compares the encoded arguments of a retry with those of the first call. A collection without a fixed order can be
-/// encoded differently, and the retry would be rejected. Collections inside of structs and aliases are not visible here.
-fn check_keyed_collections(method: &mut Method, errors: &mut Errors) {
-    if !method.is_keyed() {
-        return;
-    }
-    let unordered: Vec<_> = method
-        .arguments()
-        .filter_map(|argument| find_unordered_collection(argument.ty.to_token_stream()))
-        .collect();
-    for (collection, ordered) in unordered {
-        method.valid = false;
-        let message = format!(
-            "a keyed method cannot take a `{collection}`: the server compares the encoded arguments of retries, and the order of \
-             a `{collection}` can change; use `{ordered}`"
-        );
-        errors.report(collection, message);
-    }
-}
-
-/// Finds the first collection without a fixed order in a type. Returns its name and the ordered collection to use instead.
-fn find_unordered_collection(tokens: TokenStream) -> Option<(Ident, &'static str)> {
-    tokens.into_iter().find_map(|token| match token {
-        TokenTree::Group(group) => find_unordered_collection(group.stream()),
-        TokenTree::Ident(ident) if ident == "HashMap" => Some((ident, "BTreeMap")),
-        TokenTree::Ident(ident) if ident == "HashSet" => Some((ident, "BTreeSet")),
-        _ => None,
-    })
 }
 
 fn check_on_unknown(method: &Method, errors: &mut Errors) {

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::OnceLock,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,6 +12,7 @@ use tracing::debug;
 
 use super::{
     Codec, CodecError, bincode,
+    canonical::CanonicalWriter,
     encoder::{Shape, ShapeCheck},
     erased::ErasedSerialize,
     json,
@@ -25,6 +27,8 @@ pub(crate) struct MessageType {
     pub(crate) parts: &'static [Traceable],
     /// Decodes a message and passes its value to a function.
     pub(super) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
+    /// Decodes a message, and encodes its value as a generated client does.
+    encode_again: fn(&Layout, &[u8], &mut BytesMut) -> Result<(), CodecError>,
 }
 
 pub(super) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
@@ -37,7 +41,13 @@ impl MessageType {
     pub(crate) const fn with_parts<T: Serialize + DeserializeOwned + 'static>(
         parts: &'static [Traceable],
     ) -> Self {
-        Self { parts, with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?) }
+        Self {
+            parts,
+            with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?),
+            encode_again: |layout, message, out| {
+                layout.encode(Codec::Bincode, &layout.decode::<T>(message)?, out)
+            },
+        }
     }
 }
 
@@ -53,6 +63,10 @@ pub(crate) struct Layout {
     check: Option<Strictness>,
     /// The sorted names of the fields that a message can leave out without a check, because the trace has checked their defaults.
     skippable_fields: Vec<&'static str>,
+    /// Whether the type contains a map or a set.
+    has_unordered_parts: bool,
+    /// Whether `Serialize` leaves out or replaces a value that `Deserialize` has read from JSON. Traced at the first use.
+    hides_values: OnceLock<bool>,
     /// The input of the fingerprint: equal for two types only if one can decode the bincode of the other.
     pub(crate) description: String,
 }
@@ -77,6 +91,7 @@ impl Layout {
         let mut description = argument_names.as_deref().unwrap_or_default().join(",");
         let (mut shapes, mut needs_json, mut rejection) = (Vec::new(), false, None);
         let (mut check, mut is_skippable) = (None, BTreeMap::new());
+        let mut has_unordered_parts = false;
         for part in message_type.parts {
             let trace = Trace::binary(*part);
             if let Some(reason) = &trace.json_reason {
@@ -87,6 +102,7 @@ impl Layout {
             rejection = rejection.or(trace.rejection);
             shapes.extend(trace.shapes);
             check = check.max(trace.check);
+            has_unordered_parts |= trace.has_unordered_parts;
             for (name, is_omitted) in trace.graph.fields() {
                 *is_skippable.entry(name).or_insert(true) &= is_omitted;
             }
@@ -104,7 +120,17 @@ impl Layout {
         }
         is_skippable.retain(|_, is_skippable| *is_skippable);
         let skippable_fields = is_skippable.into_keys().collect();
-        Self { message_type, method, argument_names, support, check, skippable_fields, description }
+        Self {
+            message_type,
+            method,
+            argument_names,
+            support,
+            check,
+            skippable_fields,
+            has_unordered_parts,
+            hides_values: OnceLock::new(),
+            description,
+        }
     }
 
     /// Appends a message to `out`, in bincode only if `codec` and the value allow it. Leaves `out` unchanged if this fails.
@@ -206,6 +232,40 @@ impl Layout {
             out.extend_from_slice(message);
         }
         Ok(out.freeze())
+    }
+
+    /// Returns bytes that are equal for all messages with equal values. Returns `None` if the message itself has these bytes, or
+    /// cannot be decoded.
+    pub(crate) fn canonical_message(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let is_json = Codec::of_message(message) == Codec::Json;
+        let has_one_bincode = matches!(self.support, Support::Bincode(_)) && !self.has_unordered_parts;
+        if has_one_bincode && !is_json {
+            return None;
+        }
+
+        // Two messages that differ only in a value such as a redacted password must not count as equal.
+        let needs_message = is_json && self.hides_values();
+        let convert = || {
+            if has_one_bincode && !needs_message {
+                let mut out = BytesMut::new();
+                return (self.message_type.encode_again)(self, message, &mut out).map(|()| out.into());
+            }
+
+            let mut writer = CanonicalWriter::new();
+            (self.message_type.with_value)(self, message, &mut |value| value.write_to(&mut writer))?;
+            if needs_message {
+                writer.append_message(message)?;
+            }
+            Ok(writer.finish())
+        };
+
+        // The handler decodes the message too, and reports an error or a panic.
+        catch_unwind(AssertUnwindSafe(convert)).ok()?.ok()
+    }
+
+    fn hides_values(&self) -> bool {
+        let parts = self.message_type.parts;
+        *self.hides_values.get_or_init(|| parts.iter().any(|part| Trace::human_readable(*part).hides_values))
     }
 }
 

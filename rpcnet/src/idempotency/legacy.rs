@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    key::{Fingerprint, HashSecret, RecordId, RequestKey},
+    key::{Fingerprint, Fingerprints, HashSecret, RecordId, RequestKey},
     outcome::{RequestOutcome, StoredResponse},
     store::{Claim, ClaimResult, RecordStore, StoreError},
 };
@@ -86,9 +86,15 @@ impl LegacyLookup {
 
     /// Returns whether the arguments are also the number of a codec, followed by other arguments in this codec.
     fn collides_with_old_arguments(&self) -> bool {
-        let Some((first, rest)) = original_message(&self.message).split_first() else { return false };
-        let codec = LegacyCodec::ALL.into_iter().find(|codec| *codec as u8 == *first);
-        codec.is_some_and(|codec| codec.to_json(&self.method.arguments, rest).is_some())
+        let layout = &self.method.arguments;
+        let collides = |arguments: &[u8]| {
+            let Some((first, rest)) = arguments.split_first() else { return false };
+            let codec = LegacyCodec::ALL.into_iter().find(|codec| *codec as u8 == *first);
+            codec.is_some_and(|codec| codec.to_json(layout, rest).is_some())
+        };
+
+        collides(original_message(&self.message))
+            || layout.canonical_message(&self.message).is_some_and(|canonical| collides(&canonical))
     }
 
     /// Handles a record with the id of the request and another fingerprint.
@@ -110,7 +116,7 @@ impl LegacyLookup {
             }
             Some((codec, _, result)) => Ok(self.convert(codec, result)),
             // Another server can have started the rerun during the search, which replaces the fingerprint.
-            None if claim.rerun_on_unknown => read(store, claim, claim.record, claim.fingerprint).await,
+            None if claim.rerun_on_unknown => read(store, claim, claim.record, claim.fingerprints()).await,
             None => Ok(ClaimResult::ArgumentsMismatch),
         }
     }
@@ -159,7 +165,9 @@ impl LegacyLookup {
             .collect();
 
         for (codec, fingerprint) in fingerprints {
-            match read(store, claim, record, fingerprint).await? {
+            match read(store, claim, record, Fingerprints { message: fingerprint, value: fingerprint })
+                .await?
+            {
                 ClaimResult::ArgumentsMismatch => {}
                 // A record of a later release, whose arguments start with the number of the codec.
                 ClaimResult::Responded(response) if response.is_json() => {}
@@ -190,11 +198,12 @@ async fn read(
     store: &dyn RecordStore,
     claim: &Claim,
     record: RecordId,
-    fingerprint: Fingerprint,
+    fingerprints: Fingerprints,
 ) -> Result<ClaimResult, StoreError> {
     let claim = Claim {
         record,
-        fingerprint,
+        fingerprint: fingerprints.message,
+        value_fingerprint: fingerprints.value,
         former_records: Vec::new(),
         age_at_arrival: Some(Duration::MAX),
         rerun_on_unknown: false,

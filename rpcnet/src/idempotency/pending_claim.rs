@@ -48,12 +48,12 @@ impl IdempotencyCache {
     ) -> KeyedCallAction {
         let mut state = self.state.lock();
         match state.running_with_store.entry(claim.record) {
-            Entry::Occupied(running) if *running.get() != claim.fingerprint => {
+            Entry::Occupied(running) if !running.get().matches(claim.fingerprints()) => {
                 KeyedCallAction::Reject(statuses::request_id_reused(call.key.request_id))
             }
             Entry::Occupied(_) => self.attach(&mut state, claim.record),
             Entry::Vacant(vacant) => {
-                vacant.insert(claim.fingerprint);
+                vacant.insert(claim.fingerprints());
                 let store_lease = StoreLease { store: Arc::clone(store), fence: None };
                 let lease = self.create_lease_with_store(claim.record, call, false, Some(store_lease));
                 KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None }))

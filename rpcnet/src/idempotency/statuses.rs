@@ -36,8 +36,9 @@ pub(super) fn dedup_window_exceeded(id: Uuid) -> Status {
 
 pub(super) fn request_id_reused(id: Uuid) -> Status {
     let message = format!(
-        "request id {id} was already used with different arguments or another version of their types; nothing was run: use a new id for a new \
-         request, and the same arguments for a retry"
+        "request id {id} was already used with different arguments or another version of their types; this call was not run, but \
+         the first one may have run: retry with the arguments of the first call, or check the data that the method changes before \
+         you send a new request id"
     );
     Status::new(Reason::RequestIdReused, Executed::No, message)
 }

@@ -171,9 +171,11 @@ impl RequestDispatcher {
         if !context.is_in_process() {
             self.cache.warn_if_not_shared(&route.name);
         }
+        let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
         let keyed = KeyedCall {
             key: RequestKey { caller: context.request_id_owner(), method: route.id, request_id },
             arguments: original_message(&request.payload),
+            canonical_arguments: canonical.as_deref(),
             retry: context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
         };

@@ -48,3 +48,39 @@ impl AnyVisitor {
         }
     }
 }
+
+/// Whether the order of a collection is part of its value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Significant,
+    Arbitrary,
+}
+
+impl Order {
+    /// Returns the order of the collection that an iterator of this type reads, if it is known.
+    ///
+    /// serde writes a set like a list, so only the name of its iterator identifies it.
+    pub(crate) fn of_iterator(mut name: &str) -> Option<Self> {
+        const ADAPTERS: [&str; 5] =
+            ["map::Map<", "cloned::Cloned<", "copied::Copied<", "filter::Filter<", "filter_map::FilterMap<"];
+        const ARBITRARY: [&str; 5] = [
+            "std::collections::hash::",
+            "alloc::collections::btree::set::",
+            "alloc::collections::binary_heap::",
+            "hashbrown::",
+            "indexmap::set::",
+        ];
+        const SIGNIFICANT: [&str; 2] = ["core::slice::", "alloc::vec::"];
+
+        while let Some(adapter) = name.strip_prefix("core::iter::adapters::") {
+            name = ADAPTERS.iter().find_map(|known| adapter.strip_prefix(known))?;
+        }
+
+        let is_in = |modules: &[&str]| modules.iter().any(|module| name.starts_with(module));
+        if is_in(&ARBITRARY) {
+            Some(Self::Arbitrary)
+        } else {
+            is_in(&SIGNIFICANT).then_some(Self::Significant)
+        }
+    }
+}

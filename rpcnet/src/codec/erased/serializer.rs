@@ -1,5 +1,7 @@
 //! A serializer that writes events to a [`Sink`].
 
+use std::any::type_name;
+
 use serde::ser::{self, Serialize, Serializer};
 
 use super::Scalar;
@@ -11,6 +13,9 @@ type Name = &'static str;
 /// Receives the content of a value.
 pub(crate) trait Sink {
     fn write(&mut self, event: Event<'_>);
+
+    /// Receives the type name of the iterator that provides the next list or map. Not each list or map has one.
+    fn start_collection(&mut self, _iterator: &'static str) {}
 
     fn is_human_readable(&self) -> bool;
 }
@@ -235,6 +240,29 @@ impl Serializer for &mut ErasedSerializer<'_> {
 
     fn serialize_struct_variant(self, name: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
         self.named(name).open(Event::Variant(index, variant))?.open(Event::Struct)
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Result {
+        self.sink.start_collection(type_name::<I::IntoIter>());
+        self.write(Event::List)?;
+
+        for element in elements {
+            self.write_nested(&element)?;
+        }
+        self.write(Event::End)
+    }
+
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Result {
+        let entries = entries.into_iter();
+        let (len_min, len_max) = entries.size_hint();
+        self.sink.start_collection(type_name::<I::IntoIter>());
+        self.write(Event::Map { has_len: len_max == Some(len_min) })?;
+
+        for (key, value) in entries {
+            self.write_nested(&key)?;
+            self.write_nested(&value)?;
+        }
+        self.write(Event::End)
     }
 
     fn is_human_readable(&self) -> bool {

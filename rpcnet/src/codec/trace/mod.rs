@@ -83,6 +83,10 @@ pub(crate) struct Trace {
     pub(super) rejection: Option<String>,
     /// Present if JSON can change some values of the type, so that the sender must check each one.
     pub(super) check: Option<Strictness>,
+    /// Whether a sample has written a map or a set.
+    pub(super) has_unordered_parts: bool,
+    /// Whether a sample was written without a value that it was read with.
+    pub(super) hides_values: bool,
 }
 
 impl Trace {
@@ -118,6 +122,8 @@ impl Trace {
             json_reason: None,
             rejection: None,
             check: None,
+            has_unordered_parts: false,
+            hides_values: false,
         };
         let mut slot = Graph::ROOT;
         // Samples add further slots.
@@ -202,7 +208,10 @@ impl Trace {
             let (result, run) = self.run(slot, Probe::Fields(&required));
             if let Ok(sample) = &result {
                 // The other fields have their defaults, which are the values that `skip_serializing_if` usually leaves out.
+                let hides_values = self.hides_values;
                 let _ = self.catch_panic(|trace| trace.check_sample(&**sample, &run));
+                // A default differs from the sample values too.
+                self.hides_values = hides_values;
             }
             let missing = result.err().and_then(|error| error.field_error());
             let missing = fields.iter().position(|field| missing == Some(FieldError::Missing(field.name)));
@@ -260,7 +269,11 @@ impl Trace {
 
     /// Checks that the type writes what it reads, and that the sample passes through bincode unchanged.
     fn check_sample(&mut self, sample: &dyn Sample, run: &Run) -> Result<(), CodecError> {
-        let mismatches = Written::record(sample, self.is_human_readable)?.compare(&mut self.graph, &run.path);
+        let written = Written::record(sample, self.is_human_readable)?;
+        self.has_unordered_parts |= written.has_unordered_parts();
+
+        let (mismatches, hides_values) = written.compare(&mut self.graph, &run.path);
+        self.hides_values |= hides_values;
         for mismatch in mismatches {
             match mismatch {
                 Mismatch::Positions(reason) => self.json_reason.get_or_insert(reason),

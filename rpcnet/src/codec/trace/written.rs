@@ -3,7 +3,7 @@
 use super::graph::{Graph, Node, SlotId};
 use crate::codec::{
     CodecError,
-    erased::{ErasedSerialize, Event, Hint, Scalar, Sink},
+    erased::{ErasedSerialize, Event, Hint, Order, Scalar, Sink},
 };
 
 /// The structure of a serialized value.
@@ -13,6 +13,10 @@ pub(super) struct Written {
     field: &'static str,
     /// Whether the value is a scalar that equals its `Default`.
     is_default: bool,
+    /// Whether the value is a scalar other than the first sample value of its type.
+    is_other_scalar: bool,
+    /// Whether the value is a map or a set.
+    is_unordered: bool,
     children: Vec<Written>,
 }
 
@@ -41,22 +45,30 @@ pub(super) enum Mismatch {
 
 impl Written {
     pub(super) fn record(value: &dyn ErasedSerialize, is_human_readable: bool) -> Result<Self, CodecError> {
-        let mut recorder = Recorder { open: Vec::new(), field: "", result: None, is_human_readable };
+        let mut recorder =
+            Recorder { open: Vec::new(), field: "", is_set: false, result: None, is_human_readable };
         value.write_to(&mut recorder)?;
         recorder.result.ok_or_else(|| CodecError::new("its `Serialize` writes an incomplete value"))
     }
 
     /// Compares the sample for the slot at the end of `path` with the graph, and records there how its members are written.
-    pub(super) fn compare(&self, graph: &mut Graph, path: &[SlotId]) -> Vec<Mismatch> {
-        let mut comparison = Comparison { graph, mismatches: Vec::new(), is_in_tuple: false };
+    /// Also returns whether a value of the sample was left out or replaced.
+    pub(super) fn compare(&self, graph: &mut Graph, path: &[SlotId]) -> (Vec<Mismatch>, bool) {
+        let mut comparison =
+            Comparison { graph, mismatches: Vec::new(), hides_values: false, is_in_tuple: false };
         comparison.compare(self, Graph::ROOT, path);
-        comparison.mismatches
+        (comparison.mismatches, comparison.hides_values)
+    }
+
+    pub(super) fn has_unordered_parts(&self) -> bool {
+        self.is_unordered || self.children.iter().any(Self::has_unordered_parts)
     }
 }
 
 struct Comparison<'g> {
     graph: &'g mut Graph,
     mismatches: Vec<Mismatch>,
+    hides_values: bool,
     /// Whether the current value is inside a tuple struct or tuple variant, without a struct in between.
     is_in_tuple: bool,
 }
@@ -94,7 +106,9 @@ impl Comparison<'_> {
             _ => false,
         };
         // The first sample of each scalar differs from its default.
-        let is_lost = written.is_default && self.graph.slots[node.slot].choice == 0;
+        let is_first_sample = self.graph.slots[node.slot].choice == 0;
+        let is_lost = written.is_default && is_first_sample;
+        self.hides_values |= !is_same || written.is_other_scalar && is_first_sample;
         if self.is_in_tuple && (is_lost || !is_same) {
             self.mismatches.push(Mismatch::TupleElement);
         }
@@ -120,6 +134,7 @@ impl Comparison<'_> {
                 Some(child) => self.compare(child, field.slot, path),
                 None => {
                     self.graph.slots[field.slot].is_omitted = true;
+                    self.hides_values = true;
                     omitted = Some(field.name);
                 }
             }
@@ -168,6 +183,8 @@ struct Recorder {
     open: Vec<Written>,
     /// The name of the next value.
     field: &'static str,
+    /// Whether the next list is a set.
+    is_set: bool,
     result: Option<Written>,
     is_human_readable: bool,
 }
@@ -178,6 +195,8 @@ impl Recorder {
             kind,
             field: std::mem::take(&mut self.field),
             is_default: false,
+            is_other_scalar: false,
+            is_unordered: std::mem::take(&mut self.is_set) || kind == Kind::Map,
             children: Vec::new(),
         });
     }
@@ -203,10 +222,24 @@ impl Recorder {
                 | Event::String("")
                 | Event::Bytes([])
         );
+        let is_first_sample = matches!(
+            event,
+            Event::Unit
+                | Event::Bool(true)
+                | Event::Unsigned { value: 1, .. }
+                | Event::Signed { value: 1, .. }
+                | Event::F32(1.0)
+                | Event::F64(1.0)
+                | Event::Char('a')
+                | Event::String("1")
+                | Event::Bytes([1, ..])
+        );
         self.open.push(Written {
             kind,
             field: std::mem::take(&mut self.field),
             is_default,
+            is_other_scalar: !is_first_sample,
+            is_unordered: false,
             children: Vec::new(),
         });
         self.close();
@@ -238,6 +271,10 @@ impl Sink for Recorder {
             Event::End => self.close(),
             _ => self.add_scalar(event),
         }
+    }
+
+    fn start_collection(&mut self, iterator: &'static str) {
+        self.is_set = Order::of_iterator(iterator) == Some(Order::Arbitrary);
     }
 
     fn is_human_readable(&self) -> bool {

@@ -36,7 +36,7 @@ use tokio::time::Instant;
 pub use self::redb::RedbStore;
 #[cfg(feature = "redis")]
 pub use self::redis::{RedisSettings, RedisStore, WhenUnavailable};
-use super::KeyedCallStats;
+use super::{KeyedCallStats, key::Fingerprints};
 pub use super::{
     key::{CallerId, Fingerprint, RecordId},
     outcome::{RequestOutcome, StoredResponse},
@@ -151,8 +151,14 @@ pub struct Claim {
     pub record: RecordId,
     /// The caller, for the limits per caller.
     pub caller: CallerId,
-    /// The fingerprint of the arguments. It must equal that of the existing record.
+    /// The fingerprint of the encoded arguments. The request has the arguments of an existing record if this fingerprint or
+    /// `value_fingerprint` equals that of the record.
     pub fingerprint: Fingerprint,
+    /// The fingerprint of the decoded arguments. It is the same for equal values with other bytes, such as a map in another order.
+    ///
+    /// It often equals `fingerprint`, and then need not be stored: a record without it uses its `fingerprint`. If a store ignores it,
+    /// a retry with other bytes is rejected.
+    pub value_fingerprint: Fingerprint,
     /// Other ids that release `2b7d8f3` can have given to the record. If `record` does not exist but one of these does, return
     /// [`ClaimResult::FormerRecord`]. A store without records of that release can ignore them.
     pub former_records: Vec<RecordId>,
@@ -169,6 +175,10 @@ pub struct Claim {
 }
 
 impl Claim {
+    pub(super) fn fingerprints(&self) -> Fingerprints {
+        Fingerprints { message: self.fingerprint, value: self.value_fingerprint }
+    }
+
     /// Returns the time from the first attempt until now, or `None` if the call is not a retry. Can be longer than the
     /// actual time, but not shorter.
     ///

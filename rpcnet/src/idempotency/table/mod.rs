@@ -24,7 +24,7 @@ use self::{
     slab::{RecordEntry, RecordState, Slab, SlabIndex},
 };
 use super::{
-    key::{CallerId, Fingerprint, RecordId},
+    key::{CallerId, Fingerprints, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},
 };
@@ -37,7 +37,7 @@ mod tests;
 pub(super) struct KeyedLookup {
     pub(super) record: RecordId,
     pub(super) caller: CallerId,
-    pub(super) fingerprint: Fingerprint,
+    pub(super) fingerprints: Fingerprints,
     /// For a retry: when the first attempt was sent, by this process's clock. Can be earlier than the actual time, but
     /// not later.
     pub(super) first_attempt_at: Option<Instant>,
@@ -109,7 +109,7 @@ impl RecordTable {
             return full;
         }
         let caller = self.callers.add_entry(lookup.caller);
-        let entry = RecordEntry::new_running(lookup.record, lookup.fingerprint, caller);
+        let entry = RecordEntry::new_running(lookup.record, lookup.fingerprints, caller);
         let index = self.entries.insert(entry);
         let entries = &self.entries;
         self.index
@@ -159,7 +159,7 @@ impl RecordTable {
 
     fn look_up_existing(&mut self, index: SlabIndex, lookup: &KeyedLookup) -> LookupResult {
         let entry = &self.entries[index];
-        if entry.fingerprint != lookup.fingerprint {
+        if !entry.fingerprints.matches(lookup.fingerprints) {
             return LookupResult::ArgumentsMismatch;
         }
         match &entry.state {

@@ -5,7 +5,7 @@ use std::ops::{Index, IndexMut};
 
 use super::{
     super::{
-        key::{Fingerprint, RecordId},
+        key::{Fingerprints, RecordId},
         outcome::StoredResponse,
     },
     Tick,
@@ -18,7 +18,7 @@ pub(super) type SlabIndex = u32;
 #[derive(Debug)]
 pub(super) struct RecordEntry {
     pub(super) record: RecordId,
-    pub(super) fingerprint: Fingerprint,
+    pub(super) fingerprints: Fingerprints,
     pub(super) state: RecordState,
     pub(super) ended_at: Tick,
     /// The index of the caller in the `CallerTable`.
@@ -48,8 +48,8 @@ impl RecordState {
 }
 
 impl RecordEntry {
-    pub(super) fn new_running(record: RecordId, fingerprint: Fingerprint, caller: u32) -> Self {
-        Self { record, fingerprint, state: RecordState::InFlight, ended_at: 0, caller, older: 0, newer: 0 }
+    pub(super) fn new_running(record: RecordId, fingerprints: Fingerprints, caller: u32) -> Self {
+        Self { record, fingerprints, state: RecordState::InFlight, ended_at: 0, caller, older: 0, newer: 0 }
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -65,7 +65,7 @@ pub(super) struct Slab {
 }
 
 impl Slab {
-    /// The number of entries per chunk. A chunk takes 72 KiB.
+    /// The number of entries per chunk. A chunk takes 88 KiB.
     const CHUNK_LEN: usize = 1024;
 
     pub(super) fn insert(&mut self, entry: RecordEntry) -> SlabIndex {
@@ -111,16 +111,18 @@ impl IndexMut<SlabIndex> for Slab {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::idempotency::key::Fingerprint;
 
     #[test]
-    fn optional_entry_takes_72_bytes() {
-        assert_eq!(size_of::<Option<RecordEntry>>(), 72);
+    fn optional_entry_takes_88_bytes() {
+        assert_eq!(size_of::<Option<RecordEntry>>(), 88);
     }
 
     #[test]
     fn free_slots_are_reused_first() {
         let mut slab = Slab::default();
-        let entry = |n| RecordEntry::new_running(RecordId([n, n]), Fingerprint([n, n]), 0);
+        let fingerprints = Fingerprints { message: Fingerprint([1, 1]), value: Fingerprint([1, 1]) };
+        let entry = |n| RecordEntry::new_running(RecordId([n, n]), fingerprints, 0);
         let indexes: Vec<_> = (0..3000).map(|n| slab.insert(entry(n))).collect();
         assert_eq!(slab[indexes[1500]].record, RecordId([1500, 1500]));
         slab.remove(indexes[1500]);

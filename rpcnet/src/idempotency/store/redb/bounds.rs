@@ -110,7 +110,7 @@ impl RecordTransaction<'_> {
         if let Some(row) = self.row(record)? {
             self.ended_by_caller.remove((row.2, ended, record))?;
             self.remove_response(record, &row)?;
-            self.records.remove(record)?;
+            self.remove_record(record)?;
             self.header.entries -= 1;
             self.update_caller_usage(row.2, -1, 0)?;
         }

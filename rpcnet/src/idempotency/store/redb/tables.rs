@@ -5,6 +5,9 @@ use redb::TableDefinition;
 use super::StoreError;
 
 pub(super) const RECORDS: TableDefinition<'_, u128, RecordRow> = TableDefinition::new("rpcnet.records");
+/// The fingerprints of the records for which they differ: record to (fingerprint, fingerprint of the decoded arguments). Earlier
+/// releases ignore this table.
+pub(super) const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
 /// The records of running requests.
 pub(super) const RUNNING: TableDefinition<'_, u128, ()> = TableDefinition::new("rpcnet.running");
 /// The records of ended requests: (end time, record).

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redb::{
-    Database, ReadableDatabase, ReadableTable as _, ReadableTableMetadata as _, Table, TableError,
+    Database, ReadableDatabase, ReadableTable, ReadableTableMetadata as _, Table, TableError,
     WriteTransaction,
 };
 use uuid::Uuid;
@@ -13,7 +13,7 @@ use super::{
     tables::{
         CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, RECORDS, RESPONSES,
         RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED, STATE_RESPONSE_DISCARDED,
-        STATE_RUNNING, StoreHeader,
+        STATE_RUNNING, StoreHeader, VALUES,
     },
 };
 use crate::idempotency::{limits::CacheLimits, outcome::StoredResponse};
@@ -48,6 +48,7 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
         records.header.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
     }
     records.repair_ended_by_caller()?;
+    records.remove_stale_values()?;
     let running: Result<Vec<_>, _> = records
         .running
         .iter()
@@ -68,30 +69,46 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
 /// running, or may run again.
 pub(super) fn look_up_ended(database: &Database, claim: &Claim) -> Result<Option<ClaimResult>, StoreError> {
     let found = || -> Result<_, RedbError> {
-        let records = match database.begin_read()?.open_table(RECORDS) {
+        let transaction = database.begin_read()?;
+        let records = match transaction.open_table(RECORDS) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(None),
             records => records?,
         };
-        Ok(records.get(claim.record.to_bits())?.map(|row| row.value()))
+
+        let Some(row) = records.get(claim.record.to_bits())?.map(|row| row.value()) else { return Ok(None) };
+        let is_same = has_same_arguments(&transaction.open_table(VALUES)?, &row, claim)?;
+        Ok(Some((row, is_same)))
     };
     match found()? {
-        Some(row) if row.0 == STATE_RUNNING || row.0 == STATE_OUTCOME_UNKNOWN && claim.rerun_on_unknown => {
+        Some((row, _))
+            if row.0 == STATE_RUNNING || row.0 == STATE_OUTCOME_UNKNOWN && claim.rerun_on_unknown =>
+        {
             Ok(None)
         }
-        Some(row) => claim_result(row, claim).map(Some),
+        Some((row, true)) => claim_result(&row).map(Some),
+        Some((_, false)) => Ok(Some(ClaimResult::ArgumentsMismatch)),
         None => Ok(None),
     }
 }
 
-fn has_same_arguments(row: &RecordRow, claim: &Claim) -> bool {
-    row.1 == claim.fingerprint.to_bits()
-        || claim.former_fingerprint.is_some_and(|former| row.1 == former.to_bits())
+fn has_same_arguments(
+    values: &impl ReadableTable<u128, (u128, u128)>,
+    row: &RecordRow,
+    claim: &Claim,
+) -> Result<bool, RedbError> {
+    if row.1 == claim.fingerprint.to_bits() || has_former_fingerprint(row, claim) {
+        return Ok(true);
+    }
+
+    let value_fingerprint = values.get(claim.record.to_bits())?.map_or(row.1, |entry| entry.value().1);
+    Ok(value_fingerprint == claim.value_fingerprint.to_bits())
 }
 
-fn claim_result(row: RecordRow, claim: &Claim) -> Result<ClaimResult, StoreError> {
-    if !has_same_arguments(&row, claim) {
-        return Ok(ClaimResult::ArgumentsMismatch);
-    }
+fn has_former_fingerprint(row: &RecordRow, claim: &Claim) -> bool {
+    claim.former_fingerprint.is_some_and(|former| row.1 == former.to_bits())
+}
+
+fn claim_result(row: &RecordRow) -> Result<ClaimResult, StoreError> {
     match row.0 {
         STATE_RESPONDED => {
             StoredResponse::from_bytes(&row.5).map(ClaimResult::Responded).ok_or(StoreError::UnknownFormat)
@@ -105,6 +122,7 @@ fn claim_result(row: RecordRow, claim: &Claim) -> Result<ClaimResult, StoreError
 /// The open tables of a write transaction.
 pub(super) struct RecordTransaction<'t> {
     pub(super) records: Table<'t, u128, RecordRow>,
+    values: Table<'t, u128, (u128, u128)>,
     running: Table<'t, u128, ()>,
     pub(super) ended: Table<'t, (u64, u128), ()>,
     pub(super) ended_by_caller: Table<'t, (u64, u64, u128), ()>,
@@ -138,6 +156,7 @@ impl<'t> RecordTransaction<'t> {
         };
         Ok(Self {
             records: transaction.open_table(RECORDS)?,
+            values: transaction.open_table(VALUES)?,
             running: transaction.open_table(RUNNING)?,
             ended: transaction.open_table(ENDED)?,
             ended_by_caller: transaction.open_table(ENDED_BY_CALLER)?,
@@ -189,13 +208,21 @@ impl<'t> RecordTransaction<'t> {
         self.expire_old_records()?;
         let record = claim.record.to_bits();
         if let Some(row) = self.row(record)? {
+            if !has_same_arguments(&self.values, &row, claim)? {
+                return Ok(ClaimResult::ArgumentsMismatch);
+            }
+
             let runs_again = matches!(row.0, STATE_RUNNING | STATE_OUTCOME_UNKNOWN) && claim.rerun_on_unknown;
-            if !runs_again || !has_same_arguments(&row, claim) {
+            if !runs_again {
                 // The row exists, but in an unknown format. The request may have run.
-                return Ok(claim_result(row, claim).unwrap_or(ClaimResult::OutcomeUnknown));
+                return Ok(claim_result(&row).unwrap_or(ClaimResult::OutcomeUnknown));
             }
             self.remove_from_ended(record, &row)?;
-            return self.insert_running(claim, true);
+
+            // The record keeps the fingerprint of the first call, by which `92f950c` recognizes its retries.
+            let fingerprint =
+                if has_former_fingerprint(&row, claim) { self.insert_value(claim)? } else { row.1 };
+            return self.insert_running(claim, fingerprint, true);
         }
         for &record in &claim.former_records {
             if let Some(row) = self.row(record.to_bits())? {
@@ -220,7 +247,8 @@ impl<'t> RecordTransaction<'t> {
         }
         self.header.entries += 1;
         self.update_caller_usage(caller_key(claim.caller.to_bits()), 1, 0)?;
-        self.insert_running(claim, may_have_run)
+        let fingerprint = self.insert_value(claim)?;
+        self.insert_running(claim, fingerprint, may_have_run)
     }
 
     /// Records how a request ended. Returns `false` if the record is missing or belongs to another execution.
@@ -239,7 +267,7 @@ impl<'t> RecordTransaction<'t> {
             _ => return Ok(true),
         }
         if *outcome == RequestOutcome::NotExecuted {
-            self.records.remove(record)?;
+            self.remove_record(record)?;
             self.header.entries -= 1;
             self.update_caller_usage(row.2, -1, 0)?;
             return Ok(true);
@@ -283,6 +311,37 @@ impl<'t> RecordTransaction<'t> {
         Ok(())
     }
 
+    /// Removes the entries of `values` whose records an earlier release has removed or replaced.
+    fn remove_stale_values(&mut self) -> Result<(), RedbError> {
+        let mut stale = Vec::new();
+        for entry in self.values.iter()? {
+            let (record, fingerprints) = entry?;
+            if self.row(record.value())?.is_none_or(|row| row.1 != fingerprints.value().0) {
+                stale.push(record.value());
+            }
+        }
+
+        for record in stale {
+            self.values.remove(record)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the fingerprint of the decoded arguments. Returns that of the encoded ones, for the record.
+    fn insert_value(&mut self, claim: &Claim) -> Result<u128, RedbError> {
+        let fingerprint = claim.fingerprint.to_bits();
+        if claim.value_fingerprint != claim.fingerprint {
+            self.values.insert(claim.record.to_bits(), (fingerprint, claim.value_fingerprint.to_bits()))?;
+        }
+        Ok(fingerprint)
+    }
+
+    pub(super) fn remove_record(&mut self, record: u128) -> Result<(), RedbError> {
+        self.records.remove(record)?;
+        self.values.remove(record)?;
+        Ok(())
+    }
+
     /// Removes an ended request from the lists by end time.
     fn remove_from_ended(&mut self, record: u128, row: &RecordRow) -> Result<(), RedbError> {
         self.ended.remove((row.4, record))?;
@@ -290,12 +349,16 @@ impl<'t> RecordTransaction<'t> {
         Ok(())
     }
 
-    fn insert_running(&mut self, claim: &Claim, is_rerun: bool) -> Result<ClaimResult, RedbError> {
+    fn insert_running(
+        &mut self,
+        claim: &Claim,
+        fingerprint: u128,
+        is_rerun: bool,
+    ) -> Result<ClaimResult, RedbError> {
         self.header.last_fence += 1;
         let (record, fence) = (claim.record.to_bits(), self.header.last_fence);
         let caller = caller_key(claim.caller.to_bits());
-        self.records
-            .insert(record, (STATE_RUNNING, claim.fingerprint.to_bits(), caller, fence, 0, Vec::new()))?;
+        self.records.insert(record, (STATE_RUNNING, fingerprint, caller, fence, 0, Vec::new()))?;
         self.running.insert(record, ())?;
         Ok(ClaimResult::Run { fence, is_rerun })
     }

@@ -209,6 +209,7 @@ impl RedisInner {
     async fn claim(&self, claim: &Claim) -> Result<ClaimResult, StoreError> {
         let token = self.lost_claims.take_or_create_token(claim.record);
         let fingerprint = format!("{:032x}", claim.fingerprint.to_bits());
+        let value_fingerprint = format!("{:032x}", claim.value_fingerprint.to_bits());
         let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
         let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
         let rerun_on_unknown: &[u8] = if claim.rerun_on_unknown { b"1" } else { b"0" };
@@ -224,6 +225,7 @@ impl RedisInner {
             rerun_on_unknown,
             token.as_bytes(),
             former_fingerprint.as_bytes(),
+            value_fingerprint.as_bytes(),
         ];
         arguments.extend(former_records.iter().map(String::as_bytes));
         match self.invoke("claim", Some(claim.record), &arguments).await {

@@ -5,7 +5,8 @@
 --                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
 --                 format; 1 if it is missing)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
---                 the claim), g (1 if it may have run before), e (end time), a (response)
+--                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
+--                 arguments; f if it is missing)
 --   running       sorted set: running records by the time at which their lease expires
 --   ended         sorted set: ended records by end time; ended:<caller> has those of one caller
 --   answers:<caller> sorted set: records of a caller that have a response, by end time
@@ -151,19 +152,25 @@ end
 -- The last element is the time span for which the records are complete.
 local function run_reply(fence, is_rerun) return { 'run', fence, is_rerun, integer(now - forgotten) } end
 
-local function set_running(caller, fingerprint, token, is_rerun)
+local function set_fingerprints(fingerprint, value_fingerprint)
+    redis.call('HSET', key('r:' .. id), 'f', fingerprint)
+    if value_fingerprint ~= fingerprint then redis.call('HSET', key('r:' .. id), 'v', value_fingerprint) end
+end
+
+local function set_running(caller, token, is_rerun)
     local fence = integer(redis.call('HINCRBY', meta, 'fence', 1))
-    redis.call('HSET', key('r:' .. id), 's', RUNNING, 'f', fingerprint, 'c', caller, 'n', fence, 't', token, 'g', is_rerun)
+    redis.call('HSET', key('r:' .. id), 's', RUNNING, 'c', caller, 'n', fence, 't', token, 'g', is_rerun)
     redis.call('ZADD', key('running'), integer(now + lease), id)
     return run_reply(fence, is_rerun)
 end
 
-local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token, former_fingerprint, former_ids)
+local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token, former_fingerprint, value_fingerprint, former_ids)
     expire()
-    local row = redis.call('HMGET', key('r:' .. id), 's', 'f', 'c', 'n', 't', 'g')
+    local row = redis.call('HMGET', key('r:' .. id), 's', 'f', 'c', 'n', 't', 'g', 'v')
     local state = row[1]
     if state then
-        if row[2] ~= fingerprint and row[2] ~= former_fingerprint then return { 'arguments_mismatch' } end
+        local is_former = row[2] == former_fingerprint
+        if row[2] ~= fingerprint and (row[7] or row[2]) ~= value_fingerprint and not is_former then return { 'arguments_mismatch' } end
         if state == RUNNING then
             local lease_left = tonumber(redis.call('ZSCORE', key('running'), id) or 0) - now
             -- The same token: the response to the first claim was lost, and the server tries again.
@@ -180,7 +187,9 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
         if state == RESPONSE_DISCARDED then return { 'response_discarded' } end
         if not rerun_on_unknown then return { 'outcome_unknown' } end
         remove_from_ended(id, row[3])
-        return set_running(row[3], fingerprint, token, '1')
+        -- Otherwise the record keeps the fingerprint of the first call, by which release 92f950c recognizes its retries.
+        if is_former then set_fingerprints(fingerprint, value_fingerprint) end
+        return set_running(row[3], token, '1')
     end
     for index, former_id in ipairs(former_ids) do
         local former = redis.call('HMGET', key('r:' .. former_id), 's', 'a')
@@ -191,7 +200,8 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
     local full = make_room(caller)
     if full then return full end
     add_entries(caller, 1)
-    return set_running(caller, fingerprint, token, may_have_run and '1' or '0')
+    set_fingerprints(fingerprint, value_fingerprint)
+    return set_running(caller, token, may_have_run and '1' or '0')
 end
 
 -- Records the outcome of the execution with this fence. This is also allowed after its lease has expired, as long as the request
@@ -239,7 +249,7 @@ local function index_anonymous(cursor)
     return { 'indexed', next_cursor }
 end
 
-if operation == 'claim' then return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], { unpack(ARGV, 19) }) end
+if operation == 'claim' then return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20) }) end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
 if operation == 'renew' then return renew(ARGV[13]) end
 if operation == 'restored' then return mark_restored() end

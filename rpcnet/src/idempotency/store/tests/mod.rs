@@ -1,5 +1,6 @@
 //! Tests of servers with the records that released versions have written.
 
+mod equal_arguments;
 #[path = "../../../../fixtures/payments.rs"]
 mod payments;
 mod redb_format;

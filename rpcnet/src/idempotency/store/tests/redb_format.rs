@@ -13,6 +13,7 @@ use crate::{
 };
 
 const HEADER: TableDefinition<'_, &str, u128> = TableDefinition::new("rpcnet.facts");
+const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
 
 fn unpack(release: &str) -> Vec<u8> {
     const GZIP_HEADER_BYTES: usize = 10;
@@ -40,10 +41,12 @@ fn rows<K: Key + 'static, V: Value + 'static>(
     table.iter().unwrap().map(Result::unwrap).map(|(key, value)| format(key.value(), value.value())).collect()
 }
 
-/// Returns the names and the rows of all tables, without the times.
+/// Returns the names and the rows of the tables that `92f950c` knows, without the times.
 fn dump(database: &Database) -> [BTreeSet<String>; 9] {
+    let transaction = database.begin_read().unwrap();
+    let tables = transaction.list_tables().unwrap();
     [
-        database.begin_read().unwrap().list_tables().unwrap().map(|table| table.name().to_owned()).collect(),
+        tables.map(|table| table.name().to_owned()).filter(|name| name != VALUES.name()).collect(),
         rows::<&str, u128>(database, "rpcnet.facts", |name, value| {
             format!("{name} {:?}", (name != "clock").then_some(value))
         }),
@@ -75,6 +78,30 @@ async fn same_calls_write_the_same_tables_as_92f950c() {
 
     fs::write(folder.0.join("released"), unpack("92f950c")).unwrap();
     assert_eq!(dump(&database), dump(&Database::open(folder.0.join("released")).unwrap()));
+}
+
+#[test]
+fn fingerprints_of_records_that_92f950c_has_removed_or_replaced_are_removed() {
+    let folder = TempDir::new();
+    fs::write(folder.0.join("released"), unpack("92f950c")).unwrap();
+    let database = Arc::new(Database::open(folder.0.join("released")).unwrap());
+
+    let records = rows::<u128, (u8, u128, u64, u64, u64, Vec<u8>)>(&database, "rpcnet.records", |id, row| {
+        format!("{id} {}", row.1)
+    });
+    let mut records = records.iter().map(|row| row.split(' ').map(|number| number.parse().unwrap()));
+    let kept: Vec<u128> = records.next().unwrap().collect();
+    let replaced: Vec<u128> = records.next().unwrap().collect();
+
+    let transaction = database.begin_write().unwrap();
+    for (record, fingerprint) in [(kept[0], kept[1]), (replaced[0], 0), (7, 0)] {
+        transaction.open_table(VALUES).unwrap().insert(record, (fingerprint, 1)).unwrap();
+    }
+    transaction.commit().unwrap();
+
+    let _store = RedbStore::with_database(Arc::clone(&database), limits()).unwrap();
+    let values = rows::<u128, (u128, u128)>(&database, VALUES.name(), |record, _| record.to_string());
+    assert_eq!(values, [kept[0].to_string()].into());
 }
 
 #[test]

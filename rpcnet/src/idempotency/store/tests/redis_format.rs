@@ -67,7 +67,7 @@ fn comparable_entries(dump: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn same_calls_write_the_same_keys_as_92f950c_and_a_version() {
+async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
     let Some(redis) = TestRedis::start(&[]) else { return };
     // The store keeps the secret of the fixture.
     let store = restore(&redis, "92f950c", limits()).await;
@@ -76,6 +76,8 @@ async fn same_calls_write_the_same_keys_as_92f950c_and_a_version() {
 
     let mut written = comparable_entries(&dump(&redis.url()));
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
+    // Only the orders contain a map.
+    assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), 3);
     assert_eq!(written, comparable_entries(&read_text("92f950c", "records.redis")));
     assert_eq!(version, ["hash {rpcnet}:meta version 1"]);
 }

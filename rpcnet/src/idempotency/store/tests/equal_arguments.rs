@@ -1,0 +1,111 @@
+//! Tests of retries whose arguments are equal values in other bytes.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Caller, Case, Encoding, limits, request_id, start_server, with_each_store};
+use crate::{
+    CallInvoker, CallOptions, Codec, InProcessChannel, Reason, Request, Server, ServerBuilder, rpc_trait,
+};
+
+#[derive(Serialize, Deserialize)]
+struct Charge {
+    cents: u64,
+    metadata: HashMap<String, String>,
+    route: Vec<u8>,
+    #[serde(default = "Uuid::new_v4")]
+    trace: Uuid,
+}
+
+#[rpc_trait(crate = crate)]
+trait Billing {
+    /// Returns the number of earlier executions.
+    async fn charge(&self, request_id: Uuid, charge: Charge, tags: HashSet<u8>) -> crate::Result<u64>;
+}
+
+impl Billing for AtomicU64 {
+    async fn charge(&self, _: Uuid, _: Charge, _: HashSet<u8>) -> crate::Result<u64> {
+        Ok(self.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+fn charge(route: [u8; 2]) -> Charge {
+    let metadata = ["a", "b", "c", "d"].map(|key| (key.to_owned(), key.to_uppercase())).into();
+    Charge { cents: 5, metadata, route: route.into(), trace: Uuid::nil() }
+}
+
+async fn call_with_json(
+    channel: &impl CallInvoker,
+    method: &str,
+    id: Uuid,
+    text: &str,
+) -> Result<String, Reason> {
+    let mut request =
+        Request::untyped(method, [Codec::JSON_PREFIX, text.as_bytes()].concat(), CallOptions::new());
+    request.request_id = Some(id);
+
+    let response = channel.invoke(request).await.map_err(|status| status.reason())?;
+    Ok(String::from_utf8_lossy(&response.payload[Codec::JSON_PREFIX.len()..]).into_owned())
+}
+
+async fn check_retries(builder: ServerBuilder) {
+    let channel: InProcessChannel =
+        builder.service(BillingServer::new(AtomicU64::new(0))).in_process().unwrap();
+    let billing = BillingClient::new(channel.clone());
+
+    let id = Uuid::new_v4();
+    for _ in 0..50 {
+        assert_eq!(billing.charge(id, charge([1, 2]), [1, 2, 3].into()).await.unwrap(), 0);
+    }
+
+    let text = r#"{ "tags": [3, 1, 2], "charge": { "route": [1, 2], "trace": "00000000-0000-0000-0000-000000000000",
+        "metadata": { "d": "D", "b": "B", "a": "A", "c": "C" }, "cents": 5 } }"#;
+    assert_eq!(call_with_json(&channel, "Billing/charge", id, text).await.unwrap(), "0");
+
+    let error = billing.charge(id, charge([2, 1]), [1, 2, 3].into()).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::RequestIdReused));
+    assert!(error.to_string().contains("the first one may have run"), "{error}");
+
+    // The default of `trace` differs each time.
+    let id = Uuid::new_v4();
+    for _ in 0..2 {
+        let text = r#"[{"cents":5,"metadata":{},"route":[]},[]]"#;
+        assert_eq!(call_with_json(&channel, "Billing/charge", id, text).await.unwrap(), "1");
+    }
+}
+
+#[tokio::test]
+async fn equal_arguments_are_a_retry_in_each_store() {
+    check_retries(Server::builder()).await;
+    with_each_store("92f950c", limits(), async |store| check_retries(Server::builder().store(store)).await)
+        .await;
+}
+
+/// The bincode of `Some(0)` is that of `None` after the byte 1, which `2b7d8f3` has put in front of the arguments.
+#[tokio::test]
+async fn json_matches_only_the_old_records_of_equal_arguments() {
+    for release in ["2b7d8f3", "92f950c"] {
+        with_each_store(release, limits(), async |store| {
+            let server = start_server(Arc::clone(&store)).await;
+            let channel = server.channel(Caller::Anonymous).connect_lazy();
+            let id = request_id(Encoding::Bincode, Caller::Anonymous, Case::AppError);
+
+            let recorded = call_with_json(&channel, "Payments/refund", id, "{}").await.unwrap();
+            assert!(recorded.contains("no amount"), "{recorded}");
+            assert_eq!(
+                call_with_json(&channel, "Payments/refund", id, "[0]").await,
+                Err(Reason::RequestIdReused)
+            );
+            assert_eq!(server.executions(), 0);
+        })
+        .await;
+    }
+}
