@@ -1,6 +1,6 @@
 //! The error of encoding and decoding.
 
-use std::fmt::Display;
+use std::{cell::Cell, fmt::Display};
 
 use serde::{de, ser};
 
@@ -25,11 +25,25 @@ struct Details {
     field: Option<FieldError>,
 }
 
-/// An error about a field of a struct. A trace finds required fields and aliases through these errors.
+/// An error about a field, an element or a variant. A trace finds required fields and aliases through these errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FieldError {
     Missing(&'static str),
     Duplicate(&'static str),
+    /// A tuple or list has too few or too many elements.
+    Length,
+    /// Contains the known variants.
+    UnknownVariant(&'static [&'static str]),
+}
+
+thread_local! {
+    static LAST_FIELD_ERROR: Cell<Option<FieldError>> = const { Cell::new(None) };
+}
+
+/// Also returns the last [`FieldError`] that `decode` has created. An `untagged` enum discards the errors of its variants.
+pub(super) fn observe_field_error<T>(decode: impl FnOnce() -> T) -> (T, Option<FieldError>) {
+    LAST_FIELD_ERROR.set(None);
+    (decode(), LAST_FIELD_ERROR.get())
 }
 
 impl CodecError {
@@ -44,6 +58,9 @@ impl CodecError {
     fn with_field(mut message: String, field: Option<FieldError>) -> Self {
         if message.len() > Self::MESSAGE_BYTES_MAX {
             message = format!("{}…", &message[..message.floor_char_boundary(Self::MESSAGE_BYTES_MAX)]);
+        }
+        if field.is_some() {
+            LAST_FIELD_ERROR.set(field);
         }
         Self(Box::new(Details { message, field }))
     }
@@ -79,6 +96,16 @@ impl de::Error for CodecError {
 
     fn missing_field(field: &'static str) -> Self {
         Self::with_field(format!("missing field `{field}`"), Some(FieldError::Missing(field)))
+    }
+
+    fn invalid_length(len: usize, expected: &dyn de::Expected) -> Self {
+        let message = de::value::Error::invalid_length(len, expected);
+        Self::with_field(message.to_string(), Some(FieldError::Length))
+    }
+
+    fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+        let message = de::value::Error::unknown_variant(variant, expected);
+        Self::with_field(message.to_string(), Some(FieldError::UnknownVariant(expected)))
     }
 
     fn duplicate_field(field: &'static str) -> Self {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{
     Change, Definition,
     Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
-    Field, MethodSchema, Presence, Report, Schema, ServiceSchema, Severity, Type, Variant,
+    Field, MethodSchema, Presence, Report, Schema, ServiceSchema, Severity, Type, Variant, untraced,
 };
 use crate::{codec::NESTING_DEPTH_MAX, descriptor::Idempotency};
 
@@ -52,6 +52,21 @@ impl<'s> Comparison<'s> {
             new_clients,
             severity,
         })
+    }
+
+    /// Adds a change after which one version lacks a field. It counts as breaking if the field may be required.
+    fn add_missing_field(
+        &mut self,
+        at: &str,
+        description: String,
+        forward: Effect,
+        backward: Effect,
+    ) -> &mut Change {
+        let change = self.add(at, description, forward, backward);
+        if change.old_clients == Unknown {
+            change.severity = Severity::Breaking;
+        }
+        change
     }
 
     fn start_message(&mut self, is_response: bool) {
@@ -137,6 +152,17 @@ impl<'s> Comparison<'s> {
             other_old.retain(|field| *field != before);
             other_new.retain(|field| *field != after);
         }
+
+        let unreached =
+            [untraced::unreached_arguments(self.old, old), untraced::unreached_arguments(self.new, new)];
+        for name in BTreeSet::from_iter(unreached.concat()) {
+            if [&other_old, &other_new].iter().all(|fields| fields.iter().any(|field| field.name == *name)) {
+                self.report.unchecked.push(format!("{at}.{name}"));
+                other_old.retain(|field| field.name != *name);
+                other_new.retain(|field| field.name != *name);
+            }
+        }
+
         self.compare_fields(
             at,
             &|name| format!("argument `{name}`"),
@@ -182,15 +208,24 @@ impl<'s> Comparison<'s> {
                 self.compare_types(&format!("{at}[]"), old, new);
             }
             (Type::Tuple(old), Type::Tuple(new)) if old.len() == new.len() => {
-                for (index, (old, new)) in old.iter().zip(new).enumerate() {
-                    self.compare_types(&format!("{at}.{index}"), old, new);
-                }
+                self.compare_elements(at, old, new);
             }
             (Type::Named(old), Type::Named(new)) => return self.compare_definitions(at, old, new),
             _ if old == new => {}
             _ => return Some((conversion_effect(old, new), conversion_effect(new, old))),
         }
         None
+    }
+
+    fn compare_elements(&mut self, at: &str, old: &'s [Type], new: &'s [Type]) {
+        for index in 0..old.len() {
+            let at = format!("{at}.{index}");
+            if untraced::is_unreached(self.old, old, index) || untraced::is_unreached(self.new, new, index) {
+                self.report.unchecked.push(at);
+            } else {
+                self.compare_types(&at, &old[index], &new[index]);
+            }
+        }
     }
 
     fn compare_definitions(&mut self, at: &str, old_name: &str, name: &str) -> Option<(Effect, Effect)> {
@@ -201,13 +236,15 @@ impl<'s> Comparison<'s> {
             ) => {
                 let [old_unknown, new_unknown] =
                     [old_rejects, new_rejects].map(|rejects| if *rejects { AllFail } else { Ignored });
-                self.compare_aliases(at, name, old, new);
-                let (old, new) = (Vec::from_iter(old), Vec::from_iter(new));
+                let old_fields = untraced::fields_without_aliases(self.old, old, new);
+                let new_fields = untraced::fields_without_aliases(self.new, new, old);
+
+                self.compare_aliases(at, name, &old_fields, &new_fields);
                 self.compare_fields(
                     at,
                     &|field| format!("field `{name}.{field}`"),
-                    (&old, old_unknown),
-                    (&new, new_unknown),
+                    (&old_fields, old_unknown),
+                    (&new_fields, new_unknown),
                 );
             }
             (
@@ -220,12 +257,12 @@ impl<'s> Comparison<'s> {
     }
 
     /// Reports each field that has the names of several fields of the other version. serde rejects them as duplicates.
-    fn compare_aliases(&mut self, at: &str, name: &str, old: &[Field], new: &[Field]) {
+    fn compare_aliases(&mut self, at: &str, name: &str, old: &[&Field], new: &[&Field]) {
         for (written, read, is_forward) in [(old, new, true), (new, old, false)] {
             for field in read {
                 let is_read =
                     |other: &&Field| other.name == field.name || field.aliases.contains(&other.name);
-                let sources = Vec::from_iter(written.iter().filter(is_read));
+                let sources = Vec::from_iter(written.iter().copied().filter(is_read));
                 let [first, second, ..] = sources[..] else { continue };
                 let always_written = sources.iter().filter(|source| !source.may_be_omitted).count();
                 let effect = if always_written > 1 { AllFail } else { SomeFail };
@@ -250,15 +287,18 @@ impl<'s> Comparison<'s> {
         let describe = |field: &Field, verb| match field.presence {
             Presence::Required => format!("required {} {verb}", label(&field.name)),
             Presence::Optional => format!("optional {} {verb}", label(&field.name)),
-            Presence::Unknown => format!("{} {verb}", label(&field.name)),
+            Presence::Unknown => format!(
+                "{} {verb}, which may be required: an earlier field accepts no sample value; declare a field with a default before it",
+                label(&field.name)
+            ),
         };
         for pair in pair_by_name(old, new, |field| (&field.name, &field.aliases)) {
             match pair {
                 Pair::Added(new) => {
-                    self.add(at, describe(new, "added"), missing_effect(new), old_unknown);
+                    self.add_missing_field(at, describe(new, "added"), missing_effect(new), old_unknown);
                 }
                 Pair::Removed(old) => {
-                    self.add(at, describe(old, "removed"), new_unknown, missing_effect(old));
+                    self.add_missing_field(at, describe(old, "removed"), new_unknown, missing_effect(old));
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
                     let forward = if new_reads {
@@ -272,7 +312,7 @@ impl<'s> Comparison<'s> {
                         missing_effect(old).max(old_unknown)
                     };
                     if old.name != new.name {
-                        let change = self.add(
+                        let change = self.add_missing_field(
                             at,
                             format!("{} renamed from `{}`", label(&new.name), old.name),
                             forward,
@@ -281,9 +321,7 @@ impl<'s> Comparison<'s> {
                         if backward == Ignored {
                             change.severity = change.severity.max(Severity::Warning);
                         }
-                    } else if (old.presence, old.may_be_omitted) != (new.presence, new.may_be_omitted)
-                        && (forward, backward) != (Works, Works)
-                    {
+                    } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
                         let description = format!(
                             "{} can be omitted by one version, but the other requires it",
                             label(&new.name)
@@ -294,6 +332,12 @@ impl<'s> Comparison<'s> {
                 }
             }
         }
+    }
+
+    fn has_other_presence(&self, old: &Field, new: &Field) -> bool {
+        // The trace sees that a field is left out only in a complete sample.
+        let is_traced = !untraced::can_stop_trace(self.old, &old.value);
+        old.presence != new.presence || is_traced && old.may_be_omitted != new.may_be_omitted
     }
 
     /// Compares two lists of variants. Each comes with whether its version accepts unknown variants.
@@ -309,9 +353,10 @@ impl<'s> Comparison<'s> {
         };
         let describe = |variant: &Variant, verb: &str| format!("variant `{name}::{}` {verb}", variant.name);
         let content = |variant: &'s Variant| variant.content.as_ref().unwrap_or(&Type::Unit);
-        for pair in pair_by_name(&Vec::from_iter(old), &Vec::from_iter(new), |variant| {
-            (&variant.name, &variant.aliases)
-        }) {
+
+        let old_variants = untraced::variants_without_aliases(old, new);
+        let new_variants = untraced::variants_without_aliases(new, old);
+        for pair in pair_by_name(&old_variants, &new_variants, |variant| (&variant.name, &variant.aliases)) {
             match pair {
                 Pair::Added(new) => {
                     self.add(at, describe(new, "added"), Works, unknown(new, old_accepts));

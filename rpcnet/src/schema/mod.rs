@@ -33,6 +33,7 @@ mod report;
 #[cfg(test)]
 mod tests;
 mod types;
+mod untraced;
 
 use std::collections::BTreeMap;
 

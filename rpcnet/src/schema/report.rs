@@ -61,7 +61,7 @@ pub enum Severity {
     Info,
     /// Some calls can fail, a value is no longer read, or the servers must be upgraded first.
     Warning,
-    /// The effect on old clients is [`Effect::AllFail`].
+    /// The effect on old clients is [`Effect::AllFail`], or they lack a field that [may be required](super::Presence::Unknown).
     Breaking,
 }
 

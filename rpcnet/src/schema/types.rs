@@ -123,7 +123,8 @@ pub enum Presence {
     Required,
     /// The field is an `Option` or has a default.
     Optional,
-    /// The field could not be tested, because an earlier field accepts none of the sample values.
+    /// The field could not be tested, because an earlier field accepts none of the sample values. [`check`](super::check) assumes that
+    /// it is required.
     Unknown,
 }
 

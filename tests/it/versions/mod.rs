@@ -6,6 +6,7 @@ macro_rules! messages {
 }
 
 mod calls;
+mod dynamic_types;
 mod foreign_types;
 mod rules;
 mod schemas;

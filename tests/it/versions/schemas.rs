@@ -47,7 +47,7 @@ fn a_schema_contains_methods_types_and_documentation() {
             "Order": { "struct": { "fields": [
                 { "name": "id", "aliases": ["code"], "type": { "named": "Id" } },
                 { "name": "payment", "type": "any" },
-                { "name": "count", "aliases": ["amount"], "type": { "unsigned": 8 }, "presence": "unknown" },
+                { "name": "count", "aliases": ["amount"], "type": { "unsigned": 8 } },
                 { "name": "note", "type": { "option": "string" }, "presence": "optional" },
             ] } },
             "Page": page(json!({ "named": "State" })),

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use self::{arguments::Arguments, cursor::Cursor, reader::Reader, writer::Writer};
 use super::{
     Codec, CodecError,
-    erased::{ErasedDeserializer, ErasedSerialize, Event, Sink},
+    erased::{ErasedDeserializer, ErasedSerialize, Event, Sink, Source},
     outline::Outline,
 };
 
@@ -102,6 +102,11 @@ pub(super) fn decode_with(
         Some(arguments) => arguments.locate_error(&reader, error),
         None => reader.locate_error("", 0, error),
     })
+}
+
+/// Returns the source of a valid JSON text without escapes.
+pub(super) fn source(text: &str) -> impl Source<'_> {
+    Reader::new(Cursor::new(text), &mut [])
 }
 
 /// Returns an error if [`decode`] would take an unknown argument for a renamed one.

@@ -5,24 +5,28 @@
 //! Each sample is also serialized, to compare what the type writes with what it reads.
 
 mod graph;
+mod guess;
 mod sampler;
 mod written;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    collections::BTreeSet,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 
 pub(crate) use self::graph::{Graph, Member, Node, SlotId};
 use self::{
-    sampler::{Probe, Run, Sampler},
+    sampler::{Guesses, Probe, Run, Sampler},
     written::{Mismatch, Written},
 };
 use super::{
     CodecError, bincode,
     encoder::{Encoder, Shape, ShapeCheck},
     erased::{ErasedDeserializer, ErasedSerialize, Hint},
-    error::FieldError,
+    error::{FieldError, observe_field_error},
     json,
     outline::{Outline, Strictness},
 };
@@ -74,6 +78,7 @@ pub(crate) struct Trace {
     traced: Traceable,
     is_human_readable: bool,
     values_left: usize,
+    guesses: Guesses,
     pub(crate) graph: Graph,
     /// The shapes in the samples.
     pub(super) shapes: Vec<Shape>,
@@ -98,15 +103,13 @@ impl Trace {
     /// Traces the form that a type has in JSON. Also finds out which fields it requires, and whether it accepts unknown names.
     pub(crate) fn human_readable(traced: Traceable) -> Self {
         let mut trace = Self::new(traced, true);
-        for node in 0..trace.graph.nodes.len() {
-            let Node { hint, slot, .. } = trace.graph.nodes[node];
-            if matches!(hint, Hint::Struct(..) | Hint::Enum(..)) {
-                trace.graph.nodes[node].accepts_unknown =
-                    trace.run(slot, Probe::UnknownName).1.has_passed_probe;
-            }
-            if matches!(hint, Hint::Struct(..)) {
-                trace.find_required_fields(node);
-            }
+        trace.probe_all();
+
+        // Guesses come last, because a panic ends the trace. `binary` has none: they would change the fingerprints of methods.
+        let mut tried = BTreeSet::new();
+        while trace.guess_values(&mut tried) {
+            trace.explore_all();
+            trace.probe_all();
         }
         trace
     }
@@ -117,6 +120,7 @@ impl Trace {
             traced,
             is_human_readable,
             values_left: VALUES_MAX,
+            guesses: Guesses::new(),
             graph,
             shapes,
             json_reason: None,
@@ -125,14 +129,7 @@ impl Trace {
             has_unordered_parts: false,
             hides_values: false,
         };
-        let mut slot = Graph::ROOT;
-        // Samples add further slots.
-        while slot < trace.graph.slots.len() {
-            if trace.graph.needs_sample(slot) {
-                trace.explore(slot);
-            }
-            slot += 1;
-        }
+        trace.explore_all();
         if trace.graph.has_dynamic_parts() {
             let reason = "its structure depends on the value, as with `untagged`, `tag`, `flatten` and `serde_json::Value`";
             trace.json_reason = Some(reason.to_owned());
@@ -143,6 +140,65 @@ impl Trace {
         }
         trace.check = trace.check.max(trace.graph.has_hidden_parts().then_some(Strictness::Types));
         trace
+    }
+
+    fn explore_all(&mut self) {
+        let mut slot = Graph::ROOT;
+        // Samples add further slots.
+        while slot < self.graph.slots.len() {
+            if self.graph.needs_sample(slot) {
+                self.explore(slot);
+            }
+            slot += 1;
+        }
+    }
+
+    /// Finds the required fields of each struct, and whether structs and enums accept unknown names.
+    fn probe_all(&mut self) {
+        for node in 0..self.graph.nodes.len() {
+            let Node { hint, slot, .. } = self.graph.nodes[node];
+            if matches!(hint, Hint::Struct(..) | Hint::Enum(..)) {
+                let (_, run) = self.run(slot, Probe::UnknownName);
+                self.graph.nodes[node].accepts_unknown |= run.has_passed_probe;
+            }
+            if matches!(hint, Hint::Struct(..)) {
+                self.find_required_fields(node);
+            }
+        }
+    }
+
+    /// Guesses values for the slots in which a sample has failed, and adds them to `tried`. Returns whether it has found one.
+    fn guess_values(&mut self, tried: &mut BTreeSet<SlotId>) -> bool {
+        let mut slots: Vec<_> = (0..self.graph.slots.len())
+            .rev()
+            .filter(|slot| self.graph.slots[*slot].has_failed && !tried.contains(slot))
+            .collect();
+        // A type of known structure usually fails only because of its content, so it comes last.
+        slots.sort_by_key(|slot| self.graph.node(*slot).is_some());
+
+        let known = self.guesses.len();
+        for slot in slots {
+            // The slot accepts its value by now, or an earlier one must be guessed first.
+            if !self.find_sample(slot).1.open_slots.contains(&slot) {
+                continue;
+            }
+
+            tried.insert(slot);
+            let found = guess::find(&mut |text| {
+                self.guesses.insert(slot, text.to_owned());
+                self.test_slot(slot)
+            });
+            if found.is_none() {
+                self.guesses.remove(&slot);
+            }
+        }
+        self.guesses.len() > known
+    }
+
+    /// Tests whether `slot` accepts its value. The values after it do not matter.
+    fn test_slot(&mut self, slot: SlotId) -> Result<(), Option<FieldError>> {
+        let ((_, run), error) = observe_field_error(|| self.run(slot, Probe::None));
+        if run.slots.contains(&slot) && !run.open_slots.contains(&slot) { Ok(()) } else { Err(error) }
     }
 
     /// Creates and checks a sample that contains `target`.
@@ -236,8 +292,14 @@ impl Trace {
             return (Err(sampler::too_many_parts()), run);
         }
         let result = self.catch_panic(|trace| {
-            let mut sampler =
-                Sampler::new(&mut trace.graph, target, probe, trace.is_human_readable, trace.values_left);
+            let mut sampler = Sampler::new(
+                &mut trace.graph,
+                &trace.guesses,
+                target,
+                probe,
+                trace.is_human_readable,
+                trace.values_left,
+            );
             let result = (trace.traced.deserialize)(&mut ErasedDeserializer::new(&mut sampler, VALUES_MAX));
             run = sampler.finish();
             result

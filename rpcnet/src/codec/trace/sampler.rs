@@ -1,20 +1,23 @@
 //! Invents one value of a type, and records what its `Deserialize` requests.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::graph::{Graph, SlotId};
+use super::{
+    graph::{Graph, SlotId},
+    guess::GuessReader,
+};
 use crate::codec::{
     CodecError,
     erased::{Hint, Scalar, Source, Token},
 };
 
 // The sample values, in the order in which they are tried. Many types accept only some values.
-const NUMBERS: [u8; 4] = [1, 0, 10, 100];
+pub(super) const NUMBERS: [u8; 4] = [1, 0, 10, 100];
 const BYTE_LENGTHS: [usize; 9] = [16, 0, 4, 8, 12, 20, 24, 32, 64];
 const LIST_LENGTHS: [usize; 5] = [0, 1, 2, 16, 32];
 const ANY_VALUES: [Token<'static>; 4] =
     [Token::Unit, Token::Unsigned(1), Token::String("1"), Token::Bool(true)];
-const STRINGS: [&str; 22] = [
+pub(super) const STRINGS: [&str; 22] = [
     "1",
     "",
     "sample",
@@ -38,6 +41,9 @@ const STRINGS: [&str; 22] = [
     "127.0.0.1:1",
     "::1",
 ];
+
+/// The values in JSON for the slots that accept no sample.
+pub(super) type Guesses = BTreeMap<SlotId, String>;
 
 /// A test of the struct or enum in the target slot.
 #[derive(Clone, Copy)]
@@ -73,6 +79,9 @@ pub(super) struct Run {
 /// The source of a sample. The sample contains the target slot, and is otherwise as small as possible.
 pub(super) struct Sampler<'s> {
     graph: &'s mut Graph,
+    guesses: &'s Guesses,
+    /// The reader of the last guess in the sample.
+    guess: Option<GuessReader<'s>>,
     probe: Probe<'s>,
     is_human_readable: bool,
     values_max: usize,
@@ -105,13 +114,23 @@ pub(super) fn too_many_parts() -> CodecError {
 impl<'s> Sampler<'s> {
     pub(super) fn new(
         graph: &'s mut Graph,
+        guesses: &'s Guesses,
         target: SlotId,
         probe: Probe<'s>,
         is_human_readable: bool,
         values_max: usize,
     ) -> Self {
         let run = Run { path: graph.path_to(target), ..Run::default() };
-        Self { graph, probe, is_human_readable, values_max, containers: Vec::new(), run }
+        Self {
+            graph,
+            guesses,
+            guess: None,
+            probe,
+            is_human_readable,
+            values_max,
+            containers: Vec::new(),
+            run,
+        }
     }
 
     pub(super) fn finish(self) -> Run {
@@ -150,13 +169,20 @@ impl<'s> Sampler<'s> {
         values[self.graph.slots[slot].choice % values.len()]
     }
 
-    fn read_value(&mut self, slot: SlotId, hint: &Hint) -> Result<Token<'static>, CodecError> {
+    fn read_value(&mut self, slot: SlotId, hint: &Hint) -> Result<Token<'s>, CodecError> {
         self.run.slots.push(slot);
         if let Some(container) = self.containers.last_mut() {
             container.current = Some(slot);
         }
         let node = self.graph.insert(slot, hint).filter(|_| self.run.slots.len() <= self.values_max);
         let node = node.ok_or_else(too_many_parts)?;
+
+        if let Some(text) = self.guesses.get(&slot)
+            && !self.examines_content(slot)
+        {
+            return self.guess.insert(GuessReader::new(text)).read(hint);
+        }
+
         Ok(match hint {
             Hint::Any(_) => self.pick(slot, &ANY_VALUES),
             Hint::Ignored | Hint::NoContent | Hint::Scalar(Scalar::Unit) => Token::Unit,
@@ -170,11 +196,25 @@ impl<'s> Sampler<'s> {
         })
     }
 
+    /// Returns whether the next value, in `slot`, is on the path to the target.
+    fn is_on_path(&self, slot: SlotId) -> bool {
+        self.run.path.get(self.containers.len()) == Some(&slot)
+            && self.containers.last().is_none_or(|outer| outer.is_on_path)
+    }
+
+    /// Returns whether the next value, in `slot`, contains the target or is probed.
+    fn examines_content(&self, slot: SlotId) -> bool {
+        self.is_on_path(slot) && (self.run.path.last() != Some(&slot) || !matches!(self.probe, Probe::None))
+    }
+
+    fn open_guess(&mut self) -> Option<&mut GuessReader<'s>> {
+        self.guess.as_mut().filter(|guess| guess.is_in_container())
+    }
+
     fn open(&mut self, slot: SlotId, node: usize) -> Token<'static> {
         let (depth, path) = (self.containers.len(), &self.run.path);
         let (hint, children) = (self.graph.nodes[node].hint, self.graph.nodes[node].children.clone());
-        let is_on_path =
-            path.get(depth) == Some(&slot) && self.containers.last().is_none_or(|outer| outer.is_on_path);
+        let is_on_path = self.is_on_path(slot);
         let next_on_path =
             path.get(depth + 1).copied().filter(|child| is_on_path && children.contains(child));
         let probe = if is_on_path && depth + 1 == path.len() { self.probe } else { Probe::None };
@@ -226,8 +266,12 @@ impl<'s> Sampler<'s> {
     }
 }
 
-impl<'de> Source<'de> for Sampler<'_> {
-    fn read(&mut self, hint: &Hint) -> Result<Token<'de>, CodecError> {
+impl<'s> Source<'s> for Sampler<'s> {
+    fn read(&mut self, hint: &Hint) -> Result<Token<'s>, CodecError> {
+        if let Some(guess) = self.open_guess() {
+            return guess.read(hint);
+        }
+
         let Some(container) = self.continue_container() else { return self.read_value(Graph::ROOT, hint) };
         match container.steps.pop_front() {
             Some(Step::Value(slot)) => self.read_value(slot, hint),
@@ -243,10 +287,18 @@ impl<'de> Source<'de> for Sampler<'_> {
     }
 
     fn advance(&mut self) -> Result<bool, CodecError> {
+        if let Some(guess) = self.open_guess() {
+            return guess.advance();
+        }
+
         Ok(self.continue_container().is_some_and(|container| !container.steps.is_empty()))
     }
 
     fn close(&mut self) -> Result<(), CodecError> {
+        if let Some(guess) = self.open_guess() {
+            return guess.close();
+        }
+
         self.run.has_passed_probe |= self.is_in_target();
         if let Some(Container { node, current: Some(slot), .. }) = self.containers.pop() {
             self.graph.slots[slot].has_succeeded = true;
