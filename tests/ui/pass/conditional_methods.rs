@@ -1,6 +1,7 @@
 //! `#[cfg]` and `#[deprecated]` on methods and traits also apply to the generated code.
 
 #![deny(warnings)]
+#![allow(clippy::non_minimal_cfg)]
 
 use rpcnet::{Service, prelude::*};
 

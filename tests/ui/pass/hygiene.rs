@@ -2,6 +2,7 @@
 
 #![deny(warnings)]
 #![allow(dead_code, non_camel_case_types)]
+#![allow(clippy::new_ret_no_self, clippy::too_many_arguments, clippy::wrong_self_convention)]
 
 use rpcnet::{Server, prelude::Uuid as Id, rpc_trait};
 
