@@ -9,4 +9,5 @@ mod drain;
 mod forwarding;
 mod operations;
 mod readiness;
+mod retries;
 mod test_server;
