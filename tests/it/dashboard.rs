@@ -175,7 +175,7 @@ async fn failure_14_the_dashboard_shows_why_a_worker_gets_no_calls() {
     assert_eq!((failing.health, failing.reason), (Health::Degraded, Some("too many calls failed")));
     assert!(failing.last_error.as_ref().unwrap().contains("the handler panicked"), "{failing:?}");
     let text = dashboard.to_string();
-    assert!(text.contains("  role=worker\n    too many calls failed: "), "{text}");
+    assert!(text.contains("  role=worker\n    ejected for work: "), "{text}");
     let warnings = warnings.0.lock();
     let ejections: Vec<_> = warnings.iter().filter(|text| text.contains("worker ejected")).collect();
     assert_eq!(ejections.len(), 1, "failed probes are not logged again: {warnings:?}");

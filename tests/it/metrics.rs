@@ -108,7 +108,7 @@ fn failure_13_shed_calls_and_exhausted_retry_budgets_are_counted() {
     let counts = recorded_metrics(async {
         let cluster = TestCluster::new(3);
         let gateway = cluster.node("gateway").start().await;
-        worker(&cluster, "a").start().await;
+        let worker_node = worker(&cluster, "a").start().await;
         cluster.converged().await;
         let client = ResilientClient::new(gateway.registry());
         let busy = client.clone();
@@ -117,8 +117,13 @@ fn failure_13_shed_calls_and_exhausted_retry_budgets_are_counted() {
         client.load_max(0.5).with(idempotent_options()).call("echo", vec![0]).await.unwrap_err();
         first.await.unwrap().unwrap();
         let client = client.resilience(Resilience::default().retry_ratio(0.0).retries_per_second_min(0));
-        let short = CallOptions::new().timeout(Duration::from_millis(60)).idempotent(true);
-        client.with(short).call("echo", vec![0; 50]).await.unwrap_err();
+        tokio::join!(
+            async { client.with(idempotent_options()).call("echo", vec![0; 50]).await.unwrap_err() },
+            async {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                worker_node.kill();
+            }
+        );
     });
     assert_eq!((counts["calls.shed"], counts["calls.budget_exhausted"]), (1, 1), "{counts:?}");
 }
@@ -175,12 +180,12 @@ fn failure_13_circuit_breaker_changes_are_counted_per_worker() {
         worker(&cluster, "healthy").start().await;
         cluster.converged().await;
         let client = ResilientClient::new(gateway.registry()).with(idempotent_options());
-        for _ in 0..20 {
+        for _ in 0..40 {
             client.call("echo", vec![0]).await.unwrap();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         is_broken.store(false, Ordering::Relaxed);
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(Duration::from_secs(20)).await;
         for _ in 0..20 {
             client.call("echo", vec![0]).await.unwrap();
         }

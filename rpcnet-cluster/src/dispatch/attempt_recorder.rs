@@ -20,11 +20,13 @@ pub(crate) struct Routing {
     pub(crate) selection: u64,
     /// The key of a call that always goes to the same worker.
     pub(crate) key: Option<u64>,
+    /// Whether the call is hedged. Its cancelled attempts then do not mean that the caller has given up.
+    pub(crate) is_hedged: bool,
 }
 
 impl Routing {
     /// The program has selected the worker itself.
-    pub(crate) const DIRECT: Self = Self { selection: 0, key: None };
+    pub(crate) const DIRECT: Self = Self { selection: 0, key: None, is_hedged: false };
 }
 
 /// A running attempt, which counts as in flight. Dropping it before the response records it as cancelled.
@@ -35,6 +37,7 @@ pub(super) struct AttemptRecorder {
     name: MethodName,
     layout: Option<&'static MethodLayout>,
     ticket: Ticket,
+    is_hedged: bool,
     /// The start of the attempt, and later the end of its request stream.
     measured_from: Instant,
     stage: Stage,
@@ -71,7 +74,16 @@ impl AttemptRecorder {
         });
 
         let name = request.name.clone();
-        Self { permit, key, name, layout: request.layout, ticket, measured_from: now, stage }
+        Self {
+            permit,
+            key,
+            name,
+            layout: request.layout,
+            ticket,
+            is_hedged: routing.is_hedged,
+            measured_from: now,
+            stage,
+        }
     }
 
     pub(super) fn endpoint(&self) -> &Endpoint {
@@ -124,7 +136,9 @@ impl AttemptRecorder {
     fn end(&mut self, ending: Ending, status: Option<&Status>, error: impl FnOnce() -> ErrorSummary) {
         let now = now();
         let elapsed = now.saturating_duration_since(self.measured_from);
-        let usual = self.update_health(now, error, |health, ticket| health.ended(*ticket, ending));
+        let for_health =
+            if ending == Ending::Cancelled && self.is_hedged { Ending::Unrelated } else { ending };
+        let usual = self.update_health(now, error, |health, ticket| health.ended(*ticket, for_health));
 
         // The time since the start is a response time only if the attempt was waiting for the response.
         let is_waiting = self.stage == Stage::Waiting;

@@ -244,7 +244,7 @@ impl<'a> ResilientCall<'a> {
             Some(id) => Some(id.as_u64_pair().0 ^ id.as_u64_pair().1),
             None => self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys()),
         };
-        Routing { selection: self.shared.selection.id(), key }
+        Routing { selection: self.shared.selection.id(), key, is_hedged: self.hedge_policy().is_some() }
     }
 
     /// Returns whether nothing that depends on this call argues against the worker.

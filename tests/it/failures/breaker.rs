@@ -40,27 +40,24 @@ async fn failure_7_opens_the_breaker_of_a_failing_worker_and_closes_it_after_a_s
     handler.set_behavior(HandlerBehavior::Panics(ms(1)));
     assert_calls_succeed_for(&client, ms(60)).await;
     assert!(
-        handler.started_calls() < before + 5 && healthy_workers(&fixture) == [true; 3],
-        "the breaker opened after a few failures"
+        handler.started_calls() < before + 4 && healthy_workers(&fixture) == [true; 3],
+        "the worker was ejected after a few failures"
     );
     assert_calls_succeed_for(&client, ms(340)).await;
-    assert_eq!(
-        (handler.started_calls(), healthy_workers(&fixture)),
-        (before + 5, [true, false, true]),
-        "only the breaker of worker b should be open"
-    );
+    assert_eq!(healthy_workers(&fixture), [true, false, true], "only worker b should be ejected");
+    let ejected = handler.started_calls();
+    assert!(ejected <= before + 5, "{} failures", ejected - before);
 
-    // The probe takes 400 ms while other calls continue.
+    // The probe starts after 200 calls, and takes 400 ms while other calls continue.
     handler.set_behavior(HandlerBehavior::Panics(ms(400)));
-    assert_calls_succeed_for(&client, ms(1_700)).await;
+    assert_calls_succeed_for(&client, ms(2_500)).await;
     assert_eq!(
         (handler.started_calls(), handler.running_calls_peak()),
-        (before + 6, 1),
-        "a half-open breaker allows exactly one probe"
+        (ejected + 1, 1),
+        "exactly one probe"
     );
-    let failed = handler.started_calls();
     assert_calls_succeed_for(&client, ms(700)).await;
-    assert_eq!(handler.started_calls(), failed, "the breaker did not double its open duration");
+    assert_eq!(handler.started_calls(), ejected + 1, "the failed probe did not eject the worker again");
 
     handler.set_behavior(HandlerBehavior::Responds(ms(1)));
     assert_calls_succeed_for(&client, ms(3_000)).await;
@@ -77,7 +74,7 @@ async fn failure_7_opens_the_breaker_of_a_failing_worker_and_closes_it_after_a_s
 #[tokio::test(start_paused = true)]
 async fn failure_7_ignores_a_late_success_of_an_old_call() {
     // The old calls end while the breaker is open, or while its probe is running.
-    for takes in [ms(900), ms(2_500)] {
+    for takes in [ms(1_400), ms(3_600)] {
         let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
         let client = fixture.client().with(CallOptions::new().idempotent(true));
         let handler = &fixture.handlers[1];
@@ -93,12 +90,9 @@ async fn failure_7_ignores_a_late_success_of_an_old_call() {
             "two calls should be running at worker b"
         );
         handler.set_behavior(HandlerBehavior::Panics(ms(1)));
-        assert_calls_succeed_for(&client, ms(200)).await;
-        assert_eq!(
-            (handler.started_calls(), healthy_workers(&fixture)),
-            (7, [true, false, true]),
-            "five failures should open the breaker"
-        );
+        assert_calls_succeed_for(&client, ms(500)).await;
+        assert_eq!(healthy_workers(&fixture), [true, false, true], "the failures should eject the worker");
+        let ejected = handler.started_calls();
         // Makes the probe slow, in case it starts before the old calls end.
         handler.set_behavior(HandlerBehavior::Panics(ms(5_000)));
         let probe = tokio::spawn({
@@ -119,7 +113,7 @@ async fn failure_7_ignores_a_late_success_of_an_old_call() {
         assert_calls_succeed_for(&client, ms(100)).await;
         assert_eq!(handler.started_calls(), started_before, "the open breaker allowed a call");
         assert_eq!(
-            handler.started_calls() - 7,
+            handler.started_calls() - ejected,
             usize::from(takes > ms(2_000)),
             "unexpected number of probes"
         );
