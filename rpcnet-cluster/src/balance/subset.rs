@@ -76,7 +76,7 @@ pub(crate) enum Unusable {
 pub(crate) struct Subset {
     pub(crate) indexes: Vec<usize>,
     /// Whether the subset is restricted to workers of the preferred zone that have spare capacity.
-    pub(super) is_local: bool,
+    pub(crate) is_local: bool,
     /// The highest slow-start factor of the workers.
     pub(super) slow_start_factor_max: f64,
     /// The number of workers that were checked to find the subset.

@@ -122,14 +122,15 @@ impl AttemptRecorder {
 
     fn handle_responded(&mut self, has_stream: bool) {
         let now = now();
+        let elapsed = now.saturating_duration_since(self.measured_from);
         self.update_health(now, no_response, |health, ticket| {
-            health.responded(ticket);
+            health.responded(ticket, elapsed);
             if !has_stream {
                 health.ended(*ticket, Ending::Succeeded);
             }
         });
 
-        self.update_load(now, AttemptOutcome::Responded);
+        self.update_load(now, elapsed, AttemptOutcome::Responded);
         self.stage = if has_stream { Stage::Receiving } else { Stage::Ended };
     }
 
@@ -138,7 +139,12 @@ impl AttemptRecorder {
         let elapsed = now.saturating_duration_since(self.measured_from);
         let for_health =
             if ending == Ending::Cancelled && self.is_hedged { Ending::Unrelated } else { ending };
-        let usual = self.update_health(now, error, |health, ticket| health.ended(*ticket, for_health));
+        let usual = self.update_health(now, error, |health, ticket| {
+            if ending == Ending::Succeeded {
+                health.stream_completed(elapsed);
+            }
+            health.ended(*ticket, for_health)
+        });
 
         // The time since the start is a response time only if the attempt was waiting for the response.
         let is_waiting = self.stage == Stage::Waiting;
@@ -156,13 +162,12 @@ impl AttemptRecorder {
             _ => as_usual_call(usual, elapsed),
         };
 
-        self.update_load(now, outcome);
+        self.update_load(now, elapsed, outcome);
         self.stage = Stage::Ended;
     }
 
-    fn update_load(&self, now: Instant, outcome: AttemptOutcome) {
+    fn update_load(&self, now: Instant, elapsed: Duration, outcome: AttemptOutcome) {
         let load = self.endpoint().load();
-        let elapsed = now.saturating_duration_since(self.measured_from);
         match (self.stage, outcome) {
             (Stage::Waiting, _) => load.handle_ended(now, elapsed, outcome),
             (_, AttemptOutcome::Responded) => load.handle_outcome(now, elapsed, outcome),

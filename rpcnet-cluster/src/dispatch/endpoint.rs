@@ -254,7 +254,7 @@ impl Endpoint {
         error: impl FnOnce() -> ErrorSummary,
         record: impl FnOnce(&mut HealthUpdate<'_>) -> T,
     ) -> T {
-        let (result, change) = self.health.update((now, fastrand::f64()), method, error, record);
+        let (result, change) = self.health.update((now, fastrand::f64), method, error, record);
         if let Some(change) = change {
             self.report_health_change(change);
         }

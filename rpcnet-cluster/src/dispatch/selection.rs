@@ -151,6 +151,8 @@ impl SelectionState {
     /// The average number of workers that a pick checks to keep the subset up to date. Half of a subset is idle, so it is
     /// replaced before all its workers are busy.
     const CHECKS_PER_PICK: usize = 4;
+    /// The minimum number of picks from a subset of all zones. In a small cluster, it changes only with an ejection.
+    const PICKS_MIN: usize = 4;
     /// The maximum age of a subset. It limits how late a client with few calls notices that an ejection or a peak has ended.
     const SUBSET_AGE_MAX: Duration = Duration::from_millis(100);
 
@@ -160,8 +162,9 @@ impl SelectionState {
             lifetime => {
                 let check = |index: usize| check_worker(now, &snapshot.workers[index], |_| true);
                 self.order.find_subset(&mut self.subset, check);
-                *lifetime =
-                    Some((self.subset.checked_count / Self::CHECKS_PER_PICK, now + Self::SUBSET_AGE_MAX));
+                let picks = self.subset.checked_count / Self::CHECKS_PER_PICK;
+                let picks = if self.subset.is_local { picks } else { picks.max(Self::PICKS_MIN) };
+                *lifetime = Some((picks, now + Self::SUBSET_AGE_MAX));
             }
         }
     }

@@ -108,8 +108,8 @@ pub(crate) struct Ticket {
 #[derive(Debug)]
 pub(super) struct Inputs<'a> {
     pub(super) now: Instant,
-    /// A random number in `0.0..1.0`.
-    pub(super) random: f64,
+    /// Returns a random number in `0.0..1.0`.
+    pub(super) random: fn() -> f64,
     pub(super) settings: &'a Ejection,
     pub(super) group: &'a mut PeerGroup,
 }
@@ -188,26 +188,28 @@ impl MethodHealth {
         }
     }
 
+    #[inline]
     pub(super) fn handle_started(&mut self, inputs: &mut Inputs<'_>, key: Option<u64>) -> Ticket {
         let ignored = Ticket { epoch: None, started_at: inputs.now, waiting_since: None, key };
-        let until = inputs.now + Self::PROBE_TIMEOUT;
+        let probing = |failures| State::Probing {
+            until: inputs.now + Self::PROBE_TIMEOUT,
+            has_responded: false,
+            failures,
+        };
 
         match self.state {
             State::Admitted | State::Paused(_) => {}
             // There is no other worker, or the call must go to this one.
             _ if self.admission(inputs.now, inputs.group) == Admission::Ejected => return ignored,
-            State::Ejected(_) => {
-                self.start_epoch(State::Probing { until, has_responded: false, failures: 0 })
-            }
+            State::Ejected(_) => self.start_epoch(probing(0)),
             State::Probing { has_responded: true, .. } => self.restore(inputs),
             // The same epoch, so that an earlier probe that is still running can decide.
-            State::Probing { failures, .. } => {
-                self.state = State::Probing { until, has_responded: false, failures }
-            }
+            State::Probing { failures, .. } => self.state = probing(failures),
         }
         Ticket { epoch: Some(self.epoch), ..ignored }
     }
 
+    #[inline]
     pub(super) fn handle_sent(&mut self, inputs: &mut Inputs<'_>, ticket: &mut Ticket) {
         ticket.waiting_since = Some(inputs.now);
         if ticket.epoch != Some(self.epoch) || self.is_ejected() {
@@ -225,14 +227,21 @@ impl MethodHealth {
         }
     }
 
-    pub(super) fn handle_responded(&mut self, inputs: &mut Inputs<'_>, ticket: &mut Ticket) {
+    /// `elapsed` is the time since the request was complete.
+    #[inline]
+    pub(super) fn handle_responded(
+        &mut self,
+        inputs: &mut Inputs<'_>,
+        ticket: &mut Ticket,
+        elapsed: Duration,
+    ) {
         let now = inputs.now;
         let sent_at = ticket.waiting_since.take().unwrap_or(ticket.started_at);
         if ticket.epoch != Some(self.epoch) {
             return;
         }
 
-        inputs.group.handle_responded(sent_at, now.saturating_duration_since(sent_at));
+        inputs.group.handle_responded(sent_at, elapsed);
         self.last_response_at = Some(now);
         self.clear_waiting();
 
@@ -245,6 +254,7 @@ impl MethodHealth {
         };
     }
 
+    #[inline]
     pub(super) fn handle_ended(&mut self, inputs: &mut Inputs<'_>, ticket: Ticket, ending: Ending) {
         if ticket.epoch != Some(self.epoch) {
             return;
@@ -253,9 +263,6 @@ impl MethodHealth {
         if ticket.waiting_since.is_some() {
             self.waiting = self.waiting.saturating_sub(1);
             self.stalled_since = self.stalled_since.filter(|_| self.waiting >= inputs.settings.failures_min);
-        }
-        if ending == Ending::Succeeded {
-            inputs.group.handle_completed(inputs.now.saturating_duration_since(ticket.started_at));
         }
 
         match (self.state, self.has_failed(inputs, ticket, ending)) {
@@ -271,7 +278,7 @@ impl MethodHealth {
     /// Returns whether an ending is a failure of the worker, or `None` if it shows nothing about the worker.
     fn has_failed(&mut self, inputs: &Inputs<'_>, ticket: Ticket, ending: Ending) -> Option<bool> {
         let elapsed_since = |time| inputs.now.saturating_duration_since(time);
-        let waited = elapsed_since(ticket.waiting_since.unwrap_or(ticket.started_at));
+        let waited = || elapsed_since(ticket.waiting_since.unwrap_or(ticket.started_at));
         let usual = inputs.group.usual();
 
         let counts = match ending {
@@ -288,9 +295,9 @@ impl MethodHealth {
             Ending::Overloaded => {
                 self.last_response_at.is_none_or(|at| elapsed_since(at) >= Self::OVERLOAD_GRACE)
             }
-            Ending::TimedOut => usual.is_none_or(|usual| waited > usual.slow_response()),
+            Ending::TimedOut => usual.is_none_or(|usual| waited() > usual.slow_response()),
             Ending::Cancelled => {
-                ticket.waiting_since.is_some() && usual.is_some_and(|usual| waited >= usual.overdue_after())
+                ticket.waiting_since.is_some() && usual.is_some_and(|usual| waited() >= usual.overdue_after())
             }
             Ending::Unrelated => false,
         };
@@ -367,7 +374,7 @@ impl MethodHealth {
         streak.ejections = streak.ejections.saturating_add(1);
 
         // Clients that have ejected the worker at the same time must not return at the same time.
-        let jitter = 1.0 - inputs.random / 4.0;
+        let jitter = 1.0 - (inputs.random)() / 4.0;
         let hold = Hold {
             earliest: inputs.now + duration.mul_f64(jitter),
             latest: inputs.now + duration_max.mul_f64(jitter),

@@ -25,8 +25,8 @@ pub(super) struct PeerGroup {
 pub(crate) struct UsualTimes {
     response_mean: f64,
     response_deviation: f64,
-    /// The time until the call and its streams have ended.
-    call_mean: f64,
+    /// The time until the response stream has ended. `None` without such a stream.
+    stream_mean: Option<f64>,
 }
 
 impl PeerGroup {
@@ -34,7 +34,7 @@ impl PeerGroup {
     pub(super) fn handle_responded(&mut self, sent_at: Instant, elapsed: Duration) {
         let elapsed = elapsed.as_secs_f64();
         let first =
-            UsualTimes { response_mean: elapsed, response_deviation: elapsed / 2.0, call_mean: elapsed };
+            UsualTimes { response_mean: elapsed, response_deviation: elapsed / 2.0, stream_mean: None };
         let usual = self.usual.get_or_insert(first);
 
         let error = elapsed - usual.response_mean;
@@ -44,10 +44,11 @@ impl PeerGroup {
         self.latest_served = self.latest_served.max(Some(sent_at));
     }
 
-    /// Records the duration of a successful call with its streams.
-    pub(super) fn handle_completed(&mut self, elapsed: Duration) {
+    /// Records the duration of a successful call with a response stream.
+    pub(super) fn handle_stream_completed(&mut self, elapsed: Duration) {
         if let Some(usual) = &mut self.usual {
-            usual.call_mean += (elapsed.as_secs_f64() - usual.call_mean) / 8.0;
+            let mean = usual.stream_mean.get_or_insert(elapsed.as_secs_f64());
+            *mean += (elapsed.as_secs_f64() - *mean) / 8.0;
         }
     }
 
@@ -84,7 +85,7 @@ impl UsualTimes {
 
     /// Returns the mean duration of a call with its streams.
     pub(crate) fn call(self) -> Duration {
-        Duration::from_secs_f64(self.call_mean)
+        Duration::from_secs_f64(self.stream_mean.unwrap_or(self.response_mean))
     }
 
     /// Returns the time within which a healthy worker responds to nearly all calls.

@@ -131,11 +131,15 @@ impl HealthTable {
     }
 
     /// Returns whether the worker should get a call. Without a key, returns the strictest value of all methods.
+    #[inline]
     pub(crate) fn admission(&self, now: Instant, key: Option<HealthKey>) -> Admission {
         if self.restricted_count.load(Ordering::Relaxed) == 0 {
             return Admission::Admitted;
         }
+        self.look_up_admission(now, key)
+    }
 
+    fn look_up_admission(&self, now: Instant, key: Option<HealthKey>) -> Admission {
         let entries = self.entries.lock();
         let admission = |entry: &Entry| entry.health.admission(now, &entry.group.lock());
         let strictest = match key {
@@ -158,20 +162,20 @@ impl HealthTable {
         self.entries.lock().get(&key)?.group.lock().usual()
     }
 
-    /// Runs `record` on the health of a method. Calls `error` if this ejects the worker. `random` is in `0.0..1.0`.
+    /// Runs `record` on the health of a method. Calls `error` if this ejects the worker. `random` returns a number in `0.0..1.0`.
+    #[inline]
     pub(crate) fn update<T>(
         &self,
-        (now, random): (Instant, f64),
+        (now, random): (Instant, fn() -> f64),
         (key, name): (HealthKey, &MethodName),
         error: impl FnOnce() -> ErrorSummary,
         record: impl FnOnce(&mut HealthUpdate<'_>) -> T,
     ) -> (T, Option<HealthChange>) {
         let mut entries = self.entries.lock();
-        if entries.len() >= Self::ENTRIES_MAX && !entries.contains_key(&key) {
-            self.make_room(&mut entries);
-        }
-        let entry =
-            entries.entry(key).or_insert_with(|| Entry::new(name, self.peer_groups.get_or_create(key)));
+        let entry = match entries.get_mut(&key) {
+            Some(entry) => entry,
+            None => self.insert(&mut entries, key, name),
+        };
 
         let was_restricted = entry.health.is_restricted();
         let was_probing = entry.health.is_probing();
@@ -190,14 +194,23 @@ impl HealthTable {
         (result, entry.take_change(was_probing, error))
     }
 
-    /// Removes the entries that restrict no calls, or all entries if half of them do.
+    /// Adds an entry. In a full table, first removes the entries that restrict no calls, or all entries if half of them do.
     #[cold]
-    fn make_room(&self, entries: &mut BTreeMap<HealthKey, Entry>) {
-        entries.retain(|_, entry| entry.health.is_restricted());
-        if entries.len() >= Self::ENTRIES_MAX / 2 {
-            entries.clear();
-            self.restricted_count.store(0, Ordering::Relaxed);
+    fn insert<'a>(
+        &self,
+        entries: &'a mut BTreeMap<HealthKey, Entry>,
+        key: HealthKey,
+        name: &str,
+    ) -> &'a mut Entry {
+        if entries.len() >= Self::ENTRIES_MAX {
+            entries.retain(|_, entry| entry.health.is_restricted());
+            if entries.len() >= Self::ENTRIES_MAX / 2 {
+                entries.clear();
+                self.restricted_count.store(0, Ordering::Relaxed);
+            }
         }
+
+        entries.entry(key).or_insert(Entry::new(name, self.peer_groups.get_or_create(key)))
     }
 }
 
@@ -208,6 +221,7 @@ impl Entry {
     }
 
     /// Brings `ejected` up to date, and returns how the health has changed.
+    #[cold]
     fn take_change(
         &mut self,
         was_probing: bool,
@@ -249,9 +263,14 @@ impl HealthUpdate<'_> {
         self.health.handle_sent(&mut self.inputs, ticket);
     }
 
-    /// Records that the method returned `Ok`.
-    pub(crate) fn responded(&mut self, ticket: &mut Ticket) {
-        self.health.handle_responded(&mut self.inputs, ticket);
+    /// Records that the method returned `Ok`, `elapsed` after the request was complete.
+    pub(crate) fn responded(&mut self, ticket: &mut Ticket, elapsed: Duration) {
+        self.health.handle_responded(&mut self.inputs, ticket, elapsed);
+    }
+
+    /// Records that a response stream has ended without an error, `elapsed` after the request was complete.
+    pub(crate) fn stream_completed(&mut self, elapsed: Duration) {
+        self.inputs.group.handle_stream_completed(elapsed);
     }
 
     /// Records the end of an attempt. Returns the usual durations of the method.

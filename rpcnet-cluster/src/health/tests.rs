@@ -38,7 +38,7 @@ impl Fleet {
         let method = (KEY, &MethodName::Static("Orders/get"));
         let error = || ("APP_ERROR", "no database".to_owned());
 
-        let (result, change) = self.workers[worker].update((self.now, 0.0), method, error, record);
+        let (result, change) = self.workers[worker].update((self.now, || 0.0), method, error, record);
         self.ejections += usize::from(matches!(change, Some(HealthChange::Ejected(_))));
         result
     }
@@ -54,7 +54,7 @@ impl Fleet {
     fn end(&mut self, worker: usize, mut ticket: Ticket, ending: Ending) {
         self.update(worker, |health| {
             if ending == Succeeded {
-                health.responded(&mut ticket);
+                health.responded(&mut ticket, ms(10));
             }
             health.ended(ticket, ending);
         });
@@ -252,7 +252,7 @@ fn a_probe_whose_stream_stays_open_ends_the_ejection() {
     fleet.wait_for_probe();
 
     let mut subscription = fleet.start(0, None);
-    fleet.update(0, |health| health.responded(&mut subscription));
+    fleet.update(0, |health| health.responded(&mut subscription, ms(10)));
     assert_eq!(fleet.wait_for_probe(), 1);
 
     fleet.start(0, None);
@@ -345,7 +345,12 @@ fn the_number_of_methods_is_limited() {
     let name = MethodName::Static("any");
     for selection in 2..3_000 {
         let method = (HealthKey { selection, ..KEY }, &name);
-        fleet.workers[0].update((fleet.now, 0.0), method, || unreachable!(), |health| health.started(None));
+        fleet.workers[0].update(
+            (fleet.now, || 0.0),
+            method,
+            || unreachable!(),
+            |health| health.started(None),
+        );
     }
 
     assert!(format!("{:?}", fleet.workers[0]).matches("Entry").count() <= 1_024);
