@@ -114,6 +114,11 @@ impl SubsetOrder {
         Self { all: position.order(all), local: position.order(local), zones, size_min }
     }
 
+    /// Returns whether calls stay in the preferred zone, although there are other workers.
+    pub(crate) fn prefers_zone(&self) -> bool {
+        (1..self.all.len()).contains(&self.local.len())
+    }
+
     /// Finds the current subset and stores it in `subset`. `check` returns the worker with an index if it is usable.
     ///
     /// The subset is empty if no worker is usable, or if more than half are ejected. The caller

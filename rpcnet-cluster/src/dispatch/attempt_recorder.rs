@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     balance::AttemptOutcome,
-    health::{Ending, ErrorSummary, HealthKey, HealthUpdate, Ticket, UsualTimes},
+    health::{EjectedMethod, Ending, ErrorSummary, HealthKey, HealthUpdate, Preference, Ticket, UsualTimes},
 };
 
 /// How the worker of an attempt was selected.
@@ -18,15 +18,15 @@ use crate::{
 pub(crate) struct Routing {
     /// See [`HealthKey::selection`].
     pub(crate) selection: u64,
-    /// The key of a call that always goes to the same worker.
-    pub(crate) key: Option<u64>,
+    pub(crate) preference: Preference,
     /// Whether the call is hedged. Its cancelled attempts then do not mean that the caller has given up.
     pub(crate) is_hedged: bool,
 }
 
 impl Routing {
     /// The program has selected the worker itself.
-    pub(crate) const DIRECT: Self = Self { selection: 0, key: None, is_hedged: false };
+    pub(crate) const DIRECT: Self =
+        Self { selection: 0, preference: Preference { key: None, has_zone: false }, is_hedged: false };
 }
 
 /// A running attempt, which counts as in flight. Dropping it before the response records it as cancelled.
@@ -66,7 +66,7 @@ impl AttemptRecorder {
             _ => endpoint.load().handle_started(now),
         }
         let ticket = endpoint.update_health(now, (key, &request.name), no_response, |health| {
-            let mut ticket = health.started(routing.key);
+            let mut ticket = health.started(routing.preference);
             if stage == Stage::Waiting {
                 health.sent(&mut ticket);
             }
@@ -105,7 +105,7 @@ impl AttemptRecorder {
     pub(super) fn handle_result(&mut self, result: &Result<Response, Status>) {
         match result {
             Ok(response) if response.kind == ResponseKind::Ok => {
-                self.handle_responded(response.items.is_some())
+                self.handle_responded(response.items.is_some());
             }
             Ok(response) => {
                 let layout = self.layout;
@@ -201,6 +201,14 @@ fn ending_of(status: &Status) -> Ending {
         (Reason::DeadlineExceeded, _) => Ending::TimedOut,
         (Reason::ConnectionLost, _) => Ending::ConnectionLost,
         (Reason::Draining, _) => Ending::Unrelated,
+        // These describe the record of a request id. A new worker rejects many retries, because it has no records.
+        (
+            Reason::DedupWindowExceeded
+            | Reason::OutcomeUnknown
+            | Reason::AlreadyCompleted
+            | Reason::RequestIdReused,
+            _,
+        ) => Ending::Unrelated,
         (_, class) if !class.was_sent() => Ending::Unrelated,
         (_, FailureClass::Rejected) if status.code() == Code::ResourceExhausted => Ending::Overloaded,
         _ => Ending::Failed,
@@ -228,7 +236,7 @@ fn as_usual_call(usual: Option<UsualTimes>, elapsed: Duration) -> AttemptOutcome
 }
 
 fn no_response() -> ErrorSummary {
-    ("NO_RESPONSE", "no response in the time in which other workers respond".to_owned())
+    (EjectedMethod::NO_RESPONSE, "no response in the time in which other workers respond".to_owned())
 }
 
 fn now() -> Instant {
@@ -248,6 +256,7 @@ mod tests {
             (Reason::Draining, No, Ending::Unrelated, false),
             (Reason::TooManyCalls, No, Ending::Unrelated, false),
             (Reason::UnknownMethod, No, Ending::Unrelated, false),
+            (Reason::DedupWindowExceeded, Unknown, Ending::Unrelated, false),
             (Reason::UndecodableArguments, No, Ending::Failed, false),
             (Reason::PermissionDenied, No, Ending::Failed, false),
             (Reason::MessageTooLarge, No, Ending::Failed, false),

@@ -34,9 +34,8 @@ use crate::{
     registry::{Instance, NodeReport},
 };
 
-/// The reasons of ejections, for the log and the dashboard.
+/// The reason of an ejection, for the log and the dashboard.
 const CONNECTING_FAILED: &str = "connecting failed";
-pub(crate) const CALLS_FAILED: &str = "too many calls failed";
 
 /// Creates endpoints, with the transport of the registry and its channel for reports.
 #[derive(Debug, Clone)]
@@ -212,7 +211,7 @@ impl Endpoint {
         if self.state.lock().reachability.has_failed() {
             return Some(CONNECTING_FAILED);
         }
-        (!self.health.ejected_methods(now()).is_empty()).then_some(CALLS_FAILED)
+        self.health.ejected_methods(now()).first().map(|(ejected, _)| ejected.reason())
     }
 
     /// Returns the state of the connection, or else the worst state of a method.
@@ -239,7 +238,7 @@ impl Endpoint {
         if !self.is_reachable.load(Ordering::Relaxed) {
             let now = now.into_std();
             let pick = |reachability: &mut Reachability| {
-                reachability.handle_picked(now, now + Self::CONNECT_TIMEOUT)
+                reachability.handle_picked(now, now + Self::CONNECT_TIMEOUT);
             };
             self.update_reachability(&mut self.state.lock(), pick);
         }
@@ -270,7 +269,7 @@ impl Endpoint {
         let circuit = match change {
             HealthChange::Ejected(ejected) => {
                 let (method, error) = (&*ejected.method, &*ejected.error);
-                tracing::warn!(worker = %self, reason = CALLS_FAILED, method, error, "worker ejected");
+                tracing::warn!(worker = %self, reason = ejected.reason(), method, error, "worker ejected");
                 metrics::record_circuit_opened();
                 CircuitState::Open
             }

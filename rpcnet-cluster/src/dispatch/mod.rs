@@ -58,6 +58,6 @@ pub use settings::Resilience;
 pub(crate) use backoff::Backoff;
 pub(crate) use broadcast::BroadcastDeadline;
 pub(crate) use eligibility::{EndpointStatus, eligible_endpoints};
-pub(crate) use endpoint::{CALLS_FAILED, Endpoint, EndpointFactory};
+pub(crate) use endpoint::{Endpoint, EndpointFactory};
 #[cfg(feature = "__internals")]
 pub(crate) use retry_budget::Budget;

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     balance::{PickScope, hash_key, pick_by_request_id},
-    health::{Admission, HealthKey},
+    health::{Admission, HealthKey, Preference},
     metrics,
     registry::{Snapshot, Worker},
 };
@@ -244,7 +244,12 @@ impl<'a> ResilientCall<'a> {
             Some(id) => Some(id.as_u64_pair().0 ^ id.as_u64_pair().1),
             None => self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys()),
         };
-        Routing { selection: self.shared.selection.id(), key, is_hedged: self.hedge_policy().is_some() }
+        let preference = Preference { key, has_zone: self.shared.selection.prefers_zone() };
+        Routing {
+            selection: self.shared.selection.id(),
+            preference,
+            is_hedged: self.hedge_policy().is_some(),
+        }
     }
 
     /// Returns whether nothing that depends on this call argues against the worker.

@@ -136,8 +136,8 @@ use crate::{
 /// # Keyed calls
 ///
 /// A keyed call that may have run is retried only on the process that may have run it, because this process has stored the
-/// result. This also applies when your program repeats the call with the same request id; the client knows the last 65 536
-/// ids.
+/// result. This also applies when your program repeats the call with the same request id; the clients of a registry know
+/// their last 65 536 ids.
 ///
 /// If this process has stopped, or is unreachable for [`ready_timeout`](Self::ready_timeout), the call goes to another
 /// worker. Unless that worker shares the idempotency store, it rejects the call, which then fails as
@@ -167,8 +167,7 @@ pub(super) struct ClientShared {
     pub(super) throttle: Mutex<Throttle>,
     pub(super) common_refusals: Mutex<CommonRefusals>,
     pub(super) settings: Resilience,
-    /// The request ids of keyed calls with the process that each was sent to. Also shared by the clients that
-    /// [`select`](ResilientClient::select) and [`resilience`](ResilientClient::resilience) create.
+    /// The request ids of keyed calls with the process that each was sent to. Shared by all clients of the registry.
     pub(super) request_ids: Arc<RequestIdTracker<Instance>>,
 }
 
@@ -388,7 +387,6 @@ impl ResilientClient {
 
     fn with_shared(&self, selector: Option<Selector>, settings: Resilience) -> Self {
         let shared = ClientShared::new(self.shared.registry.clone(), selector, settings);
-        let shared = ClientShared { request_ids: Arc::clone(&self.shared.request_ids), ..shared };
         Self { shared: Arc::new(shared), ..self.clone() }
     }
 }
@@ -399,6 +397,7 @@ impl ClientShared {
         let now = Instant::now().into_std();
         let budget = Budget::new(now, settings.retry_ratio, settings.retries_per_second_min);
         Self {
+            request_ids: Arc::clone(registry.request_ids()),
             registry,
             selection,
             budget: Mutex::new(budget),
@@ -406,7 +405,6 @@ impl ClientShared {
             throttle: Mutex::new(Throttle::new(now)),
             common_refusals: Mutex::default(),
             settings,
-            request_ids: Arc::default(),
         }
     }
 

@@ -1,7 +1,10 @@
 //! The workers that match the selector of a client, and its subset of them. Cached per snapshot of the registry.
 
 use std::{
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -21,6 +24,8 @@ pub(super) struct WorkerSelection {
     selector: Option<Selector>,
     /// A hash of the selector.
     id: u64,
+    /// A copy of the information in `state.order`, because each call reads it.
+    prefers_zone: AtomicBool,
     state: Mutex<SelectionState>,
 }
 
@@ -53,12 +58,16 @@ impl WorkerSelection {
             bursts: Bursts::default(),
         };
         let id = hash_key(selector.as_ref().map(Selector::to_string).unwrap_or_default().as_bytes());
-        Self { registry, selector, id, state: Mutex::new(state) }
+        Self { registry, selector, id, prefers_zone: AtomicBool::new(false), state: Mutex::new(state) }
     }
 
     /// Returns the same number for all clients with this selector.
     pub(super) fn id(&self) -> u64 {
         self.id
+    }
+
+    pub(super) fn prefers_zone(&self) -> bool {
+        self.prefers_zone.load(Ordering::Relaxed)
     }
 
     pub(super) fn selector(&self) -> Option<&Selector> {
@@ -142,6 +151,7 @@ impl WorkerSelection {
             self.registry.subset_position(snapshot),
             self.registry.balancer().subset_size,
         ));
+        self.prefers_zone.store(state.order.prefers_zone(), Ordering::Relaxed);
         state.subset_lifetime = None;
         state.bursts.end();
     }

@@ -32,6 +32,7 @@ pub(super) struct MethodHealth {
     /// Increases with each ejection, probe and recovery. Attempts from an earlier epoch are ignored.
     epoch: u64,
     results: Counts,
+    consecutive_failures: u32,
     /// Two earlier values of the results of the peers. The recent results are those since the first.
     peer_checkpoints: [Counts; 2],
     streak: Option<Box<Streak>>,
@@ -100,8 +101,16 @@ pub(crate) struct Ticket {
     started_at: Instant,
     /// When the request was complete. `None` before this, and after the response.
     waiting_since: Option<Instant>,
+    preference: Preference,
+}
+
+/// Why load balancing sends a call to this worker and not to any other.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Preference {
     /// The key of a call that always goes to the same worker.
-    key: Option<u64>,
+    pub(crate) key: Option<u64>,
+    /// Whether the client keeps its calls in one zone.
+    pub(crate) has_zone: bool,
 }
 
 /// The inputs of a state change.
@@ -130,6 +139,8 @@ impl MethodHealth {
     const PROBE_CHANCE_MAX: f64 = 0.05;
     /// An overloaded worker is healthy if it has responded within this time. Ejecting it would overload its peers.
     const OVERLOAD_GRACE: Duration = Duration::from_secs(1);
+    /// The number of consecutive failures from which calls also go to other zones.
+    const ZONE_FAILURES_MAX: u32 = 8;
     /// The number of results of the peers between two checkpoints.
     const CHECKPOINT_CALLS: u64 = 500;
 
@@ -140,6 +151,7 @@ impl MethodHealth {
             state: State::Admitted,
             epoch: 0,
             results: Counts::default(),
+            consecutive_failures: 0,
             peer_checkpoints: [group.results; 2],
             streak: None,
             waiting: 0,
@@ -189,8 +201,8 @@ impl MethodHealth {
     }
 
     #[inline]
-    pub(super) fn handle_started(&mut self, inputs: &mut Inputs<'_>, key: Option<u64>) -> Ticket {
-        let ignored = Ticket { epoch: None, started_at: inputs.now, waiting_since: None, key };
+    pub(super) fn handle_started(&mut self, inputs: &mut Inputs<'_>, preference: Preference) -> Ticket {
+        let ignored = Ticket { epoch: None, started_at: inputs.now, waiting_since: None, preference };
         let probing = |failures| State::Probing {
             until: inputs.now + Self::PROBE_TIMEOUT,
             has_responded: false,
@@ -216,6 +228,9 @@ impl MethodHealth {
             return;
         }
 
+        if self.stalled_since.is_some_and(|since| inputs.group.was_silent_at(since)) {
+            self.clear_waiting();
+        }
         if self.waiting == 0 {
             self.first_sent_at = Some(inputs.now);
         }
@@ -237,11 +252,11 @@ impl MethodHealth {
     ) {
         let now = inputs.now;
         let sent_at = ticket.waiting_since.take().unwrap_or(ticket.started_at);
+        inputs.group.handle_responded(sent_at, elapsed);
         if ticket.epoch != Some(self.epoch) {
             return;
         }
 
-        inputs.group.handle_responded(sent_at, elapsed);
         self.last_response_at = Some(now);
         self.clear_waiting();
 
@@ -270,7 +285,7 @@ impl MethodHealth {
             (State::Probing { failures, .. }, has_failed) => {
                 self.handle_probe_ended(inputs, failures.saturating_add(has_failed.is_some().into()));
             }
-            (_, Some(has_failed)) => self.add_result(inputs, has_failed, ticket.key),
+            (_, Some(has_failed)) => self.add_result(inputs, has_failed, ticket.preference),
             (_, None) => {}
         }
     }
@@ -283,6 +298,7 @@ impl MethodHealth {
 
         let counts = match ending {
             Ending::Succeeded => return Some(false),
+            _ if inputs.group.was_silent_at(ticket.started_at) => false,
             Ending::Failed => true,
             // A lost connection counts once, however many calls were using it.
             Ending::ConnectionLost => {
@@ -304,7 +320,7 @@ impl MethodHealth {
         counts.then_some(true)
     }
 
-    fn add_result(&mut self, inputs: &mut Inputs<'_>, has_failed: bool, key: Option<u64>) {
+    fn add_result(&mut self, inputs: &mut Inputs<'_>, has_failed: bool, preference: Preference) {
         let peers = self.peers(inputs.group);
         if peers.all.calls - self.peer_checkpoints[1].calls >= Self::CHECKPOINT_CALLS {
             self.peer_checkpoints = [self.peer_checkpoints[1], peers.all];
@@ -313,9 +329,17 @@ impl MethodHealth {
         if has_failed {
             self.streak.get_or_insert_with(|| Box::new(Streak::new(peers)));
         }
-        if self.streak.as_mut().is_none_or(|streak| streak.add(has_failed, key)) {
+        if self.streak.as_mut().is_none_or(|streak| streak.add(has_failed, preference.key)) {
             self.results.add(has_failed);
             inputs.group.results.add(has_failed);
+            self.consecutive_failures =
+                if has_failed { self.consecutive_failures.saturating_add(1) } else { 0 };
+        }
+
+        // If the whole zone fails, its workers look alike. Only calls to other zones can show the difference.
+        let needs_other_zones = preference.has_zone && self.consecutive_failures >= Self::ZONE_FAILURES_MAX;
+        if needs_other_zones && inputs.settings.share_max > 0.0 {
+            self.pause(inputs);
         }
 
         self.streak.take_if(|streak| streak.has_ended(peers));
@@ -338,7 +362,8 @@ impl MethodHealth {
         }
 
         // If all workers hang, none responds to a call that was sent after the stall had begun.
-        if inputs.now >= since + Self::STALL_MIN && inputs.group.has_served_since(since + overdue_after) {
+        let stall_min = Self::STALL_MIN.max(inputs.group.slowest_response());
+        if inputs.now > since + stall_min && inputs.group.has_served_since(since + overdue_after) {
             self.eject(inputs);
         } else {
             self.pause(inputs);
@@ -390,6 +415,7 @@ impl MethodHealth {
             streak.start_probation(inputs.settings.failures_min);
         }
 
+        self.consecutive_failures = 0;
         inputs.group.ejected_count -= 1;
         self.start_epoch(State::Admitted);
     }

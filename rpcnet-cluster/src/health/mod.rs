@@ -25,6 +25,6 @@ mod tests;
 pub use settings::Ejection;
 pub use table::EjectedMethod;
 
-pub(crate) use method_health::{Admission, Ending, Ticket};
+pub(crate) use method_health::{Admission, Ending, Preference, Ticket};
 pub(crate) use peer_group::UsualTimes;
 pub(crate) use table::{ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups};

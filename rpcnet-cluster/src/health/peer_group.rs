@@ -1,6 +1,9 @@
 //! The combined results of all workers that serve a method.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use super::{counts::Counts, settings::Ejection};
 
@@ -16,6 +19,10 @@ pub(super) struct PeerGroup {
     usual: Option<UsualTimes>,
     /// The latest start of an attempt that got a response.
     latest_served: Option<Instant>,
+    /// The last long period in which attempts got no response from any worker.
+    silence: Option<Range<Instant>>,
+    /// The longest recent response time, and until when it counts.
+    slowest: Option<(Duration, Instant)>,
 }
 
 /// The durations of the successful calls of a method.
@@ -30,8 +37,19 @@ pub(crate) struct UsualTimes {
 }
 
 impl PeerGroup {
+    /// The shortest silence. Shorter pauses between calls are normal at a low call rate.
+    const SILENCE_MIN: Duration = Duration::from_secs(2);
+    const SLOWEST_LIFETIME: Duration = Duration::from_secs(600);
+
     /// Records that a method returned `Ok`.
     pub(super) fn handle_responded(&mut self, sent_at: Instant, elapsed: Duration) {
+        if self.slowest.is_none_or(|(slowest, until)| elapsed > slowest || sent_at > until) {
+            self.slowest = Some((elapsed, sent_at + Self::SLOWEST_LIFETIME));
+        }
+        if let Some(latest) = self.latest_served.filter(|latest| sent_at > *latest + Self::SILENCE_MIN) {
+            self.silence = Some(latest..sent_at);
+        }
+
         let elapsed = elapsed.as_secs_f64();
         let first =
             UsualTimes { response_mean: elapsed, response_deviation: elapsed / 2.0, stream_mean: None };
@@ -59,6 +77,17 @@ impl PeerGroup {
     /// Returns whether a worker has responded to an attempt that was sent at or after `time`.
     pub(super) fn has_served_since(&self, time: Instant) -> bool {
         self.latest_served >= Some(time)
+    }
+
+    /// Returns whether no worker has responded to the attempts that were sent around `time`. An attempt from such a period shows
+    /// nothing about its worker, even if it ends when the others have recovered.
+    pub(super) fn was_silent_at(&self, time: Instant) -> bool {
+        self.silence.as_ref().is_some_and(|silence| silence.contains(&time))
+    }
+
+    /// Returns the longest time after which a worker has recently still returned `Ok`.
+    pub(super) fn slowest_response(&self) -> Duration {
+        self.slowest.map_or(Duration::ZERO, |(slowest, _)| slowest)
     }
 
     /// Returns whether a further worker can be ejected.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rpcnet::{MethodId, MethodName};
 
 use super::{
-    method_health::{Admission, Ending, Inputs, MethodHealth, Ticket},
+    method_health::{Admission, Ending, Inputs, MethodHealth, Preference, Ticket},
     peer_group::{PeerGroup, UsualTimes},
     settings::Ejection,
 };
@@ -48,6 +48,15 @@ pub struct EjectedMethod {
     pub error_code: &'static str,
     /// The error that ejected the worker or failed its last test, shortened to 256 characters.
     pub error: Arc<str>,
+}
+
+impl EjectedMethod {
+    pub(crate) const NO_RESPONSE: &str = "NO_RESPONSE";
+
+    /// Returns the reason for the log and the dashboard.
+    pub(crate) fn reason(&self) -> &'static str {
+        if self.error_code == Self::NO_RESPONSE { "calls get no response" } else { "too many calls failed" }
+    }
 }
 
 impl fmt::Display for EjectedMethod {
@@ -253,9 +262,9 @@ impl Drop for Entry {
 }
 
 impl HealthUpdate<'_> {
-    /// Records that an attempt starts. `key` is the key of a call that always goes to the same worker.
-    pub(crate) fn started(&mut self, key: Option<u64>) -> Ticket {
-        self.health.handle_started(&mut self.inputs, key)
+    /// Records that an attempt starts.
+    pub(crate) fn started(&mut self, preference: Preference) -> Ticket {
+        self.health.handle_started(&mut self.inputs, preference)
     }
 
     /// Records that the request is complete, so that the attempt waits only for the worker.

@@ -45,7 +45,7 @@ impl Fleet {
 
     fn start(&mut self, worker: usize, key: Option<u64>) -> Ticket {
         self.update(worker, |health| {
-            let mut ticket = health.started(key);
+            let mut ticket = health.started(Preference { key, has_zone: false });
             health.sent(&mut ticket);
             ticket
         })
@@ -238,10 +238,10 @@ fn a_long_probe_permits_another_one_after_ten_seconds() {
     let mut fleet = fleet_with_ejected_worker();
     fleet.wait_for_probe();
 
-    let upload = fleet.update(0, |health| health.started(None));
+    let upload = fleet.update(0, |health| health.started(Preference::default()));
     assert_eq!(fleet.wait_for_probe(), 10);
 
-    fleet.update(0, |health| health.started(None));
+    fleet.update(0, |health| health.started(Preference::default()));
     fleet.end(0, upload, Succeeded);
     assert!(fleet.ejected().is_empty(), "the first probe still decides");
 }
@@ -317,6 +317,34 @@ fn workers_that_hang_together_are_not_ejected() {
 }
 
 #[test]
+fn calls_from_a_common_hang_eject_no_worker_after_its_end() {
+    let mut fleet = Fleet::new(2);
+    fleet.run(50, |_| false);
+    let hanging: Vec<_> = (0..20).map(|_| fleet.start(0, None)).collect();
+    fleet.now += ms(5_000);
+
+    (0..30).for_each(|_| fleet.call(1, None, Succeeded));
+    fleet.start(0, None);
+    hanging.into_iter().for_each(|call| fleet.end(0, call, TimedOut));
+    assert_eq!(fleet.ejections, 0);
+}
+
+#[test]
+fn a_stall_ejects_no_worker_while_calls_have_taken_longer_and_succeeded() {
+    let mut fleet = Fleet::new(2);
+    let mut report = fleet.start(1, None);
+    fleet.update(1, |health| health.responded(&mut report, ms(3_000)));
+    fleet.run(100, |_| false);
+
+    (0..4).for_each(|_| _ = fleet.start(0, None));
+    for expected in [0, 1] {
+        (0..200).for_each(|_| fleet.call(1, None, Succeeded));
+        fleet.start(0, None);
+        assert_eq!(fleet.ejections, expected);
+    }
+}
+
+#[test]
 fn a_lost_connection_counts_once() {
     let mut fleet = Fleet::new(2);
     for losses in 1..=4 {
@@ -349,7 +377,7 @@ fn the_number_of_methods_is_limited() {
             (fleet.now, || 0.0),
             method,
             || unreachable!(),
-            |health| health.started(None),
+            |health| health.started(Preference::default()),
         );
     }
 

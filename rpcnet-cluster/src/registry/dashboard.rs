@@ -7,11 +7,7 @@ use super::{
     failed_workers::FailedWorker,
     worker::{Worker, utilization},
 };
-use crate::{
-    dispatch::{CALLS_FAILED, CircuitState},
-    health::EjectedMethod,
-    membership::NodeId,
-};
+use crate::{dispatch::CircuitState, health::EjectedMethod, membership::NodeId};
 
 /// The maximum number of characters of a label in the table.
 const LABEL_MAX: usize = 32;
@@ -269,7 +265,9 @@ impl fmt::Display for WorkerHealth {
             write!(f, "\n    ejected for {}", printable(&ejected.to_string()))?;
         }
         match (self.reason, &self.last_error) {
-            (Some(CALLS_FAILED), _) => Ok(()),
+            (Some(reason), _) if self.ejected_methods.iter().any(|ejected| ejected.reason() == reason) => {
+                Ok(())
+            }
             (Some(reason), Some(error)) => write!(f, "\n    {reason}: {}", printable(error)),
             (Some(reason), None) => write!(f, "\n    {reason}"),
             (None, _) => Ok(()),

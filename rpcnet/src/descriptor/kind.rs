@@ -42,7 +42,8 @@ pub enum Idempotency {
     /// to repeats within the window of its [`CacheLimits`](crate::CacheLimits).
     ///
     /// By default, the records are in the memory of the server. They protect the retries of one client while the set of workers is
-    /// stable. If another client repeats a request id after a worker has joined or restarted, the call can run twice, unless the
+    /// stable. If another client repeats a request id after a worker has joined, restarted or been ejected, the call can run
+    /// twice, unless the
     /// workers share a [store](crate::store).
     ///
     /// Set with a parameter `request_id: Uuid`, or with `#[rpc(keyed)]`, for which the client generates the id.

@@ -67,15 +67,15 @@ mod old {
     }
 }
 
-/// The worker that has lost its database.
-type Broken = Arc<Mutex<Option<u8>>>;
+/// The workers that have lost their database.
+type Broken = Arc<Mutex<Vec<u8>>>;
 
 /// A worker whose methods take 50 ms. The article 0 does not exist.
 struct StockWorker(u8, Broken);
 
 impl StockWorker {
     fn is_broken(&self) -> bool {
-        *self.1.lock() == Some(self.0)
+        self.1.lock().contains(&self.0)
     }
 
     async fn work(&self) -> u8 {
@@ -174,7 +174,7 @@ async fn a_worker_that_returns_errors_loses_only_that_method_and_is_named_everyw
     let (workers, broken) = start(LoadBalancing::default()).await;
     let client = workers.client();
 
-    *broken.lock() = Some(1);
+    broken.lock().push(1);
     let failed = count(&run_calls(&client, 500, get).await, None);
     assert!((4..=8).contains(&failed), "{failed} calls failed");
     assert!(count(&run_calls(&client, 100, ship).await, Some(1)) > 10, "the other method stays");
@@ -188,10 +188,32 @@ async fn a_worker_that_returns_errors_loses_only_that_method_and_is_named_everyw
     assert_eq!((&*row.ejected_methods[0].error, row.ejected_methods[0].error_code), (error, "APP_ERROR"));
     assert!(dashboard.to_string().contains(&format!("ejected for Stock/get: {error}")), "{dashboard}");
 
-    *broken.lock() = None;
+    broken.lock().clear();
     run_calls(&client, 1_000, get).await;
     log.assert_contains(&["worker recovered", "worker-1", "Stock/get"]);
     assert!(count(&run_calls(&client, 200, get).await, Some(1)) >= 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_leave_a_zone_whose_workers_all_fail() {
+    for strategy in [LoadBalancing::PeakEwma, LoadBalancing::RoundRobin] {
+        let (workers, broken) = start(Balancer::new(strategy).zone("near")).await;
+        for (number, zone) in (1..).zip(["near", "near", "far", "far"]) {
+            let mut node = node(number, 1);
+            Arc::make_mut(&mut node.tags).insert("zone".to_owned(), zone.to_owned());
+            workers.membership.send(TagsChanged(node));
+        }
+        let_tasks_run().await;
+
+        let client = workers.client();
+        let results = run_calls(&client, 100, get).await;
+        assert_eq!(count(&results, Some(1)) + count(&results, Some(2)), 100);
+
+        broken.lock().extend([1, 2]);
+        let failed = count(&run_calls(&client, 1_000, get).await, None);
+        assert!(failed <= 40, "{strategy:?}: {failed} of 1000 calls failed");
+        assert!(workers.worker(1).is_degraded() && workers.worker(2).is_degraded());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,7 +221,7 @@ async fn without_ejection_errors_do_not_attract_calls() {
     for strategy in [LoadBalancing::PeakEwma, LoadBalancing::LeastConnections] {
         let (workers, broken) =
             start(Balancer::new(strategy).ejection(Ejection::default().share_max(0.0))).await;
-        *broken.lock() = Some(1);
+        broken.lock().push(1);
 
         let failed = count(&run_calls(&workers.client(), 400, get).await, None);
         assert!((20..=110).contains(&failed), "{strategy:?}: {failed} of 400 calls failed");
@@ -284,13 +306,20 @@ async fn new_keyed_calls_leave_an_ejected_worker_and_retries_stay() {
     }
     let first_sent_at = tokio::time::Instant::now().into_std() - ms(50);
 
-    *broken.lock() = Some(1);
+    broken.lock().push(1);
     assert!(count(&run_calls(&client, 200, reserve).await, None) <= 8);
     assert!(workers.worker(1).is_degraded());
 
     assert_eq!(reserve(stock, id).await.unwrap(), 1, "the retry of the same client");
-    let restarted = StockClient::new(workers.client()).with(CallOptions::new().first_sent_at(first_sent_at));
-    assert_eq!(reserve(restarted, id).await.unwrap(), 1, "a marked retry of another client");
+    assert_eq!(
+        reserve(StockClient::new(workers.client()), id).await.unwrap(),
+        1,
+        "of another client of the registry"
+    );
+
+    let marked = StockClient::new(client).with(CallOptions::new().first_sent_at(first_sent_at));
+    let results = run_calls(&workers.client(), 20, |_, number| reserve(marked.clone(), 5_000 + number)).await;
+    assert!(count(&results, None) > 0, "marked retries of other processes go to the owner of their id");
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,7 +341,7 @@ async fn new_keyed_calls_avoid_a_worker_that_is_not_ready() {
 async fn keyed_calls_stay_with_an_ejected_worker_if_the_settings_require_it() {
     let (workers, broken) =
         start(Balancer::default().ejection(Ejection::default().moves_keyed_calls(false))).await;
-    *broken.lock() = Some(1);
+    broken.lock().push(1);
     assert!(count(&run_calls(&workers.client(), 200, reserve).await, None) > 35);
 }
 

@@ -13,7 +13,7 @@
 )]
 //!
 //! Records in memory protect the retries of one client while the set of workers is stable. If another client repeats a request id
-//! after a worker has joined or restarted, the request can run twice. Use a shared store to prevent this.
+//! after a worker has joined, restarted or been ejected, the request can run twice. Use a shared store to prevent this.
 //!
 //! Pass a store to [`ServerBuilder::store`](crate::ServerBuilder::store). Callers get the same responses and errors with every
 //! store. Repeats of a request that is running in the same server wait there, without a query to the store.
