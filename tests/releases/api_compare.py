@@ -19,7 +19,8 @@ UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 
 
 def kind_of(item: Json) -> tuple[str, Json]:
-    return next(iter(item["inner"].items()))
+    kind, inner = next(iter(item["inner"].items()))
+    return kind, inner
 
 
 def is_hidden(item: Json) -> bool:
