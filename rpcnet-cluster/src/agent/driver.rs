@@ -42,7 +42,8 @@ const INPUTS_BEFORE_TIMER_MAX: u32 = 4_096;
 const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout while no timer is set.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// How long a new node expects its first list of members: the timeout of a join request. The first node of a cluster never
+/// The time for which a new node expects its first list of members:
+/// the timeout of a join request. The first node of a cluster never
 /// gets one, and its calls must not keep waiting.
 const LOADING_TIMEOUT: Duration = STREAM_SYNC_TIMEOUT;
 

@@ -16,7 +16,8 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval of lookups while an address of the name fails. It limits the load on the DNS servers, and lets a call see
 /// several lookups within its default `ready_timeout`.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// How long lookups are repeated after the failure of an address. A name can change shortly after its old servers have stopped,
+/// The time for which lookups are repeated after the failure of an address.
+/// A name can change shortly after its old servers have stopped,
 /// and a worker is reported only once in this time.
 const WATCH_DURATION: Duration = Duration::from_secs(1);
 /// The delay after a failed lookup. It doubles with each further failure.

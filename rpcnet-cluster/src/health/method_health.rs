@@ -138,7 +138,7 @@ impl MethodHealth {
     /// Probes are repeated until a healthy worker would fail all of them with less than this probability.
     const PROBE_CHANCE_MAX: f64 = 0.05;
     /// An overloaded worker is healthy if it has responded within this time. Ejecting it would overload its peers.
-    const OVERLOAD_GRACE: Duration = Duration::from_secs(1);
+    const OVERLOAD_GRACE: Duration = Self::STALL_MIN;
     /// The number of consecutive failures from which calls also go to other zones.
     const ZONE_FAILURES_MAX: u32 = 8;
     /// The number of results of the peers between two checkpoints.

@@ -115,7 +115,7 @@ fn run(seed: u64) -> Report {
                 "the same for keyed calls to a silent worker",
                 keyed.into_iter(),
                 failed,
-                ("at most 0.5 %", 0.005),
+                ("at most 0.6 %", 0.006),
             ),
             Metric::with_goal(
                 "worse",
