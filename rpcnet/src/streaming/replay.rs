@@ -94,7 +94,7 @@ impl Drop for BodyOwner {
 }
 
 impl BodyState {
-    /// Returns the number of the next attempt, or `None` if there can be none.
+    /// Returns the number of the next attempt, or `None` if the call cannot be retried.
     fn start_next_attempt(&mut self) -> Option<u32> {
         if !self.is_replayable {
             return None;

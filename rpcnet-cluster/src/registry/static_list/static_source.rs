@@ -69,7 +69,7 @@ impl StaticSource {
     fn queue_changes(&mut self) {
         let addrs: BTreeSet<_> = self.addrs().into_iter().collect();
         self.processes.retain(|addr, _| addrs.contains(addr));
-        // Of several addresses of a process, the lowest one stays, so that all clients with the same list agree on it.
+        // If a process has several addresses, the lowest one stays, so that all clients with the same list agree on it.
         let mut seen = BTreeSet::new();
         let is_first =
             |addr: &SocketAddr| self.processes.get(addr).is_none_or(|process| seen.insert(*process));
