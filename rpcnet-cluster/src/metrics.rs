@@ -17,11 +17,8 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::Mutex;
 use rpcnet::{Reason, Status};
 
+use crate::base::{CircuitState, ClusterEvent, NodeId};
 pub use crate::deprecated::metrics::*;
-use crate::{
-    dispatch::CircuitState,
-    membership::{ClusterEvent, NodeId},
-};
 
 /// The description of a metric.
 ///

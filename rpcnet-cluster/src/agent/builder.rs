@@ -9,22 +9,25 @@ use std::time::SystemTime;
 
 use rpcnet::transport::{Address, Transport, memory::MemoryHost};
 
-use super::bound_sockets::{BoundSockets, select_local_addr};
-use super::counters::AtomicCounters;
-use super::driver::{Driver, DriverParts};
-use super::gossip_encryption::GossipEncryption;
-use super::gossip_transport::DecodeErrorCallback;
-use super::handle::ReconcileFn;
-use super::keyring::Keyring;
-use super::seeds::Seeds;
-use super::socket::{Network, SystemNetwork};
-use super::state_file::{PersistedState, StateFile, StatePersister, warn_write_failed};
-use super::{ClusterMembership, JoinError};
-use crate::membership::{
-    IDENTITY_TAG, Membership, MembershipConfig, NodeId, NodeIdentity, TagError, is_loopback,
+use super::{
+    ClusterMembership, JoinError,
+    bound_sockets::{BoundSockets, select_local_addr},
+    counters::AtomicCounters,
+    driver::{Driver, DriverParts},
+    gossip_encryption::GossipEncryption,
+    gossip_transport::DecodeErrorCallback,
+    handle::ReconcileFn,
+    keyring::Keyring,
+    seeds::Seeds,
+    socket::{Network, SystemNetwork},
+    state_file::{PersistedState, StateFile, StatePersister, warn_write_failed},
 };
-use crate::metrics;
-use crate::partition::QuorumRule;
+use crate::{
+    base::{IDENTITY_TAG, NodeId},
+    membership::{Membership, MembershipConfig, NodeIdentity, TagError, is_loopback},
+    metrics,
+    partition::QuorumRule,
+};
 
 /// Settings of a cluster node, created by [`ClusterMembership::builder`].
 ///

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rpcnet::{DrainReport, ServerHandle};
 
 use super::ClusterMembership;
-use crate::membership::DRAINING_TAG;
+use crate::base::DRAINING_TAG;
 
 pub(super) const DRAINING_VALUE: &str = "yes";
 

@@ -11,25 +11,29 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Sleep};
 
-use super::ClusterMembership;
-use super::clock::{self, now};
-use super::counters::{AtomicCounters, increment};
-use super::event_log::{LeaderLog, log_event, log_readiness};
-use super::gossip_encryption::GossipEncryption;
-use super::gossip_transport::GossipTransport;
-use super::handle::{Command, Inner, ReconcileFn};
-use super::readiness::announce_readiness;
-use super::resolver::{BoundedResolver, ResolveResult, SystemResolver};
-use super::seeds::Seeds;
-use super::socket::DatagramSocket;
-use super::state_file::StatePersister;
-use super::streams::{self, StreamRequest};
-use super::view_publisher::ViewPublisher;
-use crate::membership::{
-    ClusterEvent, DecodeError, Membership, MembershipOutput, STREAM_SYNC_TIMEOUT, StreamFailure,
-    StreamRequestId,
+use super::{
+    ClusterMembership,
+    clock::{self, now},
+    counters::{AtomicCounters, increment},
+    event_log::{LeaderLog, log_event, log_readiness},
+    gossip_encryption::GossipEncryption,
+    gossip_transport::GossipTransport,
+    handle::{Command, Inner, ReconcileFn},
+    readiness::announce_readiness,
+    resolver::{BoundedResolver, ResolveResult, SystemResolver},
+    seeds::Seeds,
+    socket::DatagramSocket,
+    state_file::StatePersister,
+    streams::{self, StreamRequest},
+    view_publisher::ViewPublisher,
 };
-use crate::metrics::HealthyNodes;
+use crate::{
+    base::ClusterEvent,
+    membership::{
+        DecodeError, Membership, MembershipOutput, STREAM_SYNC_TIMEOUT, StreamFailure, StreamRequestId,
+    },
+    metrics::HealthyNodes,
+};
 
 /// The length of the command queue. If it is full, callers wait, and failure reports are dropped.
 const COMMANDS_WAITING_MAX: usize = 256;

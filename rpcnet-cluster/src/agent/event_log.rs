@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::membership::{ClusterEvent, Node, NodeId};
+use crate::base::{ClusterEvent, Node, NodeId};
 
 /// Logs an event: with `warn` if an operator may have to act, otherwise with `info` or `debug`.
 pub(super) fn log_event(event: &ClusterEvent) {

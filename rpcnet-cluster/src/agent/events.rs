@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::view_publisher::ViewPublisher;
-use crate::membership::{ClusterEvent, Node};
+use crate::base::{ClusterEvent, Node};
 
 /// A subscription to changes of the cluster, from [`ClusterMembership::subscribe`](super::ClusterMembership::subscribe).
 ///

@@ -6,10 +6,15 @@ use std::sync::Arc;
 use rpcnet::transport::{BoxFuture, Transport};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::counters::{AtomicCounters, increment};
-use super::view_publisher::ViewPublisher;
-use super::{ClusterMembershipBuilder, Counters, MembershipEvents};
-use crate::membership::{MemberView, Node, NodeId, TagError};
+use super::{
+    ClusterMembershipBuilder, Counters, MembershipEvents,
+    counters::{AtomicCounters, increment},
+    view_publisher::ViewPublisher,
+};
+use crate::{
+    base::{MemberView, Node, NodeId},
+    membership::TagError,
+};
 
 /// A handle of a running cluster node. It provides the current members and their changes, and changes this node's tags.
 ///

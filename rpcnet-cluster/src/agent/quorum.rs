@@ -6,11 +6,11 @@ use rpcnet::layer::AuthorizeLayer;
 use rpcnet::{Code, Executed, Idempotency, Status};
 use tokio::sync::watch;
 
-use super::ClusterMembership;
-use super::clock::now;
-use super::handle::Command;
-use crate::membership::{Node, NodeId};
-use crate::partition::Quorum;
+use super::{ClusterMembership, clock::now, handle::Command};
+use crate::{
+    base::{Node, NodeId},
+    partition::Quorum,
+};
 
 impl ClusterMembership {
     /// Returns the quorum as seen by this node. The receiver is notified of each change.

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use super::{ClusterMembership, clock::now};
-use crate::membership::{DRAINING_TAG, Membership, NOT_READY_TAG, TAGS_BYTES_MAX, tags_bytes};
+use crate::{
+    base::{DRAINING_TAG, NOT_READY_TAG},
+    membership::{Membership, TAGS_BYTES_MAX, tags_bytes},
+};
 
 /// The maximum length of a reason: a fifth of the space for tags.
 const REASON_BYTES_MAX: usize = 128;

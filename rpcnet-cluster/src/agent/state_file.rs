@@ -9,7 +9,10 @@ use std::time::SystemTime;
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::membership::{CLOCK_GENERATION_MAX, Generation, NodeId};
+use crate::{
+    base::{Generation, NodeId},
+    membership::CLOCK_GENERATION_MAX,
+};
 
 /// The first line of each state file. It identifies the format.
 const FILE_HEADER: &str = "rpcnet node";

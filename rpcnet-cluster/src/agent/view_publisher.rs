@@ -6,8 +6,10 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
-use crate::membership::{ClusterEvent, Node, NodeId};
-use crate::partition::Quorum;
+use crate::{
+    base::{ClusterEvent, Node, NodeId},
+    partition::Quorum,
+};
 
 /// The number of events that are buffered for a slow subscriber: enough for a thousand nodes that join at once.
 const BUFFERED_EVENTS_MAX: usize = 1_024;

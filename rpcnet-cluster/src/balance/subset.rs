@@ -10,7 +10,7 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::{Candidate, hash_key, zone_aware};
-use crate::membership::{Node, NodeId};
+use crate::base::{Node, NodeId};
 
 /// Determines the order in which a client adds workers to its subset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

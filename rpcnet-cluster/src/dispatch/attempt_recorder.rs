@@ -4,12 +4,10 @@ use std::time::{Duration, Instant};
 
 use rpcnet::{Code, MethodLayout, MethodName, Reason, Request, Response, ResponseKind, Status};
 
-use super::{
-    endpoint::{Endpoint, InFlightGuard},
-    failure_class::FailureClass,
-};
+use super::failure_class::FailureClass;
 use crate::{
     balance::AttemptOutcome,
+    endpoint::{Endpoint, InFlightGuard},
     health::{EjectedMethod, Ending, ErrorSummary, HealthKey, HealthUpdate, Preference, Ticket, UsualTimes},
 };
 

@@ -15,6 +15,7 @@
 use std::time::{Duration, Instant};
 
 use super::success_rate::SuccessRateWindow;
+use crate::base::{CircuitState, jittered_backoff};
 
 #[cfg(test)]
 mod tests;
@@ -61,23 +62,6 @@ pub(crate) enum BreakerOutcome {
 /// The number of state changes when a call started. Results of calls from an earlier epoch are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BreakerEpoch(u64);
-
-/// The state of a [`CircuitBreaker`](crate::CircuitBreaker).
-///
-/// ```
-/// use rpcnet_cluster::{CircuitBreaker, CircuitState};
-///
-/// assert_eq!(CircuitBreaker::new().state(), CircuitState::Closed);
-/// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum CircuitState {
-    /// All calls are let through.
-    Closed,
-    /// Calls are rejected. After the open time, the next call is the probe.
-    Open,
-    /// The probe is running. All other calls are rejected.
-    HalfOpen,
-}
 
 #[derive(Debug, Clone, Copy)]
 enum BreakerState {
@@ -221,9 +205,4 @@ impl BreakerCore {
         self.state = state;
         self.epoch += 1;
     }
-}
-
-/// Returns `base · 2^exponent`, at most `max`, changed by up to ± 50 %.
-pub(super) fn jittered_backoff(base: Duration, exponent: u32, max: Duration, random: f64) -> Duration {
-    base.saturating_mul(2_u32.saturating_pow(exponent)).min(max).mul_f64(0.5 + random)
 }

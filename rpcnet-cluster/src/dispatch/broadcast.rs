@@ -10,12 +10,16 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use rpcnet::{CallError, CallOptions, Executed, Reason, Request, Status, private::DeadlineOrigin};
+use rpcnet::{CallError, CallOptions, Executed};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::{attempt::connect_deadline, resilient_client::ResilientClient, retry::add_clamped};
-use crate::registry::{Selector, SelectorError, Worker};
+use super::{attempt::connect_deadline, resilient_client::ResilientClient};
+use crate::{
+    base::add_clamped,
+    endpoint::BroadcastDeadline,
+    registry::{Selector, SelectorError, Worker},
+};
 
 /// The default of [`Broadcast::concurrency_max`]. With 10 ms per call, a thousand workers take 160 ms.
 const CONCURRENCY_MAX_DEFAULT: usize = 64;
@@ -191,7 +195,7 @@ impl<F> BroadcastRun<F> {
         Fut: Future<Output = Result<T, CallError<E>>>,
     {
         if Instant::now() >= self.deadline.get() {
-            return Err(self.deadline.error(worker, Executed::No).into());
+            return Err(self.deadline.error(worker.endpoint(), Executed::No).into());
         }
 
         let endpoint = worker.endpoint();
@@ -207,66 +211,9 @@ impl<F> BroadcastRun<F> {
             match timeout_at(deadline, &mut call).await {
                 Ok(result) => return result.map(Some),
                 Err(_) if self.deadline.get() > deadline => {}
-                Err(_) => return Err(self.deadline.error(worker, Executed::Unknown).into()),
+                Err(_) => return Err(self.deadline.error(worker.endpoint(), Executed::Unknown).into()),
             }
         }
-    }
-}
-
-/// The deadline of a broadcast. The broadcast does not know which methods its closure calls, so these calls extend a deadline
-/// that is only a default.
-#[derive(Debug)]
-pub(crate) struct BroadcastDeadline {
-    current: Mutex<Instant>,
-    /// The time from the start to the first deadline.
-    initial_timeout: Duration,
-    /// The limit for extensions: [`Broadcast::timeout`], or an inherited deadline.
-    latest: Instant,
-    latest_origin: DeadlineOrigin,
-}
-
-impl BroadcastDeadline {
-    fn new(now: Instant, timeout: Option<Duration>, options: &CallOptions) -> Self {
-        let deadline_with = |options| {
-            let (deadline, origin) = Request::untyped("", "", options).deadline_with_origin(now.into_std());
-            (Instant::from_std(deadline.expect("a call without streams has a deadline")), origin)
-        };
-
-        let (latest, latest_origin) =
-            deadline_with(options.clone().timeout(timeout.unwrap_or(Duration::MAX)));
-        let first = if timeout.is_some() { latest } else { deadline_with(options.clone()).0 };
-
-        let initial_timeout = first.saturating_duration_since(now);
-        Self { current: Mutex::new(first), initial_timeout, latest, latest_origin }
-    }
-
-    fn get(&self) -> Instant {
-        *self.current.lock()
-    }
-
-    /// Lets the broadcast wait for a call that starts now, if it has a timeout of its own.
-    pub(super) fn extend_for(&self, request: &Request) {
-        let Some(timeout) = request.options.get_timeout() else { return };
-        let deadline = Instant::from_std(add_clamped(Instant::now().into_std(), timeout));
-
-        let mut current = self.current.lock();
-        *current = deadline.min(self.latest).max(*current);
-    }
-
-    /// Returns the timeout for a call that starts now and has none of its own.
-    fn call_timeout(&self) -> Duration {
-        self.get().saturating_duration_since(Instant::now()).min(self.initial_timeout)
-    }
-
-    fn error(&self, worker: &Worker, executed: Executed) -> Status {
-        let detail = match executed {
-            Executed::No => "was called; raise `timeout` or `concurrency_max`",
-            Executed::Unknown | Executed::Yes => "responded; check the worker or raise `timeout`",
-        };
-        let message = format!("the deadline of the broadcast passed before {worker} {detail}");
-        let status = Status::new(Reason::DeadlineExceeded, executed, message);
-
-        if self.get() == self.latest { self.latest_origin.explain(status) } else { status }
     }
 }
 

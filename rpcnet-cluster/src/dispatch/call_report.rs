@@ -5,8 +5,7 @@ use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use rpcnet::{Request, Status};
 use tokio::time::Instant;
 
-use super::endpoint::Endpoint;
-use crate::membership::NodeId;
+use crate::{base::NodeId, endpoint::Endpoint};
 
 /// A report about one call, successful or not: the workers it was sent to, how each attempt ended, and how long it waited.
 ///

@@ -5,10 +5,8 @@ use std::{fmt, future::Future, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{
-    breaker::{BreakerCore, BreakerEpoch, BreakerLimits, BreakerOutcome, CircuitState},
-    retry::DELAY_MAX,
-};
+use super::breaker::{BreakerCore, BreakerEpoch, BreakerLimits, BreakerOutcome};
+use crate::base::{CircuitState, DELAY_MAX};
 
 /// A circuit breaker: stops calls to a service that keeps failing, and tests after a while whether it has recovered.
 ///

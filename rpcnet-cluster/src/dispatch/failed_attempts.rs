@@ -4,8 +4,8 @@ use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use rpcnet::{Executed, Reason, Status};
 
-use super::{endpoint::Endpoint, failure_class::FailureClass, retry::GiveUpReason};
-use crate::membership::NodeId;
+use super::{failure_class::FailureClass, retry::GiveUpReason};
+use crate::{base::NodeId, endpoint::Endpoint};
 
 /// The attempts of a failed call, in order.
 ///

@@ -1,38 +1,32 @@
-//! Sends calls to workers: retries, hedging, circuit breakers, and the connections.
+//! Sends calls to workers: retries, hedging, and circuit breakers.
 //!
 //! The policy takes the time and random numbers as arguments and has no I/O:
 //!
 //! | module | decides |
 //! |---|---|
 //! | `failure_class`, `refusals` | whether a failed attempt can be retried, and on which worker |
-//! | `eligibility`, `selection`, `load_shedding`, `missing_methods` | which workers can get the call |
-//! | `retry` with `backoff` and `retry_budget` | the next attempt, its start and its deadline |
+//! | `selection`, `load_shedding` | which workers can get the call |
+//! | `retry` with `retry_budget` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
-//! | `reachability` | which workers are ejected because connecting fails. `crate::health` decides about failed calls |
 //! | `breaker` with `success_rate` | when the public `circuit_breaker` rejects calls |
 //! | `throttle` | whether a call is sent at all |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
-//! attempts, `attempt` sends one of them, and `endpoint` owns the connection to a worker. `attempt_recorder` records the load
+//! attempts, and `attempt` sends one of them. `attempt_recorder` records the load
 //! and health of workers. `call_report`, `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
 
 mod attempt;
 mod attempt_recorder;
-mod backoff;
 mod breaker;
 mod broadcast;
 mod call_report;
 mod circuit_breaker;
-mod eligibility;
-mod endpoint;
 mod failed_attempts;
 mod failure_class;
 mod hedge;
 mod latency_histogram;
 mod load_shedding;
-mod missing_methods;
 mod race;
-mod reachability;
 mod refusals;
 mod resilient_call;
 mod resilient_client;
@@ -46,7 +40,6 @@ mod success_rate;
 mod tests;
 mod throttle;
 
-pub use breaker::CircuitState;
 pub use broadcast::Broadcast;
 pub use call_report::{AttemptEnd, AttemptReport, CallReport};
 pub use circuit_breaker::{CircuitBreaker, CircuitBreakerBuilder, CircuitError};
@@ -55,9 +48,5 @@ pub use hedge::Hedge;
 pub use resilient_client::ResilientClient;
 pub use settings::Resilience;
 
-pub(crate) use backoff::Backoff;
-pub(crate) use broadcast::BroadcastDeadline;
-pub(crate) use eligibility::{EndpointStatus, eligible_endpoints};
-pub(crate) use endpoint::{Endpoint, EndpointFactory};
 #[cfg(feature = "__internals")]
 pub(crate) use retry_budget::Budget;

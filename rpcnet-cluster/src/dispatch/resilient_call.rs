@@ -11,17 +11,17 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     attempt_recorder::Routing,
     call_report::ReportBuilder,
-    eligibility::EndpointStatus,
-    endpoint::Endpoint,
     failed_attempts::FailedAttempts,
     load_shedding::is_below_max_load,
     resilient_client::ClientShared,
-    retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule, add_clamped},
+    retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule},
     settings::CallPolicy,
     span,
 };
 use crate::{
     balance::{PickScope, hash_key, pick_by_request_id},
+    base::add_clamped,
+    endpoint::{Endpoint, EndpointStatus},
     health::{Admission, HealthKey, Preference},
     metrics,
     registry::{Snapshot, Worker},

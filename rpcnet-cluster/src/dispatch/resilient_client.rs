@@ -23,8 +23,9 @@ use super::{
 };
 use crate::{
     balance::hash_key,
+    base::Instance,
     metrics,
-    registry::{Instance, Selector, SelectorError, WorkerRegistry},
+    registry::{Selector, SelectorError, WorkerRegistry},
 };
 
 /// A client that sends each call to one of the workers of a registry, and retries it on another worker where that is safe.

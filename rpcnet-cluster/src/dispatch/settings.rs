@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{backoff::Backoff, hedge::Hedge, resilient_client::ResilientClient, retry::DELAY_MAX};
+use super::{hedge::Hedge, resilient_client::ResilientClient};
+use crate::base::{Backoff, DELAY_MAX};
 
 /// The retry, backoff and throttling settings of a [`ResilientClient`](crate::ResilientClient), for all its calls together.
 ///

@@ -3,7 +3,8 @@
 use rpcnet::{Request, private::CallSpan};
 use tokio::time::Instant;
 
-use super::{endpoint::Endpoint, resilient_call::ResilientCall};
+use super::resilient_call::ResilientCall;
+use crate::endpoint::Endpoint;
 
 /// Creates the span of a call. Its kind is not `client`, because service graphs expect a server span in each client span.
 pub(super) fn call_span(request: &Request, deadline: Option<Instant>) -> CallSpan {

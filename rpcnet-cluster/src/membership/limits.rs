@@ -42,9 +42,6 @@ pub(crate) const TAGS_MAX: usize = 64;
 /// The maximum number of members, including failed and left ones: three times the supported cluster size of 10 000 nodes.
 /// Records of further members are rejected.
 pub(crate) const MEMBERS_MAX: usize = 32_768;
-/// The maximum number of failed and left members: two fifths of a cluster of 10 000 nodes can fail together. If there are more,
-/// the oldest are replaced by tombstones early.
-pub(crate) const DEPARTED_MEMBERS_MAX: usize = 4_096;
 /// The maximum number of tombstones, which prevent an old record from reviving a removed member. If there are more, the oldest
 /// are deleted.
 pub(crate) const TOMBSTONES_MAX: usize = 16_384;

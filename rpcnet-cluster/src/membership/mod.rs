@@ -16,8 +16,6 @@ mod decode_error;
 mod degraded_detector;
 mod duplicate_id;
 mod encoded_record;
-mod event;
-mod id;
 mod inbound;
 mod isolation;
 mod join;
@@ -54,22 +52,23 @@ mod tests;
 mod tombstones;
 mod transition;
 
+pub use crate::base::{
+    ClusterEvent, DRAINING_TAG, Generation, IDENTITY_TAG, Incarnation, MemberView, Node, NodeId, NodeState,
+};
 pub use crate::deprecated::membership::*;
 pub use config::{MembershipConfig, NodeIdentity};
 pub use decode_error::DecodeError;
 #[cfg(feature = "__internals")]
 pub use encoded_record::RecordPool;
-pub use event::{ClusterEvent, MemberView, Node, NodeState};
-pub use id::{Generation, Incarnation, NodeId};
 pub use message::MessageError;
 pub use output::{MembershipOutput, StreamFailure, StreamRequestId};
 pub use state_machine::Membership;
-pub use tags::{DRAINING_TAG, IDENTITY_TAG, TagError};
+pub use tags::TagError;
 
 pub(crate) use limits::{
-    CLOCK_GENERATION_MAX, DATAGRAM_BYTES_MAX, DEPARTED_MEMBERS_MAX, SEAL_BYTES, SEED_BACKOFF_MAX,
-    STREAM_BYTES_MAX, STREAM_SYNC_TIMEOUT, TAGS_BYTES_MAX,
+    CLOCK_GENERATION_MAX, DATAGRAM_BYTES_MAX, SEAL_BYTES, SEED_BACKOFF_MAX, STREAM_BYTES_MAX,
+    STREAM_SYNC_TIMEOUT, TAGS_BYTES_MAX,
 };
 pub(crate) use message::{VERSION_RANGE, cluster_hash, is_version_compatible, message_prefix};
 pub(crate) use record::is_loopback;
-pub(crate) use tags::{NOT_READY_TAG, tags_bytes};
+pub(crate) use tags::tags_bytes;

@@ -8,9 +8,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::IDENTITY_TAG;
 use super::encoded_record::EncodedRecord;
 use super::suspicion_reports::SuspicionReports;
-use super::tags::{IDENTITY_TAG, Tags};
+use super::tags::Tags;
 use super::{Generation, Incarnation, Node, NodeId, NodeState};
 
 /// Everything that nodes exchange about a member.

@@ -6,11 +6,14 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use tracing::{debug, trace};
 
-use super::encoded_record::{EncodedRecord, RecordPool};
-use super::limits::{DEPARTED_MEMBERS_MAX, FAILED_RETENTION, LEFT_RETENTION, MEMBERS_MAX};
-use super::member::Member;
-use super::message::{BUCKET_COUNT, bucket_of};
-use super::record::{MemberRecord, MemberUpdate, RecordChanges};
+use super::{
+    encoded_record::{EncodedRecord, RecordPool},
+    limits::{FAILED_RETENTION, LEFT_RETENTION, MEMBERS_MAX},
+    member::Member,
+    message::{BUCKET_COUNT, bucket_of},
+    record::{MemberRecord, MemberUpdate, RecordChanges},
+};
+use crate::base::DEPARTED_MEMBERS_MAX;
 
 use super::rings::ObserverRings;
 use super::shuffled_peers::ShuffledPeers;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::membership::{DEPARTED_MEMBERS_MAX, NodeId, NodeState};
+use crate::base::{DEPARTED_MEMBERS_MAX, NodeId, NodeState};
 
 /// Members that stop responding within this time may have been disconnected by one network failure.
 pub(crate) const BURST_WINDOW: Duration = Duration::from_secs(5);

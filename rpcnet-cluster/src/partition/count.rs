@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use tracing::debug;
 
-use super::baseline::LostMember;
-use super::quorum::QuorumCount;
-use super::split::Split;
-use super::{PartitionDetector, Quorum, QuorumRule, ViewSnapshot};
-use crate::membership::NodeId;
+use super::{
+    PartitionDetector, Quorum, QuorumRule, ViewSnapshot, baseline::LostMember, quorum::QuorumCount,
+    split::Split,
+};
+use crate::base::NodeId;
 
 impl PartitionDetector {
     pub(super) fn update_quorum(&mut self, now: Instant, view: &ViewSnapshot<'_>) {

@@ -14,9 +14,8 @@ use std::time::Instant;
 
 use tracing::debug;
 
-use super::split::Split;
-use super::{MemberChange, PartitionDetector, ViewSnapshot};
-use crate::membership::{DEPARTED_MEMBERS_MAX, NodeId, NodeState};
+use super::{MemberChange, PartitionDetector, ViewSnapshot, split::Split};
+use crate::base::{DEPARTED_MEMBERS_MAX, NodeId, NodeState};
 
 /// News about the past that the next evaluation handles.
 #[derive(Debug, Default)]

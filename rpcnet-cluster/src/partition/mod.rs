@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use tracing::debug;
 
-use crate::membership::{ClusterEvent, NodeId};
+use crate::base::{ClusterEvent, NodeId};
 
 pub(crate) use baseline::MemberChange;
 pub(crate) use peer_reports::PeerReport;

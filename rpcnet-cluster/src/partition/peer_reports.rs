@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::membership::NodeId;
+use crate::base::NodeId;
 
 /// A report is fresh for this time. Peers are probed every second, so this allows for a lost response.
 const REPORT_MAX_AGE: Duration = Duration::from_secs(3);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::baseline::Baseline;
-use crate::membership::NodeId;
+use crate::base::NodeId;
 
 /// The interval at which this node tries to reach the other side.
 pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(2);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use crate::membership::{ClusterEvent, NodeId};
+use crate::base::{ClusterEvent, NodeId};
 
 /// The state of the membership at the time of an evaluation.
 pub(crate) struct ViewSnapshot<'a> {

@@ -7,7 +7,10 @@ use super::{
     failed_workers::FailedWorker,
     worker::{Worker, utilization},
 };
-use crate::{dispatch::CircuitState, health::EjectedMethod, membership::NodeId};
+use crate::{
+    base::{CircuitState, NodeId},
+    health::EjectedMethod,
+};
 
 /// The maximum number of characters of a label in the table.
 const LABEL_MAX: usize = 32;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
 use super::state::Snapshot;
-use crate::membership::ClusterEvent;
+use crate::base::ClusterEvent;
 
 /// The maximum number of events that wait for a subscriber. A slower subscriber gets a lag event and then the complete list
 /// of nodes.

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::membership::{ClusterEvent, Node, NodeId};
+use crate::base::{ClusterEvent, Node, NodeId};
 
 /// The time for which a failed worker is listed. A worker that was replaced under another id never returns.
 pub(super) const RETENTION: Duration = Duration::from_secs(600);

@@ -26,6 +26,4 @@ pub use selector::{Selector, SelectorError};
 pub use static_list::StaticRegistryBuilder;
 pub use worker::Worker;
 
-pub(crate) use source::NodeReport;
 pub(crate) use state::Snapshot;
-pub(crate) use worker::Instance;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{
     agent::{ClusterMembership, MembershipEvents},
-    membership::{ClusterEvent, NodeId},
+    base::{ClusterEvent, NodeId},
 };
 
 /// A source of cluster events, which also accepts failure reports.
@@ -39,15 +39,6 @@ pub(crate) enum SourceEvent {
     Stale(Instant),
     /// The events so far contain the complete and current list. Ends `Loading` and `Stale`.
     Complete,
-}
-
-/// The state of a node as observed by the calls of this process.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum NodeReport {
-    /// Connecting or a call failed, or the server is draining.
-    Unreachable(NodeId),
-    /// A connection is open. Contains the random id of the server process.
-    Connected(NodeId, Uuid),
 }
 
 /// The events of this process's own node. Does not keep the node running, and ignores failure reports.

@@ -6,14 +6,11 @@ use std::{
     time::Instant,
 };
 
-use super::{
-    failed_workers::FailedWorker,
-    worker::{Instance, Worker},
-};
+use super::{failed_workers::FailedWorker, worker::Worker};
 use crate::{
     balance::{PreferredZone, ZONE_TAG},
-    dispatch::{Endpoint, EndpointFactory},
-    membership::{ClusterEvent, IDENTITY_TAG, Node, NodeId},
+    base::{ClusterEvent, IDENTITY_TAG, Instance, Node, NodeId},
+    endpoint::{Endpoint, EndpointFactory},
 };
 
 /// The known nodes and workers.

@@ -13,9 +13,8 @@ use uuid::Uuid;
 
 use super::source::{EventSource, SourceEvent};
 use crate::{
-    dispatch::EndpointFactory,
-    membership::{ClusterEvent, Generation, Incarnation, Node, NodeId},
-    registry::Instance,
+    base::{ClusterEvent, Generation, Incarnation, Instance, Node, NodeId},
+    endpoint::EndpointFactory,
 };
 
 pub(crate) fn instance(number: u128, generation: u64) -> Instance {

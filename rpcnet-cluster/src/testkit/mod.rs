@@ -64,8 +64,8 @@ use uuid::Uuid;
 use self::node::RunningNode;
 pub use self::node::{TestNode, TestNodeBuilder};
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
+use crate::base::NodeId;
 pub use crate::deprecated::testkit::*;
-use crate::membership::NodeId;
 
 const GOSSIP_PORT: u16 = 7946;
 const RPC_PORT: u16 = 7000;

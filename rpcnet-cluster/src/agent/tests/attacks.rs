@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::agent::gossip_encryption::GossipEncryption;
-use crate::membership::{Generation, Membership, MembershipConfig, MembershipOutput, NodeIdentity};
-use crate::{DecodeErrorCounts, Key, Keyring, Node};
+use crate::{
+    DecodeErrorCounts, Key, Keyring, Node,
+    agent::gossip_encryption::GossipEncryption,
+    base::Generation,
+    membership::{Membership, MembershipConfig, MembershipOutput, NodeIdentity},
+};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -15,7 +15,10 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout};
 
 use super::{ClusterMembership, ClusterMembershipBuilder, JoinError, MembershipEvents};
-use crate::membership::{ClusterEvent, NodeId, NodeState, TagError};
+use crate::{
+    base::{ClusterEvent, NodeId, NodeState},
+    membership::TagError,
+};
 
 const PORT: u16 = 7_946;
 

@@ -3,7 +3,7 @@
 use tokio::time::sleep;
 
 use super::*;
-use crate::{membership::DRAINING_TAG, test_support::log::TestLog};
+use crate::{base::DRAINING_TAG, test_support::log::TestLog};
 
 /// Starts a node with a tag of this length.
 async fn start_node(tag_bytes: usize) -> ClusterMembership {

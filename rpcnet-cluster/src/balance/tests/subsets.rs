@@ -12,10 +12,10 @@ use super::{
     },
     test_fleet::{TestFleet, picker},
 };
-use crate::test_support::environment::sweep_size;
 use crate::{
-    membership::Node,
+    base::Node,
     registry::testing::{instance, node},
+    test_support::environment::sweep_size,
 };
 
 fn order(fleet: &TestFleet, position: SubsetPosition) -> SubsetOrder {

@@ -20,12 +20,13 @@ use std::{
 use rpcnet::{Executed, Idempotency, Status};
 
 use super::{
-    backoff::Backoff,
-    eligibility::{AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts},
     failure_class::{FailureClass, RetryTarget, combine_executed, retry_target},
     retry_budget::Budget,
 };
-use crate::registry::Instance;
+use crate::{
+    base::{Backoff, Instance, add_clamped},
+    endpoint::{AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts},
+};
 
 #[cfg(test)]
 mod tests;
@@ -103,14 +104,6 @@ impl From<&Status> for AttemptFailure {
             is_refusal_common: false,
         }
     }
-}
-
-/// Thirty years. Settings are limited to it, so that adding them to a time cannot overflow.
-pub(crate) const DELAY_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
-
-/// Returns `start + duration`, with the duration limited to [`DELAY_MAX`].
-pub(crate) fn add_clamped(start: Instant, duration: Duration) -> Instant {
-    start + duration.min(DELAY_MAX)
 }
 
 /// The attempts of one call.

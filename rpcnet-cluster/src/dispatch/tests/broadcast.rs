@@ -15,10 +15,8 @@ use super::{
 };
 use crate::{
     LoadBalancing, Worker,
-    membership::{
-        ClusterEvent::{NodeJoined, NodeSuspected, TagsChanged},
-        DRAINING_TAG,
-    },
+    base::DRAINING_TAG,
+    membership::ClusterEvent::{NodeJoined, NodeSuspected, TagsChanged},
     registry::testing::node,
 };
 

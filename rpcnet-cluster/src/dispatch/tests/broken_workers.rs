@@ -9,11 +9,10 @@ use tokio::{task::JoinSet, time::sleep};
 
 use super::test_workers::{TestWorkers, let_tasks_run, ms, worker_ip};
 use crate::{
-    Balancer, Ejection, Health, LoadBalancing, ResilientClient, health_dashboard,
-    membership::{
-        ClusterEvent::{NodeJoined, TagsChanged},
-        NOT_READY_TAG,
-    },
+    Balancer, Ejection, Health, LoadBalancing, ResilientClient,
+    base::NOT_READY_TAG,
+    health_dashboard,
+    membership::ClusterEvent::{NodeJoined, TagsChanged},
     registry::testing::node,
     test_support::log::TestLog,
 };

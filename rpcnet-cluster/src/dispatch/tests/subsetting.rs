@@ -15,10 +15,8 @@ use super::{
 use crate::{
     Balancer, LoadBalancing, ResilientClient,
     balance::pick_by_request_id,
-    membership::{
-        ClusterEvent::{NodeJoined, NodeSuspected},
-        Node,
-    },
+    base::Node,
+    membership::ClusterEvent::{NodeJoined, NodeSuspected},
     registry::testing::node,
 };
 

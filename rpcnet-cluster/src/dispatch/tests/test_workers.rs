@@ -21,7 +21,7 @@ use rpcnet::{
 
 use crate::{
     Balancer, ResilientClient, Worker, WorkerRegistry,
-    membership::ClusterEvent,
+    base::ClusterEvent,
     registry::testing::{TestSource, TestSourceHandle, node},
 };
 

@@ -1,7 +1,7 @@
 //! Tests of pauses, and of partitions that a node notices after their end.
 
 use super::{MemberChange, TestDetector, member_change, node_hash, node_ids};
-use crate::membership::{ClusterEvent, NodeState};
+use crate::base::{ClusterEvent, NodeState};
 
 #[test]
 fn after_a_pause_a_node_holds_the_quorum_only_when_a_majority_has_responded() {

@@ -11,7 +11,7 @@ use fastrand::Rng;
 use uuid::Uuid;
 
 use super::{MemberChange, PartitionDetector, PartitionOutput, PeerReport, QuorumRule, ViewSnapshot};
-use crate::membership::{ClusterEvent, NodeId, NodeState};
+use crate::base::{ClusterEvent, NodeId, NodeState};
 
 /// The detector of node 0, which monitors all other nodes of its cluster.
 struct TestDetector {

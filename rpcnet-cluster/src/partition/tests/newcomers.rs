@@ -1,7 +1,7 @@
 //! Nodes that join a running cluster.
 
 use super::{TestDetector, node_id};
-use crate::membership::NodeState;
+use crate::base::NodeState;
 
 #[test]
 fn admits_each_newcomer_after_five_seconds_although_others_keep_joining() {

@@ -8,11 +8,15 @@ use fastrand::Rng;
 use proptest::prelude::*;
 
 use super::{member_change, node_id, peer_report};
-use crate::membership::{ClusterEvent, NodeId, NodeState};
-use crate::partition::baseline::{BURST_WINDOW, Baseline};
-use crate::partition::loss::{Loss, classify_loss};
-use crate::partition::{PartitionDetector, PartitionOutput, QuorumRule, ViewSnapshot};
-use crate::test_support::environment::sweep_size;
+use crate::{
+    base::{ClusterEvent, NodeId, NodeState},
+    partition::{
+        PartitionDetector, PartitionOutput, QuorumRule, ViewSnapshot,
+        baseline::{BURST_WINDOW, Baseline},
+        loss::{Loss, classify_loss},
+    },
+    test_support::environment::sweep_size,
+};
 
 /// The loss threshold of the tests that do not vary it.
 const LOSS_THRESHOLD: f64 = 0.1;

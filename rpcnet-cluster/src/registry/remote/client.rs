@@ -14,10 +14,7 @@ use super::{
     delta_applier::DeltaApplier,
     protocol::{FeedUpdate, RegistryFeedClient},
 };
-use crate::{
-    dispatch::Backoff,
-    membership::{ClusterEvent, NodeId},
-};
+use crate::base::{Backoff, ClusterEvent, NodeId};
 
 /// The maximum number of events that wait for the registry. When it is reached, the client stops reading from the stream.
 const EVENTS_BUFFERED_MAX: usize = 1_024;

@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::protocol::{FeedUpdate, ObservedNode, RemovedNode, WireNode};
-use crate::membership::{ClusterEvent, NodeId, SEED_BACKOFF_MAX, STREAM_SYNC_TIMEOUT};
+use crate::{
+    base::{ClusterEvent, NodeId},
+    membership::{SEED_BACKOFF_MAX, STREAM_SYNC_TIMEOUT},
+};
 
 /// The nodes that a remote registry knows.
 ///
@@ -201,7 +204,7 @@ fn check_size(known: usize, added: &[WireNode]) -> Result<(), FeedError> {
 mod tests {
     use super::*;
     use crate::{
-        membership::{Incarnation, Node},
+        base::{Incarnation, Node},
         registry::testing::node,
     };
     use ClusterEvent::{NodeFailed, NodeJoined, NodeLeft, NodeRecovered, NodeSuspected, TagsChanged};

@@ -14,7 +14,7 @@ use super::{
     super::source::{EventSource, SourceEvent, next_batch, ready_events},
     protocol::{FeedUpdate, NODES_PER_MESSAGE_MAX, ObservedNode, RemovedNode, WireNode},
 };
-use crate::membership::{ClusterEvent, Node, NodeId};
+use crate::base::{ClusterEvent, Node, NodeId};
 
 /// The maximum number of changes that wait for a subscriber. A slower subscriber gets a new snapshot. All subscribers share
 /// the buffer.

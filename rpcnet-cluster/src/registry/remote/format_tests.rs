@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use rpcnet::{Channel, Codec, private::HasSchema};
 use uuid::Uuid;
 
-use super::feed::encode_update;
-use super::protocol::{FeedUpdate, ObservedNode, RegistryFeedClient, RemovedNode, WireNode};
-use crate::membership::{Generation, Incarnation, Node, NodeId};
-use crate::test_support::fixture::Fixture;
+use super::{
+    feed::encode_update,
+    protocol::{FeedUpdate, ObservedNode, RegistryFeedClient, RemovedNode, WireNode},
+};
+use crate::{
+    base::{Generation, Incarnation, Node, NodeId},
+    test_support::fixture::Fixture,
+};
 
 const FIXTURE: Fixture<'_> = Fixture("92f950c/registry.txt");
 

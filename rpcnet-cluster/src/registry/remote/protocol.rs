@@ -6,7 +6,7 @@ use rpcnet::{AppError, Context, Streaming, rpc_trait};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::membership::{Generation, Incarnation, Node, NodeId};
+use crate::base::{Generation, Incarnation, Node, NodeId};
 
 /// The maximum number of nodes per message. This is at most about 30 KB, because the texts of a node fit into a datagram.
 pub(super) const NODES_PER_MESSAGE_MAX: usize = 32;

@@ -11,16 +11,13 @@ use std::{
 use tokio::{task::JoinSet, time::Instant};
 use uuid::Uuid;
 
-use super::super::{
-    Instance,
-    source::{EventSource, SourceEvent},
-};
+use super::super::source::{EventSource, SourceEvent};
 use crate::{
     agent::{
         resolver::{BoundedResolver, ResolveResult, Resolver},
         seeds::Seeds,
     },
-    membership::{ClusterEvent, Incarnation, Node, NodeId},
+    base::{ClusterEvent, Incarnation, Instance, Node, NodeId},
 };
 
 /// The maximum number of workers. Each needs memory, and a DNS name can have any number of addresses.

@@ -1,4 +1,4 @@
-//! The delay before a retry.
+//! Delays that grow with each failure.
 
 use std::time::Duration;
 
@@ -34,6 +34,11 @@ impl Backoff {
     pub(crate) fn apply_retry_after(delay: Duration, retry_after: Option<Duration>) -> Duration {
         retry_after.map_or(delay, |retry_after| retry_after.clamp(delay, delay + Self::RETRY_AFTER_EXTRA_MAX))
     }
+}
+
+/// Returns `base · 2^exponent`, at most `max`, changed by up to ± 50 %.
+pub(crate) fn jittered_backoff(base: Duration, exponent: u32, max: Duration, random: f64) -> Duration {
+    base.saturating_mul(2_u32.saturating_pow(exponent)).min(max).mul_f64(0.5 + random)
 }
 
 #[cfg(test)]

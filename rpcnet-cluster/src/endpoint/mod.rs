@@ -5,6 +5,12 @@
 //! the last of them is dropped. A worker that leaves the registry therefore keeps its connection until its calls have ended.
 //! In a large cluster, the registry also closes idle connections.
 
+mod broadcast_deadline;
+mod eligibility;
+mod missing_methods;
+mod node_report;
+mod reachability;
+
 use std::{
     fmt,
     net::SocketAddr,
@@ -26,13 +32,19 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::{CircuitState, missing_methods::MissingMethods, reachability::Reachability};
+use self::{missing_methods::MissingMethods, reachability::Reachability};
 use crate::{
     balance::WorkerLoad,
+    base::{CircuitState, Instance},
     health::{Ejection, ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups},
     metrics,
-    registry::{Instance, NodeReport},
 };
+
+pub(crate) use broadcast_deadline::BroadcastDeadline;
+pub(crate) use eligibility::{
+    AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts, eligible_endpoints,
+};
+pub(crate) use node_report::NodeReport;
 
 /// The reason of an ejection, for the log and the dashboard.
 const CONNECTING_FAILED: &str = "connecting failed";
@@ -246,7 +258,7 @@ impl Endpoint {
 
     /// Records events of an attempt in the health of its method. See [`HealthTable::update`].
     #[inline]
-    pub(super) fn update_health<T>(
+    pub(crate) fn update_health<T>(
         &self,
         now: std::time::Instant,
         method: (HealthKey, &MethodName),
@@ -451,7 +463,7 @@ impl InFlightGuard {
     }
 
     /// Also counts the call as one with streams.
-    pub(super) fn with_streams(mut self) -> Self {
+    pub(crate) fn with_streams(mut self) -> Self {
         self.endpoint.load.add_stream();
         self.has_streams = true;
         self

@@ -14,7 +14,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::breaker::{CircuitState, jittered_backoff};
+use crate::base::{CircuitState, jittered_backoff};
 
 /// Whether this process can connect to a worker.
 #[derive(Debug, Clone, Copy, Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::registry::Instance;
+use crate::base::Instance;
 
 /// The status of a worker during the selection for one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +118,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::membership::{Generation, NodeId};
+    use crate::base::{Generation, NodeId};
 
     /// Creates one worker per character: `.` healthy, `s` suspected, `e` ejected, `b` suspected and ejected, `r`
     /// unreachable, `f` failing.
