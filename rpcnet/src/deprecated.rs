@@ -1,6 +1,6 @@
 //! The names of release `2b7d8f3`, as aliases and forwarders. The page "Migrate from an earlier release" of the book lists them.
 //!
-//! Each module here is re-exported by the public module of the same name, and `root` by the crate.
+//! The crate re-exports `root`. The aliases of other public modules are in those modules.
 
 #![expect(
     non_snake_case,
@@ -109,89 +109,6 @@ pub(crate) mod root {
     pub type Streamed = crate::Response;
 }
 
-#[cfg(feature = "development")]
-pub(crate) mod development {
-    #[doc(hidden)]
-    #[deprecated(note = "use `CertificateAuthority`")]
-    pub type Authority = crate::transport::tls::development::CertificateAuthority;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `CertifiedKey`")]
-    pub type Issued = crate::transport::tls::development::CertifiedKey;
-}
-
-#[cfg(feature = "tower")]
-pub(crate) mod layer {
-    #[doc(hidden)]
-    pub use crate::layer::TraceableRequest as AnyCall;
-
-    #[doc(hidden)]
-    pub use crate::layer::CallInvokerExt as CallerExt;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `ResponseFuture`")]
-    pub type Answering = crate::layer::ResponseFuture;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `InvokerService`")]
-    pub type Carry<C> = crate::layer::InvokerService<C>;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `LayeredInvoker`")]
-    pub type Layered<S> = crate::layer::LayeredInvoker<S>;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `ClientRequest`")]
-    pub type Outgoing = crate::layer::ClientRequest;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `RouterService`")]
-    pub type Serve = crate::layer::RouterService;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `ServerRequest`")]
-    pub type ServerCall = crate::layer::ServerRequest;
-}
-
-pub(crate) mod store {
-    #[doc(hidden)]
-    pub use crate::store::RecordStore as Store;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `ClaimResult`")]
-    pub type Claimed = crate::store::ClaimResult;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `StoredResponse`")]
-    pub type Kept = crate::store::StoredResponse;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `RequestOutcome`")]
-    pub type Outcome = crate::store::RequestOutcome;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `StoreFuture`")]
-    pub type Pending<'a, T> = crate::store::StoreFuture<'a, T>;
-
-    #[cfg(feature = "redis")]
-    #[doc(hidden)]
-    #[deprecated(note = "use `WhenUnavailable`")]
-    pub type WhenAway = crate::store::WhenUnavailable;
-}
-
-#[cfg(feature = "tls")]
-pub(crate) mod tls {
-    #[doc(hidden)]
-    #[deprecated(note = "use `PemOrigin`")]
-    pub type Origin = crate::transport::tls::PemOrigin;
-}
-
-pub(crate) mod transport {
-    #[doc(hidden)]
-    #[deprecated(note = "use `AcceptedConnection`")]
-    pub type Accepted = crate::transport::AcceptedConnection;
-}
-
 #[doc(hidden)]
 impl AcceptedConnection {
     #[deprecated(note = "use `with_identity`")]
@@ -204,7 +121,7 @@ impl AcceptedConnection {
 impl CallOptions {
     #[deprecated(note = "use `Request::deadline`")]
     pub fn deadline(&self, now: Instant) -> Instant {
-        let own = crate::time::saturating_add(now, self.get_timeout().unwrap_or(Self::TIMEOUT_DEFAULT));
+        let own = crate::base::time::saturating_add(now, self.get_timeout().unwrap_or(Self::TIMEOUT_DEFAULT));
         self.configured_deadline(now).map_or(own, |configured| configured.min(own))
     }
 

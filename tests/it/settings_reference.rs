@@ -20,7 +20,7 @@ const TYPES: [(&str, &str, &[&str]); 16] = [
     ("CacheLimits", "rpcnet/src/idempotency/limits.rs", &[]),
     ("RedisSettings", "rpcnet/src/idempotency/store/redis/settings.rs", &[]),
     ("ChannelBuilder", "rpcnet/src/client/channel/builder.rs", &[]),
-    ("CallOptions", "rpcnet/src/client/options.rs", &["new", "or"]),
+    ("CallOptions", "rpcnet/src/call/options.rs", &["new", "or"]),
     ("ResilientClient", "rpcnet-cluster/src/dispatch/resilient_client.rs", &["new", "with_own_budgets"]),
     ("Resilience", "rpcnet-cluster/src/dispatch/settings.rs", &[]),
     ("CircuitBreakerBuilder", "rpcnet-cluster/src/dispatch/circuit_breaker.rs", &[]),

@@ -4,7 +4,7 @@ use std::{error::Error as StdError, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Code, Executed, Reason, Status};
+use super::{Code, Executed, Reason, Status};
 
 /// A result whose error is [`AppError`], for methods that need no error type of their own.
 pub type Result<T, E = AppError> = std::result::Result<T, E>;

@@ -7,7 +7,7 @@ use opentelemetry::{
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use crate::trace::TraceContext;
+use super::TraceContext;
 
 /// Returns the ids of the current span of OpenTelemetry. Unlike `Span::current`, this skips spans that only the log records.
 pub(crate) fn current_trace() -> Option<TraceContext> {

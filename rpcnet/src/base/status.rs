@@ -494,19 +494,19 @@ mod tests {
     #[test]
     fn tables_in_the_book_match_the_code() {
         let codes = Code::ALL.map(|code| [code.to_wire().to_string(), format!("{code:?}")]);
-        assert_eq!(parse_table(include_str!("wire/tests/golden/codes.md")), codes);
+        assert_eq!(parse_table(include_str!("../wire/tests/golden/codes.md")), codes);
         let reasons = Reason::WIRE.map(|(reason, number)| {
             [number.to_string(), format!("{reason:?}"), format!("{:?}", reason.code())]
         });
         // The table also contains the reasons of `rpcnet-cluster`, which are `Reason::Other` here.
-        let mut documented = parse_table::<3>(include_str!("wire/tests/golden/reasons.md"));
+        let mut documented = parse_table::<3>(include_str!("../wire/tests/golden/reasons.md"));
         documented.retain(|[number, ..]| {
             !matches!(Reason::from_wire(number.parse().expect("a number")), Reason::Other(_))
         });
         assert_eq!(documented, reasons);
         let executed = [Executed::No, Executed::Unknown, Executed::Yes];
         let executed = executed.map(|executed| [executed.to_wire().to_string(), format!("{executed:?}")]);
-        assert_eq!(parse_table(include_str!("wire/tests/golden/executed.md")), executed);
+        assert_eq!(parse_table(include_str!("../wire/tests/golden/executed.md")), executed);
     }
 
     #[test]

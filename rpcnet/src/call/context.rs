@@ -1,6 +1,8 @@
 //! The context of a call, for its handler.
 
 use std::{
+    any::Any,
+    fmt,
     net::SocketAddr,
     sync::{
         Arc, OnceLock,
@@ -9,14 +11,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, futures::Notified};
 use uuid::Uuid;
 
+use super::{DrainNotice, RetryHistory};
 use crate::{
-    idempotency::{RetryHistory, RunningRequest},
-    metadata::Metadata,
-    server::drain::DrainNotice,
-    trace::TraceContext,
+    base::{Metadata, TraceContext},
     transport::Identity,
     wire::CallHead,
 };
@@ -71,7 +71,7 @@ struct Inner {
     /// Whether the handler has marked its error as not executed.
     marked_not_executed: AtomicBool,
     /// The request of a keyed call. Set before its handler starts.
-    running_request: OnceLock<Box<RunningRequest>>,
+    running_request: OnceLock<Box<dyn KeyedExecution>>,
     cancel_notify: Notify,
 }
 
@@ -110,6 +110,18 @@ pub(crate) struct PeerInfo {
     pub(crate) drain_notice: Option<DrainNotice>,
     /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
     pub(crate) is_replay_only: bool,
+}
+
+/// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
+pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
+    /// Returns whether the request may have run before.
+    fn is_rerun(&self) -> bool;
+
+    /// Returns whether a repeated call waits for the result.
+    fn has_attached_calls(&self) -> bool;
+
+    /// Returns a future that completes when a repeated call of any request has stopped waiting.
+    fn attached_call_ended(&self) -> Notified<'_>;
 }
 
 static EMPTY_METADATA: std::sync::LazyLock<Metadata> = std::sync::LazyLock::new(Metadata::new);
@@ -223,14 +235,14 @@ impl Context {
     ///
     /// The server runs such a request again only if its method has `#[rpc(on_unknown = "rerun")]`.
     pub fn is_rerun(&self) -> bool {
-        self.running_request().is_some_and(|request| request.is_rerun)
+        self.running_request().is_some_and(KeyedExecution::is_rerun)
     }
 
-    pub(crate) fn running_request(&self) -> Option<&RunningRequest> {
+    pub(crate) fn running_request(&self) -> Option<&dyn KeyedExecution> {
         self.inner.running_request.get().map(|request| &**request)
     }
 
-    pub(crate) fn set_running_request(&self, request: RunningRequest) {
+    pub(crate) fn set_running_request(&self, request: impl KeyedExecution) {
         // This cannot fail, because a call runs only once.
         let _ = self.inner.running_request.set(Box::new(request));
     }
@@ -310,7 +322,7 @@ impl Context {
     /// and has changed nothing, return a [`not_executed`](Self::not_executed) error: otherwise later retries get the error.
     pub fn is_cancelled(&self) -> bool {
         self.inner.cancelled.load(Ordering::Acquire)
-            && !self.running_request().is_some_and(RunningRequest::has_attached_calls)
+            && !self.running_request().is_some_and(KeyedExecution::has_attached_calls)
     }
 
     /// Waits until the client has [given up](Self::is_cancelled). If the call completes first, this never returns.
@@ -318,7 +330,7 @@ impl Context {
         loop {
             // Both futures receive notifications from here on, so that a change after the check is not missed.
             let cancelled = self.inner.cancel_notify.notified();
-            let attached_call_ended = self.running_request().map(RunningRequest::attached_call_ended);
+            let attached_call_ended = self.running_request().map(KeyedExecution::attached_call_ended);
             if self.is_cancelled() {
                 return;
             }
@@ -395,7 +407,7 @@ impl Context {
     #[inline]
     pub(crate) fn enter<T>(&self, run: impl FnOnce() -> T) -> T {
         #[cfg(feature = "otel")]
-        let _trace = self.trace().and_then(crate::otel::continue_trace);
+        let _trace = self.trace().and_then(crate::base::otel::continue_trace);
         CURRENT.sync_scope(self.clone(), run)
     }
 }

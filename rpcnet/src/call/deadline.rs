@@ -9,12 +9,10 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 
-use super::{options::CallOptions, response::Response};
+use super::{CallOptions, Context, Response};
 use crate::{
-    context::Context,
-    status::{Reason, Status},
+    base::{Reason, Status, time::saturating_add},
     streaming::{ItemSource, PollFill, Streaming},
-    time::saturating_add,
     wire::flow_control::ItemQueue,
 };
 

@@ -1,18 +1,25 @@
 //! Tracks whether a call may have run, for the errors of layers.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    error::Error as StdError,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use tokio::time::Instant;
-use tower::{load_shed::error::Overloaded, timeout::error::Elapsed};
+use tower::{Service, load_shed::error::Overloaded, timeout::error::Elapsed};
 
-use super::BoxError;
-use crate::{
-    client::{request::MethodName, response::Response},
-    status::{Code, Executed, Reason, Status},
-};
+use super::{MethodName, Response};
+use crate::base::{Code, Executed, Reason, Status};
+
+/// The error of any layer, as in `tower`.
+pub type BoxError = Box<dyn StdError + Send + Sync>;
+
+/// The future of a call that passes through layers.
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Status>> + Send>>;
 
 /// The state of one call, shared by its layers and the service inside them.
 #[derive(Debug, Clone)]
@@ -29,17 +36,17 @@ pub struct ExecutionTracker {
 const REJECTED: usize = usize::MAX;
 
 impl ExecutionTracker {
-    pub(super) fn new(method_name: Option<MethodName>) -> Self {
+    pub(crate) fn new(method_name: Option<MethodName>) -> Self {
         Self { possible_executions: Arc::default(), started_at: Instant::now(), method_name }
     }
 
     /// Returns when the call reached the first layer.
-    pub(super) fn started_at(&self) -> Instant {
+    pub(crate) fn started_at(&self) -> Instant {
         self.started_at
     }
 
     /// Runs the call after the layers passed it on. If the future is dropped after its first poll, the call may have run.
-    pub(super) async fn track(
+    pub(crate) async fn track(
         self,
         call: impl Future<Output = Result<Response, Status>>,
     ) -> Result<Response, Status> {
@@ -57,7 +64,7 @@ impl ExecutionTracker {
 
     /// Returns the final status of a call. If it has [`Executed::No`], the call cannot run any more, even if a layer has moved
     /// it to another task.
-    pub(super) fn finish(&self, status: Status) -> Status {
+    pub(crate) fn finish(&self, status: Status) -> Status {
         if status.executed() != Executed::No {
             return status;
         }
@@ -68,7 +75,7 @@ impl ExecutionTracker {
     }
 
     /// Returns whether the call ran, if no response has arrived.
-    pub(super) fn executed(&self) -> Executed {
+    pub(crate) fn executed(&self) -> Executed {
         match self.possible_executions.load(Ordering::Acquire) {
             0 | REJECTED => Executed::No,
             _ => Executed::Unknown,
@@ -76,7 +83,7 @@ impl ExecutionTracker {
     }
 
     /// Converts the error of a layer to the status that the caller gets.
-    pub(super) fn status_from_error(&self, error: impl Into<BoxError>) -> Status {
+    pub(crate) fn status_from_error(&self, error: impl Into<BoxError>) -> Status {
         let executed = self.executed();
         let error = match error.into().downcast::<Status>() {
             // A layer cannot know that a call which it passed on did not run.
@@ -95,12 +102,29 @@ impl ExecutionTracker {
     }
 
     /// Adds the name of the method to the message. At a server, returns the status unchanged.
-    pub(super) fn with_method_name(&self, status: Status) -> Status {
+    pub(crate) fn with_method_name(&self, status: Status) -> Status {
         match &self.method_name {
             Some(name) => status.with_context(name),
             None => status,
         }
     }
+}
+
+/// Waits until the service is ready, and calls it.
+pub(crate) async fn ready_and_call<R, S>(
+    mut service: S,
+    request: R,
+    tracker: &ExecutionTracker,
+) -> Result<Response, Status>
+where
+    S: Service<R, Response = Response>,
+    S::Error: Into<BoxError>,
+{
+    let response = async {
+        std::future::poll_fn(|cx| service.poll_ready(cx)).await?;
+        service.call(request).await
+    };
+    response.await.map_err(|error: S::Error| tracker.status_from_error(error))
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::deadline::DeadlineOrigin;
+use super::{Context, DeadlineOrigin};
 use crate::{
-    context::Context, descriptor::Idempotency, metadata::Metadata, status::Status, time::saturating_add,
-    trace::TraceContext,
+    base::{Metadata, Status, TraceContext, time::saturating_add},
+    descriptor::Idempotency,
 };
 
 /// Options of a call. An option that is not set is taken from the client, then from the defaults.
@@ -170,7 +170,7 @@ impl CallOptions {
     pub fn current_trace(&self) -> Option<TraceContext> {
         let trace = self.extra(|extra| extra.trace);
         #[cfg(feature = "otel")]
-        let trace = trace.or_else(crate::otel::current_trace);
+        let trace = trace.or_else(crate::base::otel::current_trace);
         trace.or_else(|| Context::current()?.trace())
     }
 

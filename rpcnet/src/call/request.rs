@@ -11,14 +11,10 @@ use bytes::Bytes;
 use tracing::debug;
 use uuid::Uuid;
 
-use super::{
-    deadline::{DeadlineOrigin, select_deadline},
-    options::CallOptions,
-    request_ids::PriorAttempt,
-};
+use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    descriptor::{Idempotency, MethodId, MethodLayout},
-    status::{Executed, Reason, Status},
+    base::{Executed, MethodId, Reason, Status},
+    descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
     wire::{CallHead, MethodVersions},
 };
@@ -137,7 +133,12 @@ impl Request {
 
     #[cold]
     fn convert_to_json(&mut self, layout: &'static MethodLayout) -> Result<(), Status> {
-        debug!(method = %self.name, reason = "the server does not have this version of the method", "a call is sent as JSON");
+        debug!(
+            target: "rpcnet::client::request",
+            method = %self.name,
+            reason = "the server does not have this version of the method",
+            "a call is sent as JSON"
+        );
         let unencodable = |executed, error| {
             let message =
                 format!("cannot convert a value to JSON for a server with another version: {error}");

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use crate::{
+    base::{AppError, CallError, ResponseKind},
     codec::Codec,
     descriptor::MethodLayout,
-    error::{AppError, CallError},
     streaming::Streaming,
 };
 
@@ -18,17 +18,6 @@ pub struct Response {
     pub payload: Bytes,
     /// The encoded items of the stream, if the method returned one.
     pub items: Option<Streaming<Bytes>>,
-}
-
-/// The kind of value that a method returned.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResponseKind {
-    /// `Ok`.
-    Ok,
-    /// `Err` with a value of the method's own error type.
-    TypedError,
-    /// `Err` with an [`AppError`](crate::AppError), which can be decoded without knowing the method.
-    AppError,
 }
 
 impl Response {

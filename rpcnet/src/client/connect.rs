@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::connection::ClientConnection;
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     transport::{Address, Transport, resolver::is_resolving},
     wire::{CloseReason, Limits},
 };

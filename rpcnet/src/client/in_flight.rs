@@ -8,13 +8,11 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{
-    connection::{ClientConnection, ResponseSlot},
-    response::Response,
-};
+use super::connection::{ClientConnection, ResponseSlot};
 use crate::{
+    base::Status,
+    call::Response,
     driver::streams::{ConnectionRef, InboundStream, OutboundStreamTask},
-    status::Status,
     streaming::Streaming,
     wire::StreamId,
 };

@@ -1,7 +1,10 @@
 //! The interface between a generated client and the channel that sends its calls.
 
-use super::{options::CallOptions, request::Request, response::Response};
-use crate::{span::Destination, status::Status};
+use crate::{
+    base::Status,
+    call::{CallOptions, Request, Response},
+    telemetry::span::Destination,
+};
 
 /// Sends encoded calls and returns their responses.
 ///

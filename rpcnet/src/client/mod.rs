@@ -7,13 +7,8 @@ mod capacity;
 pub(crate) mod channel;
 pub(crate) mod connect;
 mod connection;
-pub(crate) mod deadline;
 mod in_flight;
 pub(crate) mod invoker;
-pub(crate) mod options;
-pub(crate) mod request;
-pub(crate) mod request_ids;
-pub(crate) mod response;
 pub(crate) mod stub;
 #[cfg(test)]
 mod tests;

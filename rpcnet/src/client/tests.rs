@@ -16,8 +16,9 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::{connection::ClientConnection, response::ResponseKind};
+use super::connection::ClientConnection;
 use crate::{
+    base::ResponseKind,
     driver::streams::ConnectionRef,
     transport::Address,
     wire::{CallHead, Connection, ConnectionOutput, Limits, Role},

@@ -8,7 +8,7 @@ use castaway::cast;
 use serde::ser::{self, Serialize, Serializer};
 
 use super::{CodecError, NESTING_DEPTH_MAX, erased::ErasedSerialize, json};
-use crate::descriptor::MethodId;
+use crate::base::MethodId;
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
 type Name = &'static str;

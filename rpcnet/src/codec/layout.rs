@@ -17,7 +17,7 @@ use super::{
     erased::ErasedSerialize,
     json,
     outline::{Outline, Strictness},
-    trace::{Trace, Traceable},
+    reflect::{Trace, Traceable},
 };
 
 /// The type of a message, for code that is not generic.

@@ -2,8 +2,11 @@
 
 use std::{any::TypeId, fmt, sync::OnceLock};
 
-use super::{MethodDescriptor, MethodId};
-use crate::codec::{Layout, MessageType};
+use super::MethodDescriptor;
+use crate::{
+    base::MethodId,
+    codec::{Layout, MessageType},
+};
 
 /// The end of errors that different versions of a method can cause.
 pub(crate) const VERSION_ADVICE: &str = "compare the versions of both ends with `rpcnet schema check`";

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::SharedConnection;
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     streaming::{ItemSource, PollFill, Streaming},
     wire::{
         ConnectionOutput, StreamId, WriteStatus,

@@ -20,9 +20,10 @@ use super::{
     store::{Claim, ClaimResult, RecordStore, StoreError},
 };
 use crate::{
-    client::response::Response,
+    base::MethodId,
+    call::Response,
     codec::{LegacyCodec, original_message},
-    descriptor::{MethodId, MethodLayout},
+    descriptor::MethodLayout,
     transport::Identity,
 };
 

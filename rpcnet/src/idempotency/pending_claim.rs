@@ -15,8 +15,8 @@ use super::{
     store::{Claim, ClaimResult, RecordStore, StoreError},
 };
 use crate::{
+    base::{Executed, Status},
     descriptor::MethodLayout,
-    status::{Executed, Status},
     transport::Identity,
 };
 

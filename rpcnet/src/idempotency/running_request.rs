@@ -16,6 +16,7 @@ use super::{
     cache::{IdempotencyCache, SharedResult},
     key::RecordId,
 };
+use crate::call::KeyedExecution;
 
 /// The request that a handler runs, for its [`Context`](crate::Context).
 #[derive(Debug)]
@@ -41,14 +42,25 @@ pub(crate) struct StoreRecord {
     pub(crate) store_secret: [u8; 16],
 }
 
-impl RunningRequest {
-    /// Returns whether a repeated call waits for the result.
-    pub(crate) fn has_attached_calls(&self) -> bool {
+#[cfg(feature = "redb")]
+impl StoreRecord {
+    /// Returns the record of the request that the handler with this context runs, if it is in a store.
+    pub(super) fn from_context(context: &crate::call::Context) -> Option<Self> {
+        let request: &dyn std::any::Any = context.running_request()?;
+        request.downcast_ref::<RunningRequest>()?.store_record
+    }
+}
+
+impl KeyedExecution for RunningRequest {
+    fn is_rerun(&self) -> bool {
+        self.is_rerun
+    }
+
+    fn has_attached_calls(&self) -> bool {
         self.cache.upgrade().is_some_and(|cache| cache.state.lock().has_waiters(self.record))
     }
 
-    /// Returns a future that completes when a repeated call of any request has stopped waiting.
-    pub(crate) fn attached_call_ended(&self) -> Notified<'_> {
+    fn attached_call_ended(&self) -> Notified<'_> {
         self.attached_call_ended.notified()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::{limits::CacheLimits, store::StoreError};
-use crate::status::{Executed, Reason, Status};
+use crate::base::{Executed, Reason, Status};
 
 pub(super) fn already_completed(id: Uuid) -> Status {
     let message = format!(

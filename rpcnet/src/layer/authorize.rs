@@ -8,10 +8,10 @@ use std::{
 
 use tower::{Layer, Service};
 
-use super::{BoxError, ResponseFuture, ServerRequest, execution_tracker::ExecutionTracker};
+use super::{BoxError, ResponseFuture, ServerRequest};
 use crate::{
-    client::response::Response,
-    status::{Executed, Status},
+    base::{Executed, Status},
+    call::{ExecutionTracker, Response},
 };
 
 /// Authorizes the calls to a server with a function. Calls for which it returns an error are rejected before their arguments are

@@ -10,11 +10,10 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 use tower::{Layer, Service};
 use uuid::Uuid;
 
-use super::{AuthorizeLayer, BoxError, ClientRequest, ResponseFuture, execution_tracker::ExecutionTracker};
+use super::{AuthorizeLayer, BoxError, ClientRequest, ResponseFuture};
 use crate::{
-    client::response::Response,
-    metadata::{InvalidMetadata, Metadata},
-    status::{Executed, Reason, Status},
+    base::{Executed, InvalidMetadata, Metadata, Reason, Status},
+    call::{ExecutionTracker, Response},
     transport::Identity,
 };
 

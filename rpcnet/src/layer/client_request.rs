@@ -2,11 +2,10 @@
 
 use tokio::time::Instant;
 
-use super::execution_tracker::ExecutionTracker;
 use crate::{
-    client::{deadline::DeadlineOrigin, options::CallOptions, request::Request},
-    metadata::Metadata,
-    span::Destination,
+    base::Metadata,
+    call::{CallOptions, DeadlineOrigin, ExecutionTracker, Request},
+    telemetry::span::Destination,
 };
 
 /// A call that passes through the layers of a client.

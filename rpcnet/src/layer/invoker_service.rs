@@ -5,11 +5,12 @@ use std::task::{Context, Poll};
 use tokio::time::Instant;
 use tower::{Layer, Service};
 
-use super::{BoxError, ClientRequest, ResponseFuture, execution_tracker::ExecutionTracker};
+use super::{BoxError, ClientRequest, ResponseFuture};
 use crate::{
-    client::{invoker::CallInvoker, options::CallOptions, request::Request, response::Response},
-    span::Destination,
-    status::{Reason, Status},
+    base::{Reason, Status},
+    call::{CallOptions, ExecutionTracker, Request, Response, ready_and_call},
+    client::invoker::CallInvoker,
+    telemetry::span::Destination,
 };
 
 /// Adds layers to any [`CallInvoker`].
@@ -76,23 +77,6 @@ pub struct LayeredInvoker<S> {
     /// The default options of the invoker inside the layers.
     default_options: CallOptions,
     destination: Destination,
-}
-
-/// Waits until the service is ready, and calls it.
-pub(super) async fn ready_and_call<R, S>(
-    mut service: S,
-    request: R,
-    tracker: &ExecutionTracker,
-) -> Result<Response, Status>
-where
-    S: Service<R, Response = Response>,
-    S::Error: Into<BoxError>,
-{
-    let response = async {
-        std::future::poll_fn(|cx| service.poll_ready(cx)).await?;
-        service.call(request).await
-    };
-    response.await.map_err(|error: S::Error| tracker.status_from_error(error))
 }
 
 fn deadline_exceeded(tracker: &ExecutionTracker) -> Status {

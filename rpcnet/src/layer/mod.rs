@@ -79,28 +79,18 @@
 mod authorize;
 pub(crate) mod bearer;
 mod client_request;
-mod execution_tracker;
+mod deprecated;
 mod invoker_service;
-mod router_service;
-mod server_request;
-pub(crate) mod stack;
 mod trace;
 
-use std::{error::Error as StdError, pin::Pin};
-
-pub use crate::deprecated::layer::*;
 pub use authorize::{Authorize, AuthorizeLayer};
 pub use bearer::{Bearer, BearerLayer, TokenError};
 pub use client_request::ClientRequest;
+pub use deprecated::*;
 pub use invoker_service::{CallInvokerExt, InvokerService, LayeredInvoker};
-pub use router_service::RouterService;
-pub use server_request::ServerRequest;
 pub use trace::{Trace, TraceLayer, TraceableRequest};
 
-use crate::{client::response::Response, status::Status};
-
-/// The error of any layer, as in `tower`.
-pub type BoxError = Box<dyn StdError + Send + Sync>;
-
-/// The future of a call that passes through layers.
-pub type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Status>> + Send>>;
+pub use crate::{
+    call::{BoxError, ResponseFuture},
+    server::layers::{RouterService, ServerRequest},
+};

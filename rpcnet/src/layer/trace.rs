@@ -5,11 +5,11 @@ use std::task::{Context, Poll};
 use tower::{Layer, Service};
 use tracing::Instrument;
 
-use super::{BoxError, ClientRequest, ResponseFuture, ServerRequest, execution_tracker::ExecutionTracker};
+use super::{BoxError, ClientRequest, ResponseFuture, ServerRequest};
 use crate::{
-    client::response::Response,
-    span::{CallSpan, Destination},
-    status::Status,
+    base::Status,
+    call::{ExecutionTracker, Response},
+    telemetry::span::{CallSpan, Destination},
 };
 
 /// Creates a `tracing` span for each call of a client or a server, with the target `rpcnet::span` and the level debug.

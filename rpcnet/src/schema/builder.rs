@@ -7,7 +7,7 @@ use crate::{
     codec::{
         Layout,
         erased::{Hint, Scalar},
-        trace::{Graph, Member, Node, SlotId, Trace},
+        reflect::{Graph, Member, Node, SlotId, Trace},
         tuple_depth,
     },
     descriptor::MethodLayout,

@@ -1,7 +1,7 @@
 //! Access rules: which clients may call which methods. They are checked before the arguments are decoded.
 
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     transport::{Identity, IdentityPattern, InvalidIdentityPattern},
 };
 

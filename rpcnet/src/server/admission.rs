@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     wire::ServerMemory,
 };
 

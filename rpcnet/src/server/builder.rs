@@ -4,6 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
+#[cfg(feature = "tower")]
+use super::layers::{RouterService, ServerRequest};
 use super::{
     accept::AcceptLoop,
     access::AccessRule,
@@ -11,14 +13,16 @@ use super::{
     bind_error::BindError,
     drain::{ServerHandle, ShutdownSignal},
     handler::untyped_handler,
+    in_process::InProcessChannel,
     router::{DuplicateMethod, Router},
     routes::Service,
     settings::ServerSettings,
 };
+#[cfg(feature = "tower")]
+use crate::call::{BoxError, Response};
 use crate::{
-    error::AppError,
+    base::AppError,
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
-    in_process::InProcessChannel,
     transport::{Address, InvalidIdentityPattern, Listener, Transport, system::SystemTransport},
     wire::Limits,
 };
@@ -398,14 +402,10 @@ impl ServerBuilder {
     #[cfg(feature = "tower")]
     pub fn layer<L>(mut self, layer: L) -> Self
     where
-        L: tower::Layer<crate::layer::RouterService> + Send + 'static,
-        L::Service: tower::Service<crate::layer::ServerRequest, Response = crate::Response>
-            + Clone
-            + Send
-            + Sync
-            + 'static,
-        <L::Service as tower::Service<crate::layer::ServerRequest>>::Error: Into<crate::layer::BoxError>,
-        <L::Service as tower::Service<crate::layer::ServerRequest>>::Future: Send + 'static,
+        L: tower::Layer<RouterService> + Send + 'static,
+        L::Service: tower::Service<ServerRequest, Response = Response> + Clone + Send + Sync + 'static,
+        <L::Service as tower::Service<ServerRequest>>::Error: Into<BoxError>,
+        <L::Service as tower::Service<ServerRequest>>::Future: Send + 'static,
     {
         self.settings.layers.push(layer);
         self

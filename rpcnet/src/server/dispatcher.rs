@@ -11,6 +11,8 @@ use tokio::{sync::oneshot, task::JoinSet, time::Instant};
 use tracing::Instrument;
 use uuid::Uuid;
 
+#[cfg(feature = "tower")]
+use super::layers::{LayeredCall, RouterService, ServerRequest};
 use super::{
     admission::Admission,
     execution::Execution,
@@ -18,22 +20,16 @@ use super::{
     router::{Route, Router},
     settings::ServerSettings,
 };
-#[cfg(feature = "tower")]
-use crate::layer::{RouterService, ServerRequest, stack::LayeredCall};
 use crate::{
-    client::{
-        request::MethodName,
-        response::{Response, ResponseKind},
-    },
+    base::{Executed, MethodId, Reason, ResponseKind, Status},
+    call::{Context, MethodName, Response},
     codec::original_message,
-    context::Context,
-    descriptor::{Idempotency, MethodId, MethodLayout},
+    descriptor::{Idempotency, MethodLayout},
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
         store::StoredResponse,
     },
-    metrics::{self, BatchTimer},
-    status::{Executed, Reason, Status},
+    telemetry::metrics::{self, BatchTimer},
     wire::{Limits, MethodVersions, Reservation, ServerIds},
 };
 

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{admission::ServerLoad, local_transport::LocalTransport};
 use crate::{
+    call::DrainNotice,
     client::channel::Channel,
     schema::{Schema, ServiceLayout},
     transport::{AcceptedConnection, Identity, Peer},
@@ -41,22 +42,6 @@ impl DrainChannel {
             requested.get_or_insert(grace);
             is_first
         });
-    }
-}
-
-/// Tells running calls that the server is shutting down.
-#[derive(Debug, Clone)]
-pub(crate) struct DrainNotice(watch::Receiver<Option<Duration>>);
-
-impl DrainNotice {
-    pub(crate) fn is_draining(&self) -> bool {
-        self.0.borrow().is_some()
-    }
-
-    /// Waits until the shutdown starts.
-    pub(crate) async fn draining(mut self) {
-        // An error means that the server no longer exists.
-        let _ = self.0.wait_for(Option::is_some).await;
     }
 }
 
@@ -107,7 +92,7 @@ impl ShutdownSignal {
     }
 
     pub(super) fn notice(&self) -> DrainNotice {
-        DrainNotice(self.0.grace.subscribe())
+        DrainNotice::new(self.0.grace.subscribe())
     }
 
     /// Returns whether the shutdown was requested by [`ServerHandle::drain_worker`].

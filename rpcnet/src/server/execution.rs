@@ -20,9 +20,8 @@ use super::{
     router::Route,
 };
 use crate::{
-    client::response::Response,
-    context::Context,
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
+    call::{Context, Response},
     streaming::{ItemSource, PollFill, Streaming},
     wire::{Reservation, flow_control::ItemQueue},
 };

@@ -11,20 +11,20 @@ use bytes::Bytes;
 use futures_core::Stream;
 use tokio::time::{Instant, Sleep};
 
+use super::{
+    bind_error::BindError,
+    dispatcher::RequestDispatcher,
+    handler::{CallPermits, ReceivedRequest},
+    router::Router,
+    routes::Service,
+    settings::ServerSettings,
+};
 use crate::{
-    client::{invoker::CallInvoker, request::Request, request_ids::RequestIdTracker, response::Response},
-    context::Context,
-    metrics::{BatchTimer, CallTimer},
-    server::{
-        bind_error::BindError,
-        dispatcher::RequestDispatcher,
-        handler::{CallPermits, ReceivedRequest},
-        router::Router,
-        routes::Service,
-        settings::ServerSettings,
-    },
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
+    call::{Context, Request, RequestIdTracker, Response},
+    client::invoker::CallInvoker,
     streaming::Streaming,
+    telemetry::metrics::{BatchTimer, CallTimer},
     wire::{CallHead, RetryHead},
 };
 

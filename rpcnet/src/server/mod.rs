@@ -11,6 +11,9 @@ pub(crate) mod dispatcher;
 pub(crate) mod drain;
 pub(crate) mod execution;
 pub(crate) mod handler;
+pub(crate) mod in_process;
+#[cfg(feature = "tower")]
+pub(crate) mod layers;
 mod local_transport;
 pub(crate) mod router;
 pub(crate) mod routes;

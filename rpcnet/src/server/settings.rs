@@ -28,7 +28,7 @@ pub(crate) struct ServerSettings {
     pub(crate) shutdown_timeout: Duration,
     pub(crate) replay_during_shutdown: Option<bool>,
     #[cfg(feature = "tower")]
-    pub(crate) layers: crate::layer::stack::Layers,
+    pub(crate) layers: super::layers::Layers,
 }
 
 impl Default for ServerSettings {
@@ -46,7 +46,7 @@ impl Default for ServerSettings {
             shutdown_timeout: Server::SHUTDOWN_TIMEOUT_DEFAULT,
             replay_during_shutdown: None,
             #[cfg(feature = "tower")]
-            layers: crate::layer::stack::Layers::default(),
+            layers: super::layers::Layers::default(),
         }
     }
 }

@@ -11,10 +11,9 @@ use futures_core::Stream;
 
 use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
-    codec::{Codec, CodecError, Layout},
+    base::{Executed, Reason, Status},
+    codec::{Codec, CodecError, Layout, WireValue},
     descriptor::VERSION_ADVICE,
-    private::WireValue,
-    status::{Executed, Reason, Status},
     wire::flow_control::ItemQueue,
 };
 

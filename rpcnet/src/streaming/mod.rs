@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 pub use sender::{SendError, StreamSender};
 pub(crate) use source::{ItemSource, PollFill};
 
-use crate::{status::Status, wire::flow_control::ItemQueue};
+use crate::{base::Status, wire::flow_control::ItemQueue};
 
 /// A stream of values that a method takes as an argument or returns.
 ///

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::{ItemSource, PollFill, Streaming};
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     wire::flow_control::ItemQueue,
 };
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::Streaming;
-use crate::status::{Executed, Reason, Status};
+use crate::base::{Executed, Reason, Status};
 
 /// Sends the items of a stream that was created by [`Streaming::channel`].
 ///

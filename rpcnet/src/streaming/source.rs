@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 
-use crate::{status::Status, wire::flow_control::ItemQueue};
+use crate::{base::Status, wire::flow_control::ItemQueue};
 
 /// The maximum number of items that a source produces before its task yields.
 pub(super) const BATCH_ITEMS_MAX: usize = 1024;

@@ -1,7 +1,7 @@
 //! Tests of the ends of streams.
 
 use super::*;
-use crate::status::{Executed, Reason};
+use crate::base::{Executed, Reason};
 
 async fn read_all<T>(mut stream: Streaming<T>) -> (Vec<T>, Option<Reason>) {
     let mut items = Vec::new();

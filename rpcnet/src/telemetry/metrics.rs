@@ -29,12 +29,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    client::{
-        request::{MethodName, Request},
-        response::{Response, ResponseKind},
-    },
-    descriptor::MethodId,
-    status::{Code, Reason, Status},
+    base::{Code, MethodId, Reason, ResponseKind, Status},
+    call::{MethodName, Request, Response},
 };
 
 /// The inclusive upper bounds of the buckets, in microseconds. A last bucket contains all longer calls.

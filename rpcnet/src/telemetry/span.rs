@@ -1,20 +1,21 @@
 //! The tracing span of a call, for `TraceLayer` and `rpcnet-cluster`.
 //!
-//! The fields follow <https://opentelemetry.io/docs/specs/semconv/rpc/rpc-spans/>. The path of this module is the target of
-//! the spans, which applications name in their filters.
+//! The fields follow <https://opentelemetry.io/docs/specs/semconv/rpc/rpc-spans/>.
 
 use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::{Span, field::Empty};
 
+use super::metrics::status_code;
 use crate::{
-    client::response::{Response, ResponseKind},
-    metrics::status_code,
-    status::{Code, Executed, Status},
-    trace::TraceContext,
+    base::{Code, Executed, ResponseKind, Status, TraceContext},
+    call::Response,
     transport::Address,
 };
+
+/// The target of the spans. Applications name it in their filters, so it must not change.
+const TARGET: &str = "rpcnet::span";
 
 /// The destination of the calls of an invoker.
 #[derive(Debug, Clone)]
@@ -46,6 +47,7 @@ impl CallSpan {
         parent: impl FnOnce() -> Option<TraceContext>,
     ) -> Self {
         let span = tracing::debug_span!(
+            target: TARGET,
             "call",
             otel.kind = kind,
             otel.name = method,
@@ -76,7 +78,7 @@ impl CallSpan {
     fn join_trace(&self, parent: Option<TraceContext>) {
         #[cfg(feature = "otel")]
         if let Some(parent) = parent {
-            crate::otel::set_parent(&self.span, parent);
+            crate::base::otel::set_parent(&self.span, parent);
         }
         if let Some(trace) = self.trace().or(parent) {
             self.span.record("trace_id", format_args!("{:032x}", trace.trace_id()));
@@ -101,7 +103,7 @@ impl CallSpan {
     pub fn trace(&self) -> Option<TraceContext> {
         #[cfg(feature = "otel")]
         if self.is_enabled() {
-            return crate::otel::span_trace(&self.span);
+            return crate::base::otel::span_trace(&self.span);
         }
         None
     }

@@ -28,7 +28,6 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use crate::deprecated::transport::*;
 pub use accepted_connection::{AcceptedConnection, Peer};
 pub use address::Address;
 pub use identity::{Identity, IdentityPattern, InvalidIdentityPattern};
@@ -133,3 +132,7 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
         (**self).with_expected_server(identity)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AcceptedConnection`")]
+pub type Accepted = AcceptedConnection;

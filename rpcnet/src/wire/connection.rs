@@ -17,8 +17,8 @@ use super::{
     output::{CloseReason, ConnectionOutput},
     stream_id::StreamId,
 };
-use crate::{
-    status::{Executed, Reason, Status},
+use crate::base::{
+    Executed, Reason, Status,
     time::{saturating_add, timeout_or_never},
 };
 

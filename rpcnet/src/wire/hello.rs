@@ -32,7 +32,7 @@ use super::{
     limits::{Limits, STREAM_WINDOW_MIN},
     output::CloseReason,
 };
-use crate::descriptor::MethodId;
+use crate::base::MethodId;
 
 /// The first four bytes from each end.
 pub(crate) const MAGIC: [u8; 4] = *b"RpcN";

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::limits::Limits;
-use crate::time::{saturating_add, timeout_or_never};
+use crate::base::time::{saturating_add, timeout_or_never};
 
 /// Measures how long the peer has been silent.
 ///

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::status::{Executed, Reason, Status};
+use crate::base::{Executed, Reason, Status};
 
 /// The limits of one end of a connection.
 ///

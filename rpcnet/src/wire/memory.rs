@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use super::limits::Limits;
-use crate::status::{Executed, Reason, Status};
+use crate::base::{Executed, Reason, Status};
 
 /// The memory that a server needs for a call besides its head and arguments: the context, a task and a small future.
 const CALL_OVERHEAD_BYTES: usize = 1 << 10;

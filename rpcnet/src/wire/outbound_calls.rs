@@ -15,10 +15,7 @@ use super::{
     output::{CloseReason, ConnectionOutput},
     stream_id::StreamId,
 };
-use crate::{
-    client::response::ResponseKind,
-    status::{Executed, Reason, Status},
-};
+use crate::base::{Executed, Reason, ResponseKind, Status};
 
 /// The state of the calls that this end has opened, by slot.
 ///

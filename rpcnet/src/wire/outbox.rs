@@ -10,7 +10,7 @@ use super::{
     limits::{FRAME_PAYLOAD_MAX, WRITE_BYTES_TARGET},
     stream_id::StreamId,
 };
-use crate::status::Status;
+use crate::base::Status;
 
 /// The frames that wait to be sent.
 ///

@@ -5,7 +5,7 @@ use std::{fmt, time::Instant};
 use bytes::Bytes;
 
 use super::{head::CallHead, memory::Reservation, stream_id::StreamId};
-use crate::{client::response::ResponseKind, status::Status};
+use crate::base::{ResponseKind, Status};
 
 /// An event of a connection.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use super::{
     output::{CloseReason, ConnectionOutput},
     stream_id::StreamId,
 };
-use crate::status::{Executed, Reason, Status};
+use crate::base::{Executed, Reason, Status};
 
 /// The result of writing items to a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,16 +9,13 @@ use std::{
 use uuid::Uuid;
 
 use super::{
-    super::{
-        connect::{ConnectError, Connector},
-        options::CallOptions,
-        request_ids::RequestIdTracker,
-    },
+    super::connect::{ConnectError, Connector},
     Channel, Inner,
     reconnecting::ReconnectingConnection,
 };
 use crate::{
-    time::timeout_or_never,
+    base::time::timeout_or_never,
+    call::{CallOptions, RequestIdTracker},
     transport::{Address, Transport, system::SystemTransport},
     wire::Limits,
 };

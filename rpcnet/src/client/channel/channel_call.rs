@@ -11,21 +11,16 @@ use super::{
         connection::{ClientConnection, RejectedCall, RejectionCause},
         in_flight::InFlightCall,
         invoker::CallInvoker,
-        options::CallOptions,
-        request::Request,
-        request_ids::PriorAttempt,
-        response::Response,
     },
     Channel, other_runtime,
     reconnecting::ReconnectingConnection,
 };
 use crate::{
+    base::{Executed, Reason, Status, machine_sleep},
+    call::{CallOptions, PriorAttempt, Request, Response},
     codec::Codec,
-    machine_sleep,
-    metrics::CallTimer,
-    span::Destination,
-    status::{Executed, Reason, Status},
     streaming::{Streaming, replay::ReplayableBody},
+    telemetry::{metrics::CallTimer, span::Destination},
     wire::{CloseReason, RetryHead, is_large_call},
 };
 

@@ -14,8 +14,9 @@ use futures_core::Stream;
 use tokio::time::{Instant, Sleep};
 
 use crate::{
-    client::{in_flight::InFlightCall, response::Response},
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
+    call::Response,
+    client::in_flight::InFlightCall,
     streaming::Streaming,
 };
 

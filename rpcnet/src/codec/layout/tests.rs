@@ -15,7 +15,7 @@ use serde::{
 };
 
 use super::{Codec::*, *};
-use crate::private::WireValue;
+use crate::codec::WireValue;
 
 /// Derives the traits of a message for each item.
 macro_rules! messages {

@@ -4,7 +4,7 @@ use super::{BinaryWriter, LegacyCodec};
 use crate::codec::{
     NESTING_DEPTH_MAX,
     erased::{Hint, Scalar},
-    trace::{Graph, SlotId, Trace, Traceable},
+    reflect::{Graph, SlotId, Trace, Traceable},
 };
 
 /// Returns `None` if `input` does not consist of values of these types, or has a part that the trace does not reach.

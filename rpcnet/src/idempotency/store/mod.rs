@@ -20,6 +20,7 @@
 
 #[cfg(test)]
 mod conformance;
+mod deprecated;
 #[cfg(feature = "redb")]
 mod redb;
 #[cfg(feature = "redis")]
@@ -32,6 +33,7 @@ use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
+pub use self::deprecated::*;
 #[cfg(feature = "redb")]
 pub use self::redb::RedbStore;
 #[cfg(feature = "redis")]
@@ -41,7 +43,6 @@ pub use super::{
     key::{CallerId, Fingerprint, RecordId},
     outcome::{RequestOutcome, StoredResponse},
 };
-pub use crate::deprecated::store::*;
 
 /// The future that the methods of a [`RecordStore`] return.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;

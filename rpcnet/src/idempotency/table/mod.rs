@@ -251,7 +251,7 @@ impl RecordTable {
 
     /// Returns until when the record of an ended request is kept.
     fn expires_at(&self, index: SlabIndex) -> Instant {
-        crate::time::saturating_add(
+        crate::base::time::saturating_add(
             self.created_at + TICK_DURATION * self.entries[index].ended_at,
             self.limits.window,
         )

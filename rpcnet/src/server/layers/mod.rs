@@ -1,5 +1,8 @@
 //! The layers of a server, and the future of a call that passes through them.
 
+mod router_service;
+mod server_request;
+
 use std::{
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -10,12 +13,11 @@ use std::{
 
 use tower::{Layer, Service};
 
-use super::{BoxError, ResponseFuture, RouterService, ServerRequest, execution_tracker::ExecutionTracker};
+pub use self::{router_service::RouterService, server_request::ServerRequest};
+use super::{execution::log_panic, router::Route};
 use crate::{
-    client::response::Response,
-    context::Context,
-    server::{execution::log_panic, router::Route},
-    status::{Reason, Status},
+    base::{Reason, Status},
+    call::{BoxError, Context, ExecutionTracker, Response, ResponseFuture},
 };
 
 /// The layers of a server that is being built, from the outermost to the innermost.

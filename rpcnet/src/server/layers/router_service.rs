@@ -7,11 +7,11 @@ use std::{
 
 use tower::Service;
 
-use super::{
-    BoxError, ResponseFuture, ServerRequest, execution_tracker::ExecutionTracker,
-    invoker_service::ready_and_call,
+use super::ServerRequest;
+use crate::{
+    base::Status,
+    call::{BoxError, ExecutionTracker, Response, ResponseFuture, ready_and_call},
 };
-use crate::{client::response::Response, status::Status};
 
 /// All methods of a server as one `tower::Service`: the service that a layer of
 /// [`ServerBuilder::layer`](crate::ServerBuilder::layer) wraps. Includes the layers that are further inside.

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::execution_tracker::ExecutionTracker;
 use crate::{
-    client::response::Response,
+    base::Status,
+    call::{Context, ExecutionTracker, Response},
     codec::Codec,
-    context::Context,
     descriptor::{CallKind, MethodDescriptor},
     server::{dispatcher::RequestDispatcher, handler::ReceivedRequest, router::Route},
-    status::Status,
     transport::Identity,
 };
 
@@ -21,12 +19,12 @@ use crate::{
 /// are not decoded yet.
 ///
 /// A layer can pass the call on or drop it, but not create one: this is how RpcNet knows [whether the call was passed
-/// on](super#errors-of-layers).
+/// on](crate::layer#errors-of-layers).
 pub struct ServerRequest {
     pub(super) dispatcher: Arc<RequestDispatcher>,
     pub(super) route: Arc<Route>,
     request: ReceivedRequest,
-    pub(super) tracker: ExecutionTracker,
+    pub(crate) tracker: ExecutionTracker,
 }
 
 impl ServerRequest {
@@ -106,7 +104,7 @@ impl ServerRequest {
         request.context = request.context.fork(request.context.deadline());
         // The response stream and the tasks of the handler run outside the span of the layers, but it is still their parent.
         #[cfg(feature = "otel")]
-        if let Some(trace) = crate::otel::current_trace() {
+        if let Some(trace) = crate::base::otel::current_trace() {
             request.context.set_trace(trace);
         }
         tracker.track(async { dispatcher.dispatch_to_handler(&route, request)?.response().await }).await

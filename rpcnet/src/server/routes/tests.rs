@@ -185,7 +185,7 @@ trait OtherArchive {
 #[cfg(feature = "tower")]
 #[tokio::test]
 async fn does_not_describe_methods_to_a_client_that_a_layer_rejects() {
-    let reject = |_: &mut crate::layer::ServerRequest| {
+    let reject = |_: &mut crate::server::layers::ServerRequest| {
         Err(Status::new(Reason::Unauthenticated, Executed::No, "no token"))
     };
     let archive = ArchiveServer::new(ArchiveHandler(Arc::default()));

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use quinn::{IdleTimeout, TransportConfig, VarInt};
 
 use super::Quic;
-use crate::{time::timeout_or_never, transport::tls::Tls};
+use crate::{base::time::timeout_or_never, transport::tls::Tls};
 
 /// Configures [`Quic`]. The limits for handshakes are settings of [`TlsBuilder`](crate::transport::tls::TlsBuilder).
 ///

@@ -7,7 +7,7 @@ use std::{
 
 use super::{Tls, error::TlsError, loaded_config::PemSources, pem::Pem};
 use crate::{
-    time::timeout_or_never,
+    base::time::timeout_or_never,
     transport::{IdentityPattern, Tcp, Transport},
 };
 

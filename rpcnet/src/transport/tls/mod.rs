@@ -36,7 +36,6 @@ use self::{
     stream::EncryptedStream,
 };
 use super::{Address, BoxFuture, BoxStream, Identity, Listener, Transport};
-pub use crate::deprecated::tls::*;
 
 /// TLS 1.3 over TCP, for servers and clients.
 ///
@@ -310,3 +309,7 @@ impl Transport for Tls {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PemOrigin`")]
+pub type Origin = PemOrigin;

@@ -8,7 +8,7 @@ use super::{
     pack::{self, PackError},
 };
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     wire::{
         frame::{Frame, FrameKind, flags},
         memory::Reservation,

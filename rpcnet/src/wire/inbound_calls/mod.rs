@@ -18,10 +18,7 @@ use super::{
     output::{CloseReason, IncomingCall},
     stream_id::StreamId,
 };
-use crate::{
-    status::{Executed, Reason, Status},
-    time::saturating_add,
-};
+use crate::base::{Executed, Reason, Status, time::saturating_add};
 
 /// The state of the calls that the peer has opened, by slot.
 ///

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     wire::{flow_control::CallStreams, output::IncomingCall, stream_id::StreamId},
 };
 

@@ -10,7 +10,7 @@ use super::{
     slot::{ExpiredCall, InboundSlot},
 };
 use crate::{
-    status::{Executed, Reason, Status},
+    base::{Executed, Reason, Status},
     wire::StreamId,
 };
 

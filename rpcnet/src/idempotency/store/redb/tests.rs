@@ -10,11 +10,11 @@ use uuid::Uuid;
 
 use super::{RedbStore, StoreError};
 use crate::{
-    client::response::{Response, ResponseKind},
+    base::{Executed, Reason, ResponseKind, Status},
+    call::{Context, Response, RetryHistory},
     codec::Codec,
-    context::Context,
     idempotency::{
-        CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, RetryHistory,
+        CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction,
         store::{
             StoredResponse,
             conformance::{
@@ -23,7 +23,6 @@ use crate::{
             },
         },
     },
-    status::{Executed, Reason, Status},
     wire::CallHead,
 };
 

@@ -15,8 +15,10 @@ use redis::Script;
 
 use super::{LostClaims, RedisConnection, RedisInner, RedisSettings, RedisStore, WhenUnavailable};
 use crate::{
+    base::{Executed, Reason},
+    call::RetryHistory,
     idempotency::{
-        CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, RetryHistory,
+        CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction,
         store::{
             Claim, ClaimResult, RecordStore, RequestOutcome, StoreError,
             conformance::{
@@ -25,7 +27,6 @@ use crate::{
             },
         },
     },
-    status::{Executed, Reason},
 };
 
 /// A Redis server on its own Unix socket. It is stopped on drop.

@@ -14,7 +14,6 @@ use rcgen::{
 
 use self::directory::CertificateDirectory;
 use super::{Tls, TlsBuilder, TlsError, loaded_config::DEVELOPMENT_NAME, pem::Pem};
-pub use crate::deprecated::development::*;
 
 /// The validity of a development certificate.
 const VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -169,3 +168,11 @@ fn subject_alt_name(name: &str) -> Result<SanType, TlsError> {
 fn development_error(error: rcgen::Error) -> TlsError {
     TlsError::DevelopmentCertificate(error.to_string())
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `CertificateAuthority`")]
+pub type Authority = CertificateAuthority;
+
+#[doc(hidden)]
+#[deprecated(note = "use `CertifiedKey`")]
+pub type Issued = CertifiedKey;

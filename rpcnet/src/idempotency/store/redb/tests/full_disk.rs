@@ -12,11 +12,11 @@ use redb::{Database, StorageBackend, backends::InMemoryBackend};
 
 use super::{RedbStore, cache_over, simulate_crash};
 use crate::{
+    base::{Executed, Reason},
     idempotency::{
         CacheLimits,
         store::conformance::{OUTCOME_UNKNOWN, begin_execution, keyed_call, replay, response},
     },
-    status::{Executed, Reason},
 };
 
 /// A disk in memory that keeps its content when the database is closed, and can be full.

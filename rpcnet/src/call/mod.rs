@@ -1,0 +1,33 @@
+//! A call as clients, servers and layers pass it on: its [`Request`] with the options and the deadline, its [`Response`], and the
+//! [`Context`] of its handler.
+//!
+//! The context is here and not in `server`, because a call that a handler makes inherits the deadline and the trace from it.
+
+mod context;
+mod deadline;
+mod drain_notice;
+#[cfg(feature = "tower")]
+mod execution_tracker;
+mod options;
+mod request;
+mod request_ids;
+mod response;
+mod retry_history;
+
+#[cfg(feature = "tower")]
+pub use self::execution_tracker::{BoxError, ResponseFuture};
+#[cfg(feature = "tower")]
+pub(crate) use self::execution_tracker::{ExecutionTracker, ready_and_call};
+pub use self::{
+    context::Context,
+    deadline::DeadlineOrigin,
+    options::CallOptions,
+    request::{MethodName, Request},
+    request_ids::{PriorAttempt, RequestIdTracker},
+    response::Response,
+};
+pub(crate) use self::{
+    context::{KeyedExecution, PeerInfo},
+    drain_notice::DrainNotice,
+    retry_history::RetryHistory,
+};
