@@ -25,7 +25,7 @@ bless:
     TRYBUILD=overwrite cargo test --package rpcnet-ui-tests
     BLESS=1 cargo test --package rpcnet-macros
     BLESS=1 cargo test --package rpcnet-guide --lib changing
-    BLESS=1 cargo test --package rpcnet-tests --test tidy includes
+    BLESS=1 cargo test --package rpcnet-tests --test docs includes
 
 # Builds the book in book/book.
 book:

@@ -92,24 +92,3 @@ fn payments() {
     let (start, end) = readme.split_once("…\n").expect("the README omits a line");
     assert!(printed.starts_with(start) && printed.ends_with(end), "{printed}");
 }
-
-#[test]
-fn the_readme_lists_the_tests_of_kit() {
-    let source = include_str!("kit.rs").split("#[tokio::test").skip(1);
-    let name = |test: &str| test.split("fn ").nth(1)?.split('(').next().map(str::to_owned);
-    let mut names: Vec<_> = source.filter_map(name).map(|name| format!("test {name} ... ok\n")).collect();
-    names.sort();
-    assert_eq!(names.concat(), expected_output("kit"));
-}
-
-#[test]
-fn the_readme_lists_and_describes_every_program() {
-    let package_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let readme = fs::read_to_string(package_dir.join("README.md")).unwrap();
-    for entry in fs::read_dir(package_dir.join("src/bin")).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-        assert!(readme.contains(&format!("--bin {name}`")), "{name} is not in the list");
-        assert!(readme.contains(&format!("\n## {name}\n")), "{name} has no section");
-    }
-}

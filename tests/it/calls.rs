@@ -57,7 +57,7 @@ async fn a_panic_payload_that_panics_when_dropped_fails_only_its_own_call() {
 
 /// Row 15: a call without a configured timeout hangs.
 #[tokio::test(start_paused = true)]
-async fn failure_15_the_default_timeout_ends_a_hanging_call() {
+async fn the_default_timeout_ends_a_hanging_call() {
     let test_server = TestServer::new().await;
     let start = Instant::now();
     let error = test_server.client().await.wait().await.unwrap_err();
@@ -83,7 +83,7 @@ async fn failure_15_the_default_timeout_ends_a_hanging_call() {
 
 /// Row 15: the host drops all packets.
 #[tokio::test(start_paused = true)]
-async fn failure_15_connecting_times_out_before_the_call_does() {
+async fn connecting_times_out_before_the_call_does() {
     let test_server = TestServer::new().await;
     test_server.network.disconnect(test_server.server_host.ip(), test_server.client_host.ip());
     let channel =

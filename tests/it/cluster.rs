@@ -52,7 +52,7 @@ fn worker_node(cluster: &TestCluster, label: &str, handler: &BenchHandler) -> Te
 
 /// Row 1: a worker's process dies.
 #[tokio::test(start_paused = true)]
-async fn failure_1_a_crashed_worker_is_reported_once_and_removed_within_seconds() {
+async fn a_crashed_worker_is_reported_once_and_removed_within_seconds() {
     let worker_cluster = WorkerCluster::new().await;
     let registry = worker_cluster.gateway.registry();
     let mut events = registry.subscribe();
@@ -80,7 +80,7 @@ async fn failure_1_a_crashed_worker_is_reported_once_and_removed_within_seconds(
 
 /// Row 1 for every node, and also for a lost host, which only the φ detector can detect.
 #[tokio::test(start_paused = true)]
-async fn failure_1_every_node_reports_a_crashed_worker_or_a_lost_host_once() {
+async fn every_node_reports_a_crashed_worker_or_a_lost_host_once() {
     for host_lost in [false, true] {
         let worker_cluster = WorkerCluster::new().await;
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -133,7 +133,7 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
 
 /// Row 1: calls recover within milliseconds, before the failure is reported.
 #[tokio::test(start_paused = true)]
-async fn failure_1_calls_in_flight_on_a_crashed_worker_are_retried_within_milliseconds() {
+async fn calls_in_flight_on_a_crashed_worker_are_retried_within_milliseconds() {
     let worker_cluster = WorkerCluster::new().await;
     let bench = worker_cluster.client();
     let calls: Vec<_> = (0..30)
@@ -157,7 +157,7 @@ async fn failure_1_calls_in_flight_on_a_crashed_worker_are_retried_within_millis
 
 /// Row 6: every worker fails the call.
 #[tokio::test(start_paused = true)]
-async fn failure_6_a_failing_call_tries_every_worker_and_its_error_lists_them() {
+async fn a_failing_call_tries_every_worker_and_its_error_lists_them() {
     let worker_cluster = WorkerCluster::new().await;
     worker_cluster.workers.iter().for_each(TestNode::kill);
     let error = worker_cluster.client().echo("hello".into()).await.unwrap_err();
@@ -170,7 +170,7 @@ async fn failure_6_a_failing_call_tries_every_worker_and_its_error_lists_them() 
 
 /// Row 6 for a method that is not idempotent.
 #[tokio::test(start_paused = true)]
-async fn failure_6_a_call_that_may_have_run_is_not_retried_unless_it_is_idempotent() {
+async fn a_call_that_may_have_run_is_not_retried_unless_it_is_idempotent() {
     let worker_cluster = WorkerCluster::new().await;
     let call = tokio::spawn({
         let bench = worker_cluster.client();
@@ -186,7 +186,7 @@ async fn failure_6_a_call_that_may_have_run_is_not_retried_unless_it_is_idempote
 
 /// Row 11: the client sees none of these failures.
 #[tokio::test(start_paused = true)]
-async fn failure_11_no_call_fails_during_a_crash_and_a_restart() {
+async fn no_call_fails_during_a_crash_and_a_restart() {
     let worker_cluster = WorkerCluster::new().await;
     let bench = worker_cluster.client();
     let calls = tokio::spawn(async move {
@@ -214,7 +214,7 @@ async fn failure_11_no_call_fails_during_a_crash_and_a_restart() {
 
 /// Row 16 in a cluster: a retry goes to the same instance, or the outcome is reported as unknown.
 #[tokio::test(start_paused = true)]
-async fn failure_16_a_keyed_call_on_a_crashed_worker_does_not_run_on_another() {
+async fn a_keyed_call_on_a_crashed_worker_does_not_run_on_another() {
     let worker_cluster = WorkerCluster::new().await;
     let bench = worker_cluster.client();
     let id = Uuid::from_u128(7);

@@ -27,7 +27,7 @@ fn worker(cluster: &TestCluster, label: &str) -> TestNodeBuilder {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_14_the_dashboard_counts_healthy_draining_and_failed_workers() {
+async fn the_dashboard_counts_healthy_draining_and_failed_workers() {
     let cluster = TestCluster::new(14);
     let gateway = cluster.node("gateway").start().await;
     let (a, b) = (worker(&cluster, "a").start().await, worker(&cluster, "b").start().await);
@@ -66,7 +66,7 @@ async fn failure_14_the_dashboard_counts_healthy_draining_and_failed_workers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_14_the_dashboard_removes_failed_workers_after_a_while() {
+async fn the_dashboard_removes_failed_workers_after_a_while() {
     let cluster = TestCluster::new(15);
     let gateway = cluster.node("gateway").start().await;
     let a = worker(&cluster, "a").start().await;
@@ -79,7 +79,7 @@ async fn failure_14_the_dashboard_removes_failed_workers_after_a_while() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_14_the_dashboard_without_workers_shows_zero_percent() {
+async fn the_dashboard_without_workers_shows_zero_percent() {
     let cluster = TestCluster::new(16);
     let gateway = cluster.node("gateway").start().await;
     let dashboard = health_dashboard(&gateway.registry());
@@ -90,7 +90,7 @@ async fn failure_14_the_dashboard_without_workers_shows_zero_percent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_14_the_dashboard_shows_the_utilization_of_workers_with_a_capacity() {
+async fn the_dashboard_shows_the_utilization_of_workers_with_a_capacity() {
     let cluster = TestCluster::new(17);
     let gateway = cluster.node("gateway").start().await;
     worker(&cluster, "a").start().await;
@@ -157,7 +157,7 @@ async fn fail(_: Bytes) -> Result<Bytes, AppError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_14_the_dashboard_shows_why_a_worker_gets_no_calls() {
+async fn the_dashboard_shows_why_a_worker_gets_no_calls() {
     let cluster = TestCluster::new(18);
     let gateway = cluster.node("gateway").balancing(LoadBalancing::RoundRobin).start().await;
     cluster.node("a").tag("role", "worker").serve(|server| server.register("work", fail)).start().await;

@@ -16,7 +16,7 @@ use crate::test_server::{BenchClient, BenchHandler, TestServer, wait_for_deliver
 const ID: Uuid = Uuid::from_u128(7);
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_a_retry_returns_the_cached_response() {
+async fn a_retry_returns_the_cached_response() {
     let test_server = TestServer::new().await;
     let bench = test_server.client().await;
     for _ in 0..3 {
@@ -27,7 +27,7 @@ async fn failure_16_a_retry_returns_the_cached_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_a_retry_during_the_first_attempt_waits_for_its_response() {
+async fn a_retry_during_the_first_attempt_waits_for_its_response() {
     let test_server = TestServer::new().await;
     let bench = test_server.client().await;
     let calls: Vec<_> = (0..10)
@@ -43,7 +43,7 @@ async fn failure_16_a_retry_during_the_first_attempt_waits_for_its_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_other_arguments_with_the_same_request_id_are_rejected() {
+async fn other_arguments_with_the_same_request_id_are_rejected() {
     let test_server = TestServer::new().await;
     let bench = test_server.client().await;
     bench.charge(ID, "alice".into(), 500).await.unwrap();
@@ -54,7 +54,7 @@ async fn failure_16_other_arguments_with_the_same_request_id_are_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_other_arguments_are_rejected_while_the_first_call_runs() {
+async fn other_arguments_are_rejected_while_the_first_call_runs() {
     let test_server = TestServer::new().await;
     let bench = test_server.client().await;
     let first = tokio::spawn({
@@ -69,7 +69,7 @@ async fn failure_16_other_arguments_are_rejected_while_the_first_call_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_a_retry_that_times_out_does_not_cancel_the_first_attempt() {
+async fn a_retry_that_times_out_does_not_cancel_the_first_attempt() {
     let test_server = TestServer::new().await;
     let bench = test_server.client().await;
     let first = tokio::spawn({
@@ -85,7 +85,7 @@ async fn failure_16_a_retry_that_times_out_does_not_cancel_the_first_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_a_retry_reports_completion_if_the_response_was_too_large_to_cache() {
+async fn a_retry_reports_completion_if_the_response_was_too_large_to_cache() {
     let mut limits = CacheLimits::default();
     limits.response_bytes_max = 0;
     let test_server = TestServer::with_settings(|server| server.cache_limits(limits)).await;

@@ -1,4 +1,4 @@
-//! The metrics: when each one changes, and that the book lists them all.
+//! The metrics of a cluster: when each one changes.
 
 use rpcnet_cluster::Hedge;
 use std::{
@@ -15,7 +15,6 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use rpcnet::{AppError, CallOptions};
 use rpcnet_cluster::{
     QuorumRule, Resilience, ResilientClient,
-    metrics::METRICS,
     testkit::{TestCluster, TestNodeBuilder},
 };
 
@@ -60,7 +59,7 @@ fn idempotent_options() -> CallOptions {
 }
 
 #[test]
-fn failure_13_a_crash_is_counted_by_the_members_and_the_client() {
+fn a_crash_is_counted_by_the_members_and_the_client() {
     let counts = recorded_metrics(async {
         let cluster = TestCluster::new(1);
         let gateway = cluster.node("gateway").start().await;
@@ -85,7 +84,7 @@ fn failure_13_a_crash_is_counted_by_the_members_and_the_client() {
 }
 
 #[test]
-fn failure_13_timeouts_and_hedges_are_counted() {
+fn timeouts_and_hedges_are_counted() {
     let counts = recorded_metrics(async {
         let cluster = TestCluster::new(2);
         let gateway = cluster.node("gateway").start().await;
@@ -104,7 +103,7 @@ fn failure_13_timeouts_and_hedges_are_counted() {
 }
 
 #[test]
-fn failure_13_shed_calls_and_exhausted_retry_budgets_are_counted() {
+fn shed_calls_and_exhausted_retry_budgets_are_counted() {
     let counts = recorded_metrics(async {
         let cluster = TestCluster::new(3);
         let gateway = cluster.node("gateway").start().await;
@@ -129,7 +128,7 @@ fn failure_13_shed_calls_and_exhausted_retry_budgets_are_counted() {
 }
 
 #[test]
-fn failure_13_each_throttled_call_is_counted() {
+fn each_throttled_call_is_counted() {
     let throttled = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&throttled);
     let counts = recorded_metrics(async move {
@@ -158,7 +157,7 @@ fn failure_13_each_throttled_call_is_counted() {
 }
 
 #[test]
-fn failure_13_circuit_breaker_changes_are_counted_per_worker() {
+fn circuit_breaker_changes_are_counted_per_worker() {
     let counts = recorded_metrics(async {
         let cluster = TestCluster::new(6);
         let gateway = cluster.node("gateway").start().await;
@@ -197,7 +196,7 @@ fn failure_13_circuit_breaker_changes_are_counted_per_worker() {
 }
 
 #[test]
-fn failure_13_every_node_counts_a_partition() {
+fn every_node_counts_a_partition() {
     let counts = recorded_metrics(async {
         let cluster = TestCluster::new(4);
         let mut nodes = Vec::new();
@@ -213,23 +212,4 @@ fn failure_13_every_node_counts_a_partition() {
         tokio::time::sleep(Duration::from_secs(30)).await;
     });
     assert_eq!(counts["cluster.partitions"], 5, "{counts:?}");
-}
-
-#[test]
-fn the_book_lists_all_metrics() {
-    let chapter = include_str!("../../book/src/reference/metrics.md");
-    let (_, section) = chapter.split_once("## Failures and retries").unwrap();
-    let rows = section.lines().filter(|line| line.starts_with("| `"));
-    let listed: Vec<_> =
-        rows.map(|row| row.split('|').map(str::trim).skip(1).take(3).collect::<Vec<_>>()).collect();
-    let expected: Vec<_> = METRICS
-        .iter()
-        .map(|metric| {
-            let kind = if metric.is_gauge { "gauge" } else { "counter" };
-            let labels: Vec<_> = metric.labels.iter().map(|label| format!("`{label}`")).collect();
-            let by = if labels.is_empty() { String::new() } else { format!(" by {}", labels.join(", ")) };
-            vec![format!("`{}`", metric.name), format!("{kind}{by}"), metric.description.to_owned()]
-        })
-        .collect();
-    assert_eq!(listed, expected);
 }

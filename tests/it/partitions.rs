@@ -82,7 +82,7 @@ fn is_healed(event: &ClusterEvent) -> bool {
 
 /// Row 2: both sides of a partition detect it and keep running. Their views merge when it heals.
 #[tokio::test(start_paused = true)]
-async fn failure_2_both_sides_report_a_partition_and_its_end() {
+async fn both_sides_report_a_partition_and_its_end() {
     let split_cluster = SplitCluster::new().await;
     let (mut small, mut large) =
         (split_cluster.minority_node().subscribe(), split_cluster.majority_node().subscribe());
@@ -130,7 +130,7 @@ impl Ledger for Account {
 
 /// Row 8: without quorum, the server rejects writes. It accepts them again when the partition heals.
 #[tokio::test(start_paused = true)]
-async fn failure_8_a_minority_rejects_writes_and_serves_reads() {
+async fn a_minority_rejects_writes_and_serves_reads() {
     let split_cluster = SplitCluster::new().await;
     let ip = split_cluster.nodes[0].ip();
     let host = split_cluster.cluster.network().host(ip);
@@ -167,7 +167,7 @@ async fn failure_8_a_minority_rejects_writes_and_serves_reads() {
 
 /// Row 9: a leader that loses the majority steps down, and the majority elects another one.
 #[tokio::test(start_paused = true)]
-async fn failure_9_a_leader_without_a_majority_steps_down() {
+async fn a_leader_without_a_majority_steps_down() {
     let split_cluster = SplitCluster::new().await;
     let first =
         split_cluster.minority_node().leader("role=writer").await.expect("the cluster has a leader").id;
@@ -199,7 +199,7 @@ async fn failure_9_a_leader_without_a_majority_steps_down() {
 
 /// Row 10: when a partition heals, the views merge, then the application reconciles, then the quorum returns.
 #[tokio::test(start_paused = true)]
-async fn failure_10_healing_merges_the_views_and_then_reconciles() {
+async fn healing_merges_the_views_and_then_reconciles() {
     let cluster = TestCluster::new(11);
     let order: Arc<Mutex<Vec<String>>> = Arc::default();
     let mut nodes = Vec::new();

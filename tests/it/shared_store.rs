@@ -173,7 +173,7 @@ impl Subscriber for WarningRecorder {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_with_a_shared_store_another_worker_returns_the_response() {
+async fn with_a_shared_store_another_worker_returns_the_response() {
     let cluster = PaymentsCluster::new().await;
     let worker = cluster.client.charge(ID, 5).await.unwrap();
     cluster.workers[worker].kill();
@@ -228,7 +228,7 @@ async fn each_worker_warns_once_if_it_records_keyed_calls_in_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_16_an_unfinished_call_of_a_crashed_worker_never_runs_again() {
+async fn an_unfinished_call_of_a_crashed_worker_never_runs_again() {
     let cluster = PaymentsCluster::new().await;
     let client = cluster.client.clone();
     let call = tokio::spawn(async move { client.charge(ID, 60_000).await });

@@ -4,6 +4,7 @@ pub mod output;
 pub mod plot;
 #[cfg(target_os = "linux")]
 pub mod process;
+pub mod repository;
 pub mod resilience;
 pub mod rolling;
 pub mod sim;

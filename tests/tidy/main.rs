@@ -1,9 +1,3 @@
-//! Checks rules of the repository: protocol code without I/O, a description in every file, valid links, no leftover markers.
+//! Checks rules of the source code that the compiler and clippy cannot check.
 
-#![expect(clippy::unwrap_used, reason = "a failing test may panic")]
-
-mod failures;
-mod files;
-mod includes;
-mod prose;
 mod purity;

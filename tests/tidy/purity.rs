@@ -1,6 +1,6 @@
 //! Checks that protocol code and policies do no I/O. They receive time, bytes and randomness as arguments.
 
-use crate::files::{assert_no_violations, files_with_extensions};
+use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
 const PURE_PATHS: [&str; 28] = [
@@ -35,15 +35,19 @@ const PURE_PATHS: [&str; 28] = [
 ];
 
 /// Source text that indicates I/O or other non-deterministic behaviour.
-const IMPURE_PATTERNS: [&str; 12] = [
+const IMPURE_PATTERNS: &[&str] = &[
     "async ",
     ".await",
     "tokio",
     "std::net::Tcp",
     "std::net::Udp",
+    "TcpStream",
+    "UdpSocket",
     "Instant::now",
+    ".elapsed()",
     "SystemTime",
-    "fastrand::Rng::new()",
+    "Rng::new",
+    "Uuid::new_v4",
     "fastrand::u",
     "HashMap",
     "HashSet",

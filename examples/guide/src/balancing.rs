@@ -84,17 +84,3 @@ async fn a_custom_strategy_selects_the_worker() -> Result<(), Box<dyn std::error
     assert_eq!(worker.id, cluster.local_node_id());
     Ok(())
 }
-
-#[test]
-fn the_chapter_names_the_default_strategy() {
-    let chapter = include_str!("../../../book/src/cluster/load-balancing.md");
-    assert_eq!(LoadBalancing::default(), LoadBalancing::PeakEwma);
-    assert!(chapter.contains("| `PeakEwma`, the default |"));
-}
-
-#[test]
-fn the_chapter_quotes_the_error_of_an_invalid_selector() {
-    let chapter = include_str!("../../../book/src/cluster/load-balancing.md");
-    let error = "role in worker".parse::<rpcnet_cluster::Selector>().unwrap_err();
-    assert!(chapter.contains(&error.to_string()), "{error}");
-}

@@ -73,7 +73,7 @@ fn the_schema_file_is_current() -> std::io::Result<()> {
 // ANCHOR_END: file
 
 #[test]
-fn the_book_shows_the_report_of_the_check() {
+fn the_check_reports_the_renamed_and_the_added_field() {
     let report = rpcnet::schema::check(&Schema::of::<v1::OrdersClient>(), &Schema::of::<OrdersClient>());
-    assert!(include_str!("../../../book/src/service/changing.md").contains(&report.to_string()), "{report}");
+    assert_eq!(report.to_string().trim_end(), include_str!("../schema-report.txt").trim_end());
 }

@@ -75,16 +75,3 @@ async fn without_a_key_a_node_is_limited_to_the_loopback_interface() {
     assert!(matches!(error, JoinError::PlaintextNotAllowed { .. }));
     assert!(error.to_string().contains("keyring("), "{error}");
 }
-
-#[test]
-fn the_chapter_quotes_the_messages_of_the_log() {
-    use rpcnet_cluster::membership::{DecodeError, StreamFailure};
-
-    let chapter = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../book/src/cluster/gossip-keys.md");
-    let chapter = std::fs::read_to_string(chapter).unwrap();
-    let unreadable = [DecodeError::UnknownKey, DecodeError::OtherCluster, DecodeError::Sealed];
-    for failure in unreadable.map(StreamFailure::Undecodable).into_iter().chain([StreamFailure::Unreachable])
-    {
-        assert!(chapter.contains(&format!("| `{failure}` |")), "{failure}");
-    }
-}

@@ -25,7 +25,6 @@ mod readiness;
 mod readme;
 mod recipes;
 mod return_types;
-mod shown;
 mod streams;
 mod testing;
 mod tls;

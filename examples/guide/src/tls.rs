@@ -154,18 +154,3 @@ async fn one_file_secures_a_cluster() -> rpcnet::Result<()> {
     assert_eq!(bank.balance("7".into()).await?, "balance of 7 for spiffe://prod/workers/bank");
     Ok(())
 }
-
-#[test]
-fn the_book_quotes_existing_error_messages() {
-    let chapter = include_str!("../../../book/src/service/tls.md");
-    let code = concat!(
-        include_str!("../../../rpcnet/src/transport/tls/error.rs"),
-        include_str!("../../../rpcnet/src/transport/tls/verify.rs"),
-    );
-    let quoted: Vec<_> =
-        chapter.lines().filter_map(|line| line.strip_prefix("| \"")?.split_once('"')).collect();
-    assert!(quoted.len() > 5, "the table is missing");
-    for (message, _) in quoted {
-        assert!(code.contains(message), "no such message: {message}");
-    }
-}

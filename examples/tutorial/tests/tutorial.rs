@@ -1,9 +1,9 @@
-//! Runs the programs of the tutorial, and checks that the book shows their code and output.
+//! Runs the programs of the tutorial, and compares their output with the files that the book includes.
 
 use std::{
     fs,
     io::{BufRead, BufReader, Lines},
-    path::{Path, PathBuf},
+    path::Path,
     process::{Child, ChildStdout, Command, Output, Stdio},
 };
 
@@ -99,37 +99,6 @@ fn calls_go_on_when_a_worker_is_killed() {
 
 fn read_file(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).expect("a text file of the repository")
-}
-
-/// Lists the files in a folder.
-fn list_files(folder: PathBuf) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(folder).expect("a folder of the repository");
-    entries.map(|entry| entry.expect("an entry of the folder").path()).filter(|path| path.is_file())
-}
-
-#[test]
-fn the_book_shows_every_line_of_the_programs() {
-    let book = crate_dir().join("../../book/src");
-    let chapters: String =
-        list_files(book.clone()).chain(list_files(book.join("tutorial"))).map(read_file).collect();
-    let programs = list_files(crate_dir().join("src")).chain(list_files(crate_dir().join("src/bin")));
-    let others = ["manifest.toml", "tests/kill.rs"].map(|name| crate_dir().join(name));
-    for path in programs.chain(others) {
-        let name = path.strip_prefix(crate_dir()).unwrap().display().to_string();
-        let mut open = 0;
-        for line in read_file(&path).lines().map(str::trim) {
-            if let Some((_, anchor)) = line.split_once("ANCHOR: ") {
-                let include = format!("<!-- include: examples/tutorial/{name}#{anchor} -->");
-                assert!(chapters.contains(&include), "{name}: no page shows the section {anchor}");
-                open += 1;
-            } else if line.contains("ANCHOR_END: ") {
-                open -= 1;
-            } else {
-                let about = line.is_empty() || line.starts_with("//!") || line.starts_with("# ");
-                assert!(about || open > 0, "{name}: no page shows the line: {line}");
-            }
-        }
-    }
 }
 
 #[test]

@@ -127,16 +127,6 @@ async fn the_metrics_and_the_page_name_an_ejected_worker_with_its_method_and_err
 }
 
 #[tokio::test]
-async fn the_book_lists_all_exported_metrics() {
-    let book =
-        include_str!("../../../book/src/reference/metrics.md").replace('.', "_").replace("_total`", "`");
-    let metrics = get(&TestServer::start().await.http, "/metrics").await.body;
-    for name in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()) {
-        assert!(book.contains(&format!("| `{}` |", name.trim_end_matches("_total"))), "{name} is missing");
-    }
-}
-
-#[tokio::test]
 async fn the_page_gets_updates_and_does_not_delay_a_shutdown() {
     let TestServer { http, node, .. } = &TestServer::start().await;
     let mut lines = BufReader::new(send(http, "GET /events", &[], b"").await).lines();

@@ -31,7 +31,7 @@ fn healthy_workers(fixture: &ComputeCluster) -> [bool; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_7_opens_the_breaker_of_a_failing_worker_and_closes_it_after_a_successful_probe() {
+async fn opens_the_breaker_of_a_failing_worker_and_closes_it_after_a_successful_probe() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     let client = fixture.client().with(CallOptions::new().idempotent(true));
     let handler = &fixture.handlers[1];
@@ -72,7 +72,7 @@ async fn failure_7_opens_the_breaker_of_a_failing_worker_and_closes_it_after_a_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_7_ignores_a_late_success_of_an_old_call() {
+async fn ignores_a_late_success_of_an_old_call() {
     // The old calls end while the breaker is open, or while its probe is running.
     for takes in [ms(1_400), ms(3_600)] {
         let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
@@ -123,7 +123,7 @@ async fn failure_7_ignores_a_late_success_of_an_old_call() {
 
 /// A breaker without `ResilientClient`, here around direct calls to a worker.
 #[tokio::test(start_paused = true)]
-async fn failure_7_wraps_any_future_in_a_circuit_breaker() {
+async fn wraps_any_future_in_a_circuit_breaker() {
     let fixture = ComputeCluster::new(1, LoadBalancing::RoundRobin).await;
     let (handler, worker) = (&fixture.handlers[0], worker_by_label(&fixture, "a"));
     let breaker =

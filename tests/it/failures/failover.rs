@@ -13,7 +13,7 @@ fn idempotent_client(cluster: &ComputeCluster, attempts: u32) -> ResilientClient
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_6_tries_every_worker_before_it_tries_one_again() {
+async fn tries_every_worker_before_it_tries_one_again() {
     for balancing in [LoadBalancing::RoundRobin, LoadBalancing::PeakEwma, LoadBalancing::Consistent] {
         for attempts in 1..=7 {
             let fixture = ComputeCluster::new(3, balancing).await;
@@ -34,7 +34,7 @@ async fn failure_6_tries_every_worker_before_it_tries_one_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_6_lists_every_failed_attempt_in_the_error() {
+async fn lists_every_failed_attempt_in_the_error() {
     let fixture = ComputeCluster::with_settings(
         3,
         LoadBalancing::RoundRobin,
@@ -77,7 +77,7 @@ impl Strategy for FirstCandidate {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_6_leaves_a_failing_worker_with_a_deterministic_strategy() {
+async fn leaves_a_failing_worker_with_a_deterministic_strategy() {
     let deterministic: [Balancer; 2] =
         [Balancer::custom(|| FirstCandidate), LoadBalancing::Consistent.into()];
     for balancing in deterministic {
@@ -95,7 +95,7 @@ async fn failure_6_leaves_a_failing_worker_with_a_deterministic_strategy() {
 
 /// The call ends by its deadline although it has attempts left.
 #[tokio::test(start_paused = true)]
-async fn failure_6_ends_failover_when_all_workers_have_failed() {
+async fn ends_failover_when_all_workers_have_failed() {
     let fixture = ComputeCluster::new(3, Balancer::custom(|| FirstCandidate)).await;
     fixture.workers.iter().for_each(rpcnet_cluster::testkit::TestNode::kill);
     let start = tokio::time::Instant::now();

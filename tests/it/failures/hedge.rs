@@ -13,7 +13,7 @@ fn hedging_client(fixture: &ComputeCluster, after: u64) -> ResilientClient {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_12_hedges_a_slow_call_and_cancels_the_slower_attempt() {
+async fn hedges_a_slow_call_and_cancels_the_slower_attempt() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.handlers[0].set_behavior(HandlerBehavior::Responds(ms(5_000)));
     let client = hedging_client(&fixture, 50);
@@ -49,7 +49,7 @@ async fn failure_12_hedges_a_slow_call_and_cancels_the_slower_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_12_waits_for_the_first_successful_response() {
+async fn waits_for_the_first_successful_response() {
     let fixture = ComputeCluster::new(2, LoadBalancing::RoundRobin).await;
     fixture.handlers[0].set_behavior(HandlerBehavior::Responds(ms(300)));
     fixture.handlers[1].set_behavior(HandlerBehavior::Panics(ms(1)));
@@ -65,7 +65,7 @@ async fn failure_12_waits_for_the_first_successful_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_12_keeps_hedges_within_their_budget_when_all_workers_are_slow() {
+async fn keeps_hedges_within_their_budget_when_all_workers_are_slow() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(100))));
     let client = hedging_client(&fixture, 20);
@@ -78,7 +78,7 @@ async fn failure_12_keeps_hedges_within_their_budget_when_all_workers_are_slow()
 
 /// The method is only marked with `hedge`; the client has no hedging settings.
 #[tokio::test(start_paused = true)]
-async fn failure_12_hedges_a_marked_method_after_its_usual_latency() {
+async fn hedges_a_marked_method_after_its_usual_latency() {
     let fixture = ComputeCluster::new(4, LoadBalancing::RoundRobin).await;
     let compute = ComputeClient::new(fixture.client());
     for _ in 0..200 {
@@ -96,7 +96,7 @@ async fn failure_12_hedges_a_marked_method_after_its_usual_latency() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_12_never_hedges_calls_that_must_not_run_twice() {
+async fn never_hedges_calls_that_must_not_run_twice() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(300))));
     let eager = fixture.client().hedge(Hedge::After(ms(1)));

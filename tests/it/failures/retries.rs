@@ -64,7 +64,7 @@ async fn count_attempts(failure: FailureMode, options: CallOptions) -> (usize, u
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_5_retries_only_calls_that_are_safe_to_retry() {
+async fn retries_only_calls_that_are_safe_to_retry() {
     // Failure, attempts of a non-idempotent and of an idempotent call, and whether each attempt runs.
     let table = [
         (FailureMode::Killed, 3, 3, false),
@@ -86,7 +86,7 @@ async fn failure_5_retries_only_calls_that_are_safe_to_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_5_takes_the_retry_policy_from_the_trait() {
+async fn takes_the_retry_policy_from_the_trait() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Panics(ms(1))));
     let compute = super::ComputeClient::new(fixture.client());
@@ -124,7 +124,7 @@ fn retry_delays(report: &CallReport) -> Vec<Duration> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_5_waits_with_exponential_backoff_and_full_jitter() {
+async fn waits_with_exponential_backoff_and_full_jitter() {
     let generous = Resilience::default().retry_ratio(1.0).retries_per_second_min(10_000).throttle(false);
     let settings = generous.backoff(ms(100), ms(800));
     let (_plant, client) = always_failing_cluster(8, settings).await;
@@ -148,7 +148,7 @@ async fn failure_5_waits_with_exponential_backoff_and_full_jitter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_5_does_not_retry_or_wait_beyond_the_deadline() {
+async fn does_not_retry_or_wait_beyond_the_deadline() {
     let generous = Resilience::default().retry_ratio(1.0).retries_per_second_min(10_000).throttle(false);
     let (_plant, client) = always_failing_cluster(1_000, generous.backoff(ms(100), ms(5_000))).await;
     for timeout in [50, 300, 1_000, 3_000].map(ms) {
@@ -161,7 +161,7 @@ async fn failure_5_does_not_retry_or_wait_beyond_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_5_keeps_all_retries_within_the_budget() {
+async fn keeps_all_retries_within_the_budget() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Panics(ms(1))));
     let client = fixture.client().with(CallOptions::new().timeout(ms(2_000)).idempotent(true));

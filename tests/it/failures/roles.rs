@@ -7,7 +7,6 @@ use rpcnet_cluster::{
     LoadBalancing, ResilientClient,
     testkit::{TestCluster, TestNode},
 };
-use tokio::time::Instant;
 
 use super::{
     Compute, ComputeClient, ComputeCluster, ComputeHandler, ComputeServer, HandlerBehavior, ms, worker_node,
@@ -28,25 +27,11 @@ async fn setup_cluster() -> (TestNode, Vec<TestNode>) {
     (gateway, workers)
 }
 
-/// The book shows this test.
 #[tokio::test(start_paused = true)]
-async fn failure_17_tests_a_worker_shutdown_in_three_lines() {
+async fn a_call_succeeds_after_a_worker_has_shut_down() {
     let (gateway, workers) = setup_cluster().await;
     workers[0].shutdown().await;
     assert!(ResilientClient::new(gateway.registry()).call("compute", vec![1, 2, 3]).await.is_ok());
-}
-
-/// Measured in virtual time.
-#[tokio::test(start_paused = true)]
-async fn failure_17_runs_a_cluster_test_in_less_than_a_second() {
-    let start = Instant::now();
-    let (gateway, workers) = setup_cluster().await;
-    workers[0].kill();
-    let client = ResilientClient::new(gateway.registry());
-    for n in 0..10_u8 {
-        assert_eq!(client.call("compute", vec![n]).await.unwrap(), [n].as_slice());
-    }
-    assert!(start.elapsed() < ms(1_000), "{:?}", start.elapsed());
 }
 
 /// Forwards each call to the workers.
@@ -89,7 +74,7 @@ async fn start_gateway(fixture: &ComputeCluster, label: &str) -> TestNode {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_18_serves_clients_through_any_gateway() {
+async fn serves_clients_through_any_gateway() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     let gateways = [start_gateway(&fixture, "d1").await, start_gateway(&fixture, "d2").await];
     fixture.cluster.converged().await;

@@ -24,7 +24,7 @@ async fn call_concurrently(client: &ResilientClient, count: usize) -> Vec<CallEr
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_4_sheds_calls_only_when_every_eligible_worker_is_at_its_limit() {
+async fn sheds_calls_only_when_every_eligible_worker_is_at_its_limit() {
     let fixture = ComputeCluster::with_settings(
         2,
         LoadBalancing::LeastConnections,
@@ -58,7 +58,7 @@ async fn failure_4_sheds_calls_only_when_every_eligible_worker_is_at_its_limit()
 
 /// An earlier attempt may have failed at a worker that had capacity.
 #[tokio::test(start_paused = true)]
-async fn failure_4_lists_earlier_attempts_when_a_call_is_shed() {
+async fn lists_earlier_attempts_when_a_call_is_shed() {
     let fixture = ComputeCluster::with_settings(
         2,
         LoadBalancing::LeastConnections,
@@ -100,7 +100,7 @@ async fn select_worker_below(
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_4_lets_a_program_shed_calls_by_registry_load() {
+async fn lets_a_program_shed_calls_by_registry_load() {
     let fixture = ComputeCluster::with_settings(
         2,
         LoadBalancing::LeastConnections,
@@ -127,7 +127,7 @@ async fn failure_4_lets_a_program_shed_calls_by_registry_load() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_4_never_sheds_calls_without_a_capacity() {
+async fn never_sheds_calls_without_a_capacity() {
     let fixture = ComputeCluster::new(2, LoadBalancing::LeastConnections).await;
     let registry = fixture.gateway.registry();
     assert!(registry.workers().iter().all(|worker| worker.capacity.is_none()));
@@ -181,7 +181,7 @@ async fn run_load(fixture: &ComputeCluster, client: &ResilientClient, duration: 
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_4_keeps_the_other_workers_healthy_when_one_fails_under_load() {
+async fn keeps_the_other_workers_healthy_when_one_fails_under_load() {
     let limited = |server: rpcnet::ServerBuilder| server.concurrent_calls_max(10).queued_calls_max(0);
     let fixture =
         ComputeCluster::with_settings(4, LoadBalancing::LeastConnections, |node| node.capacity(10), limited)

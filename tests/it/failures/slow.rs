@@ -49,7 +49,7 @@ async fn assert_no_false_failure(fixture: &ComputeCluster) {
 
 /// The handler takes 500 ms instead of 10.
 #[tokio::test(start_paused = true)]
-async fn failure_3_routes_calls_away_from_a_slow_worker_without_failing_it() {
+async fn routes_calls_away_from_a_slow_worker_without_failing_it() {
     let fixture = ComputeCluster::new(4, LoadBalancing::PeakEwma).await;
     let client = fixture.client().with(CallOptions::new().timeout(ms(200)).idempotent(true));
     let before = run_calls(&client, 1_000).await;
@@ -89,7 +89,7 @@ async fn failure_3_routes_calls_away_from_a_slow_worker_without_failing_it() {
 
 /// The network to the worker is slow, so its heartbeats are late too.
 #[tokio::test(start_paused = true)]
-async fn failure_3_keeps_a_worker_with_high_latency_in_the_cluster() {
+async fn keeps_a_worker_with_high_latency_in_the_cluster() {
     let fixture = ComputeCluster::new(4, LoadBalancing::PeakEwma).await;
     let client = fixture.client().with(CallOptions::new().timeout(ms(200)).idempotent(true));
     run_calls(&client, 1_000).await;
@@ -109,7 +109,7 @@ async fn failure_3_keeps_a_worker_with_high_latency_in_the_cluster() {
 
 /// The call is not retried, because it may have run.
 #[tokio::test(start_paused = true)]
-async fn failure_3_reports_an_unknown_outcome_when_a_non_idempotent_call_times_out() {
+async fn reports_an_unknown_outcome_when_a_non_idempotent_call_times_out() {
     let fixture = ComputeCluster::new(4, LoadBalancing::PeakEwma).await;
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(500))));
     let client = fixture.client().with(CallOptions::new().timeout(ms(200)));

@@ -30,7 +30,7 @@ fn is_about(elapsed: Duration, expected: Duration) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_15_limits_connecting_and_starts_a_backup_before_the_deadline() {
+async fn limits_connecting_and_starts_a_backup_before_the_deadline() {
     let default_options = CallOptions::new();
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     fixture.cluster.disconnect(&fixture.gateway, &fixture.workers[1]);
@@ -65,7 +65,7 @@ async fn failure_15_limits_connecting_and_starts_a_backup_before_the_deadline() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_15_scales_the_connect_timeout_with_the_deadline() {
+async fn scales_the_connect_timeout_with_the_deadline() {
     for timeout in [40, 300, 1_000, 3_000].map(ms) {
         let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
         fixture.cluster.disconnect(&fixture.gateway, &fixture.workers[1]);

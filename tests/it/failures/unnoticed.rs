@@ -10,7 +10,7 @@ use super::{ComputeClient, ComputeCluster, ComputeHandler, HandlerBehavior, ms, 
 
 /// Causes several kinds of failures one after the other, while untyped and typed calls run.
 #[tokio::test(start_paused = true)]
-async fn failure_11_returns_correct_responses_while_workers_fail() {
+async fn returns_correct_responses_while_workers_fail() {
     let fixture = ComputeCluster::new(3, LoadBalancing::PeakEwma).await;
     let client = fixture.client().with(CallOptions::new().idempotent(true));
     let compute = ComputeClient::new(fixture.client());
@@ -49,7 +49,7 @@ async fn failure_11_returns_correct_responses_while_workers_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_11_all_calls_to_a_worker_share_one_connection() {
+async fn all_calls_to_a_worker_share_one_connection() {
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
     let mut calls = JoinSet::new();
     for n in 0..300_i64 {
@@ -74,7 +74,7 @@ async fn failure_11_all_calls_to_a_worker_share_one_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_11_waits_for_the_first_worker_up_to_the_ready_timeout() {
+async fn waits_for_the_first_worker_up_to_the_ready_timeout() {
     let fixture = ComputeCluster::new(0, LoadBalancing::RoundRobin).await;
     let client = fixture.client().ready_timeout(ms(5_000));
     let waiting = tokio::spawn({
@@ -117,7 +117,7 @@ async fn failure_detection_time(report: impl Fn(&ComputeCluster)) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_11_verifies_a_reported_failure_before_it_fails_a_member() {
+async fn verifies_a_reported_failure_before_it_fails_a_member() {
     let with_report = failure_detection_time(|fixture| {
         let registry = fixture.gateway.registry();
         let silent = registry.workers().into_iter().find(|worker| &*worker.label == "b").unwrap();

@@ -3,6 +3,7 @@
 mod chaos;
 mod degraded;
 mod detection;
+mod determinism;
 mod dissemination;
 mod duplicate_id;
 mod evidence;
@@ -14,7 +15,6 @@ mod leader;
 mod leave;
 mod merge;
 mod port_unreachable;
-mod purity;
 mod refutation;
 mod replay;
 mod restart;

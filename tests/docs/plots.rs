@@ -1,12 +1,15 @@
 //! Compares the plots in the book with their data.
 
-use std::{fs, path::Path};
+use std::fs;
 
-use rpcnet_tests::plot::{PLOT_DIRS, render};
+use rpcnet_tests::{
+    plot::{PLOT_DIRS, render},
+    repository::repository_root,
+};
 
 #[test]
 fn the_plots_in_the_book_match_their_data() {
-    let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../book/src");
+    let book = repository_root().join("book/src");
     let entries = PLOT_DIRS.into_iter().flat_map(|folder| fs::read_dir(book.join(folder)).unwrap());
     let paths = entries.map(|entry| entry.unwrap().path());
     let data_files: Vec<_> =

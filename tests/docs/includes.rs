@@ -8,11 +8,11 @@
 //! ```
 //!
 //! The copy is the code block that follows. Markdown, such as a table, ends with `<!-- end of include -->` instead.
-//! `BLESS=1 cargo test -p rpcnet-tests --test tidy` updates all copies.
+//! `just bless` updates all copies.
 
 use std::fs;
 
-use crate::files::{SourceFile, assert_no_violations, files_with_extensions, repository_root};
+use rpcnet_tests::repository::{SourceFile, assert_no_violations, files_with_extensions, repository_root};
 
 const MARKER: &str = "<!-- include: ";
 const END_MARKER: &str = "<!-- end of include -->";

@@ -1,0 +1,76 @@
+//! Checks that the pages, programs and scenarios that the documents name exist.
+
+use std::{collections::BTreeSet, fs};
+
+use rpcnet_tests::{
+    repository::{assert_no_violations, files_with_extensions, read_file, repository_root},
+    resilience, sim,
+};
+
+/// Returns the anchor that mdBook and GitHub generate for a heading.
+fn heading_anchor(heading: &str) -> String {
+    let characters = heading.trim().chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | ' '));
+    characters.map(|c| if c == ' ' { '-' } else { c }).collect::<String>().to_lowercase()
+}
+
+fn has_anchor(text: &str, anchor: &str) -> bool {
+    let headings = text.lines().filter_map(|line| line.strip_prefix('#'));
+    headings.map(|rest| rest.trim_start_matches('#')).any(|heading| heading_anchor(heading) == anchor)
+}
+
+#[test]
+fn links_between_documents_are_valid() {
+    let broken_links = files_with_extensions(&["md"]).into_iter().flat_map(|file| {
+        let folder = repository_root().join(&file.path).parent().unwrap().to_owned();
+        let links =
+            file.text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).map(str::to_owned);
+        let is_valid = |link: &String| {
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if path.is_empty() { repository_root().join(&file.path) } else { folder.join(path) };
+            let target_has = |anchor| fs::read_to_string(&target).is_ok_and(|text| has_anchor(&text, anchor));
+            target.exists() && (anchor.is_empty() || target_has(anchor))
+        };
+        let broken = links.filter(|link| !link.contains("://") && !link.contains(' ') && !is_valid(link));
+        broken.map(|link| format!("{}: {link}", file.path)).collect::<Vec<_>>()
+    });
+    assert_no_violations("broken links", broken_links);
+}
+
+/// Returns the word after each occurrence of an option in a document.
+fn option_values<'a>(option: &'a str, text: &'a str) -> impl Iterator<Item = &'a str> {
+    let is_end = |c: char| !c.is_alphanumeric() && c != '-' && c != '_';
+    text.split(option).skip(1).filter_map(move |rest| rest.split(is_end).next())
+}
+
+#[test]
+fn programs_and_scenarios_in_the_documents_exist() {
+    let programs = files_with_extensions(&["rs"]).into_iter().filter_map(|file| {
+        let (_, name) = file.path.split_once("/src/bin/")?;
+        Some(name.split(['/', '.']).next()?.to_owned())
+    });
+    let programs: BTreeSet<_> = programs.collect();
+    let resilience_scenarios = resilience::SCENARIOS.iter().map(|scenario| scenario.name);
+    let scenarios: BTreeSet<_> =
+        resilience_scenarios.chain(sim::SCENARIOS.iter().map(|(name, _)| *name)).collect();
+    let missing = files_with_extensions(&["md"]).into_iter().flat_map(|file| {
+        let missing_programs = option_values("--bin ", &file.text).filter(|name| !programs.contains(*name));
+        let missing_scenarios =
+            option_values("--scenario ", &file.text).filter(|name| !scenarios.contains(name));
+        // Names in capital letters are placeholders.
+        let missing =
+            missing_programs.chain(missing_scenarios).filter(|name| name.chars().any(char::is_lowercase));
+        missing.map(|name| format!("{}: {name}", file.path)).collect::<Vec<_>>()
+    });
+    assert_no_violations("programs or scenarios that do not exist", missing);
+}
+
+#[test]
+fn the_readme_of_the_examples_lists_every_program() {
+    let readme = read_file("examples/README.md");
+
+    for entry in fs::read_dir(repository_root().join("examples/src/bin")).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_string_lossy();
+        assert!(readme.contains(&format!("--bin {name}`")), "{name} is not in the list");
+    }
+}
