@@ -1,3 +1,4 @@
 //! Checks rules of the source code that the compiler and clippy cannot check.
 
+mod layers;
 mod purity;
