@@ -5,7 +5,6 @@
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
 mod errors;
-mod generated_code;
 mod includes;
 mod markdown;
 mod metrics;

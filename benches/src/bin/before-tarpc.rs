@@ -3,11 +3,9 @@
 use std::{
     error::Error,
     net::SocketAddr,
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
-
-// ANCHOR: service
-use std::sync::{Arc, Mutex};
 
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
@@ -25,12 +23,14 @@ pub(crate) struct InsufficientStock {
     left: u32,
 }
 
+// ANCHOR: service
 /// The stock of a product.
 #[tarpc::service]
 pub(crate) trait Stock {
     async fn available() -> u32;
     async fn reserve(pieces: u32) -> Result<u32, InsufficientStock>;
 }
+// ANCHOR_END: service
 
 #[derive(Clone, Default)]
 struct StockService {
@@ -48,9 +48,7 @@ impl Stock for StockService {
         Ok(*left)
     }
 }
-// ANCHOR_END: service
 
-// ANCHOR: server
 async fn serve(service: StockService) -> Result<SocketAddr, Box<dyn Error>> {
     let mut incoming = tcp::listen("127.0.0.1:0", Bincode::default).await?;
     let address = incoming.local_addr();
@@ -64,7 +62,6 @@ async fn serve(service: StockService) -> Result<SocketAddr, Box<dyn Error>> {
     });
     Ok(address)
 }
-// ANCHOR_END: server
 
 // ANCHOR: client
 async fn order(stock: &StockClient, pieces: u32) -> Result<String, RpcError> {
@@ -84,11 +81,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let service = StockService::default();
     *service.pieces.lock().expect("no code panics while it holds the lock") = 7;
     let address = serve(service).await?;
-    // ANCHOR: connect
     let transport = tcp::connect(address, Bincode::default).await?;
     let stock = StockClient::new(client::Config::default(), transport).spawn();
     println!("{} left", stock.available(context::current()).await?);
-    // ANCHOR_END: connect
     println!("{}", order(&stock, 5).await?);
     println!("{}", order(&stock, 5).await?);
     Ok(())

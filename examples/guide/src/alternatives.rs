@@ -5,12 +5,10 @@ use std::sync::{Mutex, PoisonError};
 use rpcnet::{Service, prelude::*};
 use serde::{Deserialize, Serialize};
 
-// ANCHOR: owned
 #[rpc_trait]
 trait Greeter {
     async fn greet(&self, name: String, titles: Vec<String>) -> rpcnet::Result<String>;
 }
-// ANCHOR_END: owned
 
 struct ExampleService;
 
@@ -20,7 +18,6 @@ impl Greeter for ExampleService {
     }
 }
 
-// ANCHOR: lock
 #[rpc_trait]
 trait Counter {
     async fn add(&self, number: u64) -> rpcnet::Result<u64>;
@@ -38,9 +35,7 @@ impl Counter for CounterService {
         Ok(*total)
     }
 }
-// ANCHOR_END: lock
 
-// ANCHOR: generic
 #[derive(Debug, Serialize, Deserialize)]
 enum Value {
     Number(i64),
@@ -51,7 +46,6 @@ enum Value {
 trait ValueFormatter {
     async fn format_value(&self, value: Value) -> rpcnet::Result<String>;
 }
-// ANCHOR_END: generic
 
 impl ValueFormatter for ExampleService {
     async fn format_value(&self, value: Value) -> rpcnet::Result<String> {
@@ -59,7 +53,6 @@ impl ValueFormatter for ExampleService {
     }
 }
 
-// ANCHOR: pattern
 #[rpc_trait]
 trait FullNames {
     async fn full_name(&self, name: (String, String)) -> rpcnet::Result<String>;
@@ -70,9 +63,7 @@ impl FullNames for ExampleService {
         Ok(format!("{first} {last}"))
     }
 }
-// ANCHOR_END: pattern
 
-// ANCHOR: answer
 #[rpc_trait]
 trait Tasks {
     /// Returns no value, only that the task is done.
@@ -82,7 +73,6 @@ trait Tasks {
     #[rpc(blocking)]
     fn count_chars(&self, text: String) -> rpcnet::Result<usize>;
 }
-// ANCHOR_END: answer
 
 impl Tasks for ExampleService {
     async fn run(&self, _task: String) -> rpcnet::Result<()> {
@@ -94,7 +84,6 @@ impl Tasks for ExampleService {
     }
 }
 
-// ANCHOR: stream
 #[derive(Debug, Serialize, Deserialize)]
 enum NamePart {
     Title(String),
@@ -109,7 +98,6 @@ trait NameParts {
     /// Returns only a stream. A value before the items can be its first item.
     async fn list(&self) -> rpcnet::Result<Streaming<NamePart>>;
 }
-// ANCHOR_END: stream
 
 impl NameParts for ExampleService {
     async fn count(&self, mut parts: Streaming<NamePart>) -> rpcnet::Result<u32> {
@@ -126,13 +114,11 @@ impl NameParts for ExampleService {
     }
 }
 
-// ANCHOR: reserved
 #[rpc_trait]
 trait Files {
     #[rpc(rename = "new")]
     async fn create(&self, path: String) -> rpcnet::Result<()>;
 }
-// ANCHOR_END: reserved
 
 impl Files for ExampleService {
     async fn create(&self, _path: String) -> rpcnet::Result<()> {
@@ -140,7 +126,6 @@ impl Files for ExampleService {
     }
 }
 
-// ANCHOR: error
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 enum ReadError {
     #[error("file not found: {path}")]
@@ -173,9 +158,7 @@ impl Disk for DiskService {
         Ok(tokio::fs::metadata(path).await?.len())
     }
 }
-// ANCHOR_END: error
 
-// ANCHOR: send
 #[rpc_trait]
 trait Log {
     async fn append(&self, line: String) -> rpcnet::Result<usize>;
@@ -202,7 +185,6 @@ impl Log for LogService {
         Ok(count)
     }
 }
-// ANCHOR_END: send
 
 #[tokio::test]
 async fn the_alternatives_work() -> rpcnet::Result<()> {

@@ -11,7 +11,6 @@ use std::{
 use rpcnet::{InProcessChannel, Reason, Service, prelude::*};
 use tokio::sync::Notify;
 
-// ANCHOR: trait
 #[rpc_trait]
 trait Inventory {
     /// Changes nothing, so a call can be retried.
@@ -45,7 +44,6 @@ trait Inventory {
     #[rpc(no_cancel)]
     async fn compact(&self, ctx: Context) -> rpcnet::Result<()>;
 }
-// ANCHOR_END: trait
 
 #[derive(Default, Clone)]
 struct InventoryService {
@@ -83,13 +81,11 @@ impl Inventory for InventoryService {
         Ok(data.iter().map(|byte| u64::from(*byte)).sum())
     }
 
-    // ANCHOR: no_cancel
     async fn compact(&self, ctx: Context) -> rpcnet::Result<()> {
         ctx.cancelled().await; // without `no_cancel`, the server would drop the handler here
         self.compacted.notify_one();
         Ok(())
     }
-    // ANCHOR_END: no_cancel
 }
 
 #[test]
@@ -103,7 +99,6 @@ fn the_descriptor_contains_the_idempotency() {
     assert!(!is_idempotent("add") && !is_idempotent("reserve") && !is_idempotent("sort.v2"));
 }
 
-// ANCHOR: keyed
 #[tokio::test]
 async fn a_retry_gets_the_response_of_the_first_call() -> rpcnet::Result<()> {
     let inventory = InventoryClient::in_process(InventoryService::default());
@@ -119,9 +114,7 @@ async fn a_retry_gets_the_response_of_the_first_call() -> rpcnet::Result<()> {
     assert_eq!(error.reason(), Some(Reason::RequestIdReused));
     Ok(())
 }
-// ANCHOR_END: keyed
 
-// ANCHOR: timeout
 #[tokio::test(start_paused = true)]
 async fn the_timeout_of_the_call_overrides_that_of_the_method() {
     let inventory = InventoryClient::in_process(InventoryService::default());
@@ -133,7 +126,6 @@ async fn the_timeout_of_the_call_overrides_that_of_the_method() {
     assert_eq!(with_timeout.audit().await.unwrap_err().reason(), Some(Reason::DeadlineExceeded));
     assert_eq!(start.elapsed().as_secs(), 60);
 }
-// ANCHOR_END: timeout
 
 #[tokio::test]
 async fn renamed_and_blocking_methods_can_be_called() -> rpcnet::Result<()> {
@@ -153,7 +145,6 @@ async fn a_no_cancel_method_continues_after_the_call_is_dropped() {
     service.compacted.notified().await;
 }
 
-// ANCHOR: alias
 mod v1 {
     use rpcnet::prelude::*;
 
@@ -173,7 +164,6 @@ mod v2 {
         async fn look_up(&self, name: String) -> rpcnet::Result<u32>;
     }
 }
-// ANCHOR_END: alias
 
 struct DirectoryService;
 
@@ -189,7 +179,6 @@ impl v2::Directory for DirectoryService {
     }
 }
 
-// ANCHOR: upgrade
 #[tokio::test]
 async fn new_servers_accept_old_clients() -> Result<(), Box<dyn std::error::Error>> {
     let old_server = InProcessChannel::new(v1::DirectoryServer::new(DirectoryService))?;
@@ -204,4 +193,3 @@ async fn new_servers_accept_old_clients() -> Result<(), Box<dyn std::error::Erro
     assert_eq!((error.reason(), error.executed()), (Some(Reason::UnknownMethod), Executed::No));
     Ok(())
 }
-// ANCHOR_END: upgrade

@@ -15,7 +15,6 @@ impl Greeter for GreeterService {
     }
 }
 
-// ANCHOR: twice
 #[tokio::test]
 async fn a_service_can_be_added_only_once() {
     let server = Server::builder()
@@ -25,9 +24,7 @@ async fn a_service_can_be_added_only_once() {
         .await;
     assert!(matches!(server, Err(BindError::DuplicateMethod { first, .. }) if first == "Greeter/greet"));
 }
-// ANCHOR_END: twice
 
-// ANCHOR: apart
 mod french {
     use rpcnet::prelude::*;
 
@@ -36,7 +33,6 @@ mod french {
         async fn greet(&self, name: String) -> rpcnet::Result<String>;
     }
 }
-// ANCHOR_END: apart
 
 impl french::Greeter for GreeterService {
     async fn greet(&self, name: String) -> rpcnet::Result<String> {
@@ -57,7 +53,6 @@ async fn two_services_with_different_names_can_be_served_together() -> rpcnet::R
     Ok(())
 }
 
-// ANCHOR: taken
 #[tokio::test]
 async fn a_port_can_be_used_only_once() -> rpcnet::Result<()> {
     let first = Server::builder().service(GreeterServer::new(GreeterService)).bind("127.0.0.1:0").await?;
@@ -65,4 +60,3 @@ async fn a_port_can_be_used_only_once() -> rpcnet::Result<()> {
     assert!(matches!(second, Err(BindError::Listen { .. })));
     Ok(())
 }
-// ANCHOR_END: taken

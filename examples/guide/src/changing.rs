@@ -53,11 +53,9 @@ impl v2::Orders for Shop {
 
 #[tokio::test]
 async fn a_new_server_accepts_old_clients() {
-    // ANCHOR: call
     let new_server = InProcessChannel::new(v2::OrdersServer::new(Shop)).unwrap();
     let old_client = v1::OrdersClient::new(new_server);
     assert_eq!(old_client.quote(v1::Order { count: 2, price: 950 }).await.unwrap(), 1900);
-    // ANCHOR_END: call
 }
 
 // ANCHOR: file

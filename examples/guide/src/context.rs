@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use rpcnet::{Metadata, TraceContext, prelude::*};
 use tokio::sync::Notify;
 
-// ANCHOR: trait
 #[rpc_trait]
 trait Invoices {
     /// The server creates `ctx`. The client's method does not have this parameter.
@@ -29,24 +28,23 @@ impl Invoices for InvoiceService {
         Ok(current_trace().map(|trace| trace.to_string()))
     }
 }
-// ANCHOR_END: trait
 
 struct InvoiceService;
 
-// ANCHOR: metadata
 #[tokio::test]
 async fn a_client_sends_metadata_and_a_trace() -> rpcnet::Result<()> {
     let invoices = InvoicesClient::in_process(InvoiceService);
+    // ANCHOR: metadata
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let metadata = Metadata::new().with("tenant", "acme")?;
     let for_acme = invoices.with(CallOptions::new().metadata(metadata).trace(trace.parse()?));
+    // ANCHOR_END: metadata
 
     assert_eq!(for_acme.list().await?, "the invoices of acme");
     assert_eq!(for_acme.trace().await?.as_deref(), Some(trace));
     assert_eq!(invoices.list().await.unwrap_err().to_string(), "missing metadata: tenant");
     Ok(())
 }
-// ANCHOR_END: metadata
 
 #[rpc_trait]
 trait Reports {
@@ -88,19 +86,18 @@ fn report_client() -> (ReportsClient<rpcnet::InProcessChannel>, Arc<Notify>) {
     (ReportsClient::in_process(ReportService { stopped: Arc::clone(&stopped) }), stopped)
 }
 
-// ANCHOR: deadline
 #[tokio::test(start_paused = true)]
 async fn a_handler_sees_the_remaining_time() -> rpcnet::Result<()> {
     let (reports, _) = report_client();
     assert_eq!(reports.time_remaining().await?, Some(Duration::from_secs(10))); // the default
 
+    // ANCHOR: deadline
     let reports = reports.with(CallOptions::new().timeout(Duration::from_secs(2)));
+    // ANCHOR_END: deadline
     assert_eq!(reports.time_remaining().await?, Some(Duration::from_secs(2)));
     Ok(())
 }
-// ANCHOR_END: deadline
 
-// ANCHOR: cancelled
 #[tokio::test(start_paused = true)]
 async fn dropping_the_call_cancels_it() {
     let (reports, stopped) = report_client();
@@ -108,4 +105,3 @@ async fn dropping_the_call_cancels_it() {
     assert!(result.is_err()); // `timeout` has dropped the future of the call
     stopped.notified().await; // the task of the handler was notified
 }
-// ANCHOR_END: cancelled

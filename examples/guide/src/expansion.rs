@@ -1,4 +1,4 @@
-//! Compiles and calls the expanded code of `#[rpc_trait]` that the book quotes.
+//! Compiles and calls the expanded code of `#[rpc_trait]` in the snapshot of `rpcnet-macros`.
 
 #![expect(missing_docs, reason = "a method in the snapshot has no documentation, to test its expansion")]
 

@@ -36,9 +36,9 @@ fn sample_accounts() -> AccountsService {
     AccountsService { balances: BTreeMap::from([("savings".to_owned(), 3000)]) }
 }
 
-// ANCHOR: call
 #[tokio::test]
 async fn a_client_calls_a_server() -> Result<(), Box<dyn std::error::Error>> {
+    // ANCHOR: call
     let server =
         Server::builder().service(AccountsServer::new(sample_accounts())).bind("127.0.0.1:0").await?;
     let address = server.local_addr();
@@ -49,6 +49,6 @@ async fn a_client_calls_a_server() -> Result<(), Box<dyn std::error::Error>> {
 
     let error = accounts.balance("holiday".into()).await.unwrap_err();
     assert!(matches!(error, CallError::App(AccountError::UnknownAccount(name)) if name == "holiday"));
+    // ANCHOR_END: call
     Ok(())
 }
-// ANCHOR_END: call

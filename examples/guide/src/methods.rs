@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use rpcnet::{Service, prelude::*};
 
-// ANCHOR: forms
 /// A supertrait. Only the server has it: clients cannot call its methods.
 trait Clock {
     fn current_minute(&self) -> u32;
@@ -27,7 +26,6 @@ trait Timetable: Clock {
     #[cfg(debug_assertions)]
     async fn server_minute(&self) -> rpcnet::Result<u32>;
 }
-// ANCHOR_END: forms
 
 struct TimetableService;
 
@@ -71,6 +69,7 @@ where
 {
     async fn put(&self, key: K, value: V) -> rpcnet::Result<Option<V>>;
 }
+// ANCHOR_END: generic
 
 #[derive(Default)]
 struct StoreService {
@@ -90,9 +89,7 @@ async fn a_trait_can_be_generic() -> rpcnet::Result<()> {
     assert_eq!(store.put(7, "second".into()).await?, Some("first".into()));
     Ok(())
 }
-// ANCHOR_END: generic
 
-// ANCHOR: named
 mod platform {
     /// An internal crate that re-exports `rpcnet` under another name.
     pub(crate) use ::rpcnet as rpc;
@@ -102,7 +99,6 @@ mod platform {
 trait Greeter {
     async fn greet(&self, name: String) -> platform::rpc::Result<String>;
 }
-// ANCHOR_END: named
 
 struct GreeterService;
 

@@ -12,7 +12,6 @@ use rpcnet::{
 };
 use tower::{Layer, Service, ServiceBuilder};
 
-// ANCHOR: service
 #[rpc_trait]
 trait Accounts {
     #[rpc(read)]
@@ -23,7 +22,6 @@ trait Accounts {
     #[rpc(read)]
     async fn audit(&self) -> rpcnet::Result<()>;
 }
-// ANCHOR_END: service
 
 struct AccountsService;
 
@@ -42,9 +40,9 @@ impl Accounts for AccountsService {
     }
 }
 
-// ANCHOR: both
 #[tokio::test(start_paused = true)]
 async fn a_server_and_a_client_have_layers() -> rpcnet::Result<()> {
+    // ANCHOR: both
     let server = Server::builder()
         .service(AccountsServer::new(AccountsService))
         .layer(TraceLayer::new()) // the outermost layer: it sees the final result
@@ -52,15 +50,14 @@ async fn a_server_and_a_client_have_layers() -> rpcnet::Result<()> {
     let channel = server.in_process()?; // or `bind`, and `Channel::connect`
 
     let accounts = AccountsClient::new(channel.layer(ServiceBuilder::new().concurrency_limit(8)));
+    // ANCHOR_END: both
     assert_eq!(accounts.balance("ann".into()).await?, 7);
 
     let error = accounts.audit().await.unwrap_err();
     assert_eq!((error.reason(), error.executed()), (Some(Reason::DeadlineExceeded), Executed::Unknown));
     Ok(())
 }
-// ANCHOR_END: both
 
-// ANCHOR: shed
 #[tokio::test(start_paused = true)]
 async fn a_shed_call_can_be_retried() -> rpcnet::Result<()> {
     let limit = ServiceBuilder::new().load_shed().concurrency_limit(1);
@@ -77,9 +74,7 @@ async fn a_shed_call_can_be_retried() -> rpcnet::Result<()> {
     accounts.deposit("ann".into(), 500).await?; // the audit was cancelled, so there is room again
     Ok(())
 }
-// ANCHOR_END: shed
 
-// ANCHOR: authorize
 enum Role {
     Clerk,
     Guest,
@@ -94,6 +89,7 @@ fn authenticate(request: &ServerRequest) -> Option<(&'static str, Role)> {
     }
 }
 
+// ANCHOR: authorize
 /// Allows clerks to call all methods, and guests to call those with `#[rpc(read)]`.
 fn check_role(request: &mut ServerRequest) -> Result<(), Status> {
     let Some((name, role)) = authenticate(request) else {
@@ -108,6 +104,7 @@ fn check_role(request: &mut ServerRequest) -> Result<(), Status> {
         Role::Guest | Role::Clerk => Ok(()),
     }
 }
+// ANCHOR_END: authorize
 
 #[tokio::test]
 async fn guests_can_only_read() -> rpcnet::Result<()> {
@@ -123,9 +120,7 @@ async fn guests_can_only_read() -> rpcnet::Result<()> {
     clerk.deposit("ann".into(), 500).await?;
     Ok(())
 }
-// ANCHOR_END: authorize
 
-// ANCHOR: own
 /// Adds the metadata `tenant` to every call of a client.
 #[derive(Clone)]
 struct TenantLayer(&'static str);
@@ -144,6 +139,7 @@ impl<S> Layer<S> for TenantLayer {
     }
 }
 
+// ANCHOR: own
 impl<S> Service<ClientRequest> for TenantMiddleware<S>
 where
     S: Service<ClientRequest, Response = Response>,
@@ -187,7 +183,6 @@ async fn a_custom_layer_adds_metadata() -> rpcnet::Result<()> {
     Ok(())
 }
 
-// ANCHOR: rate
 /// `RateLimit` is not `Clone`. The buffer outside of it is, so that all calls share one limit.
 #[tokio::test(start_paused = true)]
 async fn a_rate_limit_needs_a_buffer() -> rpcnet::Result<()> {
@@ -202,4 +197,3 @@ async fn a_rate_limit_needs_a_buffer() -> rpcnet::Result<()> {
     assert_eq!(start.elapsed().as_secs(), 2);
     Ok(())
 }
-// ANCHOR_END: rate

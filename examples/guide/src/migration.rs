@@ -1,6 +1,5 @@
 //! The RpcNet version of the service in the pages "From tarpc" and "From tonic".
 
-// ANCHOR: service
 use std::time::Duration;
 
 use rpcnet::prelude::*;
@@ -14,6 +13,7 @@ struct InsufficientStock {
     left: u32,
 }
 
+// ANCHOR: service
 /// The stock of a product.
 #[rpc_trait]
 trait Stock {
@@ -28,6 +28,7 @@ trait Stock {
     #[rpc(read)]
     async fn watch(&self) -> rpcnet::Result<Streaming<u32>>;
 }
+// ANCHOR_END: service
 
 struct StockService {
     pieces: watch::Sender<u32>,
@@ -64,16 +65,13 @@ impl Stock for StockService {
         Ok(stream)
     }
 }
-// ANCHOR_END: service
 
-// ANCHOR: server
 async fn serve(service: StockService) -> rpcnet::Result<rpcnet::Address> {
     let server = Server::builder().service(StockServer::new(service)).bind("127.0.0.1:0").await?;
     let address = server.local_addr();
     tokio::spawn(server.serve());
     Ok(address)
 }
-// ANCHOR_END: server
 
 // ANCHOR: client
 async fn order(stock: &StockClient, pieces: u32) -> Result<String, CallError<InsufficientStock>> {
@@ -95,10 +93,8 @@ async fn order(stock: &StockClient, pieces: u32) -> Result<String, CallError<Ins
 #[tokio::test]
 async fn the_migrated_service_reserves_and_reports_stock() -> rpcnet::Result<()> {
     let address = serve(StockService { pieces: watch::Sender::new(7) }).await?;
-    // ANCHOR: connect
     let stock = StockClient::connect(address).await?;
     println!("{} left", stock.available().await?);
-    // ANCHOR_END: connect
     let mut changes = stock.watch().await?;
     assert_eq!(changes.next().await.transpose()?, Some(7));
     assert_eq!(order(&stock, 5).await?, "reserved, 2 left");

@@ -13,7 +13,6 @@ async fn a_server_and_a_client() -> Result<(), Box<dyn std::error::Error>> {
     let authority = CertificateAuthority::new()?;
     let own = authority.issue(["127.0.0.1"])?;
     let tls = Tls::mutual(own.chain, own.key, authority.roots())?;
-    // ANCHOR: both
     let server = Server::builder()
         .register("echo", |bytes| async move { Ok(bytes) })
         .transport(Quic::new(tls.clone()))
@@ -22,6 +21,7 @@ async fn a_server_and_a_client() -> Result<(), Box<dyn std::error::Error>> {
     let address = server.local_addr();
     tokio::spawn(server.serve());
 
+    // ANCHOR: both
     let quic = Quic::new(tls);
     let channel = Channel::builder(address).transport(quic.clone()).connect().await?;
     assert_eq!(channel.call("echo", "hello").await?, "hello");

@@ -3,7 +3,6 @@
 use rpcnet::{Executed, prelude::*};
 use serde::{Deserialize, Serialize};
 
-// ANCHOR: trait
 #[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
 enum ShopError {
     #[error("unknown item: {0}")]
@@ -43,9 +42,7 @@ impl Shop for ShopService {
         Ok(count.parse()?)
     }
 }
-// ANCHOR_END: trait
 
-// ANCHOR: errors
 #[tokio::test]
 async fn the_client_gets_the_error_of_the_method() {
     let shop = ShopClient::in_process(ShopService);
@@ -59,4 +56,3 @@ async fn the_client_gets_the_error_of_the_method() {
     let error = shop.order("2 tea".into()).await.unwrap_err();
     assert_eq!((error.to_string(), error.executed()), ("unknown item: tea".into(), Executed::Yes));
 }
-// ANCHOR_END: errors

@@ -25,12 +25,12 @@ trait Temperatures {
 
 struct TemperatureService;
 
-// ANCHOR: implement
 impl Temperatures for TemperatureService {
     async fn latest(&self) -> rpcnet::Result<i32> {
         Ok(21)
     }
 
+    // ANCHOR: implement
     async fn history(&self, hours: usize) -> rpcnet::Result<Streaming<i32>> {
         let readings = vec![21, 20, 18]; // from a database
         Ok(Streaming::iter(readings.into_iter().take(hours)))
@@ -47,10 +47,9 @@ impl Temperatures for TemperatureService {
     async fn to_fahrenheit(&self, celsius: Streaming<i32>) -> rpcnet::Result<Streaming<i32>> {
         Ok(celsius.try_map(|degrees| Ok(degrees * 9 / 5 + 32)))
     }
+    // ANCHOR_END: implement
 }
-// ANCHOR_END: implement
 
-// ANCHOR: kinds
 #[tokio::test]
 async fn a_client_uses_all_four_kinds() -> rpcnet::Result<()> {
     let temperatures = TemperaturesClient::in_process(TemperatureService);
@@ -63,15 +62,16 @@ async fn a_client_uses_all_four_kinds() -> rpcnet::Result<()> {
 
     assert_eq!(temperatures.store("roof".into(), Streaming::iter([17, 18, 20])).await?, 3);
 
+    // ANCHOR: kinds
     let (sender, celsius) = Streaming::channel(8);
     let mut fahrenheit = temperatures.to_fahrenheit(celsius).await?;
     sender.send(20).await?;
     assert_eq!(fahrenheit.next().await.transpose()?, Some(68));
     sender.finish();
     assert_eq!(fahrenheit.next().await.transpose()?, None);
+    // ANCHOR_END: kinds
     Ok(())
 }
-// ANCHOR_END: kinds
 
 #[test]
 fn the_signature_determines_the_kind() {
@@ -81,7 +81,6 @@ fn the_signature_determines_the_kind() {
     assert_eq!(kinds, [Unary, ServerStreaming, ClientStreaming, Bidirectional]);
 }
 
-// ANCHOR: aborted
 #[tokio::test]
 async fn an_incomplete_upload_fails() {
     let temperatures = TemperaturesClient::in_process(TemperatureService);
@@ -100,7 +99,6 @@ async fn an_incomplete_upload_fails() {
     assert_eq!(readings.next().await.unwrap().unwrap_err().reason(), Reason::Overloaded);
     assert!(readings.next().await.is_none());
 }
-// ANCHOR_END: aborted
 
 #[tokio::test]
 async fn the_sender_notices_that_the_reader_is_dropped() -> rpcnet::Result<()> {
@@ -113,7 +111,6 @@ async fn the_sender_notices_that_the_reader_is_dropped() -> rpcnet::Result<()> {
     Ok(())
 }
 
-// ANCHOR: items
 #[rpc_trait]
 trait Parser {
     /// An invalid line does not end the stream.
@@ -125,7 +122,6 @@ impl Parser for TemperatureService {
         Ok(lines.try_map(|line| Ok(line.parse().map_err(|_| format!("not a number: {line}")))))
     }
 }
-// ANCHOR_END: items
 
 #[tokio::test]
 async fn an_item_can_be_an_error() -> rpcnet::Result<()> {
@@ -160,7 +156,6 @@ impl Sensor for TemperatureService {
     }
 }
 
-// ANCHOR: deadline
 #[tokio::test(start_paused = true)]
 async fn a_stream_has_no_deadline_unless_one_is_set() -> rpcnet::Result<()> {
     let sensor = SensorClient::in_process(TemperatureService); // streams one reading per minute
@@ -178,4 +173,3 @@ async fn a_stream_has_no_deadline_unless_one_is_set() -> rpcnet::Result<()> {
     assert_eq!(status.reason(), Reason::DeadlineExceeded);
     Ok(())
 }
-// ANCHOR_END: deadline

@@ -6,7 +6,6 @@ use rpcnet_cluster::{
     testkit::{TestCluster, TestNode, for_each_seed},
 };
 
-// ANCHOR: service
 #[rpc_trait]
 trait Stock {
     #[rpc(read)]
@@ -23,7 +22,6 @@ impl Stock for StockService {
         }
     }
 }
-// ANCHOR_END: service
 
 // ANCHOR: local
 #[tokio::test]
@@ -47,6 +45,7 @@ async fn start_cluster(seed: u64) -> (TestCluster, TestNode, Vec<TestNode>) {
     cluster.converged().await;
     (cluster, client, workers)
 }
+// ANCHOR_END: cluster
 
 #[tokio::test(start_paused = true)]
 async fn calls_succeed_while_a_worker_is_unreachable() {
@@ -60,7 +59,6 @@ async fn calls_succeed_while_a_worker_is_unreachable() {
     cluster.heal();
     client.wait_until_sees(&["client", "a", "b", "c"]).await;
 }
-// ANCHOR_END: cluster
 
 // ANCHOR: seeds
 #[test]

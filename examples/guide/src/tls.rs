@@ -27,7 +27,6 @@ impl Drop for TempDir {
     }
 }
 
-// ANCHOR: trait
 #[rpc_trait]
 trait Bank {
     #[rpc(read)]
@@ -47,13 +46,11 @@ impl Bank for BankService {
         Ok(())
     }
 }
-// ANCHOR_END: trait
 
 #[tokio::test]
 async fn development_certificates_are_created_automatically() -> rpcnet::Result<()> {
     let folder = TempDir::new();
     let folder = folder.0.join("certificates");
-    // ANCHOR: development
     let tls = Tls::development(&folder)?;
     let server =
         Server::builder().service(BankServer::new(BankService)).transport(tls).bind("127.0.0.1:0").await?;
@@ -64,7 +61,6 @@ async fn development_certificates_are_created_automatically() -> rpcnet::Result<
     let tls = Tls::development(&folder)?;
     let bank = BankClient::new(Channel::builder(address).transport(tls).connect().await?);
     assert_eq!(bank.balance("7".into()).await?, "balance of 7 for localhost");
-    // ANCHOR_END: development
     Ok(())
 }
 
@@ -104,18 +100,16 @@ async fn access_rules_restrict_callers_by_identity() -> rpcnet::Result<()> {
         .roots(file("ca.crt"))
         .server_identity("spiffe://prod/bank".parse()?)
         .build()?;
+    // ANCHOR_END: servers
     let bank = BankClient::new(Channel::builder(address).transport(tls).connect().await?);
     assert_eq!(bank.balance("7".into()).await?, "balance of 7 for spiffe://prod/web/7");
     let error = bank.close("7".into()).await.unwrap_err();
     assert_eq!((error.reason(), error.executed()), (Some(Reason::PermissionDenied), Executed::No));
-    // ANCHOR_END: servers
 
-    // ANCHOR: status
     let tls = Tls::mutual(file("ops.crt"), file("ops.key"), file("ca.crt"))?;
     let status = tls.status();
     let remaining = status.borrow().expires_in();
     assert!(remaining.is_some_and(|remaining| remaining > Duration::from_secs(86_400)));
-    // ANCHOR_END: status
     Ok(())
 }
 

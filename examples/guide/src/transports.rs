@@ -16,12 +16,10 @@ async fn unix_domain_socket() -> Result<(), Box<dyn std::error::Error>> {
     let path = folder.join("echo.sock");
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopped = async move { drop(stopped.await) };
-    // ANCHOR: unix
     let server = echo_server().bind(&path).await?;
     let address = server.local_addr(); // "unix:" and the path
     let serving = tokio::spawn(server.serve_with_shutdown(stopped));
     let channel = Channel::connect(address).await?;
-    // ANCHOR_END: unix
     assert_eq!(channel.call("echo", "hello").await?, "hello");
     drop((channel, stop));
     serving.await?;

@@ -23,7 +23,6 @@ impl Printer for PrinterService {
     }
 }
 
-// ANCHOR: test
 #[tokio::test(start_paused = true)]
 async fn the_printer_reports_its_errors() {
     let printer = PrinterClient::in_process(PrinterService);
@@ -37,4 +36,3 @@ async fn the_printer_reports_its_errors() {
     let error = printer.print(99).await.unwrap_err();
     assert!(matches!(error, CallError::OutcomeUnknown(_)), "{error}");
 }
-// ANCHOR_END: test

@@ -2,7 +2,6 @@
 
 use rpcnet::{MethodId, Reason, Service, prelude::*};
 
-// ANCHOR: versions
 mod v1 {
     use rpcnet::prelude::*;
 
@@ -29,7 +28,6 @@ mod v2 {
         async fn charge(&self, account: String, cents: u64) -> rpcnet::Result<()>;
     }
 }
-// ANCHOR_END: versions
 
 struct BillingService;
 

@@ -2,7 +2,6 @@
 
 use std::{error::Error, net::SocketAddr, time::Duration};
 
-// ANCHOR: service
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
@@ -58,16 +57,13 @@ impl Stock for StockService {
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }
-// ANCHOR_END: service
 
-// ANCHOR: server
 async fn serve(service: StockService) -> Result<SocketAddr, Box<dyn Error>> {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?;
     let address = incoming.local_addr()?;
     tokio::spawn(Server::builder().add_service(StockServer::new(service)).serve_with_incoming(incoming));
     Ok(address)
 }
-// ANCHOR_END: server
 
 // ANCHOR: client
 async fn order(stock: &mut StockClient<tonic::transport::Channel>, pieces: u32) -> Result<String, Status> {
@@ -86,10 +82,8 @@ async fn order(stock: &mut StockClient<tonic::transport::Channel>, pieces: u32) 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let address = serve(StockService { pieces: watch::Sender::new(7) }).await?;
-    // ANCHOR: connect
     let mut stock = StockClient::connect(format!("http://{address}")).await?;
     println!("{} left", stock.available(AvailableRequest {}).await?.into_inner().pieces);
-    // ANCHOR_END: connect
     let mut changes = stock.watch(WatchRequest {}).await?.into_inner();
     assert_eq!(changes.message().await?, Some(Count { pieces: 7 }));
     println!("{}", order(&mut stock, 5).await?);

@@ -6,7 +6,6 @@ use redb::{ReadableTable as _, TableDefinition};
 use rpcnet::{CacheLimits, prelude::*, store::RedbStore};
 use tokio::{sync::oneshot, task::JoinHandle};
 
-// ANCHOR: service
 const BALANCES: TableDefinition<'_, &str, u64> = TableDefinition::new("balances");
 
 #[rpc_trait]
@@ -33,6 +32,7 @@ impl Ledger for LedgerService {
         cents: u64,
     ) -> rpcnet::Result<u64> {
         let store = self.0.clone();
+        // ANCHOR: service
         // redb blocks the thread while it writes to the disk.
         let balance = tokio::task::spawn_blocking(move || -> rpcnet::Result<u64> {
             let transaction = store.database().begin_write()?;
@@ -48,9 +48,9 @@ impl Ledger for LedgerService {
             Ok(balance)
         });
         balance.await?
+        // ANCHOR_END: service
     }
 }
-// ANCHOR_END: service
 
 struct RunningServer {
     ledger: LedgerClient<Channel>,
@@ -58,8 +58,8 @@ struct RunningServer {
     task: JoinHandle<()>,
 }
 
-// ANCHOR: serve
 async fn serve(file: &Path) -> Result<RunningServer, Box<dyn std::error::Error>> {
+    // ANCHOR: serve
     let store = RedbStore::open(file, CacheLimits::default())?;
     let service = LedgerServer::new(LedgerService(store.clone()));
     let server = Server::builder().service(service).store(store).bind("127.0.0.1:0").await?;

@@ -179,13 +179,11 @@ async fn main() -> rpcnet::Result<()> {
     assert_eq!((bank.total_paid("bob".into()).await?, runs()), (700, 4));
     println!("retry after a restart: the method ran again, and found the payment in the ledger");
 
-    // ANCHOR: unknown
     match bank.print_cheque(cheque, "carol".into(), 900).await {
         Ok(receipt) => println!("printed: {receipt:?}"),
         Err(CallError::OutcomeUnknown(status)) => println!("check the printer: {status}"),
         Err(error) => println!("not printed: {error}"),
     }
-    // ANCHOR_END: unknown
     assert_eq!((bank.total_paid("carol".into()).await?, runs()), (900, 4));
 
     let _ = server.shutdown.send(());

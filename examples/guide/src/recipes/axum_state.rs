@@ -1,6 +1,11 @@
 //! A web server that calls a service: the handlers of axum share one client.
 
-// ANCHOR: service
+use axum::{
+    Router,
+    extract::{Path, State},
+    http::StatusCode,
+    routing::get,
+};
 use rpcnet::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -16,16 +21,8 @@ trait Prices {
     #[rpc(read)]
     async fn price(&self, product: String) -> Result<u64, PriceError>;
 }
-// ANCHOR_END: service
 
 // ANCHOR: router
-use axum::{
-    Router,
-    extract::{Path, State},
-    http::StatusCode,
-    routing::get,
-};
-
 /// Shared by all handlers. axum clones it for each request, and a clone of the client uses the same connection.
 #[derive(Clone)]
 struct AppState {

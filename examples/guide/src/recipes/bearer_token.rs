@@ -38,11 +38,11 @@ async fn only_calls_with_a_valid_token_run() -> rpcnet::Result<()> {
     // ANCHOR: client
     let channel = Channel::connect(address).await?;
     let orders = OrdersClient::new(channel.clone().layer(BearerLayer::new(token)?));
+    // ANCHOR_END: client
     assert_eq!(orders.count().await?, 3);
 
     let without_token = OrdersClient::new(channel);
     let error = without_token.count().await.unwrap_err();
     assert_eq!((error.code(), error.executed()), (Some(Code::Unauthenticated), Executed::No));
-    // ANCHOR_END: client
     Ok(())
 }

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-// ANCHOR: service
 use rpcnet::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +23,7 @@ trait Reports {
     async fn render(&self, pages: u32) -> rpcnet::Result<Streaming<ReportProgress>>;
 }
 
+// ANCHOR: service
 impl Reports for ReportService {
     async fn render(&self, pages: u32) -> rpcnet::Result<Streaming<ReportProgress>> {
         let (sender, progress) = Streaming::channel(16);
@@ -57,7 +57,6 @@ impl ReportService {
     }
 }
 
-// ANCHOR: client
 /// Waits for a report, and returns its URL.
 async fn render_report<C: rpcnet::CallInvoker>(
     reports: &ReportsClient<C>,
@@ -72,7 +71,6 @@ async fn render_report<C: rpcnet::CallInvoker>(
     }
     Err(AppError::msg("the stream ended without a URL"))
 }
-// ANCHOR_END: client
 
 #[tokio::test(start_paused = true)]
 async fn the_client_gets_progress_and_then_the_result() -> rpcnet::Result<()> {
