@@ -418,7 +418,7 @@ impl OutboundCalls {
     }
 
     /// Adds the resources of these calls to `usage`, and checks the counters.
-    pub(in crate::wire) fn audit(&self, usage: &mut super::audit::ConnectionUsage) {
+    pub(in crate::wire) fn audit(&self, usage: &mut super::ConnectionUsage) {
         let free = self.slots.iter().filter(|slot| matches!(slot, OutboundSlot::Free)).count();
         let with_streams = self.open_calls().filter(|call| call.streams.is_some()).count();
         assert_eq!(self.open_count, self.open_calls().count(), "open calls");

@@ -1,9 +1,7 @@
 //! Counts the memory that a connection uses. Tests compare the result with the counters of the connection.
 
-use super::{
-    connection::{Connection, ConnectionState},
-    limits::Limits,
-};
+use super::{Connection, ConnectionState};
+use crate::wire::limits::Limits;
 
 /// The resources that one end of a connection uses. Sizes are those of payloads unless stated otherwise.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

@@ -5,21 +5,23 @@ use std::time::Instant;
 use bytes::Bytes;
 use tracing::trace;
 
-use super::{
-    connection::{Connection, ConnectionState, PeerState},
-    flow_control::CallStreams,
-    frame::FrameKind,
-    head::{CallHead, ReplyHead},
-    limits::too_many_streams,
-    memory::{SMALL_CALL_BYTES_MAX, call_size},
-    outbound_calls::OpenError,
-    output::CloseReason,
-    stream_id::StreamId,
+use super::{Connection, ConnectionState, PeerState};
+use crate::{
+    base::{Executed, Reason, ResponseKind, Status, time::saturating_add},
+    wire::{
+        flow_control::CallStreams,
+        frame::FrameKind,
+        head::{CallHead, ReplyHead},
+        limits::too_many_streams,
+        memory::{SMALL_CALL_BYTES_MAX, call_size},
+        outbound_calls::OpenError,
+        output::CloseReason,
+        stream_id::StreamId,
+    },
 };
-use crate::base::{Executed, Reason, ResponseKind, Status, time::saturating_add};
 
 impl Connection {
-    /// Opens a call. Its result arrives as [`ConnectionOutput::ResponseReceived`](super::ConnectionOutput::ResponseReceived).
+    /// Opens a call. Its result arrives as [`ConnectionOutput::ResponseReceived`](crate::wire::ConnectionOutput::ResponseReceived).
     ///
     /// Each opened call must be closed with `close_call`, with or without a result. After an error, nothing was sent and nothing
     /// has to be closed.

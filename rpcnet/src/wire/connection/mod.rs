@@ -1,18 +1,30 @@
-//! The state machine of a connection: handshake, calls of both ends, keepalive and shutdown.
+//! The state machine of a connection: its state, timers, output and shutdown.
+//!
+//! `input` processes the received bytes. `calls` and `streams` have the commands, and `peer` the state of the other end.
+
+#[cfg(any(test, fuzzing))]
+mod audit;
+mod calls;
+mod input;
+mod peer;
+mod streams;
 
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use tracing::{debug, trace};
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use self::audit::ConnectionUsage;
+pub(crate) use self::streams::WriteStatus;
 use super::{
-    frame::{Frame, FrameKind, flags},
+    frame::FrameKind,
     hello::{Hello, MethodVersions, ServerIds},
-    inbound_calls::{InboundAction, InboundCalls},
+    inbound_calls::InboundCalls,
     keepalive::{Keepalive, KeepaliveAction, KeepaliveMode},
-    limits::{GO_AWAY_REASON_MAX, Limits, STREAM_WINDOW_MIN},
+    limits::{Limits, STREAM_WINDOW_MIN},
     memory::{ConnectionMemory, ServerMemory},
-    outbound_calls::{EndedCall, FrameOutcome, OutboundCalls},
+    outbound_calls::{EndedCall, OutboundCalls},
     outbox::Outbox,
     output::{CloseReason, ConnectionOutput},
     stream_id::StreamId,
@@ -37,12 +49,12 @@ pub(crate) struct Connection {
     server_ids: Option<ServerIds>,
     /// The methods of the acceptor. A connector has them after the handshake.
     pub(crate) server_methods: MethodVersions,
-    pub(super) limits: Limits,
-    pub(super) state: ConnectionState,
-    pub(super) outbound_calls: OutboundCalls,
-    pub(super) inbound_calls: InboundCalls,
+    limits: Limits,
+    state: ConnectionState,
+    outbound_calls: OutboundCalls,
+    inbound_calls: InboundCalls,
     pub(super) outbox: Outbox,
-    pub(super) keepalive: Keepalive,
+    keepalive: Keepalive,
     /// This end accepts no new calls.
     draining: bool,
     /// See [`keyed_only`](Self::keyed_only).
@@ -51,17 +63,17 @@ pub(crate) struct Connection {
     /// The arrival of the last call of the peer, or the start of the connection.
     pub(crate) last_call_at: Instant,
     /// The last ping without a reply. Earlier pings need no reply of their own.
-    pub(super) pending_pong: Option<StreamId>,
+    pending_pong: Option<StreamId>,
     /// The number in the pings of this end, and the highest number in a pong of the peer.
-    pub(super) ping_number: u64,
-    pub(super) pong_number: u64,
-    pub(super) outputs: VecDeque<ConnectionOutput>,
+    ping_number: u64,
+    pong_number: u64,
+    outputs: VecDeque<ConnectionOutput>,
     /// Streams whose writers wait until the outbox has room.
     pub(super) parked_writers: Vec<StreamId>,
 }
 
 #[derive(Debug)]
-pub(super) enum ConnectionState {
+enum ConnectionState {
     /// The peer's hello is incomplete.
     Handshaking {
         deadline: Instant,
@@ -72,10 +84,10 @@ pub(super) enum ConnectionState {
 
 /// The properties of the peer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PeerState {
-    pub(super) hello: Hello,
+struct PeerState {
+    hello: Hello,
     /// The peer accepts no new calls.
-    pub(super) draining: bool,
+    draining: bool,
 }
 
 impl Connection {
@@ -139,15 +151,6 @@ impl Connection {
     }
 
     // ── input ───────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    /// Processes received bytes. Leaves an incomplete frame in `bytes`.
-    pub(crate) fn handle_bytes(&mut self, now: Instant, bytes: &mut BytesMut) {
-        self.keepalive.record_received(now);
-        self.has_received = true;
-        if let Err(reason) = self.process_input(now, bytes) {
-            self.fail(reason);
-        }
-    }
 
     /// Closes the connection after the transport has ended. `unprocessed` are the received bytes that `handle_bytes` has left,
     /// and `error` is the transport's error, if any.
@@ -358,168 +361,11 @@ impl Connection {
 
     // ── details ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    fn process_input(&mut self, now: Instant, bytes: &mut BytesMut) -> Result<(), CloseReason> {
-        if matches!(self.state, ConnectionState::Handshaking { .. }) {
-            match Hello::decode(bytes) {
-                Ok(None) => return Ok(()),
-                Ok(Some((hello, _)))
-                    if self.role == Role::Acceptor && self.is_keyed_only && !hello.is_keyed_only =>
-                {
-                    return Err(CloseReason::ShutDown);
-                }
-                Ok(Some((hello, methods))) => self.handle_hello(hello, methods),
-                Err(reason) => return Err(self.reject_peer(reason)),
-            }
-        }
-        let mut rest = &bytes[..];
-        while !self.is_closed()
-            && let Some(frame) = Frame::decode(&mut rest)?
-        {
-            self.handle_frame(now, &frame)?;
-        }
-        bytes.advance(bytes.len() - rest.len());
-        Ok(())
-    }
-
-    fn handle_hello(&mut self, hello: Hello, methods: MethodVersions) {
-        match self.role {
-            Role::Acceptor => self.send_server_hello(),
-            Role::Connector => self.server_methods = methods,
-        }
-        let Hello { calls_max, message_bytes_max, .. } = hello;
-        debug!(role = ?self.role, calls_max, message_bytes_max, "handshake complete");
-        self.state = ConnectionState::Open(PeerState { hello, draining: false });
-        self.outputs.push_back(ConnectionOutput::Ready);
-    }
-
-    fn send_server_hello(&mut self) {
-        let hello = Hello::new(&self.limits, self.server_ids);
-        self.outbox.write_with(|out| hello.encode(&self.server_methods, out));
-    }
-
-    /// Sends the hello of this end to a peer with an incompatible version or limit, so that the peer can report
-    /// the difference.
-    fn reject_peer(&mut self, reason: CloseReason) -> CloseReason {
-        if self.role == Role::Acceptor && reason != CloseReason::NotThisProtocol {
-            self.send_server_hello();
-        }
-        reason
-    }
-
-    fn handle_frame(&mut self, now: Instant, frame: &Frame<'_>) -> Result<(), CloseReason> {
-        let id = frame.header.stream_id;
-        let action = match frame.header.kind {
-            FrameKind::Call => {
-                self.last_call_at = now;
-                let admit = !self.draining && (!self.is_keyed_only || frame.header.has_flag(flags::KEYED));
-                self.inbound_calls.handle_call(now, frame, &self.limits, admit)?
-            }
-            FrameKind::Data | FrameKind::Pack | FrameKind::Reply if self.outbound_calls.owns(id) => {
-                self.handle_response_frame(frame)?;
-                InboundAction::Nothing
-            }
-            FrameKind::Finish | FrameKind::Reset => self.handle_stream_end(frame)?,
-            FrameKind::Stop | FrameKind::Credit => {
-                self.handle_flow_control(frame)?;
-                InboundAction::Nothing
-            }
-            FrameKind::Data | FrameKind::Pack => {
-                let action = self.inbound_calls.handle_data(frame, &self.limits)?;
-                self.grant_credit(id);
-                action
-            }
-            FrameKind::Reply => {
-                return Err(CloseReason::violation(format_args!(
-                    "REPLY to call {id:?}, which the peer opened"
-                )));
-            }
-            FrameKind::Cancel if self.outbound_calls.owns(id) => InboundAction::Nothing,
-            FrameKind::Cancel => {
-                // The unsent part of the response is not needed any more.
-                self.outbox.drop_pending_data(id);
-                self.inbound_calls.handle_cancel(id)
-            }
-            FrameKind::Ping => {
-                self.pending_pong = Some(id);
-                InboundAction::Nothing
-            }
-            FrameKind::GoAway => {
-                self.handle_go_away(id, frame.payload);
-                InboundAction::Nothing
-            }
-            FrameKind::Pong => {
-                self.pong_number = self.pong_number.max(id.to_bits());
-                self.resume_writers();
-                InboundAction::Nothing
-            }
-            FrameKind::Unknown => InboundAction::Nothing,
-        };
-        self.apply_action(action);
-        Ok(())
-    }
-
-    #[inline]
-    fn apply_action(&mut self, action: InboundAction) {
-        match action {
-            InboundAction::Nothing => {}
-            InboundAction::Run(call) => self.outputs.push_back(ConnectionOutput::CallReceived(call)),
-            InboundAction::Reject(id, status) => {
-                trace!(call = ?id, %status, "inbound call rejected");
-                self.send_error(id, status);
-            }
-            InboundAction::Cancel(id) => self.outputs.push_back(ConnectionOutput::CallCancelled(id)),
-            InboundAction::StreamReadable(id) => self.outputs.push_back(ConnectionOutput::StreamReadable(id)),
-            InboundAction::StopReading(id) => {
-                self.outbox.send_control_frame(FrameKind::Stop, id);
-                self.outputs.push_back(ConnectionOutput::StreamReadable(id));
-            }
-        }
-    }
-
-    fn handle_response_frame(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
-        let id = frame.header.stream_id;
-        let is_last_frame = frame.header.has_flag(flags::END);
-        match self.outbound_calls.handle_response_frame(frame, &self.limits)? {
-            FrameOutcome::Incomplete => self.grant_credit(id),
-            FrameOutcome::StreamReadable(id) => self.outputs.push_back(ConnectionOutput::StreamReadable(id)),
-            FrameOutcome::StreamAborted(id) => {
-                self.cancel_call(id);
-                self.outputs.push_back(ConnectionOutput::StreamReadable(id));
-            }
-            FrameOutcome::Response { id, result, items_follow } => {
-                // The response can arrive before all arguments have been sent, and an error can end the call before the whole
-                // response has been received. CANCEL ends the remaining transfer in both cases.
-                if self.outbox.drop_pending_data(id) || !is_last_frame {
-                    self.outbox.send_control_frame(FrameKind::Cancel, id);
-                }
-                self.outputs.push_back(ConnectionOutput::ResponseReceived { id, result, items_follow });
-            }
-        }
-        Ok(())
-    }
-
-    fn handle_go_away(&mut self, last_accepted: StreamId, reason: &[u8]) {
-        if let ConnectionState::Open(peer) = &mut self.state {
-            peer.draining = true;
-        }
-        let reason = String::from_utf8_lossy(&reason[..reason.len().min(GO_AWAY_REASON_MAX)]);
-        let rejected = self.outbound_calls.fail_calls(|id, _| {
-            (id.sequence() > last_accepted.sequence()).then(|| {
-                let message = format!("the server is draining and accepts no new calls: {reason}");
-                Status::new(Reason::Draining, Executed::No, message)
-            })
-        });
-        debug!(?last_accepted, %reason, rejected_calls = rejected.len(), "peer is draining");
-        rejected.iter().for_each(|call| self.cancel_call(call.id()));
-        self.push_ended_calls(rejected);
-        self.outputs.push_back(ConnectionOutput::PeerDraining);
-    }
-
     fn push_ended_calls(&mut self, ended: Vec<EndedCall>) {
         self.outputs.extend(ended.into_iter().map(EndedCall::into_output));
     }
 
-    pub(super) fn peer_message_bytes_max(&self) -> u32 {
+    fn peer_message_bytes_max(&self) -> u32 {
         match &self.state {
             ConnectionState::Open(peer) => peer.hello.message_bytes_max,
             ConnectionState::Handshaking { .. } | ConnectionState::Closed => 0,

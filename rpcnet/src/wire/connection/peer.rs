@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use tracing::trace;
 
-use super::{
-    connection::{Connection, ConnectionState},
+use super::{Connection, ConnectionState};
+use crate::wire::{
     frame::FrameKind,
     hello::{ServerIds, ServerInfo},
     stream_id::StreamId,

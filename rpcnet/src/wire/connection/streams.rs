@@ -3,16 +3,19 @@
 use bytes::Bytes;
 use tracing::trace;
 
-use super::{
-    connection::Connection,
-    flow_control::{CallStreams, ItemQueue, ReadStatus},
-    frame::{Frame, FrameKind},
-    head::ReplyHead,
-    inbound_calls::InboundAction,
-    output::{CloseReason, ConnectionOutput},
-    stream_id::StreamId,
+use super::Connection;
+use crate::{
+    base::{Executed, Reason, Status},
+    wire::{
+        flow_control::{CallStreams, ItemQueue, ReadStatus},
+        frame::{Frame, FrameKind},
+        head::ReplyHead,
+        inbound_calls::{InboundAction, InboundCalls},
+        outbound_calls::OutboundCalls,
+        output::{CloseReason, ConnectionOutput},
+        stream_id::StreamId,
+    },
 };
-use crate::base::{Executed, Reason, Status};
 
 /// The result of writing items to a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -191,8 +194,8 @@ impl Connection {
 
 /// Returns the streams of a call that either end has opened.
 fn call_streams_mut<'c>(
-    outbound_calls: &'c mut super::outbound_calls::OutboundCalls,
-    inbound_calls: &'c mut super::inbound_calls::InboundCalls,
+    outbound_calls: &'c mut OutboundCalls,
+    inbound_calls: &'c mut InboundCalls,
     id: StreamId,
 ) -> Option<&'c mut CallStreams> {
     if outbound_calls.owns(id) { outbound_calls.streams_mut(id) } else { inbound_calls.streams_mut(id) }

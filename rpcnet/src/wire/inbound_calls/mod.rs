@@ -454,7 +454,7 @@ impl InboundCalls {
     }
 
     /// Adds the resources of these calls to `usage`, and checks the counters.
-    pub(in crate::wire) fn audit(&self, usage: &mut super::audit::ConnectionUsage) {
+    pub(in crate::wire) fn audit(&self, usage: &mut super::ConnectionUsage) {
         let (mut live, mut with_streams, mut incomplete) = (0, 0, 0);
         for slot in &self.slots {
             live += usize::from(!matches!(slot, InboundSlot::Free));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::wire::audit::ConnectionUsage;
+use crate::wire::ConnectionUsage;
 
 #[derive(Debug, Clone)]
 enum Operation {

@@ -6,7 +6,7 @@ use proptest::{prelude::*, sample::Index};
 
 use super::super::*;
 use crate::wire::{
-    audit::ConnectionUsage,
+    ConnectionUsage,
     flow_control::{ItemQueue, ReadStatus},
 };
 

@@ -1,0 +1,188 @@
+//! Processes the bytes that a connection receives: the hello of the peer, and then its frames.
+
+use std::time::Instant;
+
+use bytes::{Buf, BytesMut};
+use tracing::{debug, trace};
+
+use super::{Connection, ConnectionState, PeerState, Role};
+use crate::{
+    base::{Executed, Reason, Status},
+    wire::{
+        frame::{Frame, FrameKind, flags},
+        hello::{Hello, MethodVersions},
+        inbound_calls::InboundAction,
+        limits::GO_AWAY_REASON_MAX,
+        outbound_calls::FrameOutcome,
+        output::{CloseReason, ConnectionOutput},
+        stream_id::StreamId,
+    },
+};
+
+impl Connection {
+    /// Processes received bytes. Leaves an incomplete frame in `bytes`.
+    pub(crate) fn handle_bytes(&mut self, now: Instant, bytes: &mut BytesMut) {
+        self.keepalive.record_received(now);
+        self.has_received = true;
+        if let Err(reason) = self.process_input(now, bytes) {
+            self.fail(reason);
+        }
+    }
+
+    fn process_input(&mut self, now: Instant, bytes: &mut BytesMut) -> Result<(), CloseReason> {
+        if matches!(self.state, ConnectionState::Handshaking { .. }) {
+            match Hello::decode(bytes) {
+                Ok(None) => return Ok(()),
+                Ok(Some((hello, _)))
+                    if self.role == Role::Acceptor && self.is_keyed_only && !hello.is_keyed_only =>
+                {
+                    return Err(CloseReason::ShutDown);
+                }
+                Ok(Some((hello, methods))) => self.handle_hello(hello, methods),
+                Err(reason) => return Err(self.reject_peer(reason)),
+            }
+        }
+        let mut rest = &bytes[..];
+        while !self.is_closed()
+            && let Some(frame) = Frame::decode(&mut rest)?
+        {
+            self.handle_frame(now, &frame)?;
+        }
+        bytes.advance(bytes.len() - rest.len());
+        Ok(())
+    }
+
+    fn handle_hello(&mut self, hello: Hello, methods: MethodVersions) {
+        match self.role {
+            Role::Acceptor => self.send_server_hello(),
+            Role::Connector => self.server_methods = methods,
+        }
+        let Hello { calls_max, message_bytes_max, .. } = hello;
+        debug!(role = ?self.role, calls_max, message_bytes_max, "handshake complete");
+        self.state = ConnectionState::Open(PeerState { hello, draining: false });
+        self.outputs.push_back(ConnectionOutput::Ready);
+    }
+
+    fn send_server_hello(&mut self) {
+        let hello = Hello::new(&self.limits, self.server_ids);
+        self.outbox.write_with(|out| hello.encode(&self.server_methods, out));
+    }
+
+    /// Sends the hello of this end to a peer with an incompatible version or limit, so that the peer can report
+    /// the difference.
+    fn reject_peer(&mut self, reason: CloseReason) -> CloseReason {
+        if self.role == Role::Acceptor && reason != CloseReason::NotThisProtocol {
+            self.send_server_hello();
+        }
+        reason
+    }
+
+    fn handle_frame(&mut self, now: Instant, frame: &Frame<'_>) -> Result<(), CloseReason> {
+        let id = frame.header.stream_id;
+        let action = match frame.header.kind {
+            FrameKind::Call => {
+                self.last_call_at = now;
+                let admit = !self.draining && (!self.is_keyed_only || frame.header.has_flag(flags::KEYED));
+                self.inbound_calls.handle_call(now, frame, &self.limits, admit)?
+            }
+            FrameKind::Data | FrameKind::Pack | FrameKind::Reply if self.outbound_calls.owns(id) => {
+                self.handle_response_frame(frame)?;
+                InboundAction::Nothing
+            }
+            FrameKind::Finish | FrameKind::Reset => self.handle_stream_end(frame)?,
+            FrameKind::Stop | FrameKind::Credit => {
+                self.handle_flow_control(frame)?;
+                InboundAction::Nothing
+            }
+            FrameKind::Data | FrameKind::Pack => {
+                let action = self.inbound_calls.handle_data(frame, &self.limits)?;
+                self.grant_credit(id);
+                action
+            }
+            FrameKind::Reply => {
+                return Err(CloseReason::violation(format_args!(
+                    "REPLY to call {id:?}, which the peer opened"
+                )));
+            }
+            FrameKind::Cancel if self.outbound_calls.owns(id) => InboundAction::Nothing,
+            FrameKind::Cancel => {
+                // The unsent part of the response is not needed any more.
+                self.outbox.drop_pending_data(id);
+                self.inbound_calls.handle_cancel(id)
+            }
+            FrameKind::Ping => {
+                self.pending_pong = Some(id);
+                InboundAction::Nothing
+            }
+            FrameKind::GoAway => {
+                self.handle_go_away(id, frame.payload);
+                InboundAction::Nothing
+            }
+            FrameKind::Pong => {
+                self.pong_number = self.pong_number.max(id.to_bits());
+                self.resume_writers();
+                InboundAction::Nothing
+            }
+            FrameKind::Unknown => InboundAction::Nothing,
+        };
+        self.apply_action(action);
+        Ok(())
+    }
+
+    #[inline]
+    fn apply_action(&mut self, action: InboundAction) {
+        match action {
+            InboundAction::Nothing => {}
+            InboundAction::Run(call) => self.outputs.push_back(ConnectionOutput::CallReceived(call)),
+            InboundAction::Reject(id, status) => {
+                trace!(call = ?id, %status, "inbound call rejected");
+                self.send_error(id, status);
+            }
+            InboundAction::Cancel(id) => self.outputs.push_back(ConnectionOutput::CallCancelled(id)),
+            InboundAction::StreamReadable(id) => self.outputs.push_back(ConnectionOutput::StreamReadable(id)),
+            InboundAction::StopReading(id) => {
+                self.outbox.send_control_frame(FrameKind::Stop, id);
+                self.outputs.push_back(ConnectionOutput::StreamReadable(id));
+            }
+        }
+    }
+
+    fn handle_response_frame(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
+        let id = frame.header.stream_id;
+        let is_last_frame = frame.header.has_flag(flags::END);
+        match self.outbound_calls.handle_response_frame(frame, &self.limits)? {
+            FrameOutcome::Incomplete => self.grant_credit(id),
+            FrameOutcome::StreamReadable(id) => self.outputs.push_back(ConnectionOutput::StreamReadable(id)),
+            FrameOutcome::StreamAborted(id) => {
+                self.cancel_call(id);
+                self.outputs.push_back(ConnectionOutput::StreamReadable(id));
+            }
+            FrameOutcome::Response { id, result, items_follow } => {
+                // The response can arrive before all arguments have been sent, and an error can end the call before the whole
+                // response has been received. CANCEL ends the remaining transfer in both cases.
+                if self.outbox.drop_pending_data(id) || !is_last_frame {
+                    self.outbox.send_control_frame(FrameKind::Cancel, id);
+                }
+                self.outputs.push_back(ConnectionOutput::ResponseReceived { id, result, items_follow });
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_go_away(&mut self, last_accepted: StreamId, reason: &[u8]) {
+        if let ConnectionState::Open(peer) = &mut self.state {
+            peer.draining = true;
+        }
+        let reason = String::from_utf8_lossy(&reason[..reason.len().min(GO_AWAY_REASON_MAX)]);
+        let rejected = self.outbound_calls.fail_calls(|id, _| {
+            (id.sequence() > last_accepted.sequence()).then(|| {
+                let message = format!("the server is draining and accepts no new calls: {reason}");
+                Status::new(Reason::Draining, Executed::No, message)
+            })
+        });
+        debug!(?last_accepted, %reason, rejected_calls = rejected.len(), "peer is draining");
+        rejected.iter().for_each(|call| self.cancel_call(call.id()));
+        self.push_ended_calls(rejected);
+        self.outputs.push_back(ConnectionOutput::PeerDraining);
+    }
+}
