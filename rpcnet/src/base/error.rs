@@ -11,8 +11,9 @@ pub type Result<T, E = AppError> = std::result::Result<T, E>;
 
 /// The error of a failed call.
 ///
-/// Check whether the method ran before you make the call again. With [`App`](Self::App) it ran, with
-/// [`Status`](Self::Status) this is known, and with [`OutcomeUnknown`](Self::OutcomeUnknown) it is not.
+/// The three variants correspond to the decision whether to retry: check whether the method ran before you
+/// make the call again. With [`App`](Self::App) it ran, with [`Status`](Self::Status) this is known, and with
+/// [`OutcomeUnknown`](Self::OutcomeUnknown) it is not.
 ///
 /// ```
 /// # use rpcnet::{CallError, Executed};

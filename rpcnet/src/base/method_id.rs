@@ -4,8 +4,8 @@ use std::fmt;
 
 /// The id of a method in the wire protocol: the 64-bit FNV-1a hash of `Service/method`.
 ///
-/// The id does not change when other methods are added, moved or removed by `cfg`. If the ids of two methods of a
-/// server collide, building the server returns an error.
+/// The id does not change when other methods are added, moved or removed by `cfg`, as an index would. If the ids
+/// of two methods of a server collide, building the server returns an error.
 ///
 /// Source: Fowler, Noll, Vo, <https://datatracker.ietf.org/doc/html/rfc9923>.
 ///

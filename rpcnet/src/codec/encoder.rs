@@ -2,6 +2,7 @@
 //!
 //! bincode identifies fields by their position. If a value leaves out a field, the receiver reads the next field in its place.
 //! The encoder of the bincode crate does not detect this, and a wrapper around it would be compiled for every type.
+//! This encoder writes the same bytes as that one, and also detects a wrong length of a sequence or map.
 
 use bytes::BytesMut;
 use castaway::cast;

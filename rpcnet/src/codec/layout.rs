@@ -59,7 +59,8 @@ pub(crate) struct Layout {
     method: &'static str,
     argument_names: Option<Vec<&'static str>>,
     support: Support,
-    /// Present if the sender checks each JSON message.
+    /// Present if the sender decodes each of its JSON messages to check it, for example because the sample values do not
+    /// reach all parts of the type.
     check: Option<Strictness>,
     /// The sorted names of the fields that a message can leave out without a check, because the trace has checked their defaults.
     skippable_fields: Vec<&'static str>,

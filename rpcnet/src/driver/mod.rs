@@ -3,6 +3,9 @@
 //! Callers and handlers encode their messages into the connection under a short lock. Only this task uses the socket,
 //! so a dropped future cannot leave a partial frame behind. The first message wakes the task, and all messages that are
 //! queued until it runs leave in the same write.
+//!
+//! System calls are the largest cost of a small call. For this reason, all calls to a server share one
+//! connection by default, and with it one buffer and one write.
 
 pub(crate) mod streams;
 

@@ -1,4 +1,10 @@
 //! The accept loop of a server, and its graceful shutdown.
+//!
+//! A full server closes an idle connection instead of rejecting a new one. It sends GOAWAY first, so that a
+//! call that the client sends at this moment is known not to have run.
+//!
+//! A draining worker whose records no other server has still accepts connections, but only for keyed calls:
+//! their retries can get the result nowhere else.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

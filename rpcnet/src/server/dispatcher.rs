@@ -1,4 +1,9 @@
 //! Dispatches received calls: finds the method, checks the access rules, and starts the handler.
+//!
+//! The layers run before the record of a keyed call is looked up. They can therefore reject a client before
+//! it gets the response of another one.
+//!
+//! A keyed call continues if its client disconnects, so that a retry finds the result.
 
 use std::{
     pin::Pin,

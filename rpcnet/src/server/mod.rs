@@ -1,4 +1,7 @@
 //! The server: accepts connections, passes calls to their handlers and sends the responses.
+//!
+//! A call passes `accept`, `connection`, `dispatcher`, `layers`, `execution` and `routes`, in this order.
+//! `in_process` passes calls to the dispatcher without a connection.
 
 mod accept;
 mod access;

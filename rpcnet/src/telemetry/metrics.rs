@@ -19,6 +19,9 @@
 //!
 //! A call with a response stream is measured until its method has returned the stream.
 
+// The durations do not use the crate `metrics`. Its exporter stores each sample, which is slow for calls of a
+// few microseconds, and the live page of `rpcnet-http` could not read the histograms of another recorder.
+
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},

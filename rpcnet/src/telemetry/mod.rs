@@ -1,4 +1,4 @@
-//! What clients and servers record about each call: its tracing span, and its duration.
+//! Records the tracing span and the duration of each call, for clients and servers.
 
 pub mod metrics;
 pub(crate) mod span;

@@ -1,4 +1,8 @@
 //! Transports: open and accept the connections that carry RpcNet's protocol.
+//!
+//! Unencrypted TCP is limited to the loopback interface by default. For other hosts, use TLS, or call
+//! `allow_plaintext` on the builder of the [server](crate::ServerBuilder::allow_plaintext) and of the
+//! [channel](crate::ChannelBuilder::allow_plaintext).
 
 mod accepted_connection;
 pub(crate) mod address;

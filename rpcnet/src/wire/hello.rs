@@ -49,6 +49,8 @@ const KEYED_ONLY: u8 = 1;
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
 /// The random ids of a server. A client compares them to find out whether two connections lead to the same server.
+///
+/// An address does not identify a server: it can belong to a load balancer, and one server can have several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ServerIds {
     /// Identifies the server until it stops. A restarted server has another id.
@@ -85,6 +87,9 @@ impl ServerInfo {
 }
 
 /// The versions of a server's typed methods. A client sends a call in bincode only if its own version is among them.
+///
+/// The list is part of the hello, so that a client selects the codec before it sends a call. It never has to
+/// repeat a call in another codec, which is impossible for the items of a stream.
 ///
 /// An entry is the fingerprint XOR the lower half of the method id. If an entry matches by chance, the server still compares the
 /// fingerprint in the call.

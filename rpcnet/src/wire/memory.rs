@@ -1,4 +1,10 @@
 //! Limits the memory of the requests and responses that a server holds, per connection and in total.
+//!
+//! Received data holds a [`Reservation`] of the server's memory, which is released when it is dropped. A part
+//! of the memory is kept for small calls, so that large ones cannot block health checks.
+//!
+//! Unread responses have their own total, so that clients which do not read cannot make the server reject the
+//! small calls of other clients.
 
 use std::sync::{
     Arc,

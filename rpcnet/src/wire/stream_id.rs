@@ -12,7 +12,7 @@ use std::fmt;
 /// ```
 ///
 /// The sequence number increases with each call, so ids are ordered and never reused. A late response can therefore not
-/// be assigned to another call.
+/// be assigned to another call, and GOAWAY can name the last accepted call.
 ///
 /// The slot is an index into the call tables of both ends and is reused after the call. No hashing is needed, and a
 /// malicious peer cannot cause hash collisions. A new slot is used only if no old one is free, so the tables grow only

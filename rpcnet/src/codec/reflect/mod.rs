@@ -3,6 +3,9 @@
 //! A `Deserialize` requests what it needs: a struct with these fields, a 32-bit number, one of these variants. The trace records
 //! the requests in a [`Graph`]. Each *sample* is a small value that contains one part of the type that no earlier sample had.
 //! Each sample is also serialized, to compare what the type writes with what it reads.
+//!
+//! This needs no derive, and works for the types of other crates. A JSON Schema would not be sufficient:
+//! different layouts in bincode can have the same one.
 
 mod graph;
 mod guess;

@@ -290,7 +290,7 @@ impl Connection {
     }
 
     /// Returns false while too many responses wait for a client that does not read them. No further calls are read
-    /// then.
+    /// then, because a small request can cause a large response.
     ///
     /// Clients always read. If both ends stopped reading, they would deadlock.
     pub(crate) fn wants_read(&self) -> bool {

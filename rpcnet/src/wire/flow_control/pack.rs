@@ -1,4 +1,6 @@
 //! The payload of a PACK frame: complete items, each prefixed with its length as a `u16`.
+//!
+//! Small items share a frame because this halves the processor time per item.
 
 /// The size of the length prefix.
 pub(super) const ITEM_LENGTH_BYTES: usize = 2;
