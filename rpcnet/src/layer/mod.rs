@@ -75,6 +75,9 @@
 //!
 //! RpcNet does not see work that a layer does elsewhere, such as a call to another service. If that work fails, the layer must
 //! return a `Status` that says whether something ran.
+//!
+//! [`Response`]: crate::Response
+//! [`Status`]: crate::Status
 
 mod authorize;
 pub(crate) mod bearer;
