@@ -6,7 +6,7 @@ use rpcnet::{CallInvoker, Codec, Reason, Request, Response, Status, prelude::*};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    kinds::{KindsClient, KindsHandler, KindsServer},
+    methods::{KindsClient, KindsHandler, KindsServer},
     test_server::{BenchClient, BenchError, TestServer},
 };
 

@@ -55,7 +55,7 @@ async fn a_panic_payload_that_panics_when_dropped_fails_only_its_own_call() {
     }
 }
 
-/// Row 15: a call without a configured timeout hangs.
+/// A call without a configured timeout hangs.
 #[tokio::test(start_paused = true)]
 async fn the_default_timeout_ends_a_hanging_call() {
     let test_server = TestServer::new().await;
@@ -81,7 +81,7 @@ async fn the_default_timeout_ends_a_hanging_call() {
     );
 }
 
-/// Row 15: the host drops all packets.
+/// The host drops all packets.
 #[tokio::test(start_paused = true)]
 async fn connecting_times_out_before_the_call_does() {
     let test_server = TestServer::new().await;

@@ -50,7 +50,6 @@ fn worker_node(cluster: &TestCluster, label: &str, handler: &BenchHandler) -> Te
     cluster.node(label).tag("role", "worker").serve(|server| server.service(BenchServer::new(handler)))
 }
 
-/// Row 1: a worker's process dies.
 #[tokio::test(start_paused = true)]
 async fn a_crashed_worker_is_reported_once_and_removed_within_seconds() {
     let worker_cluster = WorkerCluster::new().await;
@@ -78,7 +77,7 @@ async fn a_crashed_worker_is_reported_once_and_removed_within_seconds() {
     worker_cluster.cluster.converged().await;
 }
 
-/// Row 1 for every node, and also for a lost host, which only the φ detector can detect.
+/// Also covers a lost host, which only the φ detector can detect.
 #[tokio::test(start_paused = true)]
 async fn every_node_reports_a_crashed_worker_or_a_lost_host_once() {
     for host_lost in [false, true] {
@@ -131,7 +130,7 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Row 1: calls recover within milliseconds, before the failure is reported.
+/// Calls recover within milliseconds, before the failure is reported.
 #[tokio::test(start_paused = true)]
 async fn calls_in_flight_on_a_crashed_worker_are_retried_within_milliseconds() {
     let worker_cluster = WorkerCluster::new().await;
@@ -155,7 +154,6 @@ async fn calls_in_flight_on_a_crashed_worker_are_retried_within_milliseconds() {
     assert!(killed.elapsed() < Duration::from_millis(150), "{:?}", killed.elapsed());
 }
 
-/// Row 6: every worker fails the call.
 #[tokio::test(start_paused = true)]
 async fn a_failing_call_tries_every_worker_and_its_error_lists_them() {
     let worker_cluster = WorkerCluster::new().await;
@@ -168,7 +166,6 @@ async fn a_failing_call_tries_every_worker_and_its_error_lists_them() {
     }
 }
 
-/// Row 6 for a method that is not idempotent.
 #[tokio::test(start_paused = true)]
 async fn a_call_that_may_have_run_is_not_retried_unless_it_is_idempotent() {
     let worker_cluster = WorkerCluster::new().await;
@@ -184,7 +181,6 @@ async fn a_call_that_may_have_run_is_not_retried_unless_it_is_idempotent() {
     assert_eq!(started_calls, 1);
 }
 
-/// Row 11: the client sees none of these failures.
 #[tokio::test(start_paused = true)]
 async fn no_call_fails_during_a_crash_and_a_restart() {
     let worker_cluster = WorkerCluster::new().await;
@@ -212,7 +208,7 @@ async fn no_call_fails_during_a_crash_and_a_restart() {
     );
 }
 
-/// Row 16 in a cluster: a retry goes to the same instance, or the outcome is reported as unknown.
+/// A retry goes to the same instance, or the outcome is reported as unknown.
 #[tokio::test(start_paused = true)]
 async fn a_keyed_call_on_a_crashed_worker_does_not_run_on_another() {
     let worker_cluster = WorkerCluster::new().await;

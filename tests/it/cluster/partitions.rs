@@ -1,4 +1,4 @@
-//! Network partitions: failures 2, 8, 9 and 10 of the failures chapter, with one test each.
+//! Network partitions: their events, the quorum, the leader and the merge.
 
 use std::{
     net::SocketAddr,
@@ -80,7 +80,7 @@ fn is_healed(event: &ClusterEvent) -> bool {
     matches!(event, ClusterEvent::PartitionHealed { .. })
 }
 
-/// Row 2: both sides of a partition detect it and keep running. Their views merge when it heals.
+/// Both sides of a partition detect it and keep running. Their views merge when it heals.
 #[tokio::test(start_paused = true)]
 async fn both_sides_report_a_partition_and_its_end() {
     let split_cluster = SplitCluster::new().await;
@@ -128,7 +128,7 @@ impl Ledger for Account {
     }
 }
 
-/// Row 8: without quorum, the server rejects writes. It accepts them again when the partition heals.
+/// Without quorum, the server rejects writes. It accepts them again when the partition heals.
 #[tokio::test(start_paused = true)]
 async fn a_minority_rejects_writes_and_serves_reads() {
     let split_cluster = SplitCluster::new().await;
@@ -165,7 +165,7 @@ async fn a_minority_rejects_writes_and_serves_reads() {
     assert_eq!(ledger.deposit(5).await.unwrap(), 10);
 }
 
-/// Row 9: a leader that loses the majority steps down, and the majority elects another one.
+/// A leader that loses the majority steps down, and the majority elects another one.
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_steps_down() {
     let split_cluster = SplitCluster::new().await;
@@ -197,7 +197,7 @@ async fn a_leader_without_a_majority_steps_down() {
     assert_eq!(split_cluster.majority_node().can_reach_majority(), Some(true));
 }
 
-/// Row 10: when a partition heals, the views merge, then the application reconciles, then the quorum returns.
+/// When a partition heals, the views merge, then the application reconciles, then the quorum returns.
 #[tokio::test(start_paused = true)]
 async fn healing_merges_the_views_and_then_reconciles() {
     let cluster = TestCluster::new(11);

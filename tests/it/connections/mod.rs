@@ -1,6 +1,9 @@
-//! Connections that lead to another server, are dead without notice, or belong to another runtime.
+//! The connections of a channel: reconnects, lost and dead connections, and addresses with several servers.
 
+mod channel;
 mod dead;
 mod gateway;
+mod logs;
+mod lost;
 mod processes;
 mod runtimes;

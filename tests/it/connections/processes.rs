@@ -9,7 +9,7 @@ use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry};
 
 use super::gateway::Gateway;
 use crate::{
-    shared_store::SharedStore,
+    keyed::shared_store::SharedStore,
     test_server::{BenchClient, BenchHandler, BenchServer, wait_for_delivery},
 };
 

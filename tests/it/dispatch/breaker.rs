@@ -1,4 +1,4 @@
-//! Situation 7: a worker keeps failing.
+//! Circuit breakers for workers that keep failing.
 
 use std::time::Duration;
 

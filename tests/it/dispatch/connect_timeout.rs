@@ -1,4 +1,4 @@
-//! Situation 15: a call without an explicit timeout hangs.
+//! The time that a call spends on connecting to an unresponsive worker.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Situation 6: a worker fails a call.
+//! Failover to another worker after a failed attempt.
 
 use rpcnet_cluster::ResilientClient;
 use std::collections::BTreeMap;

@@ -1,38 +1,13 @@
-//! Situations 17 and 18: the team tests these failures, and a gateway assigns work.
+//! Gateways that forward the calls of clients outside the cluster to workers.
 
 use std::sync::{Arc, OnceLock};
 
 use rpcnet::prelude::*;
-use rpcnet_cluster::{
-    LoadBalancing, ResilientClient,
-    testkit::{TestCluster, TestNode},
-};
+use rpcnet_cluster::{LoadBalancing, ResilientClient, testkit::TestNode};
 
 use super::{
     Compute, ComputeClient, ComputeCluster, ComputeHandler, ComputeServer, HandlerBehavior, ms, worker_node,
 };
-
-async fn setup_cluster() -> (TestNode, Vec<TestNode>) {
-    let cluster = TestCluster::new(7);
-    let gateway = cluster.node("gateway").tag("role", "gateway").start().await;
-    let mut workers = Vec::new();
-    for label in ["a", "b", "c"] {
-        workers.push(
-            worker_node(&cluster, label, &ComputeHandler::new(HandlerBehavior::Responds(ms(10))))
-                .start()
-                .await,
-        );
-    }
-    cluster.converged().await;
-    (gateway, workers)
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_call_succeeds_after_a_worker_has_shut_down() {
-    let (gateway, workers) = setup_cluster().await;
-    workers[0].shutdown().await;
-    assert!(ResilientClient::new(gateway.registry()).call("compute", vec![1, 2, 3]).await.is_ok());
-}
 
 /// Forwards each call to the workers.
 struct ProxyHandler(Arc<OnceLock<ComputeClient<ResilientClient>>>);

@@ -1,4 +1,4 @@
-//! Situation 12: a call takes too long.
+//! Hedging of slow calls.
 
 use rpcnet::prelude::*;
 use rpcnet_cluster::Hedge;

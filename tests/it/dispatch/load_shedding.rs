@@ -1,4 +1,4 @@
-//! Situation 4: one failure overloads the other workers.
+//! Load shedding, so that one failure does not overload the other workers.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,32 +1,15 @@
-//! The failures that a cluster must handle. The name of each test begins with the number of its failure in the book's
-//! chapter on failures.
-//!
-//! | number | failure | tests |
-//! |---|---|---|
-//! | 1 | a worker's process dies | `cluster` |
-//! | 2, 8, 9, 10 | network partition, lost quorum, a single leader, a healed partition | `partitions` |
-//! | 3 | a worker becomes 50 times slower | `slow` |
-//! | 4 | one failure overloads the other workers | `shed` |
-//! | 5 | a transient error | `retries` |
-//! | 6 | a worker fails a call | `failover`, `cluster` |
-//! | 7 | a worker keeps failing | `breaker` |
-//! | 11 | any of these, hidden from the caller | `unnoticed`, `cluster` |
-//! | 12 | a call takes too long | `hedge` |
-//! | 13 | an operator needs metrics | `metrics` |
-//! | 14 | an operator looks at the dashboard | `dashboard` |
-//! | 15 | a call hangs | `time`, `calls` |
-//! | 16 | a call is sent twice | `idempotency`, `cluster` |
-//! | 17, 18 | the team tests these failures; a gateway assigns work | `roles` |
+//! How a `ResilientClient` handles workers that fail, are slow or are overloaded.
 
 mod breaker;
+mod connect_timeout;
 mod failover;
-mod hedge;
+mod failure_reports;
+mod gateways;
+mod hedging;
+mod load_shedding;
 mod retries;
-mod roles;
-mod shed;
-mod slow;
-mod time;
-mod unnoticed;
+mod slow_workers;
+mod worker_changes;
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 

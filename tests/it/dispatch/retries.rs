@@ -1,4 +1,4 @@
-//! Situation 5: a transient error.
+//! Retries after transient errors: policies, backoff and the budget.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Situation 3: a worker becomes 50 times slower.
+//! A worker that becomes 50 times slower.
 
 use std::time::Duration;
 

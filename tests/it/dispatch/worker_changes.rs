@@ -1,10 +1,11 @@
-//! Situation 11: failures that the caller does not notice.
-
-use std::time::Duration;
+//! Calls and their connections while workers join, fail and leave.
 
 use rpcnet::{Executed, prelude::*};
-use rpcnet_cluster::{ClusterEvent, LoadBalancing, ResilientClient};
-use tokio::{task::JoinSet, time::Instant};
+use rpcnet_cluster::{
+    LoadBalancing, ResilientClient,
+    testkit::{TestCluster, TestNode},
+};
+use tokio::task::JoinSet;
 
 use super::{ComputeClient, ComputeCluster, ComputeHandler, HandlerBehavior, ms, worker_node};
 
@@ -97,46 +98,24 @@ async fn waits_for_the_first_worker_up_to_the_ready_timeout() {
     );
 }
 
-/// Returns the time until a paused worker is marked as failed. `report` runs directly after the pause.
-async fn failure_detection_time(report: impl Fn(&ComputeCluster)) -> Duration {
-    let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
-    let silent = fixture.workers[1].membership().local_node_id();
-    let mut events = fixture.gateway.registry().subscribe();
-    fixture.workers[1].pause();
-    let start = Instant::now();
-    report(&fixture);
-    loop {
-        match events.recv().await.unwrap() {
-            ClusterEvent::NodeFailed(node) => {
-                assert_eq!(node.id, silent, "another node was marked as failed");
-                return start.elapsed();
-            }
-            _ => continue,
-        }
+async fn setup_cluster() -> (TestNode, Vec<TestNode>) {
+    let cluster = TestCluster::new(7);
+    let gateway = cluster.node("gateway").tag("role", "gateway").start().await;
+    let mut workers = Vec::new();
+    for label in ["a", "b", "c"] {
+        workers.push(
+            worker_node(&cluster, label, &ComputeHandler::new(HandlerBehavior::Responds(ms(10))))
+                .start()
+                .await,
+        );
     }
+    cluster.converged().await;
+    (gateway, workers)
 }
 
 #[tokio::test(start_paused = true)]
-async fn verifies_a_reported_failure_before_it_fails_a_member() {
-    let with_report = failure_detection_time(|fixture| {
-        let registry = fixture.gateway.registry();
-        let silent = registry.workers().into_iter().find(|worker| &*worker.label == "b").unwrap();
-        registry.report_failure(&silent);
-    })
-    .await;
-    let without_report = failure_detection_time(|_| ()).await;
-    assert!(
-        with_report < without_report && with_report > ms(4_000),
-        "with a report: {with_report:?}, without: {without_report:?}"
-    );
-
-    let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
-    let registry = fixture.gateway.registry();
-    for _ in 0..100 {
-        registry.workers().iter().for_each(|worker| registry.report_failure(worker));
-        tokio::time::sleep(ms(100)).await;
-    }
-    let is_failure = |event: &ClusterEvent| matches!(event, ClusterEvent::NodeFailed(_));
-    assert!(fixture.gateway.recorded_events().iter().all(|recorded| !is_failure(&recorded.event)));
-    assert_eq!(registry.worker_count(), 3);
+async fn a_call_succeeds_after_a_worker_has_shut_down() {
+    let (gateway, workers) = setup_cluster().await;
+    workers[0].shutdown().await;
+    assert!(ResilientClient::new(gateway.registry()).call("compute", vec![1, 2, 3]).await.is_ok());
 }

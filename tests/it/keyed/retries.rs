@@ -1,4 +1,4 @@
-//! Row 16: retries of keyed calls.
+//! Retries of keyed calls on one server.
 
 use std::{
     sync::{

@@ -1,4 +1,4 @@
-//! Row 16 in a cluster whose workers share a record store.
+//! Retries of keyed calls in a cluster whose workers share a record store.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -8,7 +8,7 @@ use tower::ServiceBuilder;
 
 use super::ms;
 use crate::{
-    kinds::{KindsClient, KindsHandler, KindsServer},
+    methods::{KindsClient, KindsHandler, KindsServer},
     test_server::{TestServer, wait_for_delivery},
 };
 

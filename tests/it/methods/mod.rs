@@ -1,7 +1,8 @@
 //! The four kinds of calls and the attributes of methods. Most tests run once per transport.
 
 mod attributes;
-mod failover;
+mod response_streams;
+mod stream_failover;
 mod streams;
 
 use std::{
@@ -270,7 +271,7 @@ async fn memory_network_fixture() -> TransportFixture<Channel> {
 #[cfg(unix)]
 async fn unix_socket_fixture() -> TransportFixture<Channel> {
     let handler = KindsHandler::default();
-    let folder = crate::unix_sockets::TempDir::new();
+    let folder = crate::transport::unix_sockets::TempDir::new();
     let server = Server::builder().service(KindsServer::new(handler.clone()));
     let server = server.bind(folder.path().join("kinds.sock")).await.unwrap();
     let address = server.local_addr();
@@ -285,7 +286,7 @@ async fn unix_socket_fixture() -> TransportFixture<Channel> {
 /// Runs in real time, like the Unix domain socket.
 async fn quic_fixture() -> TransportFixture<Channel> {
     let handler = KindsHandler::default();
-    let pki = crate::quic::QuicTestPki::new();
+    let pki = crate::transport::quic::QuicTestPki::new();
     let server = Server::builder().service(KindsServer::new(handler.clone()));
     let server = server.transport(pki.server_transport()).bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr();
@@ -323,7 +324,7 @@ macro_rules! test_over {
             $(
                 #[tokio::test $clock]
                 async fn $test() {
-                    super::$test(crate::kinds::$fixture().await).await;
+                    super::$test(crate::methods::$fixture().await).await;
                 }
             )*
         }
@@ -334,12 +335,12 @@ use test_over;
 /// Runs each test over every transport. Tests after `[about time]` run only where time is virtual.
 macro_rules! test_over_all_transports {
     ($($test:ident)* [about time] $($timed:ident)*) => {
-        crate::kinds::test_over!(local, in_process_fixture, (start_paused = true): $($test)* $($timed)*);
-        crate::kinds::test_over!(network, memory_network_fixture, (start_paused = true): $($test)* $($timed)*);
-        crate::kinds::test_over!(cluster, cluster_fixture, (start_paused = true): $($test)* $($timed)*);
-        crate::kinds::test_over!(quic, quic_fixture, (): $($test)*);
+        crate::methods::test_over!(local, in_process_fixture, (start_paused = true): $($test)* $($timed)*);
+        crate::methods::test_over!(network, memory_network_fixture, (start_paused = true): $($test)* $($timed)*);
+        crate::methods::test_over!(cluster, cluster_fixture, (start_paused = true): $($test)* $($timed)*);
+        crate::methods::test_over!(quic, quic_fixture, (): $($test)*);
         #[cfg(unix)]
-        crate::kinds::test_over!(unix, unix_socket_fixture, (): $($test)*);
+        crate::methods::test_over!(unix, unix_socket_fixture, (): $($test)*);
     };
 }
 use test_over_all_transports;

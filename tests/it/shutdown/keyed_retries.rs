@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{quic::QuicTestPki, test_server::wait_for_delivery};
+use crate::{test_server::wait_for_delivery, transport::quic::QuicTestPki};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ADDRESS: &str = "10.0.0.1:80";

@@ -8,7 +8,7 @@ use rpcnet_tests::sim::{
     Action, MemberVersion, ProcessConfig, ProtocolCore, RequestFailure, Rpcnet, ViewChange, ViewChangeKind,
 };
 
-use super::simulator::simulate;
+use super::scenarios::simulate;
 
 /// An RpcNet node with the bug number `BUG`.
 struct BuggyNode<const BUG: u8> {

@@ -1,4 +1,4 @@
-//! Calls between different versions of a service.
+//! Different versions of a service, and the names of earlier releases of RpcNet.
 
 /// Derives the traits of a message for each item.
 macro_rules! messages {
@@ -6,6 +6,7 @@ macro_rules! messages {
 }
 
 mod calls;
+mod deprecated_names;
 mod dynamic_types;
 mod foreign_types;
 mod rules;

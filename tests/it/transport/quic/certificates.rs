@@ -3,7 +3,7 @@
 use rpcnet::transport::tls::{Pem, Tls};
 
 use super::*;
-use crate::tls::reload::CertificateDir;
+use crate::transport::tls::reload::CertificateDir;
 
 const OPERATOR_IDENTITY: &str = "spiffe://prod/ann";
 

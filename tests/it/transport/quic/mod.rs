@@ -1,6 +1,6 @@
 //! QUIC over the loopback interface: certificates, rejected peers and the end of connections.
 //!
-//! The sockets belong to the operating system, so time is real and each wait is for an event. `kinds` tests the four kinds of
+//! The sockets belong to the operating system, so time is real and each wait is for an event. `methods` tests the four kinds of
 //! calls over QUIC.
 
 mod certificates;
@@ -20,7 +20,7 @@ use rpcnet::{
 };
 use tokio::task::JoinHandle;
 
-use crate::tls::{DoorClient, DoorHandler, DoorServer};
+use crate::transport::tls::{DoorClient, DoorHandler, DoorServer};
 
 /// A certificate authority that both ends trust by default.
 pub(crate) struct QuicTestPki {

@@ -2,11 +2,11 @@
 
 mod cluster;
 mod development;
-mod floods;
-mod follow;
+mod handshake_limits;
 mod identities;
 mod refusals;
 pub(crate) mod reload;
+mod remote_registry;
 
 use std::{net::SocketAddr, path::Path};
 

@@ -22,20 +22,20 @@
 //! | attacks | tests |
 //! |---|---|
 //! | `rapid-reset` | `rpcnet/src/wire/tests/calls.rs`, `rpcnet/src/server/tests.rs` |
-//! | `ignored-cancel`, `ignored-cancel-blocking`, `unread-answers` | `tests/it/hostile.rs`, `rpcnet/src/wire/tests/limits.rs` |
-//! | `cancelled-keyed` | `tests/it/hostile.rs`, `tests/it/idempotency.rs` |
+//! | `ignored-cancel`, `ignored-cancel-blocking`, `unread-answers` | `tests/it/limits`, `rpcnet/src/wire/tests/limits.rs` |
+//! | `cancelled-keyed` | `tests/it/limits/connections.rs`, `tests/it/keyed/retries.rs` |
 //! | `unanswered` | `rpcnet/src/wire/tests/limits.rs` |
 //! | `padded-arguments`, `waiting-in-layer`, `idle-after-burst` | `tests/alloc/buffers.rs` |
 //! | `large-arguments`, `large-arguments-spread` | `rpcnet/src/wire/tests/memory.rs` |
-//! | `decoded-arguments` | `tests/it/decoded_memory.rs` |
+//! | `decoded-arguments` | `tests/it/limits/decoded_memory.rs` |
 //! | `half-open`, `slow-hello` | `rpcnet/src/wire/tests/peer_timeouts.rs` |
-//! | `out-of-files` | `tests/it/accept_errors.rs` |
-//! | `idle-connections` | `tests/it/hostile.rs`, `rpcnet/src/server/connection_table.rs` |
+//! | `out-of-files` | `tests/it/limits/file_descriptors.rs` |
+//! | `idle-connections` | `tests/it/limits/connections.rs`, `rpcnet/src/server/connection_table.rs` |
 //! | `announced-lengths`, `deep-nesting` | `tests/alloc/main.rs`, `rpcnet/src/codec/tests.rs` |
 //! | `credit-overflow`, `past-the-credit`, `unread-sink`, `empty-items` | `rpcnet/src/wire/tests/streams.rs` |
 //! | `unread-source`, `padded-items`, `too-many-streams` | `rpcnet/src/wire/tests/stream_fairness.rs` |
 //! | `metadata-bomb`, `slow-frames`, `announced-frame`, `unknown-frames`, `stray-frames`, `unread-pongs` | `rpcnet/src/wire/tests/malformed_input.rs` |
-//! | `silent-connections`, `health-checks` | `rpcnet/src/server/connection_table.rs`, `tests/it/connection_logs.rs` |
+//! | `silent-connections`, `health-checks` | `rpcnet/src/server/connection_table.rs`, `tests/it/connections/logs.rs` |
 //! | `anonymous-request-ids`, `unknown-methods` | `rpcnet/src/idempotency`, `rpcnet/src/server/router.rs` |
 //! | `list-of-enums` | `tests/alloc/main.rs` |
 //! | `garbage`, `go-away` | `rpcnet/src/wire/tests/random` |

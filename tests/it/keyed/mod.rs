@@ -1,0 +1,4 @@
+//! Keyed calls, which run at most once per request id.
+
+mod retries;
+pub(crate) mod shared_store;

@@ -1,0 +1,4 @@
+//! The membership simulator itself.
+
+mod planted_bugs;
+mod scenarios;
