@@ -12,7 +12,7 @@ pub(crate) struct Args {
     pub(crate) subjects: Vec<Subject>,
     /// The workloads of the echo systems.
     pub(crate) workloads: Vec<Workload>,
-    /// A file to write the table to, in addition to the standard output.
+    /// A file to write the table to as CSV, in addition to the standard output.
     pub(crate) table: Option<PathBuf>,
     /// A file for the data of a plot: calls per second by number of callers.
     pub(crate) plot: Option<PathBuf>,

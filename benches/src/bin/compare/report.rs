@@ -90,10 +90,9 @@ impl Report {
     }
 
     pub(crate) fn print(&self, args: &Args, allocations: Allocations) -> Result<(), BoxError> {
-        let table = self.table(args)?;
-        println!("{table}");
+        println!("{}", self.table(args)?);
         if let Some(file) = &args.table {
-            fs::write(file, &table)?;
+            fs::write(file, self.csv()?)?;
         }
         if let Some(file) = &args.plot {
             fs::write(file, self.plot()?)?;
@@ -149,17 +148,22 @@ impl Report {
         )?;
         writeln!(out, "|---|---|---:|---:|---:|---:|---:|")?;
         for ((point, subject), rounds) in &self.0 {
-            let median = |value: fn(&Measurement) -> f64| median(rounds.values().map(value));
-            let latency = |at: usize| self::median(rounds.values().map(|measured| measured.latencies[at]));
+            let [rate, cpu, p50, p99, p999] = medians(*subject, rounds);
             writeln!(
                 out,
-                "| {point} | {subject} | {:.1} | {:.2} | {:.0} | {:.0} | {:.0} |",
-                median(|measured| measured.calls_per_second) / 1e3 * subject.items_per_call() as f64,
-                median(|measured| measured.cpu_per_call) / subject.items_per_call() as f64,
-                latency(0),
-                latency(1),
-                latency(2),
+                "| {point} | {subject} | {rate:.1} | {cpu:.2} | {p50:.0} | {p99:.0} | {p999:.0} |"
             )?;
+        }
+        Ok(out)
+    }
+
+    /// Returns the results in the format of the book's `operations/results.csv`.
+    fn csv(&self) -> Result<String, fmt::Error> {
+        let mut out =
+            "bytes,callers,system,thousand_calls_per_s,cpu_us_per_call,p50_us,p99_us,p999_us\n".to_owned();
+        for ((Workload { bytes, callers }, subject), rounds) in &self.0 {
+            let [rate, cpu, p50, p99, p999] = medians(*subject, rounds);
+            writeln!(out, "{bytes},{callers},{subject},{rate:.1},{cpu:.2},{p50:.0},{p99:.0},{p999:.0}")?;
         }
         Ok(out)
     }
@@ -180,6 +184,17 @@ impl Report {
         let mut idle = self.0.iter().filter(|((_, subject), _)| *subject == Subject::Idle);
         Some(idle.next()?.1.values().next()?.bytes_per_caller)
     }
+}
+
+/// Returns the medians over the rounds: thousand calls per second, CPU µs per call, and the three latency percentiles. For streams,
+/// the first two are per item.
+fn medians(subject: Subject, rounds: &BTreeMap<usize, Measurement>) -> [f64; 5] {
+    let items = subject.items_per_call() as f64;
+    let rate = median(rounds.values().map(|measured| measured.calls_per_second));
+    let cpu = median(rounds.values().map(|measured| measured.cpu_per_call));
+    let latency = |at: usize| median(rounds.values().map(|measured| measured.latencies[at]));
+
+    [rate / 1e3 * items, cpu / items, latency(0), latency(1), latency(2)]
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
