@@ -71,11 +71,11 @@ impl Strategy for MostFreeCapacity {
         (0..candidates.len()).max_by_key(free_capacity).unwrap_or(0)
     }
 }
+// ANCHOR_END: own
 
 fn most_free_capacity_registry(cluster: &ClusterMembership) -> WorkerRegistry {
     WorkerRegistry::new(cluster, Balancer::custom(|| MostFreeCapacity))
 }
-// ANCHOR_END: own
 
 #[tokio::test]
 async fn a_custom_strategy_selects_the_worker() -> Result<(), Box<dyn std::error::Error>> {

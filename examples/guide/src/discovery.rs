@@ -19,38 +19,38 @@ async fn join_cluster(state: &Path, seeds: &[String]) -> Result<ClusterMembershi
 }
 // ANCHOR_END: join
 
-// ANCHOR: table
 async fn print_members(cluster: &ClusterMembership) {
+    // ANCHOR: table
     for member in cluster.members().await {
         // The time until this node suspects the member, if the member does not respond.
         let deadline = member.time_to_suspicion.map(|time| time.as_millis());
         println!("{} {:?} phi={:.1} deadline_ms={deadline:?}", member.node.label, member.state, member.phi);
     }
+    // ANCHOR_END: table
 }
-// ANCHOR_END: table
 
-// ANCHOR: service
 async fn start_member() -> Result<ClusterMembership, Box<dyn std::error::Error>> {
+    // ANCHOR: service
     let server = Server::builder().register("echo", |bytes| async move { Ok(bytes) });
     let mut server = server.bind("127.0.0.1:0").await?;
     let cluster = ClusterMembership::builder().advertise(server.local_addr()).join().await?;
     server.service(WorkerRegistry::feed_service(&cluster))?; // serves the list of workers
     tokio::spawn(server.serve());
+    // ANCHOR_END: service
     Ok(cluster)
 }
-// ANCHOR_END: service
 
-// ANCHOR: follow
 async fn call_without_joining(nodes: &[String]) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
+    // ANCHOR: follow
     let registry = WorkerRegistry::remote(nodes).build(); // with TLS: .transport(tls)
     registry.wait_until_fresh().await; // optional: calls also wait
     let response = ResilientClient::new(registry.clone()).call("echo", vec![1, 2, 3]).await?;
     if let Some(age) = registry.staleness() {
         println!("no node was reachable for {age:?}: the list of workers may be outdated");
     }
+    // ANCHOR_END: follow
     Ok(response.to_vec())
 }
-// ANCHOR_END: follow
 
 // ANCHOR: listed
 async fn call_static_workers(workers: &[String]) -> Result<Vec<u8>, CallError> {

@@ -4,8 +4,7 @@ use std::{io, time::Duration};
 
 use rpcnet::prelude::*;
 use rpcnet_cluster::{
-    AttemptEnd, Balancer, CircuitBreaker, CircuitError, Ejection, FailedAttempts, Health, SelectorError,
-    health_dashboard, prelude::*,
+    AttemptEnd, Balancer, CircuitBreaker, CircuitError, Ejection, FailedAttempts, SelectorError, prelude::*,
 };
 
 // ANCHOR: trait
@@ -25,25 +24,25 @@ impl Catalog for CatalogService {
     }
 }
 
-// ANCHOR: client
 fn catalog_client(registry: WorkerRegistry) -> Result<CatalogClient<ResilientClient>, SelectorError> {
+    // ANCHOR: client
     let client = ResilientClient::new(registry)
         .select("role=shop")?
         .attempts_max(4)
         .load_max(0.9)
         .with(CallOptions::new().timeout(Duration::from_secs(2)));
+    // ANCHOR_END: client
     Ok(CatalogClient::new(client))
 }
-// ANCHOR_END: client
 
-// ANCHOR: error
 fn print_attempts(error: &CallError) {
+    // ANCHOR: error
     let attempts = error.status().and_then(FailedAttempts::from_status);
     for attempt in attempts.into_iter().flat_map(FailedAttempts::iter) {
         println!("{} at {} after {:?}: {}", attempt.label, attempt.addr, attempt.elapsed, attempt.status);
     }
+    // ANCHOR_END: error
 }
-// ANCHOR_END: error
 
 // ANCHOR: breaker
 async fn query_stock(breaker: &CircuitBreaker, query: impl Future<Output = io::Result<u64>>) -> Option<u64> {
@@ -56,16 +55,6 @@ async fn query_stock(breaker: &CircuitBreaker, query: impl Future<Output = io::R
     }
 }
 // ANCHOR_END: breaker
-
-// ANCHOR: dashboard
-fn print_health(registry: &WorkerRegistry) {
-    let dashboard = health_dashboard(registry);
-    if dashboard.count(Health::Healthy) * 2 < dashboard.total() {
-        eprintln!("fewer than half of the workers are healthy");
-    }
-    println!("{dashboard}");
-}
-// ANCHOR_END: dashboard
 
 #[tokio::test]
 async fn a_client_returns_responses_and_reports() {
@@ -84,15 +73,12 @@ async fn a_client_returns_responses_and_reports() {
         catalog_client(registry.clone()).unwrap().price("rope".into()).await.expect("the shop responds"),
         4
     );
-    print_health(&registry);
 
     let client = ResilientClient::new(registry).select("role=shop").unwrap();
-    // ANCHOR: report
     let (result, report) = client.call_with_report("no/such method", vec![]).await;
     println!("{report}");
     let failed =
         report.attempts.iter().filter(|attempt| matches!(attempt.end, AttemptEnd::Failed(_))).count();
-    // ANCHOR_END: report
     print_attempts(&result.expect_err("no worker has this method"));
     assert_eq!(failed, 1);
 }
@@ -112,18 +98,18 @@ async fn errors_that_are_no_failures_keep_the_breaker_closed() {
     assert_eq!(query_stock(&breaker, never).await, None);
 }
 
-// ANCHOR: drain
 async fn serve_until_shutdown(
     stop: impl Future<Output = ()>,
     cluster: ClusterMembership,
     server: Server,
 ) -> usize {
+    // ANCHOR: drain
     let handle = server.handle();
     tokio::spawn(server.serve());
     stop.await;
     cluster.drain(&handle, Duration::from_secs(20)).await.calls_aborted
+    // ANCHOR_END: drain
 }
-// ANCHOR_END: drain
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_drains_before_it_stops() {
@@ -140,12 +126,12 @@ async fn a_worker_drains_before_it_stops() {
     assert!(start.elapsed() >= ClusterMembership::DRAIN_NOTICE);
 }
 
-// ANCHOR: ejection
 fn registry_with_long_ejections(cluster: &ClusterMembership) -> WorkerRegistry {
+    // ANCHOR: ejection
     let ejection = Ejection::default().duration(Duration::from_secs(5), Duration::from_secs(120));
     WorkerRegistry::new(cluster, Balancer::default().ejection(ejection))
+    // ANCHOR_END: ejection
 }
-// ANCHOR_END: ejection
 
 #[tokio::test]
 async fn a_registry_accepts_ejection_settings() {

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use rpcnet_cluster::{ClusterMembership, JoinError, Key, KeyError, Keyring};
 
-// ANCHOR: join
 /// Starts a node that is reachable from other hosts.
 async fn join_cluster(
     keys: &Path,
     seeds: &[String],
 ) -> Result<ClusterMembership, Box<dyn std::error::Error>> {
+    // ANCHOR: join
     let keyring = Keyring::from_file(keys)?;
     let node = ClusterMembership::builder()
         .bind_addr("0.0.0.0:0") // in production: a fixed port, such as 0.0.0.0:7946
@@ -18,28 +18,9 @@ async fn join_cluster(
         .keyring(keyring)
         .join()
         .await?;
+    // ANCHOR_END: join
     Ok(node)
 }
-// ANCHOR_END: join
-
-// ANCHOR: rotate
-/// Step 1: decrypt with the new key too.
-fn add_key(keyring: &Keyring, new: &str) -> Result<(), KeyError> {
-    keyring.add(new.parse()?)
-}
-
-/// Step 2: encrypt with the new key.
-fn switch_primary_key(keyring: &Keyring, new: &str) -> Result<(), KeyError> {
-    let new: Key = new.parse()?;
-    keyring.use_primary(new.id())
-}
-
-/// Step 3: reject the old keys.
-fn remove_old_keys(keyring: &Keyring) -> Result<(), KeyError> {
-    let primary = keyring.primary();
-    keyring.keys().into_iter().filter(|key| *key != primary).try_for_each(|key| keyring.remove(key))
-}
-// ANCHOR_END: rotate
 
 const OLD_KEY: &str = "c5e1a9d0b3f24e6c8a7d5b1f0e9c3a2d4b6f8e0a1c3d5e7f9b0a2c4d6e8f1a3b";
 const NEW_KEY: &str = "1f8b3c5d7e9a0b2c4d6e8f0a1b3c5d7e9f1a2b4c6d8e0f2a3b5c7d9e1f3a4b6c";
@@ -60,11 +41,16 @@ async fn nodes_with_the_same_key_file_find_each_other() -> Result<(), Box<dyn st
 fn the_key_changes_in_three_steps() -> Result<(), KeyError> {
     let keyring: Keyring = OLD_KEY.parse()?;
     let old = keyring.primary();
-    add_key(&keyring, NEW_KEY)?;
+    let key: Key = NEW_KEY.parse()?;
+    let new = key.id();
+
+    keyring.add(key)?;
     assert_eq!((keyring.primary(), keyring.keys().len()), (old, 2));
-    switch_primary_key(&keyring, NEW_KEY)?;
+
+    keyring.use_primary(new)?;
     assert_ne!(keyring.primary(), old);
-    remove_old_keys(&keyring)?;
+
+    keyring.remove(old)?;
     assert_eq!(keyring.keys(), [keyring.primary()]);
     Ok(())
 }

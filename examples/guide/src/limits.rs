@@ -15,13 +15,14 @@ impl Echo for EchoService {
     }
 }
 
-// ANCHOR: set
 #[tokio::test]
 async fn a_client_respects_the_limits_of_the_server() -> rpcnet::Result<()> {
+    // ANCHOR: set
     let mut limits = Limits::default();
     limits.message_bytes_max = 1000;
     let server =
         Server::builder().service(EchoServer::new(EchoService)).limits(limits).bind("127.0.0.1:0").await?;
+    // ANCHOR_END: set
     let address = server.local_addr();
     tokio::spawn(server.serve());
 
@@ -31,4 +32,3 @@ async fn a_client_respects_the_limits_of_the_server() -> rpcnet::Result<()> {
     assert!(error.to_string().contains("Limits::message_bytes_max"));
     Ok(())
 }
-// ANCHOR_END: set

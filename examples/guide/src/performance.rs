@@ -27,7 +27,6 @@ impl Ledger for SlowLedger {
     }
 }
 
-// ANCHOR: closed
 /// Sends one call after the other. While it waits for a slow call, it sends no others.
 async fn closed_loop(client: &LedgerClient<impl rpcnet::CallInvoker>, calls: u32) -> Vec<Duration> {
     let mut latencies = Vec::new();
@@ -39,15 +38,14 @@ async fn closed_loop(client: &LedgerClient<impl rpcnet::CallInvoker>, calls: u32
     }
     latencies
 }
-// ANCHOR_END: closed
 
-// ANCHOR: open
 /// Sends a call at each `interval`, even if earlier calls are still running. Measures from the scheduled time.
 async fn open_loop(
     client: &LedgerClient<impl rpcnet::CallInvoker + 'static>,
     calls: u32,
     interval: Duration,
 ) -> Vec<Duration> {
+    // ANCHOR: open
     let (started_at, mut running) = (Instant::now(), JoinSet::new());
     for account in 0..calls {
         let (client, scheduled_at) = (client.clone(), started_at + interval * account);
@@ -55,6 +53,7 @@ async fn open_loop(
         running.spawn(async move { client.balance(account.into()).await.map(|_| scheduled_at.elapsed()) });
     }
     running.join_all().await.into_iter().flatten().collect()
+    // ANCHOR_END: open
 }
 
 /// Returns the latency that `percent` of the calls do not exceed.
@@ -62,7 +61,6 @@ fn percentile(latencies: &mut [Duration], percent: usize) -> Duration {
     latencies.sort_unstable();
     latencies[(latencies.len() - 1) * percent / 100]
 }
-// ANCHOR_END: open
 
 #[tokio::test(start_paused = true)]
 async fn only_the_open_loop_measures_the_effect_of_a_pause() {

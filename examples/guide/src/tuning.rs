@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use rpcnet::{Reason, ServerBuilder, prelude::*};
 use rpcnet_cluster::{Resilience, SelectorError, prelude::*, testkit::TestCluster};
 
-// ANCHOR: marks
 #[rpc_trait]
 trait Quotes {
     /// Users wait for this: hedged if it is slow, and cancelled after 300 ms.
@@ -16,7 +15,6 @@ trait Quotes {
     #[rpc(idempotent, timeout = "6s")]
     async fn recalculate(&self, symbol: String) -> rpcnet::Result<u64>;
 }
-// ANCHOR_END: marks
 
 struct QuotesService;
 
@@ -31,7 +29,6 @@ impl Quotes for QuotesService {
     }
 }
 
-// ANCHOR: server
 /// The number of calls that the machine can run at once without slowing down. Measure it.
 const CONCURRENT_CALLS_MAX: usize = 8;
 /// The duration of one call.
@@ -43,7 +40,6 @@ fn with_queue_limits(server: ServerBuilder) -> ServerBuilder {
     let rounds = QUEUE_WAIT_MAX.as_millis() / HANDLER_DURATION.as_millis();
     server.concurrent_calls_max(CONCURRENT_CALLS_MAX).queued_calls_max(CONCURRENT_CALLS_MAX * rounds as usize)
 }
-// ANCHOR_END: server
 
 // ANCHOR: client
 fn low_latency_client(registry: WorkerRegistry) -> Result<ResilientClient, SelectorError> {
@@ -53,17 +49,17 @@ fn low_latency_client(registry: WorkerRegistry) -> Result<ResilientClient, Selec
 }
 // ANCHOR_END: client
 
-// ANCHOR: look
 /// Prints a report of each slow call: its attempts, and the time that it waited.
 fn with_slow_call_log(client: ResilientClient, threshold: Duration) -> ResilientClient {
+    // ANCHOR: look
     client.on_call_report(move |report| {
         if report.elapsed >= threshold {
             let hedged = if report.is_hedged() { ", hedged" } else { "" };
             println!("{} attempts, {:?} waiting{hedged}: {report}", report.attempts.len(), report.wait_time);
         }
     })
+    // ANCHOR_END: look
 }
-// ANCHOR_END: look
 
 /// Sends more calls than can run or wait. The server rejects the rest immediately, and the others wait no longer than configured.
 #[tokio::test(start_paused = true)]

@@ -46,7 +46,6 @@ impl Visits for Replica {
     }
 }
 
-// ANCHOR: merge
 impl Replica {
     /// Merges the counts of the nodes that are back. The larger count of a node is the later one.
     async fn merge_from(&self, back: Vec<NodeId>) {
@@ -61,7 +60,6 @@ impl Replica {
         }
     }
 }
-// ANCHOR_END: merge
 
 impl Replica {
     fn new(name: &'static str) -> Self {

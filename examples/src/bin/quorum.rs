@@ -52,7 +52,6 @@ async fn start_ledger(cluster: &TestCluster, node: &TestNode) -> rpcnet::Result<
 }
 
 /// Prints the start and the end of a network partition.
-// ANCHOR: events
 async fn print_partition_events(cluster: ClusterMembership, mut events: MembershipEvents) {
     let me = cluster.local_node_id();
     while let Some(event) = events.recv().await {
@@ -68,7 +67,6 @@ async fn print_partition_events(cluster: ClusterMembership, mut events: Membersh
         }
     }
 }
-// ANCHOR_END: events
 
 async fn try_deposit(name: &str, ledger: &LedgerClient) {
     match ledger.deposit(5).await {

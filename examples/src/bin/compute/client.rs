@@ -12,11 +12,9 @@ use crate::{config::Config, service::ComputeClient};
 pub(crate) async fn run(config: &Config, stop: impl Future<Output = ()>) -> rpcnet::Result<()> {
     let http = config.bind_http().await?;
     let node = config.node_builder().http(&http).join().await?;
-    // ANCHOR: client
     let registry = WorkerRegistry::new(&node, LoadBalancing::default());
     let client = ResilientClient::new(registry).select("role=compute")?;
     http.set_client(&client);
-    // ANCHOR_END: client
 
     let compute = ComputeClient::new(client);
     let mut jobs = JoinSet::new();
