@@ -1,4 +1,4 @@
-//! Sends calls to workers: retries, hedging, and circuit breakers.
+//! Sends calls to workers: `ResilientClient` with its retries, hedges and broadcasts.
 //!
 //! The policy takes the time and random numbers as arguments and has no I/O:
 //!
@@ -6,9 +6,8 @@
 //! |---|---|
 //! | `failure_class`, `refusals` | whether a failed attempt can be retried, and on which worker |
 //! | `selection`, `load_shedding` | which workers can get the call |
-//! | `retry` with `retry_budget` | the next attempt, its start and its deadline |
+//! | `retry` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
-//! | `breaker` with `success_rate` | when the public `circuit_breaker` rejects calls |
 //! | `throttle` | whether a call is sent at all |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
@@ -17,10 +16,8 @@
 
 mod attempt;
 mod attempt_recorder;
-mod breaker;
 mod broadcast;
 mod call_report;
-mod circuit_breaker;
 mod failed_attempts;
 mod failure_class;
 mod hedge;
@@ -31,22 +28,19 @@ mod refusals;
 mod resilient_call;
 mod resilient_client;
 mod retry;
-mod retry_budget;
 mod selection;
 mod settings;
 mod span;
-mod success_rate;
 #[cfg(test)]
 mod tests;
 mod throttle;
 
 pub use broadcast::Broadcast;
 pub use call_report::{AttemptEnd, AttemptReport, CallReport};
-pub use circuit_breaker::{CircuitBreaker, CircuitBreakerBuilder, CircuitError};
 pub use failed_attempts::{FailedAttempt, FailedAttempts};
 pub use hedge::Hedge;
 pub use resilient_client::ResilientClient;
 pub use settings::Resilience;
 
 #[cfg(feature = "__internals")]
-pub(crate) use retry_budget::Budget;
+pub(crate) use retry::Budget;

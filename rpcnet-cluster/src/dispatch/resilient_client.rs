@@ -15,7 +15,7 @@ use super::{
     hedge::{Hedge, HedgeController},
     refusals::CommonRefusals,
     resilient_call::ResilientCall,
-    retry_budget::Budget,
+    retry::Budget,
     selection::WorkerSelection,
     settings::{CallPolicy, Resilience},
     span,

@@ -19,17 +19,17 @@ use std::{
 
 use rpcnet::{Executed, Idempotency, Status};
 
-use super::{
-    failure_class::{FailureClass, RetryTarget, combine_executed, retry_target},
-    retry_budget::Budget,
-};
+use super::failure_class::{FailureClass, RetryTarget, combine_executed, retry_target};
 use crate::{
     base::{Backoff, Instance, add_clamped},
     endpoint::{AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts},
 };
 
+mod budget;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use budget::Budget;
 
 /// The limits for the attempts of a call.
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::breaker::BreakerLimits;
+use super::state_machine::BreakerLimits;
 
 /// Counts successes and failures of the last 30 s, and the consecutive failures.
 #[derive(Debug, Default)]

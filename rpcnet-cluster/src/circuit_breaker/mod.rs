@@ -1,11 +1,16 @@
 //! The public circuit breaker, for calls that do not go through a resilient client.
+//!
+//! Workers do not use it: `crate::endpoint` and `crate::health` eject them.
+
+mod state_machine;
+mod success_rate;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::breaker::{BreakerCore, BreakerEpoch, BreakerLimits, BreakerOutcome};
+use self::state_machine::{BreakerCore, BreakerEpoch, BreakerLimits, BreakerOutcome};
 use crate::base::{CircuitState, DELAY_MAX};
 
 /// A circuit breaker: stops calls to a service that keeps failing, and tests after a while whether it has recovered.
