@@ -6,6 +6,7 @@ mod event;
 mod id;
 mod instance;
 mod node;
+mod sliding_window;
 mod tags;
 mod time;
 
@@ -18,5 +19,6 @@ pub use tags::{DRAINING_TAG, IDENTITY_TAG};
 pub(crate) use backoff::{Backoff, jittered_backoff};
 pub(crate) use instance::Instance;
 pub(crate) use node::DEPARTED_MEMBERS_MAX;
+pub(crate) use sliding_window::SlidingWindow;
 pub(crate) use tags::NOT_READY_TAG;
 pub(crate) use time::{DELAY_MAX, add_clamped};

@@ -2,27 +2,31 @@
 
 use std::time::{Duration, Instant};
 
+use crate::base::SlidingWindow;
+
 /// A histogram of the response times of the last 30 s, which estimates their 95th percentile.
 ///
 /// The buckets grow exponentially as in HdrHistogram, with sixteen buckets per power of two. The estimate is therefore at
 /// most 1/16 too high. Uses 2.1 KiB per slot of 5 s.
 #[derive(Debug)]
 pub(crate) struct LatencyHistogram {
-    slots: [Box<SlotBuckets>; LatencyHistogram::SLOTS],
-    /// The current slot of 5 s since `started_at`.
-    current_slot: u64,
-    started_at: Instant,
+    /// Six slots of 5 s. 30 s are long enough for 100 samples of a method with a few calls per second, and short enough to
+    /// adapt soon when a deployment changes the response times.
+    window: Box<SlidingWindow<SlotBuckets, 6, 5>>,
     /// The last result and when it expires. Computing it reads all buckets, which is too slow for each call.
     cached_p95: Option<(Instant, Option<Duration>)>,
 }
 
-type SlotBuckets = [u32; LatencyHistogram::BUCKETS];
+#[derive(Debug)]
+struct SlotBuckets([u32; LatencyHistogram::BUCKETS]);
+
+impl Default for SlotBuckets {
+    fn default() -> Self {
+        Self([0; LatencyHistogram::BUCKETS])
+    }
+}
 
 impl LatencyHistogram {
-    /// Six slots of 5 s. 30 s are long enough for 100 samples of a method with a few calls per second, and short enough to
-    /// adapt soon when a deployment changes the response times.
-    const SLOTS: usize = 6;
-    const SLOT_DURATION: Duration = Duration::from_secs(5);
     /// The minimum number of samples for a percentile. With fewer samples, the 95th percentile depends on a few outliers.
     const SAMPLES_MIN: u64 = 100;
     const P95_CACHE_TTL: Duration = Duration::from_millis(500);
@@ -30,17 +34,14 @@ impl LatencyHistogram {
     const BUCKETS: usize = 16 * 34;
 
     pub(crate) fn new(now: Instant) -> Self {
-        let slots = std::array::from_fn(|_| Box::new([0; Self::BUCKETS]));
-        Self { slots, current_slot: 0, started_at: now, cached_p95: None }
+        Self { window: Box::new(SlidingWindow::new(now)), cached_p95: None }
     }
 
     /// Records the response time of an attempt, or the elapsed time of an attempt that was cancelled because its hedge
     /// responded first.
     pub(crate) fn record(&mut self, now: Instant, elapsed: Duration) {
-        self.rotate_slots(now);
-        let bucket = bucket_index(elapsed);
-        let slot = &mut self.slots[(self.current_slot % Self::SLOTS as u64) as usize];
-        slot[bucket] = slot[bucket].saturating_add(1);
+        let count = &mut self.window.current(now).0[bucket_index(elapsed)];
+        *count = count.saturating_add(1);
     }
 
     /// Returns the 95th percentile, or `None` if there are fewer than 100 samples.
@@ -48,15 +49,16 @@ impl LatencyHistogram {
         if let Some((_, p95)) = self.cached_p95.filter(|(until, _)| now < *until) {
             return p95;
         }
-        self.rotate_slots(now);
-        let p95 = self.compute_p95();
+
+        let p95 = self.compute_p95(now);
         // `None` is not cached, because it can change with the next sample.
         self.cached_p95 = p95.map(|p95| (now + Self::P95_CACHE_TTL, Some(p95)));
         p95
     }
 
-    fn compute_p95(&self) -> Option<Duration> {
-        let count = |bucket: usize| self.slots.iter().map(|slot| u64::from(slot[bucket])).sum::<u64>();
+    fn compute_p95(&mut self, now: Instant) -> Option<Duration> {
+        let slots = self.window.slots(now);
+        let count = |bucket: usize| slots.iter().map(|slot| u64::from(slot.0[bucket])).sum::<u64>();
         let counts: Vec<u64> = (0..Self::BUCKETS).map(count).collect();
         let total: u64 = counts.iter().sum();
         if total < Self::SAMPLES_MIN {
@@ -69,17 +71,6 @@ impl LatencyHistogram {
             cumulative >= rank
         });
         bucket.map(bucket_upper_bound)
-    }
-
-    /// Clears the slots that have expired.
-    fn rotate_slots(&mut self, now: Instant) {
-        let slot = now.saturating_duration_since(self.started_at).as_secs() / Self::SLOT_DURATION.as_secs();
-        let slot = slot.max(self.current_slot);
-        let elapsed = (slot - self.current_slot).min(Self::SLOTS as u64);
-        for step in 1..=elapsed {
-            self.slots[((slot - elapsed + step) % Self::SLOTS as u64) as usize].fill(0);
-        }
-        self.current_slot = slot;
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use crate::base::SlidingWindow;
+
 /// Counts the attempts of the last 10 s, and how many of them were not rejected as overloaded.
 ///
 /// Workers also spend time on calls that they reject. If they reject most attempts of a client, the client fails some of its
@@ -12,9 +14,7 @@ use std::time::Instant;
 /// <https://sre.google/sre-book/handling-overload/>. It uses a window of two minutes; 10 s let the client recover sooner.
 #[derive(Debug)]
 pub(crate) struct Throttle {
-    seconds: [RequestCounts; Throttle::SECONDS],
-    current_second: u64,
-    started_at: Instant,
+    seconds: SlidingWindow<RequestCounts, { Throttle::SECONDS }, 1>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,16 +32,18 @@ impl Throttle {
     const REQUESTS_PER_SECOND_MIN: f64 = 5.0;
 
     pub(crate) fn new(now: Instant) -> Self {
-        Self { seconds: [RequestCounts::default(); Self::SECONDS], current_second: 0, started_at: now }
+        Self { seconds: SlidingWindow::new(now) }
     }
 
     /// Returns the probability with which a call is rejected now.
     pub(crate) fn reject_probability(&mut self, now: Instant) -> f64 {
-        self.counts_at(now);
+        let seconds = self.seconds.slots(now);
         let sum = |count: fn(&RequestCounts) -> u32| {
-            self.seconds.iter().map(|second| u64::from(count(second))).sum::<u64>() as f64
+            seconds.iter().map(|second| u64::from(count(second))).sum::<u64>() as f64
         };
-        let (requests, accepts) = (sum(|second| second.requests), sum(|second| second.accepts));
+        let requests = sum(|second| second.requests);
+        let accepts = sum(|second| second.accepts);
+
         if requests < Self::REQUESTS_PER_SECOND_MIN * Self::SECONDS as f64 {
             return 0.0;
         }
@@ -52,27 +54,16 @@ impl Throttle {
     pub(crate) fn admits(&mut self, now: Instant, random: f64) -> bool {
         let admits = random >= self.reject_probability(now);
         if !admits {
-            self.counts_at(now).requests += 1;
+            self.seconds.current(now).requests += 1;
         }
         admits
     }
 
     /// Records an attempt that reached a worker. `rejected` is true if the worker was overloaded.
     pub(crate) fn handle_ended(&mut self, now: Instant, rejected: bool) {
-        let second = self.counts_at(now);
+        let second = self.seconds.current(now);
         second.requests = second.requests.saturating_add(1);
         second.accepts = second.accepts.saturating_add(u32::from(!rejected));
-    }
-
-    fn counts_at(&mut self, now: Instant) -> &mut RequestCounts {
-        let current = now.saturating_duration_since(self.started_at).as_secs().max(self.current_second);
-        let elapsed = (current - self.current_second).min(Self::SECONDS as u64);
-        for step in 1..=elapsed {
-            self.seconds[((current - elapsed + step) % Self::SECONDS as u64) as usize] =
-                RequestCounts::default();
-        }
-        self.current_second = current;
-        &mut self.seconds[(current % Self::SECONDS as u64) as usize]
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use crate::base::SlidingWindow;
+
 /// A retry budget. Each call deposits a part of a retry, each retry withdraws one, and deposits expire after 10 s.
 ///
 /// Retries multiply the load exactly when there is too little capacity, and a system can stay overloaded by its own retries
@@ -11,11 +13,8 @@ use std::time::Instant;
 /// The design and the default values are those of Finagle's `RetryBudget`.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    /// The balance of each of the last 10 s, in thousandths of a retry: deposits minus withdrawals. A ring buffer.
-    seconds: [i64; Budget::SECONDS],
-    /// The current second since `started_at`.
-    current_second: u64,
-    started_at: Instant,
+    /// The balance of each of the last 10 s, in thousandths of a retry: deposits minus withdrawals.
+    balances: SlidingWindow<i64, { Budget::SECONDS }, 1>,
     /// The deposit per call.
     deposit: i64,
     /// The balance that is available without deposits.
@@ -32,34 +31,23 @@ impl Budget {
     pub(crate) fn new(now: Instant, ratio: f64, retries_per_second_min: u32) -> Self {
         let deposit = (ratio * Self::RETRY_COST as f64) as i64;
         let reserve = i64::from(retries_per_second_min) * Self::SECONDS as i64 * Self::RETRY_COST;
-        Self { seconds: [0; Self::SECONDS], current_second: 0, started_at: now, deposit, reserve }
+        Self { balances: SlidingWindow::new(now), deposit, reserve }
     }
 
     /// Records a new call.
     pub(crate) fn deposit(&mut self, now: Instant) {
-        let deposit = self.deposit;
-        *self.balance_at(now) += deposit;
+        *self.balances.current(now) += self.deposit;
     }
 
     /// Withdraws one retry. Returns `false`, and withdraws nothing, if the balance is too low.
     pub(crate) fn withdraw(&mut self, now: Instant) -> bool {
-        *self.balance_at(now) -= Self::RETRY_COST;
-        let is_allowed = self.seconds.iter().sum::<i64>() + self.reserve >= 0;
-        if !is_allowed {
-            *self.balance_at(now) += Self::RETRY_COST;
+        let balance: i64 = self.balances.slots(now).iter().sum();
+
+        let is_allowed = balance + self.reserve >= Self::RETRY_COST;
+        if is_allowed {
+            *self.balances.current(now) -= Self::RETRY_COST;
         }
         is_allowed
-    }
-
-    /// Returns the balance of the current second, after clearing the seconds that have expired.
-    fn balance_at(&mut self, now: Instant) -> &mut i64 {
-        let second = now.saturating_duration_since(self.started_at).as_secs().max(self.current_second);
-        let elapsed = (second - self.current_second).min(Self::SECONDS as u64);
-        for step in 1..=elapsed {
-            self.seconds[((second - elapsed + step) % Self::SECONDS as u64) as usize] = 0;
-        }
-        self.current_second = second;
-        &mut self.seconds[(second % Self::SECONDS as u64) as usize]
     }
 }
 
@@ -118,7 +106,7 @@ mod tests {
                     let count_within = |times: &[Instant], seconds| {
                         times.iter().filter(|time| now - **time < Duration::from_secs(seconds)).count()
                     };
-                    // The ring buffer has whole seconds, so it covers between nine and ten seconds.
+                    // The window has whole seconds, so it covers between nine and ten seconds.
                     prop_assert!(count_within(&retries, 9) <= count_within(&calls, 10) / 5 + RESERVED_RETRIES);
                 }
             }
