@@ -1,12 +1,7 @@
 //! A subscription to changes of the cluster.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-
-use tokio::sync::broadcast::{self, error::RecvError};
-
-use super::view_publisher::ViewPublisher;
-use crate::base::{ClusterEvent, Node};
+use super::view_publisher::VisibleNodes;
+use crate::base::{ClusterEvent, Subscription};
 
 /// A subscription to changes of the cluster, from [`ClusterMembership::subscribe`](super::ClusterMembership::subscribe).
 ///
@@ -29,45 +24,14 @@ use crate::base::{ClusterEvent, Node};
 /// ```
 #[derive(Debug)]
 pub struct MembershipEvents {
-    publisher: Arc<ViewPublisher>,
-    /// The initial view. These events are returned before those of `receiver`.
-    backlog: VecDeque<ClusterEvent>,
-    receiver: Option<broadcast::Receiver<ClusterEvent>>,
+    pub(super) subscription: Subscription<VisibleNodes>,
 }
 
 impl MembershipEvents {
-    pub(super) fn new(publisher: Arc<ViewPublisher>) -> Self {
-        let mut events = Self { publisher, backlog: VecDeque::new(), receiver: None };
-        events.resubscribe();
-        events
-    }
-
     /// Waits for the next event. Returns `None` after the subscription has ended.
     ///
     /// This method is cancel safe: dropping the future loses no event.
     pub async fn recv(&mut self) -> Option<ClusterEvent> {
-        if let Some(event) = self.backlog.pop_front() {
-            return Some(event);
-        }
-        let receiver = self.receiver.as_mut()?;
-        match receiver.recv().await {
-            Ok(event) => Some(event),
-            Err(RecvError::Closed) => {
-                self.receiver = None;
-                None
-            }
-            Err(RecvError::Lagged(dropped)) => {
-                // The events that are still in the channel are older than the view that replaces them.
-                let dropped = dropped + receiver.len() as u64;
-                self.resubscribe();
-                Some(ClusterEvent::Lagged { dropped })
-            }
-        }
-    }
-
-    fn resubscribe(&mut self) {
-        let (view, receiver): (Vec<Node>, _) = self.publisher.subscribe();
-        self.backlog = view.into_iter().map(ClusterEvent::NodeJoined).collect();
-        self.receiver = receiver;
+        self.subscription.recv().await
     }
 }

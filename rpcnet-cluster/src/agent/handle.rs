@@ -106,7 +106,7 @@ impl ClusterMembership {
 
     /// Subscribes to changes of the view. The subscription starts with a `NodeJoined` event for each visible node.
     pub fn subscribe(&self) -> MembershipEvents {
-        MembershipEvents::new(Arc::clone(&self.inner.publisher))
+        MembershipEvents { subscription: self.inner.publisher.subscribe() }
     }
 
     /// Sets a tag of this node. The other nodes receive the change within about one second.

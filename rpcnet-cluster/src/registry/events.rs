@@ -1,16 +1,11 @@
 //! Publishes the snapshots and events of the registry to its readers.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 
 use super::state::Snapshot;
-use crate::base::ClusterEvent;
-
-/// The maximum number of events that wait for a subscriber. A slower subscriber gets a lag event and then the complete list
-/// of nodes.
-const EVENTS_MAX: usize = 1024;
+use crate::base::{ClusterEvent, Node, PublishedView, Subscription, View};
 
 /// A subscription to the events of a cluster, from [`WorkerRegistry::subscribe`](super::WorkerRegistry::subscribe).
 ///
@@ -31,52 +26,59 @@ const EVENTS_MAX: usize = 1024;
 /// The registry applies each event before subscribers get it: after `NodeFailed`, the worker is no longer in the registry.
 #[derive(Debug)]
 pub struct RegistryEvents {
-    receiver: broadcast::Receiver<ClusterEvent>,
-    /// Events to return before those of `receiver`.
-    queued: VecDeque<ClusterEvent>,
-    reader: RegistryReader,
+    subscription: Subscription<Arc<Snapshot>>,
+    /// Keeps the task of the registry running.
+    _snapshots: watch::Receiver<Arc<Snapshot>>,
+}
+
+impl RegistryEvents {
+    /// Returns the next event. Returns `None` once the registry gets no more updates and all events were returned.
+    /// Cancel-safe.
+    ///
+    /// A subscriber that is more than 1024 events behind gets [`Lagged`](ClusterEvent::Lagged) and then all current nodes.
+    pub async fn recv(&mut self) -> Option<ClusterEvent> {
+        self.subscription.recv().await
+    }
+}
+
+impl View for Arc<Snapshot> {
+    fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter()
+    }
 }
 
 /// The reading end of a registry.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct RegistryReader {
+    /// The same snapshot as in `view`. Calls read it here, so that they do not wait while events are sent.
     pub(super) snapshots: watch::Receiver<Arc<Snapshot>>,
-    events: broadcast::WeakSender<ClusterEvent>,
-    /// Held while a snapshot and its events are published, and while a subscriber reads a snapshot and subscribes, so that
-    /// it misses no event. Not needed for reading a snapshot.
-    publish_lock: Arc<Mutex<()>>,
+    view: Arc<PublishedView<Arc<Snapshot>>>,
 }
 
-/// The writing end of a registry.
+/// The writing end of a registry. Dropping it ends the subscriptions.
 #[derive(Debug)]
 pub(super) struct RegistryPublisher {
     snapshots: watch::Sender<Arc<Snapshot>>,
-    events: broadcast::Sender<ClusterEvent>,
-    publish_lock: Arc<Mutex<()>>,
+    view: Arc<PublishedView<Arc<Snapshot>>>,
 }
 
 /// Creates both ends, with an empty snapshot.
 pub(super) fn registry_channel() -> (RegistryPublisher, RegistryReader) {
-    let (snapshots, snapshot_receiver) = watch::channel(Arc::default());
-    let (events, _) = broadcast::channel(EVENTS_MAX);
-    let publish_lock = Arc::new(Mutex::new(()));
-    let reader = RegistryReader {
-        snapshots: snapshot_receiver,
-        events: events.downgrade(),
-        publish_lock: Arc::clone(&publish_lock),
-    };
-    (RegistryPublisher { snapshots, events, publish_lock }, reader)
+    let (sender, receiver) = watch::channel(Arc::default());
+    let view = PublishedView::new(Arc::default());
+
+    let reader = RegistryReader { snapshots: receiver, view: Arc::clone(&view) };
+    (RegistryPublisher { snapshots: sender, view }, reader)
 }
 
 impl RegistryPublisher {
     /// Publishes a snapshot and then the events that led to it.
     pub(super) fn publish(&self, snapshot: Snapshot, events: Vec<ClusterEvent>) {
-        let _lock = self.publish_lock.lock();
-        self.snapshots.send_replace(Arc::new(snapshot));
-        for event in events {
-            // An error means that there are no subscribers.
-            let _ = self.events.send(event);
-        }
+        self.view.publish(|current| {
+            *current = Arc::new(snapshot);
+            self.snapshots.send_replace(Arc::clone(current));
+            events
+        });
     }
 
     /// Returns the last published snapshot.
@@ -90,41 +92,14 @@ impl RegistryPublisher {
     }
 }
 
-impl RegistryReader {
-    pub(super) fn subscribe(&self) -> RegistryEvents {
-        let _lock = self.publish_lock.lock();
-        let receiver = match self.events.upgrade() {
-            Some(events) => events.subscribe(),
-            // The source has ended: the subscriber gets the last state and no further events.
-            None => broadcast::channel(1).1,
-        };
-        let queued = self.snapshots.borrow().as_events().collect();
-        RegistryEvents { receiver, queued, reader: self.clone() }
+impl Drop for RegistryPublisher {
+    fn drop(&mut self) {
+        self.view.close();
     }
 }
 
-impl RegistryEvents {
-    /// Returns the next event. Returns `None` once the registry gets no more updates and all events were returned.
-    /// Cancel-safe.
-    ///
-    /// A subscriber that is more than 1024 events behind gets [`Lagged`](ClusterEvent::Lagged) and then all current nodes.
-    pub async fn recv(&mut self) -> Option<ClusterEvent> {
-        if let Some(event) = self.queued.pop_front() {
-            return Some(event);
-        }
-        match self.receiver.recv().await {
-            Ok(event) => Some(event),
-            Err(broadcast::error::RecvError::Closed) => None,
-            Err(broadcast::error::RecvError::Lagged(dropped)) => Some(self.catch_up(dropped)),
-        }
-    }
-
-    /// Discards the waiting events and continues with the current nodes.
-    fn catch_up(&mut self, dropped: u64) -> ClusterEvent {
-        let _lock = self.reader.publish_lock.lock();
-        let dropped = dropped + self.receiver.len() as u64;
-        self.receiver = self.receiver.resubscribe();
-        self.queued = self.reader.snapshots.borrow().as_events().collect();
-        ClusterEvent::Lagged { dropped }
+impl RegistryReader {
+    pub(super) fn subscribe(&self) -> RegistryEvents {
+        RegistryEvents { subscription: self.view.subscribe(), _snapshots: self.snapshots.clone() }
     }
 }

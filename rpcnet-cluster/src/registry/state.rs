@@ -46,13 +46,6 @@ pub(crate) struct Snapshot {
     pub(super) stale_since: Option<Instant>,
 }
 
-impl Snapshot {
-    /// Returns a `NodeJoined` event for each node.
-    pub(crate) fn as_events(&self) -> impl Iterator<Item = ClusterEvent> + '_ {
-        self.nodes.iter().cloned().map(ClusterEvent::NodeJoined)
-    }
-}
-
 impl RegistryState {
     /// Creates an empty state.
     pub(crate) fn new(endpoint_factory: EndpointFactory, preferred_zone: PreferredZone) -> Self {
