@@ -1,17 +1,19 @@
 //! The registry of workers: which workers there are, what they advertise, and whether they are healthy.
 //!
 //! It receives events from a source ([`source`]): a member of the cluster, another node's registry feed (`remote`), or a
-//! fixed list (`static_list`). `state` applies the events and `events` publishes them.
+//! fixed list (`static_list`). `task` applies the events to `state`, and `events` publishes the result.
 
 mod dashboard;
 mod events;
 mod failed_workers;
 mod handle;
 mod remote;
+mod select_error;
 mod selector;
 mod source;
 mod state;
 mod static_list;
+mod task;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -20,8 +22,9 @@ mod worker;
 
 pub use dashboard::{Health, HealthDashboard, WorkerHealth, health_dashboard};
 pub use events::RegistryEvents;
-pub use handle::{SelectError, WorkerRegistry};
+pub use handle::WorkerRegistry;
 pub use remote::RemoteRegistryBuilder;
+pub use select_error::SelectError;
 pub use selector::{Selector, SelectorError};
 pub use static_list::StaticRegistryBuilder;
 pub use worker::Worker;

@@ -10,6 +10,9 @@
 //!           └─► GiveUp
 //! ```
 //!
+//! This file selects the next step. `failure` records a failed attempt, `parallel` permits hedges and backups, and `budget`
+//! limits the retries of all calls together.
+//!
 //! The status of the workers, the time and random numbers are arguments.
 
 use std::{
@@ -17,19 +20,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::{Executed, Idempotency, Status};
+use rpcnet::{Executed, Idempotency};
 
-use super::failure_class::{FailureClass, RetryTarget, combine_executed, retry_target};
 use crate::{
     base::{Backoff, Instance, add_clamped},
     endpoint::{AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts},
 };
 
 mod budget;
+mod decision;
+mod failure;
+mod parallel;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use budget::Budget;
+pub(crate) use decision::{GiveUpReason, RetryDecision};
+pub(crate) use failure::AttemptFailure;
+pub(crate) use parallel::Parallel;
 
 /// The limits for the attempts of a call.
 #[derive(Debug, Clone, Copy)]
@@ -39,71 +47,6 @@ pub(crate) struct RetryPolicy {
     /// The maximum wait while there is no worker or none can be reached.
     pub(crate) wait_for_ready: Duration,
     pub(crate) backoff: Backoff,
-}
-
-/// The next step of a call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum RetryDecision {
-    /// Send the call to one of these workers (indexes into the list of statuses).
-    Attempt { indexes: Vec<usize> },
-    /// Request the next decision at this time, or when the registry has changed.
-    Wait { until: Instant },
-    /// Do not retry: the call fails for this reason.
-    GiveUp(GiveUpReason),
-}
-
-/// Why a call is not retried.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GiveUpReason {
-    /// A retry would not succeed: the request is invalid, or the server has recorded the failure of a keyed call.
-    NotRetryable,
-    /// The call may have run, and its method is not safe to run twice.
-    MayHaveRun,
-    /// The call has reached `attempts_max`.
-    AttemptsExhausted,
-    /// The client already retries too many calls.
-    BudgetExhausted,
-    /// The deadline has passed, or would pass before the next attempt starts.
-    DeadlineExceeded,
-    /// Part of the request stream was sent and cannot be sent again.
-    StreamConsumed,
-    /// No worker matched, or none could be reached, for as long as the call could wait.
-    NoWorkers,
-    /// All matching workers have rejected the method as unknown.
-    MissingMethod,
-}
-
-/// Why an attempt starts beside a running one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parallel {
-    /// The response takes longer than most.
-    Hedge,
-    /// The last attempt has used half of the call's time. Its worker may hang.
-    Backup,
-}
-
-/// A failed attempt, as the schedule sees it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct AttemptFailure {
-    pub(crate) class: FailureClass,
-    pub(crate) executed: Executed,
-    pub(crate) retry_after: Option<Duration>,
-    /// Whether the attempt has read from the request stream.
-    pub(crate) stream_consumed: bool,
-    /// Whether all workers have recently refused a call of this method.
-    pub(crate) is_refusal_common: bool,
-}
-
-impl From<&Status> for AttemptFailure {
-    fn from(status: &Status) -> Self {
-        Self {
-            class: FailureClass::from_status(status),
-            executed: status.executed(),
-            retry_after: status.retry_after(),
-            stream_consumed: false,
-            is_refusal_common: false,
-        }
-    }
 }
 
 /// The attempts of one call.
@@ -293,148 +236,6 @@ impl RetrySchedule {
     /// Records that the call has waited too long for capacity. It then fails.
     pub(crate) fn handle_capacity_timeout(&mut self) {
         self.give_up_reason.get_or_insert(GiveUpReason::NoWorkers);
-    }
-
-    pub(crate) fn backup_delay(&self) -> Duration {
-        self.backup_delay
-    }
-
-    /// Returns whether an attempt of this kind may start beside the running ones.
-    pub(crate) fn allows_parallel(&self, kind: Parallel) -> bool {
-        self.idempotency.is_idempotent()
-            && self.give_up_reason.is_none()
-            && self.in_flight > 0
-            && self.sent_failures + self.in_flight < self.policy.attempts_max
-            && (kind == Parallel::Backup || !self.hedged && self.in_flight == 1)
-    }
-
-    /// Returns the workers for an attempt beside the running ones, or `None` if there is none.
-    ///
-    /// A hedge needs a healthy worker that was not tried, and at least half of the workers: fewer are busy enough. A backup can
-    /// also go to a worker whose attempt is running, because a firewall may have dropped its connection.
-    pub(crate) fn parallel_candidates(
-        &self,
-        now: Instant,
-        kind: Parallel,
-        statuses: &[EndpointStatus],
-    ) -> Option<Vec<usize>> {
-        if !self.allows_parallel(kind) || now >= self.deadline {
-            return None;
-        }
-
-        let EligibleEndpoints { mut indexes, all_tried } = self.eligible_endpoints(statuses);
-        let is_ejected = |status: &EndpointStatus| status.ejected || status.failing;
-        let is_permitted = match kind {
-            Parallel::Hedge => {
-                indexes.retain(|index| !is_ejected(&statuses[*index]) && !statuses[*index].suspected);
-                !all_tried
-                    && statuses.iter().filter(|status| is_ejected(status)).count() * 2 <= statuses.len()
-            }
-            Parallel::Backup => !all_tried || self.attempt_counts.total() == self.in_flight,
-        };
-        (is_permitted && !indexes.is_empty()).then_some(indexes)
-    }
-
-    /// Records that an attempt starts on this worker, beside the running ones.
-    pub(crate) fn handle_parallel_started(&mut self, instance: Instance) {
-        self.hedged = true;
-        self.handle_started(instance);
-    }
-
-    /// Returns whether the call has ended because each of several workers has refused it.
-    pub(crate) fn was_refused_by_all(&self) -> bool {
-        self.refusals > 1 && self.refusals == self.sent_failures
-    }
-
-    /// Records that the attempt on this worker failed. `random` is in `0.0..1.0`.
-    pub(crate) fn handle_failure(
-        &mut self,
-        now: Instant,
-        instance: Instance,
-        failure: AttemptFailure,
-        budget: &mut Budget,
-        random: f64,
-    ) {
-        self.executed = combine_executed(self.executed, failure.executed);
-        self.in_flight = self.in_flight.saturating_sub(1);
-        self.at_capacity.remove(&instance);
-        self.was_refused = failure.class.is_refusal();
-        match retry_target(failure.class, self.idempotency) {
-            RetryTarget::Never => return self.stop_retrying(failure.class),
-            RetryTarget::SameInstance => self.pinned_to = Some(instance),
-            // A draining process rejects only calls for which it has no result.
-            RetryTarget::AnyWorker if failure.class == FailureClass::Draining => self.pinned_to = None,
-            RetryTarget::AnyWorker => {}
-        }
-        if failure.stream_consumed {
-            self.give_up_reason = Some(GiveUpReason::StreamConsumed);
-        } else if failure.class.is_refusal() {
-            self.handle_refusal(now, failure.is_refusal_common);
-        } else if failure.class.was_sent() {
-            self.handle_sent_failure(now, failure.retry_after, budget, random);
-        } else {
-            self.handle_unsent_failure(now, instance, failure.class, random);
-        }
-    }
-
-    /// Handles a failure that counts as an attempt and needs the retry budget.
-    ///
-    /// The first retry on another worker starts immediately: a failure of one worker does not mean that others fail as well.
-    fn handle_sent_failure(
-        &mut self,
-        now: Instant,
-        retry_after: Option<Duration>,
-        budget: &mut Budget,
-        random: f64,
-    ) {
-        (self.reached_worker, self.unavailable_since) = (true, None);
-        let delay = self.policy.backoff.delay(self.sent_failures, random);
-        self.sent_failures += 1;
-        self.not_before.untried_worker = if self.sent_failures == 1 { now } else { now + delay };
-        self.not_before.tried_worker = now + Backoff::apply_retry_after(delay, retry_after);
-        if self.sent_failures >= self.policy.attempts_max {
-            self.give_up_reason = Some(GiveUpReason::AttemptsExhausted);
-        } else if self.in_flight == 0 && now < self.deadline && !budget.withdraw(now) {
-            // While a parallel attempt runs, it is the retry and is already paid for.
-            self.give_up_reason = Some(GiveUpReason::BudgetExhausted);
-        }
-    }
-
-    /// Handles a call that a worker has refused without running it. Another worker is tried immediately.
-    fn handle_refusal(&mut self, now: Instant, is_common: bool) {
-        (self.reached_worker, self.unavailable_since) = (true, None);
-        self.sent_failures += 1;
-        self.refusals += 1;
-        self.not_before.untried_worker = now;
-
-        if is_common || self.pinned_to.is_some() || self.sent_failures >= self.policy.attempts_max {
-            self.give_up_reason = Some(GiveUpReason::NotRetryable);
-        }
-    }
-
-    /// Handles a failure that caused no load on a worker: the next worker is tried immediately. The delay before trying the
-    /// same worker again grows with its number of attempts.
-    fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, class: FailureClass, random: f64) {
-        // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
-        self.reached_worker = class == FailureClass::AtCapacity;
-        if self.reached_worker {
-            self.at_capacity.insert(instance);
-            self.unavailable_since = None;
-        }
-        let earlier_attempts = self.attempt_counts.get(instance).saturating_sub(1);
-        self.not_before = AttemptNotBefore {
-            untried_worker: now,
-            tried_worker: now + self.policy.backoff.delay(earlier_attempts, random),
-        };
-    }
-
-    fn stop_retrying(&mut self, class: FailureClass) {
-        self.give_up_reason = Some(match class {
-            // The server of a keyed call has recorded the failure, and no other attribute would allow a retry.
-            _ if self.idempotency == Idempotency::Keyed => GiveUpReason::NotRetryable,
-            FailureClass::Unknown | FailureClass::ServerError => GiveUpReason::MayHaveRun,
-            _ => GiveUpReason::NotRetryable,
-        });
     }
 
     /// Retries on workers that were tried before: after a delay, and only for a limited time if none could be reached.

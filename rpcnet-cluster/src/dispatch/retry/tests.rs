@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use rpcnet::Reason;
+use rpcnet::{Reason, Status};
 
 use super::*;
-use crate::registry::testing::instance;
+use crate::{dispatch::failure_class::FailureClass, registry::testing::instance};
 
 mod hedging;
 mod retry_budget;

@@ -1,0 +1,133 @@
+//! The effect of a failed attempt on the schedule: whether another one is allowed, on which worker, and after which delay.
+
+use std::time::{Duration, Instant};
+
+use rpcnet::{Executed, Idempotency, Status};
+
+use super::{AttemptNotBefore, Budget, GiveUpReason, RetrySchedule};
+use crate::{
+    base::{Backoff, Instance},
+    dispatch::failure_class::{FailureClass, RetryTarget, combine_executed, retry_target},
+};
+
+/// A failed attempt, as the schedule sees it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AttemptFailure {
+    pub(crate) class: FailureClass,
+    pub(crate) executed: Executed,
+    pub(crate) retry_after: Option<Duration>,
+    /// Whether the attempt has read from the request stream.
+    pub(crate) stream_consumed: bool,
+    /// Whether all workers have recently refused a call of this method.
+    pub(crate) is_refusal_common: bool,
+}
+
+impl From<&Status> for AttemptFailure {
+    fn from(status: &Status) -> Self {
+        Self {
+            class: FailureClass::from_status(status),
+            executed: status.executed(),
+            retry_after: status.retry_after(),
+            stream_consumed: false,
+            is_refusal_common: false,
+        }
+    }
+}
+
+impl RetrySchedule {
+    /// Returns whether the call has ended because each of several workers has refused it.
+    pub(crate) fn was_refused_by_all(&self) -> bool {
+        self.refusals > 1 && self.refusals == self.sent_failures
+    }
+
+    /// Records that the attempt on this worker failed. `random` is in `0.0..1.0`.
+    pub(crate) fn handle_failure(
+        &mut self,
+        now: Instant,
+        instance: Instance,
+        failure: AttemptFailure,
+        budget: &mut Budget,
+        random: f64,
+    ) {
+        self.executed = combine_executed(self.executed, failure.executed);
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.at_capacity.remove(&instance);
+        self.was_refused = failure.class.is_refusal();
+        match retry_target(failure.class, self.idempotency) {
+            RetryTarget::Never => return self.stop_retrying(failure.class),
+            RetryTarget::SameInstance => self.pinned_to = Some(instance),
+            // A draining process rejects only calls for which it has no result.
+            RetryTarget::AnyWorker if failure.class == FailureClass::Draining => self.pinned_to = None,
+            RetryTarget::AnyWorker => {}
+        }
+        if failure.stream_consumed {
+            self.give_up_reason = Some(GiveUpReason::StreamConsumed);
+        } else if failure.class.is_refusal() {
+            self.handle_refusal(now, failure.is_refusal_common);
+        } else if failure.class.was_sent() {
+            self.handle_sent_failure(now, failure.retry_after, budget, random);
+        } else {
+            self.handle_unsent_failure(now, instance, failure.class, random);
+        }
+    }
+
+    /// Handles a failure that counts as an attempt and needs the retry budget.
+    ///
+    /// The first retry on another worker starts immediately: a failure of one worker does not mean that others fail as well.
+    fn handle_sent_failure(
+        &mut self,
+        now: Instant,
+        retry_after: Option<Duration>,
+        budget: &mut Budget,
+        random: f64,
+    ) {
+        (self.reached_worker, self.unavailable_since) = (true, None);
+        let delay = self.policy.backoff.delay(self.sent_failures, random);
+        self.sent_failures += 1;
+        self.not_before.untried_worker = if self.sent_failures == 1 { now } else { now + delay };
+        self.not_before.tried_worker = now + Backoff::apply_retry_after(delay, retry_after);
+        if self.sent_failures >= self.policy.attempts_max {
+            self.give_up_reason = Some(GiveUpReason::AttemptsExhausted);
+        } else if self.in_flight == 0 && now < self.deadline && !budget.withdraw(now) {
+            // While a parallel attempt runs, it is the retry and is already paid for.
+            self.give_up_reason = Some(GiveUpReason::BudgetExhausted);
+        }
+    }
+
+    /// Handles a call that a worker has refused without running it. Another worker is tried immediately.
+    fn handle_refusal(&mut self, now: Instant, is_common: bool) {
+        (self.reached_worker, self.unavailable_since) = (true, None);
+        self.sent_failures += 1;
+        self.refusals += 1;
+        self.not_before.untried_worker = now;
+
+        if is_common || self.pinned_to.is_some() || self.sent_failures >= self.policy.attempts_max {
+            self.give_up_reason = Some(GiveUpReason::NotRetryable);
+        }
+    }
+
+    /// Handles a failure that caused no load on a worker: the next worker is tried immediately. The delay before trying the
+    /// same worker again grows with its number of attempts.
+    fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, class: FailureClass, random: f64) {
+        // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
+        self.reached_worker = class == FailureClass::AtCapacity;
+        if self.reached_worker {
+            self.at_capacity.insert(instance);
+            self.unavailable_since = None;
+        }
+        let earlier_attempts = self.attempt_counts.get(instance).saturating_sub(1);
+        self.not_before = AttemptNotBefore {
+            untried_worker: now,
+            tried_worker: now + self.policy.backoff.delay(earlier_attempts, random),
+        };
+    }
+
+    fn stop_retrying(&mut self, class: FailureClass) {
+        self.give_up_reason = Some(match class {
+            // The server of a keyed call has recorded the failure, and no other attribute would allow a retry.
+            _ if self.idempotency == Idempotency::Keyed => GiveUpReason::NotRetryable,
+            FailureClass::Unknown | FailureClass::ServerError => GiveUpReason::MayHaveRun,
+            _ => GiveUpReason::NotRetryable,
+        });
+    }
+}

@@ -1,0 +1,68 @@
+//! Hedges and backups: the attempts that start while another one runs.
+//!
+//! A slow attempt gets a backup instead of a timeout. A timeout per attempt would shrink the deadline in each tier of a call.
+
+use std::time::{Duration, Instant};
+
+use super::RetrySchedule;
+use crate::{
+    base::Instance,
+    endpoint::{EligibleEndpoints, EndpointStatus},
+};
+
+/// Why an attempt starts beside a running one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parallel {
+    /// The response takes longer than most.
+    Hedge,
+    /// The last attempt has used half of the call's time. Its worker may hang.
+    Backup,
+}
+
+impl RetrySchedule {
+    pub(crate) fn backup_delay(&self) -> Duration {
+        self.backup_delay
+    }
+
+    /// Returns whether an attempt of this kind may start beside the running ones.
+    pub(crate) fn allows_parallel(&self, kind: Parallel) -> bool {
+        self.idempotency.is_idempotent()
+            && self.give_up_reason.is_none()
+            && self.in_flight > 0
+            && self.sent_failures + self.in_flight < self.policy.attempts_max
+            && (kind == Parallel::Backup || !self.hedged && self.in_flight == 1)
+    }
+
+    /// Returns the workers for an attempt beside the running ones, or `None` if there is none.
+    ///
+    /// A hedge needs a healthy worker that was not tried, and at least half of the workers: fewer are busy enough. A backup can
+    /// also go to a worker whose attempt is running, because a firewall may have dropped its connection.
+    pub(crate) fn parallel_candidates(
+        &self,
+        now: Instant,
+        kind: Parallel,
+        statuses: &[EndpointStatus],
+    ) -> Option<Vec<usize>> {
+        if !self.allows_parallel(kind) || now >= self.deadline {
+            return None;
+        }
+
+        let EligibleEndpoints { mut indexes, all_tried } = self.eligible_endpoints(statuses);
+        let is_ejected = |status: &EndpointStatus| status.ejected || status.failing;
+        let is_permitted = match kind {
+            Parallel::Hedge => {
+                indexes.retain(|index| !is_ejected(&statuses[*index]) && !statuses[*index].suspected);
+                !all_tried
+                    && statuses.iter().filter(|status| is_ejected(status)).count() * 2 <= statuses.len()
+            }
+            Parallel::Backup => !all_tried || self.attempt_counts.total() == self.in_flight,
+        };
+        (is_permitted && !indexes.is_empty()).then_some(indexes)
+    }
+
+    /// Records that an attempt starts on this worker, beside the running ones.
+    pub(crate) fn handle_parallel_started(&mut self, instance: Instance) {
+        self.hedged = true;
+        self.handle_started(instance);
+    }
+}

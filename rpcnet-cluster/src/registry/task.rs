@@ -1,0 +1,126 @@
+//! The task that keeps a registry up to date.
+
+use std::time::Duration;
+
+use tokio::{sync::mpsc, time::Instant};
+
+use super::{
+    events::{RegistryPublisher, RegistryReader, registry_channel},
+    failed_workers::FailedWorkers,
+    source::{EventSource, SourceEvent, next_batch, ready_events},
+    state::{RegistryState, Snapshot},
+    worker::Worker,
+};
+use crate::{balance::needs_subset, endpoint::NodeReport};
+
+/// In a large cluster: the time without calls after which a connection is closed, and the interval of this check.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The background task that applies events and publishes the result.
+pub(super) struct RegistryTask {
+    state: RegistryState,
+    failed_workers: FailedWorkers,
+    publisher: RegistryPublisher,
+    subset_size: usize,
+    is_loading: bool,
+    stale_since: Option<std::time::Instant>,
+}
+
+impl RegistryTask {
+    /// Applies the events that `source` already has, and spawns the task for the further ones.
+    pub(super) fn spawn(
+        mut source: impl EventSource,
+        state: RegistryState,
+        subset_size: usize,
+        received_reports: mpsc::Receiver<NodeReport>,
+    ) -> RegistryReader {
+        let (publisher, reader) = registry_channel();
+        let mut task = Self {
+            state,
+            failed_workers: FailedWorkers::default(),
+            publisher,
+            subset_size,
+            is_loading: false,
+            stale_since: None,
+        };
+
+        task.apply_events(ready_events(&mut source));
+        tokio::spawn(task.run(source, received_reports));
+        reader
+    }
+
+    /// Runs until the source ends or the last reader is dropped.
+    async fn run(mut self, mut source: impl EventSource, mut received_reports: mpsc::Receiver<NodeReport>) {
+        // Declared outside of `select!`, so that no event is lost when another branch completes first.
+        let mut batch = Vec::new();
+        let mut idle_check_at = Instant::now() + IDLE_TIMEOUT;
+        loop {
+            let is_large = needs_subset(self.publisher.snapshot().workers.len(), self.subset_size);
+            tokio::select! {
+                has_events = next_batch(&mut source, &mut batch) => {
+                    if !has_events {
+                        // No further workers can follow.
+                        self.is_loading = false;
+                        self.apply_events(Vec::new());
+                        break;
+                    }
+                    self.apply_events(std::mem::take(&mut batch));
+                }
+                Some(report) = received_reports.recv() => match report {
+                    NodeReport::Unreachable(node) => source.report_failure(node),
+                    NodeReport::Connected(node, process_id) => source.handle_connected(node, process_id),
+                },
+                () = tokio::time::sleep_until(idle_check_at), if is_large => {
+                    self.close_idle_connections();
+                    idle_check_at = Instant::now() + IDLE_TIMEOUT;
+                }
+                () = self.publisher.closed() => break,
+            }
+        }
+    }
+
+    /// Closes the connections that remain from earlier subsets and from broadcasts. Keeps the `subset_size` most recently used
+    /// ones, so that a client with few calls does not connect for each of them.
+    fn close_idle_connections(&self) {
+        let (snapshot, now) = (self.publisher.snapshot(), Instant::now().into_std());
+        let mut connected: Vec<_> = (snapshot.workers.iter().map(Worker::endpoint))
+            .filter(|endpoint| endpoint.channel().is_connected())
+            .map(|endpoint| (endpoint.load().snapshot(now).idle.unwrap_or(Duration::MAX), endpoint))
+            .collect();
+        connected.sort_by_key(|(idle, _)| *idle);
+        for (_, endpoint) in connected.iter().skip(self.subset_size).filter(|(idle, _)| *idle >= IDLE_TIMEOUT)
+        {
+            endpoint.load().run_if_idle(|| endpoint.channel().disconnect());
+        }
+    }
+
+    /// Applies events and then publishes them, so that subscribers see the new state.
+    fn apply_events(&mut self, events: Vec<SourceEvent>) {
+        let now = Instant::now().into_std();
+        let mut cluster_events = Vec::with_capacity(events.len());
+
+        for event in events {
+            match event {
+                SourceEvent::Cluster(event) => {
+                    self.state.apply(&event);
+                    self.failed_workers.apply(&event, now);
+                    cluster_events.push(event);
+                }
+                SourceEvent::Loading => self.is_loading = true,
+                SourceEvent::Stale(since) => self.stale_since = Some(since.into_std()),
+                SourceEvent::Complete => {
+                    self.is_loading = false;
+                    self.stale_since = None;
+                }
+            }
+        }
+
+        let snapshot = Snapshot {
+            failed_workers: self.failed_workers.list(),
+            is_loading: self.is_loading,
+            stale_since: self.stale_since,
+            ..self.state.snapshot()
+        };
+        self.publisher.publish(snapshot, cluster_events);
+    }
+}
