@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rpcnet::Server;
-use rpcnet::transport::{BoxFuture, Transport};
+use rpcnet::transport::Transport;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Sleep};
@@ -14,12 +14,15 @@ use tokio::time::{Instant, Sleep};
 use super::{
     ClusterMembership,
     clock::{self, now},
-    counters::{AtomicCounters, increment},
-    event_log::{LeaderLog, log_event, log_readiness},
+    counters::AtomicCounters,
+    datagram_port::{DatagramPort, PortInput},
+    event_log::{LeaderLog, SeedFailure, log_event, log_readiness, log_replaced, log_seed_failure},
     gossip_encryption::GossipEncryption,
     gossip_transport::GossipTransport,
-    handle::{Command, Inner, ReconcileFn},
+    handle::{Command, Inner},
+    join_progress::JoinProgress,
     readiness::announce_readiness,
+    reconciler::{ReconcileFn, Reconciler},
     resolver::{BoundedResolver, ResolveResult, SystemResolver},
     seeds::Seeds,
     socket::DatagramSocket,
@@ -29,9 +32,7 @@ use super::{
 };
 use crate::{
     base::ClusterEvent,
-    membership::{
-        DecodeError, Membership, MembershipOutput, STREAM_SYNC_TIMEOUT, StreamFailure, StreamRequestId,
-    },
+    membership::{Membership, MembershipOutput, StreamFailure, StreamRequestId},
     metrics::HealthyNodes,
 };
 
@@ -42,14 +43,8 @@ const COMMANDS_WAITING_MAX: usize = 256;
 /// After a stall, the node must read all waiting packets before it suspects a member for not responding, so this is more than
 /// the socket's buffer holds. The limit is needed because a flood of packets must not stop the timers.
 const INPUTS_BEFORE_TIMER_MAX: u32 = 4_096;
-/// The pause after a failed receive, so that a persistent error does not cause a busy loop.
-const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout while no timer is set.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// The time for which a new node expects its first list of members:
-/// the timeout of a join request. The first node of a cluster never
-/// gets one, and its calls must not keep waiting.
-const LOADING_TIMEOUT: Duration = STREAM_SYNC_TIMEOUT;
 
 /// The sockets, transports and callbacks of a driver.
 pub(super) struct DriverParts {
@@ -64,18 +59,13 @@ pub(super) struct DriverParts {
     pub(super) reconcile: Option<ReconcileFn>,
 }
 
-type ReceiveFuture = BoxFuture<'static, std::io::Result<(Vec<u8>, SocketAddr)>>;
-
 /// The state of a node's task.
 pub(super) struct Driver {
     membership: Membership,
     commands: mpsc::Receiver<Command>,
     not_ready_reason: watch::Receiver<Option<String>>,
-    datagram_socket: Arc<dyn DatagramSocket>,
-    receive_future: ReceiveFuture,
-    unreachable_future: BoxFuture<'static, SocketAddr>,
+    datagram_port: DatagramPort,
     requests: mpsc::Receiver<StreamRequest>,
-    encryption: GossipEncryption,
     gossip_transport: GossipTransport,
     /// Outgoing requests, seed lookups, state file writes and reconciliations. They are cancelled when the driver ends.
     tasks: JoinSet<TaskResult>,
@@ -86,15 +76,10 @@ pub(super) struct Driver {
     state_persister: Option<StatePersister>,
     publisher: Arc<ViewPublisher>,
     counters: Arc<AtomicCounters>,
-    reconcile: Option<ReconcileFn>,
-    reconciliations_started: u64,
-    joined: watch::Sender<bool>,
-    is_loading: watch::Sender<bool>,
-    started_at: Instant,
+    reconciler: Reconciler,
+    join_progress: JoinProgress,
     healthy_nodes: HealthyNodes,
     leader_log: LeaderLog,
-    /// Another node was found, and `joined` has not been updated yet.
-    peer_found: bool,
     leave_waiters: Vec<oneshot::Sender<()>>,
     has_left: bool,
     server_task: AbortHandle,
@@ -112,8 +97,7 @@ enum TaskResult {
 enum DriverInput {
     Command(Option<Command>),
     ReadinessChanged,
-    Datagram(std::io::Result<(Vec<u8>, SocketAddr)>),
-    PortUnreachable(SocketAddr),
+    Port(PortInput),
     StreamRequest(StreamRequest),
     TaskFinished(TaskResult),
     Timer,
@@ -130,22 +114,22 @@ impl Driver {
     ) -> ClusterMembership {
         let id = membership.local_id();
         tracing::debug!(%id, %addr, seeds = ?seeds.addrs(), "node started");
+
         let (commands, command_receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
-        let (joined, joined_receiver) = watch::channel(seeds.is_empty());
-        let (is_loading, is_loading_receiver) = watch::channel(true);
         let (not_ready_reason, not_ready_reason_receiver) = watch::channel(None);
         let publisher = Arc::new(ViewPublisher::new());
         let counters = parts.counters;
         let server_task = tokio::spawn(parts.server.serve()).abort_handle();
+        let join_progress = JoinProgress::new(!seeds.is_empty());
+        let joined = join_progress.watch_joined();
+        let is_loading = join_progress.watch_loading();
+
         let mut driver = Self {
             membership,
             commands: command_receiver,
             not_ready_reason: not_ready_reason_receiver,
-            receive_future: Arc::clone(&parts.datagram_socket).receive(),
-            unreachable_future: Arc::clone(&parts.datagram_socket).next_unreachable(),
-            datagram_socket: parts.datagram_socket,
+            datagram_port: DatagramPort::new(parts.datagram_socket, parts.encryption, Arc::clone(&counters)),
             requests: parts.requests,
-            encryption: parts.encryption,
             gossip_transport: parts.gossip_transport,
             tasks: JoinSet::new(),
             timer: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)),
@@ -157,22 +141,20 @@ impl Driver {
             leader_log: LeaderLog::default(),
             publisher: Arc::clone(&publisher),
             counters: Arc::clone(&counters),
-            reconcile: parts.reconcile,
-            reconciliations_started: 0,
-            joined,
-            is_loading,
-            started_at: Instant::now(),
-            peer_found: false,
+            reconciler: Reconciler::new(parts.reconcile),
+            join_progress,
             leave_waiters: Vec::new(),
             has_left: false,
             server_task,
         };
+
         // The view must contain this node before the caller gets the handle.
         driver.membership.join(now(), &driver.seeds.addrs());
         driver.seeds.mark_own(addr);
         driver.mark_joined_if_only_seed();
         driver.process_outputs();
         tokio::spawn(driver.run());
+
         ClusterMembership {
             inner: Arc::new(Inner {
                 id,
@@ -180,8 +162,8 @@ impl Driver {
                 commands,
                 publisher,
                 counters,
-                joined: joined_receiver,
-                is_loading: is_loading_receiver,
+                joined,
+                is_loading,
                 not_ready_reason,
                 call_transport: parts.call_transport,
             }),
@@ -201,8 +183,7 @@ impl Driver {
                     let reason = self.not_ready_reason.borrow_and_update().clone();
                     announce_readiness(&mut self.membership, reason.as_deref());
                 }
-                DriverInput::Datagram(result) => self.handle_datagram(result),
-                DriverInput::PortUnreachable(addr) => self.handle_unreachable(addr),
+                DriverInput::Port(input) => self.handle_port_input(input),
                 DriverInput::StreamRequest(request) => self.handle_request(request),
                 DriverInput::TaskFinished(result) => self.handle_task_result(result),
                 DriverInput::Timer => {
@@ -229,8 +210,7 @@ impl Driver {
                 // The task panicked. For a request, the state machine's own timeout handles the missing response.
                 Err(_) => DriverInput::Timer,
             },
-            result = self.receive_future.as_mut() => DriverInput::Datagram(result),
-            addr = self.unreachable_future.as_mut() => DriverInput::PortUnreachable(addr),
+            input = self.datagram_port.next_input() => DriverInput::Port(input),
             Ok(()) = self.not_ready_reason.changed() => DriverInput::ReadinessChanged,
             Some(request) = self.requests.recv() => DriverInput::StreamRequest(request),
             () = self.timer.as_mut() => DriverInput::Timer,
@@ -246,36 +226,16 @@ impl Driver {
         }
     }
 
-    fn handle_datagram(&mut self, result: std::io::Result<(Vec<u8>, SocketAddr)>) {
-        match result {
-            Ok((bytes, from)) => {
-                self.receive_future = Arc::clone(&self.datagram_socket).receive();
-                self.counters.record_received(&bytes);
-                let handled = self.encryption.open_datagram(bytes).and_then(|bytes| {
-                    self.membership.handle_datagram(now(), from, &bytes).map_err(DecodeError::from)
-                });
-                if let Err(error) = handled {
-                    tracing::trace!(%from, %error, "datagram dropped");
-                    self.counters.datagram_decode_errors.record(error);
+    fn handle_port_input(&mut self, input: PortInput) {
+        match input {
+            PortInput::Datagram { from, bytes } => {
+                if let Err(error) = self.membership.handle_datagram(now(), from, &bytes) {
+                    self.datagram_port.record_dropped(from, error.into());
                 }
             }
-            Err(error) => {
-                tracing::debug!(%error, "cannot receive datagrams");
-                increment(&self.counters.datagram_io_errors);
-                let socket = Arc::clone(&self.datagram_socket);
-                self.receive_future = Box::pin(async move {
-                    tokio::time::sleep(RECEIVE_ERROR_PAUSE).await;
-                    socket.receive().await
-                });
-            }
+            PortInput::Unreachable(addr) => self.membership.handle_port_unreachable(now(), addr),
+            PortInput::Dropped => {}
         }
-    }
-
-    fn handle_unreachable(&mut self, addr: SocketAddr) {
-        self.unreachable_future = Arc::clone(&self.datagram_socket).next_unreachable();
-        tracing::debug!(%addr, "port unreachable");
-        increment(&self.counters.ports_unreachable);
-        self.membership.handle_port_unreachable(now(), addr);
     }
 
     fn handle_request(&mut self, request: StreamRequest) {
@@ -306,11 +266,11 @@ impl Driver {
                     persister.handle_write_result(result);
                 }
             }
-            // An earlier reconciliation has not seen the data of the latest partition.
-            TaskResult::Reconciled(number) if number < self.reconciliations_started => {}
-            TaskResult::Reconciled(_) => {
-                tracing::debug!("reconciliation finished");
-                self.membership.mark_reconciled(now());
+            TaskResult::Reconciled(number) => {
+                if self.reconciler.is_latest(number) {
+                    tracing::debug!("reconciliation finished");
+                    self.membership.mark_reconciled(now());
+                }
             }
         }
     }
@@ -363,40 +323,20 @@ impl Driver {
     fn process_outputs(&mut self) {
         self.counters.update_from_membership(&self.membership);
         self.persist_generation();
+
         // The quorum is published before the events, so that it is held when a program receives `PartitionHealed`.
         self.publisher.set_quorum(self.membership.quorum(), self.membership.quorum_expires_at());
         while let Some(output) = self.membership.poll_output() {
             self.handle_output(output);
         }
-        // `joined` is updated last, so that the view contains the other nodes when a waiting program continues.
-        if std::mem::take(&mut self.peer_found) {
-            self.joined.send_replace(true);
-        }
-        self.update_loading();
-    }
 
-    fn update_loading(&self) {
-        if !*self.is_loading.borrow() {
-            return;
-        }
-
-        let has_members = *self.joined.borrow() && !self.membership.is_receiving_members(now());
-        if has_members || self.started_at.elapsed() >= LOADING_TIMEOUT {
-            self.is_loading.send_replace(false);
-        }
+        // The progress is published last, so that the view contains the other nodes when a waiting program continues.
+        self.join_progress.publish(|| self.membership.is_receiving_members(now()));
     }
 
     fn handle_output(&mut self, output: MembershipOutput) {
         match output {
-            MembershipOutput::SendDatagram { to, bytes } => {
-                let sent = self.encryption.seal_datagram(bytes).and_then(|bytes| {
-                    self.datagram_socket.send(to, &bytes).map(|()| self.counters.record_sent(&bytes))
-                });
-                if let Err(error) = sent {
-                    tracing::debug!(%to, %error, "cannot send datagram");
-                    increment(&self.counters.datagram_io_errors);
-                }
-            }
+            MembershipOutput::SendDatagram { to, bytes } => self.datagram_port.send(to, bytes),
             MembershipOutput::SendRequest { id, to, bytes, timeout } => {
                 let is_join = self.membership.is_join_request(id);
                 let request =
@@ -406,23 +346,26 @@ impl Driver {
             MembershipOutput::Event(event) => self.publish_event(event),
             MembershipOutput::Joined { seed } => {
                 tracing::info!(seed = self.seeds.display_name(seed), "joined the cluster");
-                self.peer_found = true;
+                self.join_progress.handle_peer_found();
             }
             MembershipOutput::SeedUnreachable { seed, failure, attempts, retry_in } => {
-                self.log_seed_unreachable(seed, failure, attempts, retry_in);
+                let name = self.seeds.display_name(seed);
+                let failed = SeedFailure { name: &name, addr: seed, failure, attempts, retry_in };
+                log_seed_failure(
+                    &self.membership.local_node(),
+                    &failed,
+                    &self.gossip_transport.rejection_log,
+                );
+
                 self.seeds.handle_unreachable(seed);
             }
             MembershipOutput::SeedIsSelf { seed } => {
                 self.seeds.mark_own(seed);
                 self.mark_joined_if_only_seed();
             }
-            MembershipOutput::ReplacedByDuplicate { addr } => tracing::error!(
-                id = %self.membership.local_id(),
-                addr = %self.membership.local_node().addr,
-                other_addr = %addr,
-                "this node has stopped: the cluster has accepted another process with its id; give each node its own state \
-                 file or `node_id`, and restart this one"
-            ),
+            MembershipOutput::ReplacedByDuplicate { addr } => {
+                log_replaced(&self.membership.local_node(), addr);
+            }
             MembershipOutput::Left => self.has_left = true,
         }
     }
@@ -430,38 +373,7 @@ impl Driver {
     /// Marks the node as joined if all seeds are its own addresses: it is the first node of its cluster.
     fn mark_joined_if_only_seed(&mut self) {
         if self.seeds.are_all_own() {
-            self.joined.send_replace(true);
-        }
-    }
-
-    /// Logs a warning after 1, 2, 4, 8, … failed attempts, and other failures at debug level. Incompatible seeds have their own
-    /// schedule, so that a new cause is logged at once.
-    fn log_seed_unreachable(
-        &self,
-        seed_addr: SocketAddr,
-        failure: StreamFailure,
-        attempts: u32,
-        retry_in: Duration,
-    ) {
-        let seed = self.seeds.display_name(seed_addr);
-        if let (StreamFailure::IdInUse { addr, confirmed: true }, true) =
-            (failure, attempts.is_power_of_two())
-        {
-            tracing::error!(
-                id = %self.membership.local_id(),
-                addr = %self.membership.local_node().addr,
-                other_addr = %addr,
-                seed,
-                ?retry_in,
-                "cannot join: another process uses the id of this node; give each node its own state file or `node_id`, or stop \
-                 the other process"
-            );
-        } else if failure.is_rejection() && !matches!(failure, StreamFailure::IdInUse { .. }) {
-            self.gossip_transport.rejection_log.record_seed(&seed, seed_addr, failure);
-        } else if attempts.is_power_of_two() {
-            tracing::warn!(seed, %failure, attempts, ?retry_in, "cannot reach seed; the node keeps running and retries");
-        } else {
-            tracing::debug!(seed, %failure, attempts, ?retry_in, "cannot reach seed");
+            self.join_progress.handle_founded();
         }
     }
 
@@ -471,22 +383,19 @@ impl Driver {
             log_readiness(self.publisher.node(node.id).as_ref(), node);
         }
         self.healthy_nodes.handle_event(&event);
-        if let (ClusterEvent::ViewsMerged { rejoined, .. }, Some(reconcile)) = (&event, &self.reconcile) {
-            tracing::debug!(rejoined = rejoined.len(), "reconciliation started");
-            let reconciliation = reconcile(rejoined.clone());
-            self.reconciliations_started += 1;
-            let number = self.reconciliations_started;
-            self.tasks.spawn(async move {
-                // The reconciliation runs in a task of its own, because `Reconciled` must follow even if it panics. The set
-                // cancels that task when the driver ends.
-                let mut task = JoinSet::new();
-                task.spawn(reconciliation);
-                let _ = task.join_next().await;
-                TaskResult::Reconciled(number)
-            });
+
+        match &event {
+            ClusterEvent::ViewsMerged { rejoined, .. } => {
+                if let Some(reconciliation) = self.reconciler.start(rejoined) {
+                    self.tasks.spawn(async move { TaskResult::Reconciled(reconciliation.await) });
+                }
+            }
+            ClusterEvent::NodeJoined(node) if node.id != self.membership.local_id() => {
+                self.join_progress.handle_peer_found();
+            }
+            _ => {}
         }
-        self.peer_found |=
-            matches!(&event, ClusterEvent::NodeJoined(node) if node.id != self.membership.local_id());
+
         self.publisher.publish(event);
     }
 }

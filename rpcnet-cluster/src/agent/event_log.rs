@@ -1,8 +1,12 @@
-//! Logs changes of the cluster for operators.
+//! Logs changes of the cluster and failed joins for operators.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
-use crate::base::{ClusterEvent, Node, NodeId};
+use super::rejection_log::RejectionLog;
+use crate::{
+    base::{ClusterEvent, Node, NodeId},
+    membership::StreamFailure,
+};
 
 /// Logs an event: with `warn` if an operator may have to act, otherwise with `info` or `debug`.
 pub(super) fn log_event(event: &ClusterEvent) {
@@ -68,6 +72,52 @@ pub(super) fn log_readiness(previous: Option<&Node>, node: &Node) {
         Some(reason) => tracing::warn!(id = %node.id, label, addr = %node.addr, reason, "node is not ready"),
         None => tracing::info!(id = %node.id, label, addr = %node.addr, "node is ready again"),
     }
+}
+
+/// A failed attempt to join through a seed.
+pub(super) struct SeedFailure<'a> {
+    /// The configured text of the seed.
+    pub(super) name: &'a str,
+    pub(super) addr: SocketAddr,
+    pub(super) failure: StreamFailure,
+    pub(super) attempts: u32,
+    pub(super) retry_in: Duration,
+}
+
+/// Logs a warning after 1, 2, 4, 8, … failed attempts, and other failures at debug level. Incompatible seeds have their own
+/// schedule, so that a new cause is logged at once.
+pub(super) fn log_seed_failure(local: &Node, failed: &SeedFailure<'_>, rejections: &RejectionLog) {
+    let &SeedFailure { name: seed, addr: seed_addr, failure, attempts, retry_in } = failed;
+    let is_due = attempts.is_power_of_two();
+
+    if is_due && let StreamFailure::IdInUse { addr, confirmed: true } = failure {
+        tracing::error!(
+            id = %local.id,
+            addr = %local.addr,
+            other_addr = %addr,
+            seed,
+            ?retry_in,
+            "cannot join: another process uses the id of this node; give each node its own state file or `node_id`, or stop \
+             the other process"
+        );
+    } else if failure.is_rejection() && !matches!(failure, StreamFailure::IdInUse { .. }) {
+        rejections.record_seed(seed, seed_addr, failure);
+    } else if is_due {
+        tracing::warn!(seed, %failure, attempts, ?retry_in, "cannot reach seed; the node keeps running and retries");
+    } else {
+        tracing::debug!(seed, %failure, attempts, ?retry_in, "cannot reach seed");
+    }
+}
+
+/// Logs that this node has stopped, because the process at `other_addr` has taken over its id.
+pub(super) fn log_replaced(local: &Node, other_addr: SocketAddr) {
+    tracing::error!(
+        id = %local.id,
+        addr = %local.addr,
+        %other_addr,
+        "this node has stopped: the cluster has accepted another process with its id; give each node its own state file or \
+         `node_id`, and restart this one"
+    );
 }
 
 /// Returns the node's label, or `None` if it is empty: `tracing` omits fields that are `None`.

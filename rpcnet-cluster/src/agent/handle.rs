@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rpcnet::transport::{BoxFuture, Transport};
+use rpcnet::transport::Transport;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
@@ -52,9 +52,6 @@ pub(super) struct Inner {
     pub(super) not_ready_reason: watch::Sender<Option<String>>,
     pub(super) call_transport: Arc<dyn Transport>,
 }
-
-/// The application's reconciliation hook. It is called with the nodes that are back after a network partition.
-pub(super) type ReconcileFn = Arc<dyn Fn(Vec<NodeId>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A command for the driver.
 #[derive(Debug)]

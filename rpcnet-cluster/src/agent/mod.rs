@@ -5,13 +5,14 @@
 //!         ▲                                 │    ▲
 //!         └── ViewPublisher (view, events) ─┘    │
 //!                                                ▼
-//!                                  GossipEncryption ◀────▶ UDP and TCP sockets with the same port number
+//!                    DatagramPort, GossipTransport ◀────▶ UDP and TCP sockets with the same port number
 //! ```
 
 mod bound_sockets;
 mod builder;
 mod clock;
 mod counters;
+mod datagram_port;
 mod drain;
 mod driver;
 mod event_log;
@@ -22,9 +23,11 @@ mod handle;
 #[cfg(target_os = "linux")]
 mod icmp_errors;
 mod join_error;
+mod join_progress;
 mod keyring;
 mod quorum;
 mod readiness;
+mod reconciler;
 mod rejection_log;
 pub(crate) mod resolver;
 mod seal;
