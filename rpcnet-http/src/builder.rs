@@ -1,20 +1,15 @@
-//! The settings of an HTTP server, and the errors of its start.
+//! The settings of an HTTP server, and its constructors.
 
 use std::sync::Arc;
 
 use rpcnet::{
-    Address, BindError,
-    layer::TokenError,
+    Address,
     private::BearerTokens,
     schema::Schema,
-    transport::{
-        InvalidIdentityPattern, Tcp, Transport,
-        tls::{Tls, TlsError},
-    },
+    transport::{Tcp, Transport, tls::Tls},
 };
-use rpcnet_cluster::JoinError;
 
-use crate::{HttpServer, access::AccessPolicy};
+use crate::{HttpError, HttpServer, access::AccessPolicy};
 
 /// Settings of an [`HttpServer`].
 ///
@@ -41,6 +36,22 @@ pub struct HttpServerBuilder {
     tls: Option<Tls>,
     allow_plaintext: bool,
     forwarded: Option<Schema>,
+}
+
+impl HttpServer {
+    /// Returns a builder with the default settings.
+    pub fn builder() -> HttpServerBuilder {
+        HttpServerBuilder::default()
+    }
+
+    /// Starts an HTTP server with the default settings.
+    ///
+    /// # Errors
+    ///
+    /// See [`HttpServerBuilder::bind`].
+    pub async fn bind(address: impl Into<Address>) -> Result<Self, HttpError> {
+        Self::builder().bind(address).await
+    }
 }
 
 impl HttpServerBuilder {
@@ -127,46 +138,5 @@ impl HttpServerBuilder {
             Ok(listener) => Ok(HttpServer::start(listener, self.access, self.forwarded)),
             Err(cause) => Err(HttpError::Listen { address, cause }),
         }
-    }
-}
-
-/// The error of an HTTP server that cannot start, or of the server or node that uses it.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum HttpError {
-    /// The address is invalid, in use or not permitted.
-    #[error("cannot listen for HTTP on {address}: {cause}{}", listen_hint(cause))]
-    Listen {
-        /// The requested address.
-        address: Address,
-        /// The error of the system. It is part of the message.
-        cause: std::io::Error,
-    },
-    /// The HTTP server already has an RPC server or a node. The value names it for the message.
-    #[error("this HTTP server already has {0}; bind another `HttpServer` for the second one")]
-    AlreadyAttached(&'static str),
-    /// A bearer token is invalid.
-    #[error(transparent)]
-    Token(#[from] TokenError),
-    /// A pattern of [`HttpServerBuilder::allow_calls`] is invalid.
-    #[error(transparent)]
-    Caller(#[from] InvalidIdentityPattern),
-    /// The certificates cannot be loaded.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The RPC server cannot be bound.
-    #[error(transparent)]
-    Bind(#[from] BindError),
-    /// The node cannot start.
-    #[error(transparent)]
-    Join(#[from] JoinError),
-}
-
-fn listen_hint(cause: &std::io::Error) -> &'static str {
-    match cause.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            "; use another port, or share one between a server and a node: bind an `HttpServer` and pass it to `.http()` of both"
-        }
-        _ => "",
     }
 }

@@ -47,6 +47,7 @@
 mod access;
 mod builder;
 mod connect;
+mod error;
 mod event_log;
 mod ext;
 mod gateway;
@@ -58,6 +59,7 @@ mod prometheus;
 mod routes;
 mod server;
 
-pub use builder::{HttpError, HttpServerBuilder};
+pub use builder::HttpServerBuilder;
+pub use error::HttpError;
 pub use ext::{HttpExt, HttpPort, WithHttp};
 pub use server::HttpServer;

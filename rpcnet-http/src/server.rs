@@ -6,9 +6,7 @@ use rpcnet::{Address, schema::Schema, transport::Listener};
 use rpcnet_cluster::ResilientClient;
 use tokio::sync::watch;
 
-use crate::{
-    HttpError, HttpServerBuilder, access::AccessPolicy, listener, process::Process, prometheus, routes,
-};
+use crate::{access::AccessPolicy, listener, process::Process, prometheus, routes};
 
 /// A running HTTP server, which one RPC server and one cluster node can share.
 ///
@@ -40,20 +38,6 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Returns a builder with the default settings.
-    pub fn builder() -> HttpServerBuilder {
-        HttpServerBuilder::default()
-    }
-
-    /// Starts an HTTP server with the default settings.
-    ///
-    /// # Errors
-    ///
-    /// See [`HttpServerBuilder::bind`].
-    pub async fn bind(address: impl Into<Address>) -> Result<Self, HttpError> {
-        Self::builder().bind(address).await
-    }
-
     pub(crate) fn start(
         listener: Box<dyn Listener>,
         access: AccessPolicy,
