@@ -1,6 +1,6 @@
 //! The names of release `2b7d8f3`, as aliases and forwarders. The page "Migrate from an earlier release" of the book lists them.
 //!
-//! Each module here is re-exported by the public module of the same name, and `root` by the crate.
+//! The crate re-exports `root`. The old names of `metrics` and `testkit` are in these modules, which must not import this one.
 
 #![expect(
     non_snake_case,
@@ -78,19 +78,6 @@ pub(crate) mod membership {
     #[doc(hidden)]
     #[deprecated(note = "use `DecodeError`")]
     pub type Unreadable = crate::membership::DecodeError;
-}
-
-pub(crate) mod metrics {
-    #[doc(hidden)]
-    #[deprecated(note = "use `WORKER_LABELS_MAX`")]
-    pub const WORKERS_MAX: usize = crate::metrics::WORKER_LABELS_MAX;
-}
-
-#[cfg(feature = "testkit")]
-pub(crate) mod testkit {
-    #[doc(hidden)]
-    #[deprecated(note = "use `RecordedEvent`")]
-    pub type Told = crate::testkit::RecordedEvent;
 }
 
 #[doc(hidden)]

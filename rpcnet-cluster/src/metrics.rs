@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use rpcnet::{Reason, Status};
 
 use crate::base::{CircuitState, ClusterEvent, NodeId};
-pub use crate::deprecated::metrics::*;
 
 /// The description of a metric.
 ///
@@ -62,6 +61,10 @@ const CIRCUIT_CHANGES: &str = "circuit.changes";
 /// Recorders store a time series for each value forever, and workers come and go. The value is the label of the worker's
 /// node, or its address if the node has no label.
 pub const WORKER_LABELS_MAX: usize = 1_024;
+
+#[doc(hidden)]
+#[deprecated(note = "use `WORKER_LABELS_MAX`")]
+pub const WORKERS_MAX: usize = WORKER_LABELS_MAX;
 
 /// The label values that are in use.
 static WORKER_LABELS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());

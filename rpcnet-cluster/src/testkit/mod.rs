@@ -65,7 +65,10 @@ use self::node::RunningNode;
 pub use self::node::{TestNode, TestNodeBuilder};
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
 use crate::base::NodeId;
-pub use crate::deprecated::testkit::*;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RecordedEvent`")]
+pub type Told = RecordedEvent;
 
 const GOSSIP_PORT: u16 = 7946;
 const RPC_PORT: u16 = 7000;
