@@ -1,4 +1,7 @@
 //! Converts `POST /Service/method` to a call of this process's server or of the cluster.
+//!
+//! A local call opens an in-memory connection to the server. Limits, access rules, layers and the drain then apply without a
+//! second code path.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! The live page, and the events that update it. The browser computes the charts, so the server keeps no history.
+//! The live page, and the events that update it. The browser computes the charts, so the server keeps no history,
+//! and an unused port costs almost nothing.
 
 use std::{
     cmp::Reverse,

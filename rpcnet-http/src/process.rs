@@ -100,6 +100,8 @@ impl Process {
     }
 
     /// Returns an error if the process must not get new calls.
+    ///
+    /// The result does not depend on other nodes. Otherwise a network partition would remove all endpoints of a Kubernetes service.
     pub(crate) fn check_ready(&self) -> Result<(), String> {
         self.check_serving()?;
 

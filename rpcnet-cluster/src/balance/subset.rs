@@ -2,6 +2,9 @@
 //!
 //! Each client has its own order of all workers. Its subset is the shortest start of this order that has enough usable workers,
 //! of which half are idle. The subset therefore grows under load and replaces failed workers without a controller or a timer.
+//! A controller with a smoothed load would react too late to many calls that start together.
+//!
+//! Calls with a request id or an affinity key ignore the subset, because all clients must select the same worker for a key.
 //!
 //! Sources: Finagle's deterministic aperture; Ward and Wankadia, "Reinventing Backend Subsetting at Google", 2022.
 

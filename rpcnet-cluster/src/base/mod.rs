@@ -1,4 +1,11 @@
 //! The values and small mechanisms that several folders share. This folder uses no other one.
+//!
+//! | modules | content |
+//! |---|---|
+//! | `id`, `instance`, `node`, `tags` | a node, its processes, and the tags that have a meaning for RpcNet |
+//! | `event`, `published_view` | the changes of a cluster, and subscriptions to them |
+//! | `circuit_state` | the state of a circuit breaker or an ejected worker |
+//! | `backoff`, `sliding_window`, `time` | growing delays, expiring counts, and times that cannot overflow |
 
 mod backoff;
 mod circuit_state;

@@ -11,8 +11,8 @@
 //! | `throttle` | whether a call is sent at all |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
-//! attempts, and `attempt` sends one of them. `attempt_recorder` records the load
-//! and health of workers. `call_report`, `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
+//! attempts, and `attempt` sends one of them. `attempt_recorder` records the load and health of workers. `call_report`,
+//! `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
 
 mod attempt;
 mod attempt_recorder;

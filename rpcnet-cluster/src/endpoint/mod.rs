@@ -1,9 +1,17 @@
 //! The connection to a worker process, with its load and its health.
 //!
-//! Each process has one connection, which the first call opens and all calls share. There is no table of connections: the
+//! Each process has one connection, which the first call opens and all calls share. There is no connection pool: the
 //! [`Worker`](crate::Worker) values of the registry and the running calls hold the endpoint, and the connection closes when
 //! the last of them is dropped. A worker that leaves the registry therefore keeps its connection until its calls have ended.
 //! In a large cluster, the registry also closes idle connections.
+//!
+//! | module | content |
+//! |---|---|
+//! | `reachability` | ejects a worker while connecting fails. `crate::health` decides about failed calls |
+//! | `missing_methods` | the methods that a worker has rejected as unknown |
+//! | `eligibility` | which workers can get a call, given their status |
+//! | `node_report` | what an endpoint reports to the source of the registry |
+//! | `broadcast_deadline` | the deadline that the calls of a broadcast share |
 
 mod broadcast_deadline;
 mod eligibility;

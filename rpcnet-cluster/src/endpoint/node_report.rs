@@ -1,4 +1,4 @@
-//! What the calls of this process find out about a node.
+//! The reports of endpoints to the source of their registry.
 
 use uuid::Uuid;
 

@@ -1,5 +1,7 @@
 //! The state machine that ejects a worker while connecting to it fails.
 //!
+//! A failed connection is evidence by itself. Unlike a failed call (`crate::health`), it needs no comparison with other workers.
+//!
 //! ```text
 //!                connecting failed: for 100 ms · 2ⁿ, at most 10 s
 //!                connection lost:   for no time              after this time: one call connects

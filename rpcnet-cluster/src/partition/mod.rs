@@ -18,6 +18,9 @@
 //! The quorum is a share of the *baseline*, the members of the last stable view. **Only a side that holds the quorum of the
 //! baseline may replace the baseline.** Otherwise two sides that lose their members gradually could each become the
 //! majority of the members that they still see.
+//!
+//! The nodes do not agree on the baseline, because that would need consensus. A new or excluded node therefore relies on the
+//! reports of its peers, and a new member can take the quorum from a side but not give it.
 
 mod baseline;
 mod count;

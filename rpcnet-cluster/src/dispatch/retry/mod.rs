@@ -56,8 +56,8 @@ pub(crate) struct RetryPolicy {
 /// runs, [`parallel_candidates`](Self::parallel_candidates) may return workers for another one. If one of several parallel
 /// attempts fails, wait for the others before the next decision.
 ///
-/// One schedule decides about retries and hedges. In separate layers, each retry would send its own hedge, and neither layer
-/// would know all workers that were tried.
+/// One schedule decides about retries and hedges. Separate layers would multiply the attempts, because each retry would
+/// send its own hedge. Neither layer would know all workers that were tried.
 ///
 /// Invariants:
 ///

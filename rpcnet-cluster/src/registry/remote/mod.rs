@@ -5,6 +5,8 @@
 //!                                                                                    ║
 //! registry ◄─ events ◄─ delta_applier (compares snapshots, applies changes) ◄════════╝
 //! ```
+//!
+//! A remote registry gets the full list after each reconnect, because the versions of two members are not comparable.
 
 mod builder;
 mod client;
