@@ -63,7 +63,7 @@ impl ResilientClient {
     /// cluster has marked as failed, gets no call and has no result. If each worker must get each message, use a durable log
     /// such as NATS JetStream, Kafka or Redis Streams.
     ///
-    /// `call` runs after the connection is open. If connecting fails, the result is [`Reason::ConnectFailed`]. Workers that lead
+    /// `call` runs after the connection is open. If connecting fails, the result is [`Reason::ConnectFailed`](rpcnet::Reason::ConnectFailed). Workers that lead
     /// to the same server process count as one, and have one result.
     ///
     /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
@@ -123,7 +123,7 @@ impl<F> Broadcast<'_, F> {
     /// own, such as `#[rpc(timeout = "10m")]`, extends this default. In a handler, the deadline of its call also applies.
     ///
     /// At the deadline, running calls fail with [`CallError::OutcomeUnknown`]. Workers that were not called yet get
-    /// [`Reason::DeadlineExceeded`] with [`Executed::No`].
+    /// [`Reason::DeadlineExceeded`](rpcnet::Reason::DeadlineExceeded) with [`Executed::No`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
