@@ -55,8 +55,7 @@ use crate::idempotency::outcome::StoredResponse;
 ///
 /// # Requirements
 ///
-/// Redis 5 or later. In a Redis Cluster, [`prefix`](RedisSettings::prefix) must contain a hash tag in braces, because the
-/// script derives the names of its keys from it.
+/// Redis 5 or later. Redis Cluster and Sentinel are not supported.
 ///
 /// Clones share the connection and the records.
 #[cfg_attr(not(feature = "redb"), doc = "")]

@@ -9,7 +9,7 @@ use crate::idempotency::CacheLimits;
 ///
 /// | setting | default | reason |
 /// |---|---|---|
-/// | [`prefix`](Self::prefix) | `{rpcnet}` | the braces keep all keys in one slot of a Redis Cluster |
+/// | [`prefix`](Self::prefix) | `{rpcnet}` | separates the records from other keys in the same database |
 /// | [`limits`](Self::limits) | [`CacheLimits::default`] | for all servers together; a million records take 600 MB of Redis memory |
 /// | [`lease`](Self::lease) | 10 s | longer than the usual pauses of a process; after a crash, repeats wait up to this long |
 /// | [`timeout`](Self::timeout) | 1 s | a call should not wait long for a Redis that does not respond |
