@@ -102,12 +102,13 @@ impl AttemptRecorder {
     #[inline]
     pub(super) fn handle_result(&mut self, result: &Result<Response, Status>) {
         match result {
-            Ok(response) if response.kind == ResponseKind::Ok => {
-                self.handle_responded(response.items.is_some());
-            }
+            Ok(response) if response.kind != ResponseKind::Ok => self.handle_error(response),
+            Ok(Response { items: Some(_), .. }) => self.handle_responded(true),
             Ok(response) => {
-                let layout = self.layout;
-                self.end(Ending::Failed, None, || ("APP_ERROR", response.error_text(layout)));
+                self.handle_item(&response.payload);
+                if self.stage != Stage::Ended {
+                    self.handle_responded(false);
+                }
             }
             Err(status) => self.handle_failed(status),
         }
@@ -115,7 +116,25 @@ impl AttemptRecorder {
 
     /// Records the failure of the call or of its response stream.
     pub(super) fn handle_failed(&mut self, status: &Status) {
-        self.end(ending_of(status), Some(status), || (status.code().name(), status.to_string()));
+        match Response::from_not_executed(status) {
+            Some(response) => self.handle_error(&response),
+            None => self.end(ending_of(status), Some(status), || (status.code().name(), status.to_string())),
+        }
+    }
+
+    /// Records a failure if the client cannot decode this value of the method.
+    #[inline]
+    pub(super) fn handle_item(&mut self, message: &[u8]) {
+        if let Some(Err(error)) = self.layout.map(|layout| layout.check_response(message)) {
+            let summary = || (Code::Internal.name(), format!("cannot decode the response: {error}"));
+            self.end(Ending::Failed, None, summary);
+        }
+    }
+
+    /// Records that the method has returned an error.
+    fn handle_error(&mut self, response: &Response) {
+        let layout = self.layout;
+        self.end(Ending::Failed, None, || ("APP_ERROR", response.error_text(layout)));
     }
 
     fn handle_responded(&mut self, has_stream: bool) {
@@ -133,6 +152,11 @@ impl AttemptRecorder {
     }
 
     fn end(&mut self, ending: Ending, status: Option<&Status>, error: impl FnOnce() -> ErrorSummary) {
+        // A stream can continue after an undecodable item.
+        if self.stage == Stage::Ended {
+            return;
+        }
+
         let now = now();
         let elapsed = now.saturating_duration_since(self.measured_from);
         let for_health =

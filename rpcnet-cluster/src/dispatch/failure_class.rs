@@ -3,7 +3,7 @@
 //! The decision depends on whether the worker ran the call. A failure counts as "may have run" unless it is certain that the
 //! call was not sent or was rejected before it ran.
 
-use rpcnet::{Code, Executed, Idempotency, Reason, Status};
+use rpcnet::{Code, Executed, Idempotency, Reason, Response, Status};
 
 /// The classes of failures, by how they can be retried.
 ///
@@ -14,13 +14,13 @@ use rpcnet::{Code, Executed, Idempotency, Reason, Status};
 /// | [`Draining`](Self::Draining) | the server shuts down | like `NotSent` | no |
 /// | [`MissingMethod`](Self::MissingMethod) | the worker has an older version | like `NotSent`, while a worker may have the method | no |
 /// | [`Incompatible`](Self::Incompatible) | the worker cannot decode the arguments | like `Refused`, unless the call is keyed | no |
-/// | [`Refused`](Self::Refused) | access denied, request too large | on workers that were not tried, unless all workers refuse such calls | no |
+/// | [`Refused`](Self::Refused) | access denied, request too large, an error marked as not executed | on workers that were not tried, unless all workers refuse such calls | no |
 /// | [`Rejected`](Self::Rejected) | overloaded, quorum lost | always, on another worker; the same worker only after its `retry_after` | yes |
 /// | [`Unknown`](Self::Unknown) | connection lost, attempt timed out | if it is safe: see [`retry_target`] | yes |
 /// | [`ServerError`](Self::ServerError) | the handler panicked | if it is safe: see [`retry_target`] | yes |
 /// | [`ClientError`](Self::ClientError) | response too large, request id reused | never | no |
 ///
-/// An error that the method itself returns is a response, not a failure.
+/// An error that the method itself returns is a response, not a failure, unless the method has marked it as not executed.
 ///
 /// The distinction between `NotSent` and other failures is that of transparent and configured retries in gRPC's proposal A6,
 /// <https://github.com/grpc/proposal/blob/master/A6-client-retries.md>.
@@ -42,6 +42,7 @@ impl FailureClass {
     /// Classifies the status of a failed attempt.
     pub(crate) fn from_status(status: &Status) -> Self {
         match status.reason() {
+            _ if Response::from_not_executed(status).is_some() => FailureClass::Refused,
             Reason::ConnectFailed | Reason::ConnectionLost | Reason::DeadlineExceeded => {
                 Self::unknown_if_executed(status, FailureClass::NotSent)
             }

@@ -36,6 +36,8 @@ pub(super) struct ResilientCall<'a> {
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
     pub(super) failed_attempts: FailedAttempts,
+    /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
+    pub(super) not_executed_error: Option<Response>,
     pub(super) streaming: Option<StreamingParts>,
     pub(super) span: CallSpan,
     /// The number of attempts started.
@@ -118,6 +120,7 @@ impl<'a> ResilientCall<'a> {
             policy,
             schedule,
             failed_attempts,
+            not_executed_error: None,
             streaming,
             span,
             attempt_count: 0,
@@ -146,7 +149,10 @@ impl<'a> ResilientCall<'a> {
                         report.add_wait(now.elapsed());
                     }
                 }
-                CallStep::Fail(status) => return self.finish(Err(status)),
+                CallStep::Fail(status) => {
+                    let result = self.not_executed_error.take().ok_or(status);
+                    return self.finish(result);
+                }
             }
             now = Instant::now();
         }
@@ -259,10 +265,15 @@ impl<'a> ResilientCall<'a> {
             && worker.endpoint().health().admission(now, Some(self.health_key())) == Admission::Admitted
     }
 
-    fn endpoint_statuses(&self, now: std::time::Instant, workers: &[&Worker]) -> Vec<EndpointStatus> {
+    /// Returns whether a keyed call may go to another worker than the owner of its request id.
+    pub(super) fn can_move_keyed_call(&self) -> bool {
         // Only the owner of a request id can have the record of an attempt from another process.
-        let can_move = self.request.options.get_first_sent_at().is_none()
-            && self.shared.registry.balancer().ejection.moves_keyed_calls;
+        self.request.options.get_first_sent_at().is_none()
+            && self.shared.registry.balancer().ejection.moves_keyed_calls
+    }
+
+    fn endpoint_statuses(&self, now: std::time::Instant, workers: &[&Worker]) -> Vec<EndpointStatus> {
+        let can_move = self.can_move_keyed_call();
 
         let status = |worker: &&Worker| {
             let mut status = worker.endpoint_status(now, Some(self.health_key()));

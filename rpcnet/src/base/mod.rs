@@ -4,6 +4,7 @@ mod error;
 pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;
+mod not_executed;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
 mod response_kind;
@@ -11,6 +12,7 @@ mod status;
 pub(crate) mod time;
 mod trace_context;
 
+pub(crate) use self::not_executed::NotExecutedError;
 pub use self::{
     error::{AppError, CallError, Cause, Result},
     metadata::{InvalidMetadata, Metadata},

@@ -68,7 +68,9 @@ struct Inner {
     retry: Option<Box<RetryHistory>>,
     peer: Arc<PeerInfo>,
     cancelled: AtomicBool,
-    /// Whether the handler has marked its error as not executed.
+    /// The context with which the call has arrived, if this one is a fork.
+    original: Option<Arc<Inner>>,
+    /// Whether the handler has marked its error as not executed. Only set in the original context.
     marked_not_executed: AtomicBool,
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<dyn KeyedExecution>>,
@@ -82,18 +84,18 @@ impl Inner {
         deadline: Option<Instant>,
         retry: Option<Box<RetryHistory>>,
         peer: &Arc<PeerInfo>,
+        original: Option<Arc<Inner>>,
     ) -> Arc<Self> {
-        let (peer, (cancelled, marked_not_executed, running_request, cancel_notify)) =
-            (Arc::clone(peer), Default::default());
         Arc::new(Self {
             head,
             deadline,
             retry,
-            peer,
-            cancelled,
-            marked_not_executed,
-            running_request,
-            cancel_notify,
+            peer: Arc::clone(peer),
+            cancelled: AtomicBool::new(false),
+            original,
+            marked_not_executed: AtomicBool::new(false),
+            running_request: OnceLock::new(),
+            cancel_notify: Notify::new(),
         })
     }
 }
@@ -139,7 +141,7 @@ impl Context {
             Box::new(RetryHistory::from_header(*retry, peer.accepted_at.unwrap_or(now), now))
         });
         Self {
-            inner: Inner::new(head, deadline, retry, peer),
+            inner: Inner::new(head, deadline, retry, peer, None),
             #[cfg(feature = "tower")]
             identity: None,
         }
@@ -149,10 +151,14 @@ impl Context {
     pub(crate) fn fork(&self, deadline: Option<Instant>) -> Self {
         let Inner { head, retry, peer, .. } = &*self.inner;
         Self {
-            inner: Inner::new(head.clone(), deadline, retry.clone(), peer),
+            inner: Inner::new(head.clone(), deadline, retry.clone(), peer, Some(Arc::clone(self.original()))),
             #[cfg(feature = "tower")]
             identity: self.identity.clone(),
         }
+    }
+
+    fn original(&self) -> &Arc<Inner> {
+        self.inner.original.as_ref().unwrap_or(&self.inner)
     }
 
     /// Returns the caller to which the request id belongs, or `None` for an anonymous one.
@@ -250,9 +256,10 @@ impl Context {
     /// Marks the error that the handler is about to return as *not executed*: the handler has changed nothing. Returns `error`
     /// unchanged.
     ///
-    /// A keyed method that returns such an error leaves no record, and a retry with the same request id runs it again. Any other
-    /// error is recorded like a response, and retries get the same error until the record expires. The mark has no effect if the
-    /// method returns `Ok` or panics, and for methods that are not keyed.
+    /// A client of a cluster then tries another worker, and returns the error only if no worker runs the call. A keyed method that
+    /// returns such an error leaves no record, and a retry with the same request id runs it again. Any other error is recorded
+    /// like a response, and retries get the same error until the record expires. The mark has no effect if the method returns `Ok`
+    /// or panics.
     ///
     /// **Return the error immediately.** If the handler continues and changes data, a retry can repeat the change.
     ///
@@ -282,12 +289,12 @@ impl Context {
     /// ```
     #[must_use = "return the error, so that the call ends"]
     pub fn not_executed<E>(&self, error: E) -> E {
-        self.inner.marked_not_executed.store(true, Ordering::Release);
+        self.original().marked_not_executed.store(true, Ordering::Release);
         error
     }
 
     pub(crate) fn is_marked_not_executed(&self) -> bool {
-        self.inner.marked_not_executed.load(Ordering::Acquire)
+        self.original().marked_not_executed.load(Ordering::Acquire)
     }
 
     fn drain_notice(&self) -> Option<&DrainNotice> {

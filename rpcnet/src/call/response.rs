@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::{
-    base::{AppError, CallError, ResponseKind},
+    base::{AppError, CallError, NotExecutedError, ResponseKind, Status},
     codec::Codec,
     descriptor::MethodLayout,
     streaming::Streaming,
@@ -24,6 +24,13 @@ impl Response {
     /// Creates a response without a stream.
     pub fn new(kind: ResponseKind, payload: impl Into<Bytes>) -> Self {
         Self { kind, payload: payload.into(), items: None }
+    }
+
+    /// Returns the error of the method, if the attempt has failed because the method marked it as not executed. For
+    /// `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn from_not_executed(status: &Status) -> Option<Self> {
+        NotExecutedError::of(status).map(|error| Self::new(error.kind, error.payload.clone()))
     }
 
     /// Returns the error of the method as text, for the logs of `rpcnet-cluster`. `layout` is that of the request.

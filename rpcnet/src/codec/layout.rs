@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -68,6 +71,8 @@ pub(crate) struct Layout {
     has_unordered_parts: bool,
     /// Whether `Serialize` leaves out or replaces a value that `Deserialize` has read from JSON. Traced at the first use.
     hides_values: OnceLock<bool>,
+    /// The number of messages that [`check_after_failure`](Self::check_after_failure) still decodes.
+    checks_left: AtomicU32,
     /// The input of the fingerprint: equal for two types only if one can decode the bincode of the other.
     pub(crate) description: String,
 }
@@ -83,6 +88,9 @@ enum Support {
 }
 
 impl Layout {
+    /// The number of messages that are checked after an undecodable one.
+    const CHECKS_AFTER_FAILURE: u32 = 100_000;
+
     /// Traces a type. `argument_names` is present if it is a tuple of arguments.
     pub(crate) fn new(
         method: &'static str,
@@ -130,6 +138,7 @@ impl Layout {
             skippable_fields,
             has_unordered_parts,
             hides_values: OnceLock::new(),
+            checks_left: AtomicU32::new(0),
             description,
         }
     }
@@ -215,10 +224,20 @@ impl Layout {
     /// Decodes a message of either codec.
     #[inline]
     pub(crate) fn decode<T: DeserializeOwned + 'static>(&self, message: &[u8]) -> Result<T, CodecError> {
-        match Codec::of_message(message) {
+        let decoded = match Codec::of_message(message) {
             Codec::Bincode => bincode::decode(message),
             Codec::Json => json::decode(message, self.argument_names.as_deref()),
+        };
+        decoded.inspect_err(|_| self.checks_left.store(Self::CHECKS_AFTER_FAILURE, Relaxed))
+    }
+
+    /// Returns an error if the message is undecodable. Does nothing unless a recent message of this type was undecodable.
+    #[inline]
+    pub(crate) fn check_after_failure(&self, message: &[u8]) -> Result<(), CodecError> {
+        if self.checks_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
+            return Ok(());
         }
+        (self.message_type.with_value)(self, message, &mut |_| Ok(()))
     }
 
     /// Converts a message of this version of the type to JSON. With `keep_original`, [`original_message`] restores it.

@@ -5,7 +5,7 @@ use std::{any::TypeId, fmt, sync::OnceLock};
 use super::MethodDescriptor;
 use crate::{
     base::MethodId,
-    codec::{Layout, MessageType},
+    codec::{CodecError, Layout, MessageType},
 };
 
 /// The end of errors that different versions of a method can cause.
@@ -44,6 +44,16 @@ impl MethodLayout {
 
     /// The bits of a fingerprint that contain the directions of the streams. JSON cannot bridge a difference in them.
     pub(crate) const STREAM_BITS: u32 = 0b11;
+
+    /// Returns the error with which the client will fail to decode this response or item. For `rpcnet-cluster`.
+    ///
+    /// The stub decodes a response when its worker is no longer known. A check before that costs a second decoding, so it is only
+    /// made for some time after a response of the method was undecodable.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_response(&self, message: &[u8]) -> Result<(), CodecError> {
+        self.ok.check_after_failure(message)
+    }
 
     /// Returns a hash of the structure of the method's types, with the names of arguments, fields and variants. It does not
     /// depend on the names of types, and is never 0.

@@ -56,12 +56,40 @@ enum KeyedConnectionUse {
 }
 
 impl CallInvoker for Channel {
+    #[inline]
+    fn invoke(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
+        self.send(request, |status| Response::from_not_executed(&status).ok_or(status))
+    }
+
+    fn default_options(&self) -> CallOptions {
+        self.options.clone()
+    }
+
+    fn destination(&self) -> Destination {
+        Destination::Server(self.address().clone().into())
+    }
+}
+
+impl Channel {
+    /// Like `invoke`, but an error that the method has marked as not executed is a status, so that the caller can try another
+    /// server. `Response::from_not_executed` converts it back. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn invoke_attempt(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
+        self.send(request, Err)
+    }
+
+    /// Sends a call, and passes its failure to `recover`.
     #[expect(
         clippy::manual_async_fn,
         reason = "the future of an `async fn` would reserve memory for the request twice"
     )]
     #[inline]
-    fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
+    fn send(
+        &self,
+        mut request: Request,
+        recover: fn(Status) -> Result<Response, Status>,
+    ) -> impl Future<Output = Result<Response, Status>> + Send {
         async move {
             let now = Instant::now();
             let mut timer = CallTimer::start(&mut request, now);
@@ -95,17 +123,10 @@ impl CallInvoker for Channel {
                 }
             };
 
+            let result = result.or_else(|status| recover(call.handle_failure(now, status)));
             timer.finish(result.as_ref());
-            origin.explain_result(result.map_err(|status| call.handle_failure(now, status)))
+            origin.explain_result(result)
         }
-    }
-
-    fn default_options(&self) -> CallOptions {
-        self.options.clone()
-    }
-
-    fn destination(&self) -> Destination {
-        Destination::Server(self.address().clone().into())
     }
 }
 
