@@ -10,7 +10,9 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 
-use crate::{CallError, Channel, Executed, Reason, Server, Status, Streaming, rpc_trait};
+use crate::{CallError, Channel, Server, Streaming, rpc_trait};
+#[cfg(feature = "tower")]
+use crate::{Executed, Reason, Status};
 
 /// Only a failing test waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
