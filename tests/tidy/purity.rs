@@ -3,7 +3,7 @@
 use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
-const PURE_PATHS: [&str; 28] = [
+const PURE_PATHS: [&str; 27] = [
     "rpcnet/src/idempotency/table/",
     "rpcnet/src/server/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",
@@ -11,7 +11,6 @@ const PURE_PATHS: [&str; 28] = [
     "rpcnet/src/codec/",
     "rpcnet-cluster/src/membership/",
     "rpcnet-cluster/src/agent/seal/",
-    "rpcnet-cluster/src/detector/",
     "rpcnet-cluster/src/partition/",
     "rpcnet-cluster/src/balance/",
     "rpcnet-cluster/src/health/",

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limits::{GOSSIP_BYTES_PER_SECOND, SUSPICION_MIN};
-use super::record::{MemberRecord, MemberStatus, NodeProfile};
-use super::tags::{TagError, Tags, check_label};
+use super::table::{MemberRecord, MemberStatus, NodeProfile, TagError, Tags, check_label};
 use super::{Generation, Incarnation, NodeId};
 use crate::partition::QuorumRule;
 

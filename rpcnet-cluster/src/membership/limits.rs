@@ -133,6 +133,8 @@ pub(crate) const ISOLATION_PROBES: usize = 12;
 pub(crate) const ISOLATION_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a round without a response means that this node is isolated.
 pub(crate) const ISOLATION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The interval at which an isolated node checks whether it may mark its suspects as failed again.
+pub(crate) const ISOLATED_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time for which a response proves that this node is connected. It tolerates two lost packets in a row.
 pub(crate) const LINK_PROOF_TTL: Duration = Duration::from_millis(1_500);
 
@@ -149,12 +151,16 @@ pub(crate) const DEGRADED_RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 // --- suspicion ------------------------------------------------------------------------------------------------
 
-/// The default minimum suspicion timeout. It increases with log2 of the cluster size, see `suspicion`.
+/// The default minimum suspicion timeout. It increases with log2 of the cluster size, see `suspicion_timeout`.
 pub(crate) const SUSPICION_MIN: Duration = Duration::from_secs(3);
 /// The minimum suspicion timeout per doubling of the cluster size, since gossip needs more rounds in a larger cluster.
 pub(crate) const SUSPICION_PER_DOUBLING: Duration = Duration::from_millis(400);
 /// The ratio of the maximum to the minimum suspicion timeout (β in the Lifeguard paper, with its default).
 pub(crate) const SUSPICION_MAX_MULTIPLIER: u32 = 6;
+/// The maximum number of confirmations that shorten a suspicion timeout. It is K in the Lifeguard paper.
+pub(crate) const CONFIRMATIONS_EXPECTED: usize = 2;
+/// A member from which a message arrived within this time cannot have been silent long enough to be failed.
+pub(crate) const RECENTLY_HEARD_WITHIN: Duration = Duration::from_secs(2);
 /// The interval at which the timeout of a suspicion is recomputed once its minimum has passed.
 pub(crate) const SUSPICION_RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time after a refuted suspicion in which the observer does not suspect the same member by φ again. It doubles with each
@@ -197,6 +203,8 @@ pub(crate) const GOSSIP_BYTES_PER_SECOND: usize = 24_000;
 pub(crate) const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The minimum interval between syncs that this node starts.
 pub(crate) const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// The number of random members with which a node syncs when the application asks for it.
+pub(crate) const RESYNC_PEERS: usize = 3;
 /// The delay before an unreachable seed is contacted again. It doubles with each failure.
 pub(crate) const SEED_BACKOFF_MIN: Duration = Duration::from_millis(250);
 /// The maximum of that delay, and so the time in which a seed is found that returns after hours.

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use super::limits::{
+use crate::membership::limits::{
     DEGRADED_INCIDENTS, DEGRADED_INCIDENTS_WINDOW, DEGRADED_RECOVERY_TIME, INCIDENT_INTERVAL_MIN,
 };
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::limits::{LOCAL_HEALTH_MAX, STALL_GRACE_MAX};
+use crate::membership::limits::{LOCAL_HEALTH_MAX, STALL_GRACE_MAX};
 
 /// Lifeguard's local health score, from 0 (healthy) to 8.
 ///
@@ -11,25 +11,25 @@ use super::limits::{LOCAL_HEALTH_MAX, STALL_GRACE_MAX};
 /// respond did not reply either. Otherwise, after half of a cluster has failed, the other half would be slow to detect
 /// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LocalHealth(u8);
+pub(super) struct LocalHealth(u8);
 
 impl LocalHealth {
-    pub(crate) fn worsen(&mut self) {
+    pub(super) fn worsen(&mut self) {
         self.0 = (self.0 + 1).min(LOCAL_HEALTH_MAX);
     }
 
-    pub(crate) fn improve(&mut self) {
+    pub(super) fn improve(&mut self) {
         self.0 = self.0.saturating_sub(1);
     }
 
-    pub(crate) fn score(self) -> u8 {
+    pub(super) fn score(self) -> u8 {
         self.0
     }
 }
 
 /// Detects from missing ticks that the node did not run.
 #[derive(Debug, Default)]
-pub(crate) struct StallDetector {
+pub(super) struct StallDetector {
     last_tick_at: Option<Instant>,
     /// The current stall has already been reported.
     stall_reported: bool,
@@ -39,7 +39,7 @@ pub(crate) struct StallDetector {
 impl StallDetector {
     /// Must be called first for each input. Returns `true` once per stall: when the last tick is more than two
     /// intervals ago.
-    pub(crate) fn detect_stall(&mut self, now: Instant, interval: Duration) -> bool {
+    pub(super) fn detect_stall(&mut self, now: Instant, interval: Duration) -> bool {
         let Some(last_tick_at) = self.last_tick_at else { return false };
         if self.stall_reported || self.stalled_at(interval).is_none_or(|at| now <= at) {
             return false;
@@ -50,24 +50,24 @@ impl StallDetector {
         true
     }
 
-    pub(crate) fn record_tick(&mut self, now: Instant) {
+    pub(super) fn record_tick(&mut self, now: Instant) {
         self.last_tick_at = Some(now);
         self.stall_reported = false;
     }
 
     /// Returns the time after which a missing tick means that the node did not run.
-    pub(crate) fn stalled_at(&self, interval: Duration) -> Option<Instant> {
+    pub(super) fn stalled_at(&self, interval: Duration) -> Option<Instant> {
         self.last_tick_at.map(|last_tick_at| last_tick_at + interval * 2)
     }
 
     /// Returns when the next tick is due.
-    pub(crate) fn next_tick_at(&self, interval: Duration) -> Option<Instant> {
+    pub(super) fn next_tick_at(&self, interval: Duration) -> Option<Instant> {
         self.last_tick_at.map(|last_tick_at| last_tick_at + interval)
     }
 
     /// Returns the end of the grace period after a stall, or `None` if there is none. In the grace period, the node
     /// sends and answers probes, but suspects no member and marks none as failed.
-    pub(crate) fn grace_until(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn grace_until(&self, now: Instant) -> Option<Instant> {
         self.grace_until.filter(|&until| now < until)
     }
 }

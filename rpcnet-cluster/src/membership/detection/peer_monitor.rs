@@ -10,19 +10,19 @@
 
 use std::time::{Duration, Instant};
 
-use crate::detector::{RoundTripWindow, phi};
-
-use super::limits::{
+use super::phi::phi;
+use super::round_trip_window::RoundTripWindow;
+use crate::base::{Generation, Incarnation, NodeId};
+use crate::membership::StreamRequestId;
+use crate::membership::limits::{
     FAST_REPROBE_DURATION, INDIRECT_PROBE_DELAY, INDIRECT_PROBE_TIMEOUT, OVERDUE_AFTER_MIN,
     PENDING_PROBES_MAX, REACHED_BY_HELPER_TTL, REPROBE_INTERVAL, ROUND_TRIP_MAX, ROUND_TRIP_SAMPLES_MAX,
     SIGMA_MIN,
 };
-use super::output::StreamRequestId;
-use super::{Generation, Incarnation, NodeId};
 
 /// The reason why a peer is monitored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MonitorPurpose {
+pub(super) enum MonitorPurpose {
     /// The peer is a successor of this node on a ring.
     Ring,
     /// A single check of a random or reported member. Ends with the first response.
@@ -33,12 +33,12 @@ pub(crate) enum MonitorPurpose {
 
 /// The parameters of φ besides the round trips.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PhiParams {
-    pub(crate) heartbeat_interval: Duration,
+pub(super) struct PhiParams {
+    pub(super) heartbeat_interval: Duration,
     /// The acceptable pause, multiplied according to this node's local health.
-    pub(crate) acceptable_pause: Duration,
+    pub(super) acceptable_pause: Duration,
     /// The distance from the mean, in standard deviations, at which φ reaches the threshold.
-    pub(crate) threshold_sigmas: f64,
+    pub(super) threshold_sigmas: f64,
 }
 
 /// A monitored peer.
@@ -47,23 +47,23 @@ pub(crate) struct PhiParams {
 /// sent it. So a node that did not run has sent no probe and has no evidence against the peer. Only a response clears
 /// it. Other messages do not, or a node that can send but not receive would never be detected.
 #[derive(Debug)]
-pub(crate) struct PeerMonitor {
-    pub(crate) purpose: MonitorPurpose,
+pub(super) struct PeerMonitor {
+    pub(super) purpose: MonitorPurpose,
     round_trips: RoundTripWindow,
     pending_probes: Vec<PendingProbe>,
     oldest_unanswered_at: Option<Instant>,
-    pub(crate) next_heartbeat_at: Instant,
+    pub(super) next_heartbeat_at: Instant,
     /// When the peer last responded.
-    pub(crate) last_response_at: Option<Instant>,
+    pub(super) last_response_at: Option<Instant>,
     /// When the latest answered probe was sent. The response itself may have waited in a socket while this node was paused.
-    pub(crate) answered_probe_sent_at: Option<Instant>,
-    pub(crate) overdue: Option<OverdueProbe>,
+    pub(super) answered_probe_sent_at: Option<Instant>,
+    pub(super) overdue: Option<OverdueProbe>,
     /// The version of the peer that was probed by stream because it was reported as gone. Further reports about this
     /// version are ignored.
-    pub(crate) reported_dead_version: Option<(Generation, Incarnation)>,
+    pub(super) reported_dead_version: Option<(Generation, Incarnation)>,
     /// When the timers of this monitor last ran. A suspicion that is due but not allowed must not cause a wake-up again
     /// and again.
-    pub(crate) last_driven_at: Instant,
+    pub(super) last_driven_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -74,35 +74,35 @@ struct PendingProbe {
 
 /// The state of a peer whose response is overdue.
 #[derive(Debug)]
-pub(crate) struct OverdueProbe {
-    pub(crate) next_probe_at: Instant,
+pub(super) struct OverdueProbe {
+    pub(super) next_probe_at: Instant,
     /// No probe has been sent since the peer became overdue.
-    pub(crate) is_first_reprobe: bool,
+    pub(super) is_first_reprobe: bool,
     /// Whether the next probe uses a stream. Datagrams and streams alternate, because either may be blocked on its own
     /// (hashicorp/memberlist#37).
-    pub(crate) next_is_stream: bool,
+    pub(super) next_is_stream: bool,
     /// The pending stream probes.
-    pub(crate) stream_probes: Vec<StreamRequestId>,
-    pub(crate) next_indirect_probe_at: Instant,
-    pub(crate) indirect_probe: Option<IndirectProbe>,
+    pub(super) stream_probes: Vec<StreamRequestId>,
+    pub(super) next_indirect_probe_at: Instant,
+    pub(super) indirect_probe: Option<IndirectProbe>,
     reached_by_helper_at: Option<Instant>,
 }
 
 /// An indirect probe: other members were asked to probe the peer.
 #[derive(Clone, Debug)]
-pub(crate) struct IndirectProbe {
-    pub(crate) nonce: u64,
-    pub(crate) helpers: Vec<NodeId>,
+pub(super) struct IndirectProbe {
+    pub(super) nonce: u64,
+    pub(super) helpers: Vec<NodeId>,
     /// The number of helpers, counted from the first, that have responded since the peer fell silent. If one of them
     /// does not reply, the problem may be this node itself.
-    pub(crate) responsive_helper_count: usize,
-    pub(crate) responded_helpers: Vec<NodeId>,
-    pub(crate) deadline: Instant,
+    pub(super) responsive_helper_count: usize,
+    pub(super) responded_helpers: Vec<NodeId>,
+    pub(super) deadline: Instant,
 }
 
 impl IndirectProbe {
     /// Returns whether a helper that should have responded has not.
-    pub(crate) fn is_missing_expected_response(&self) -> bool {
+    pub(super) fn is_missing_expected_response(&self) -> bool {
         self.helpers
             .iter()
             .take(self.responsive_helper_count)
@@ -112,7 +112,7 @@ impl IndirectProbe {
 
 impl PeerMonitor {
     /// Creates a monitor without round trips. Until there are some, φ uses the minimum values.
-    pub(crate) fn new(purpose: MonitorPurpose, now: Instant) -> Self {
+    pub(super) fn new(purpose: MonitorPurpose, now: Instant) -> Self {
         Self {
             purpose,
             round_trips: RoundTripWindow::new(ROUND_TRIP_SAMPLES_MAX),
@@ -128,7 +128,7 @@ impl PeerMonitor {
     }
 
     /// Records that a probe was sent.
-    pub(crate) fn record_probe(&mut self, now: Instant, nonce: u64) {
+    pub(super) fn record_probe(&mut self, now: Instant, nonce: u64) {
         if self.pending_probes.len() == PENDING_PROBES_MAX {
             self.pending_probes.remove(0);
         }
@@ -140,7 +140,7 @@ impl PeerMonitor {
     /// pending.
     ///
     /// `record` tells whether to record the round trip, which is useful only while both nodes are healthy.
-    pub(crate) fn handle_ack(&mut self, now: Instant, nonce: u64, record: bool) -> bool {
+    pub(super) fn handle_ack(&mut self, now: Instant, nonce: u64, record: bool) -> bool {
         let Some(probe) = self.pending_probes.iter().find(|probe| probe.nonce == nonce).copied() else {
             return false;
         };
@@ -152,7 +152,7 @@ impl PeerMonitor {
     }
 
     /// Processes a response, by datagram or stream, to a probe that was sent at `sent_at`.
-    pub(crate) fn acknowledge_up_to(&mut self, now: Instant, sent_at: Instant) {
+    pub(super) fn acknowledge_up_to(&mut self, now: Instant, sent_at: Instant) {
         self.last_response_at = Some(now);
         self.answered_probe_sent_at = self.answered_probe_sent_at.max(Some(sent_at));
         self.pending_probes.retain(|probe| probe.sent_at > sent_at);
@@ -163,30 +163,34 @@ impl PeerMonitor {
     }
 
     /// Discards all pending probes. They prove nothing after a time in which this node did not run or was isolated.
-    pub(crate) fn reset(&mut self, now: Instant) {
+    pub(super) fn reset(&mut self, now: Instant) {
         self.pending_probes.clear();
         self.oldest_unanswered_at = None;
         self.overdue = None;
         self.next_heartbeat_at = now;
     }
 
-    pub(crate) fn oldest_unanswered_at(&self) -> Option<Instant> {
+    pub(super) fn is_recovery_check(&self) -> bool {
+        self.purpose == MonitorPurpose::RecoveryCheck
+    }
+
+    pub(super) fn oldest_unanswered_at(&self) -> Option<Instant> {
         self.oldest_unanswered_at
     }
 
-    pub(crate) fn mean_round_trip(&self) -> Option<Duration> {
+    pub(super) fn mean_round_trip(&self) -> Option<Duration> {
         self.round_trips.mean()
     }
 
     /// Returns when the oldest unanswered probe becomes overdue: after the mean round trip plus four measured standard
     /// deviations.
-    pub(crate) fn overdue_at(&self) -> Option<Instant> {
+    pub(super) fn overdue_at(&self) -> Option<Instant> {
         let usual_max = self.round_trips.mean().unwrap_or_default() + self.round_trips.deviation() * 4;
         self.oldest_unanswered_at.map(|sent_at| sent_at + usual_max.max(OVERDUE_AFTER_MIN))
     }
 
     /// Returns when φ reaches the threshold if the peer stays silent.
-    pub(crate) fn suspect_at(&self, params: &PhiParams) -> Option<Instant> {
+    pub(super) fn suspect_at(&self, params: &PhiParams) -> Option<Instant> {
         let expected = self.round_trips.mean().unwrap_or_default() + params.acceptable_pause;
         // Not before the first indirect probe has finished.
         let wait = (expected + self.sigma(params).mul_f64(params.threshold_sigmas))
@@ -195,7 +199,7 @@ impl PeerMonitor {
     }
 
     /// Returns the current φ.
-    pub(crate) fn phi(&self, now: Instant, params: &PhiParams) -> f64 {
+    pub(super) fn phi(&self, now: Instant, params: &PhiParams) -> f64 {
         let Some(sent_at) = self.oldest_unanswered_at else { return 0.0 };
         let expected = (self.round_trips.mean().unwrap_or_default() + params.acceptable_pause).as_secs_f64();
         let elapsed = now.saturating_duration_since(sent_at).as_secs_f64();
@@ -204,7 +208,7 @@ impl PeerMonitor {
 
     /// Returns whether a probe has been unanswered for `time` and no helper has reached the peer recently. Unlike φ,
     /// this does not depend on earlier round trips.
-    pub(crate) fn is_silent_for(&self, now: Instant, time: Duration) -> bool {
+    pub(super) fn is_silent_for(&self, now: Instant, time: Duration) -> bool {
         let is_silent =
             self.oldest_unanswered_at.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= time);
         is_silent && !self.was_reached_by_helper(now)
@@ -215,14 +219,14 @@ impl PeerMonitor {
     }
 
     /// Returns whether a helper has reached the peer recently. Then the link is faulty, not the peer.
-    pub(crate) fn was_reached_by_helper(&self, now: Instant) -> bool {
+    pub(super) fn was_reached_by_helper(&self, now: Instant) -> bool {
         let reached = self.overdue.as_ref().and_then(|overdue| overdue.reached_by_helper_at);
         reached.is_some_and(|at| now.saturating_duration_since(at) < REACHED_BY_HELPER_TTL)
     }
 
     /// Returns the delay until the next probe of an overdue peer: short at first, later one heartbeat interval, because
     /// a suspicion can last long.
-    pub(crate) fn reprobe_interval(&self, now: Instant, heartbeat: Duration) -> Duration {
+    pub(super) fn reprobe_interval(&self, now: Instant, heartbeat: Duration) -> Duration {
         let is_recent = self
             .oldest_unanswered_at
             .is_some_and(|sent_at| now.saturating_duration_since(sent_at) < FAST_REPROBE_DURATION);
@@ -230,9 +234,9 @@ impl PeerMonitor {
     }
 
     /// Returns when this monitor must run next.
-    pub(crate) fn next_timeout(&self, params: &PhiParams) -> Instant {
+    pub(super) fn next_timeout(&self, params: &PhiParams) -> Instant {
         let Some(overdue) = &self.overdue else {
-            let overdue_at = self.overdue_at().filter(|_| self.purpose != MonitorPurpose::RecoveryCheck);
+            let overdue_at = self.overdue_at().filter(|_| !self.is_recovery_check());
             return overdue_at.map_or(self.next_heartbeat_at, |at| at.min(self.next_heartbeat_at));
         };
         let suspect_at = self.suspect_at(params).filter(|&at| at > self.last_driven_at);
@@ -244,7 +248,7 @@ impl PeerMonitor {
 
 impl OverdueProbe {
     /// Creates the state of a peer that has just become overdue. Its oldest unanswered probe was sent at `sent_at`.
-    pub(crate) fn new(now: Instant, sent_at: Instant) -> Self {
+    pub(super) fn new(now: Instant, sent_at: Instant) -> Self {
         Self {
             next_probe_at: now,
             is_first_reprobe: true,
@@ -258,7 +262,7 @@ impl OverdueProbe {
 
     /// Processes the response of a helper. `reached` tells whether the peer responded to it. Returns `false` if the
     /// response does not belong to the current indirect probe.
-    pub(crate) fn handle_helper_response(
+    pub(super) fn handle_helper_response(
         &mut self,
         now: Instant,
         helper: NodeId,
@@ -282,7 +286,7 @@ impl OverdueProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::detector::inverse_phi;
+    use crate::membership::detection::phi::inverse_phi;
 
     fn phi_params() -> PhiParams {
         PhiParams {

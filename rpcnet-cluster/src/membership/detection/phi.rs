@@ -11,7 +11,7 @@ use std::f64::consts::{LOG10_E, PI, SQRT_2};
 const ASYMPTOTIC_FROM: f64 = 30.0;
 
 /// Returns the suspicion level at `y` standard deviations after the mean: 0.301 at the mean, 8 at y = 5.612.
-pub(crate) fn phi(y: f64) -> f64 {
+pub(super) fn phi(y: f64) -> f64 {
     if y < ASYMPTOTIC_FROM {
         // For y ≪ 0 the probability is 1 and the expression −0. Adding 0 makes it +0.
         -(0.5 * libm::erfc(y / SQRT_2)).log10() + 0.0
@@ -22,7 +22,7 @@ pub(crate) fn phi(y: f64) -> f64 {
 
 /// Returns the `y` at which φ reaches `threshold`. Bisection works because φ is strictly increasing where it is
 /// positive.
-pub(crate) fn inverse_phi(threshold: f64) -> f64 {
+pub(super) fn inverse_phi(threshold: f64) -> f64 {
     let (mut low, mut high) = (-8.0, 64.0);
     for _ in 0..80 {
         let middle = (low + high) / 2.0;

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The window starts empty, with a mean and deviation of zero: the caller applies its own minimum values. Initial
 /// guesses would distort the statistics until they leave the window.
 #[derive(Clone, Debug)]
-pub(crate) struct RoundTripWindow {
+pub(super) struct RoundTripWindow {
     samples: VecDeque<f64>,
     samples_max: usize,
     /// Cached, because the statistics are read for every packet and change once per second.
@@ -18,12 +18,12 @@ pub(crate) struct RoundTripWindow {
 
 impl RoundTripWindow {
     /// Creates an empty window that keeps the last `samples_max` round trips.
-    pub(crate) fn new(samples_max: usize) -> Self {
+    pub(super) fn new(samples_max: usize) -> Self {
         Self { samples: VecDeque::new(), samples_max, mean: Duration::ZERO, deviation: Duration::ZERO }
     }
 
     /// Adds a round trip and removes the oldest one if the window is full.
-    pub(crate) fn record(&mut self, round_trip: Duration) {
+    pub(super) fn record(&mut self, round_trip: Duration) {
         if self.samples.len() == self.samples_max {
             self.samples.pop_front();
         }
@@ -42,12 +42,12 @@ impl RoundTripWindow {
     }
 
     /// Returns the mean, or `None` before the first sample.
-    pub(crate) fn mean(&self) -> Option<Duration> {
+    pub(super) fn mean(&self) -> Option<Duration> {
         (!self.samples.is_empty()).then_some(self.mean)
     }
 
     /// Returns the standard deviation, which is zero for fewer than two samples.
-    pub(crate) fn deviation(&self) -> Duration {
+    pub(super) fn deviation(&self) -> Duration {
         self.deviation
     }
 }

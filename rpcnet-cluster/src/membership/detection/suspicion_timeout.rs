@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::NodeId;
-use super::limits::{SUSPICION_MAX_MULTIPLIER, SUSPICION_PER_DOUBLING};
+use crate::base::NodeId;
+use crate::membership::limits::{SUSPICION_MAX_MULTIPLIER, SUSPICION_PER_DOUBLING};
 
 /// Returns the minimum suspicion timeout in a cluster of `live` members. A refutation needs log2 N rounds of gossip.
-pub(crate) fn suspicion_timeout_min(floor: Duration, live: usize) -> Duration {
+pub(super) fn suspicion_timeout_min(floor: Duration, live: usize) -> Duration {
     let doublings = (live.max(1) as f64).log2();
     floor.max(SUSPICION_PER_DOUBLING.mul_f64(doublings))
 }
 
 /// Returns the suspicion timeout after a single report.
-pub(crate) fn suspicion_timeout_max(floor: Duration, live: usize) -> Duration {
+pub(super) fn suspicion_timeout_max(floor: Duration, live: usize) -> Duration {
     suspicion_timeout_min(floor, live) * SUSPICION_MAX_MULTIPLIER
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn suspicion_timeout_max(floor: Duration, live: usize) -> Duration {
 ///
 /// `confirmations` is C, the number of reports after the first whose reporters are alive. `expected` is K, the number
 /// of confirmations after which the timeout is shortest.
-pub(crate) fn suspicion_timeout(
+pub(super) fn suspicion_timeout(
     floor: Duration,
     live: usize,
     confirmations: usize,
@@ -37,7 +37,7 @@ pub(crate) fn suspicion_timeout(
 
 /// The pending suspicions and when to evaluate each of them.
 #[derive(Debug, Default)]
-pub(crate) struct SuspicionTimers {
+pub(super) struct SuspicionTimers {
     /// The pending suspicions, at most one per member.
     active: BTreeMap<NodeId, ActiveSuspicion>,
     by_expiry: BTreeSet<(Instant, NodeId)>,
@@ -51,29 +51,29 @@ struct ActiveSuspicion {
 
 impl SuspicionTimers {
     /// Returns when the pending suspicion of this member started.
-    pub(crate) fn started_at(&self, id: NodeId) -> Option<Instant> {
+    pub(super) fn started_at(&self, id: NodeId) -> Option<Instant> {
         self.active.get(&id).map(|suspicion| suspicion.started_at)
     }
 
     /// Starts a suspicion, or reschedules the evaluation of a pending one.
-    pub(crate) fn schedule(&mut self, id: NodeId, started_at: Instant, expires_at: Instant) {
+    pub(super) fn schedule(&mut self, id: NodeId, started_at: Instant, expires_at: Instant) {
         self.cancel(id);
         self.active.insert(id, ActiveSuspicion { started_at, expires_at });
         self.by_expiry.insert((expires_at, id));
     }
 
-    pub(crate) fn cancel(&mut self, id: NodeId) {
+    pub(super) fn cancel(&mut self, id: NodeId) {
         if let Some(suspicion) = self.active.remove(&id) {
             self.by_expiry.remove(&(suspicion.expires_at, id));
         }
     }
 
-    pub(crate) fn next_timeout(&self) -> Option<Instant> {
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
         self.by_expiry.first().map(|&(expires_at, _)| expires_at)
     }
 
     /// Returns the members whose suspicion must be evaluated.
-    pub(crate) fn expired(&self, now: Instant) -> Vec<NodeId> {
+    pub(super) fn expired(&self, now: Instant) -> Vec<NodeId> {
         self.by_expiry.iter().take_while(|&&(expires_at, _)| expires_at <= now).map(|&(_, id)| id).collect()
     }
 }

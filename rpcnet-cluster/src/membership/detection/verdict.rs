@@ -1,156 +1,130 @@
-//! The path of a member from alive to failed: suspicion, confirmation by other observers, and timeout.
+//! The rules by which a suspect is marked as failed.
 //!
-//! ```text
-//!   Alive ──suspicion──▶ Suspect ──two reports and a timeout, or two that confirm the process is gone──▶ Failed
-//!     ▲                     │                                                                              │
-//!     └────────────── higher incarnation, announced by the member itself ◀─────────────────────────────────┘
-//! ```
+//! Two observers must report a failure, so that one faulty node cannot remove healthy ones. A single report is enough only if
+//! no other responsive member is left to confirm it.
 
 use std::time::{Duration, Instant};
 
-use tracing::debug;
+use super::prober::Prober;
+use super::suspicion_timeout::{
+    SuspicionTimers, suspicion_timeout, suspicion_timeout_max, suspicion_timeout_min,
+};
+use crate::base::{NodeId, NodeState};
+use crate::membership::limits::{CONFIRMATIONS_EXPECTED, SUSPICION_RECHECK_INTERVAL};
+use crate::membership::table::{MemberTable, Transition, UpdateSource};
 
-use super::limits::SUSPICION_RECHECK_INTERVAL;
-use super::message::{DatagramBody, SuspectNotice};
-use super::record::{MemberStatus, MemberUpdate};
-use super::suspicion::{suspicion_timeout, suspicion_timeout_max, suspicion_timeout_min};
-use super::suspicion_reports::SuspicionReports;
-use super::transition::UpdateSource;
-use super::{Membership, NodeId, NodeState};
+/// The suspects that wait for a verdict.
+#[derive(Debug)]
+pub(super) struct Verdicts {
+    /// The configured minimum of the suspicion timeout.
+    timeout_floor: Duration,
+    heartbeat_interval: Duration,
+    timers: SuspicionTimers,
+}
 
-/// The maximum number of confirmations that shorten a suspicion timeout. It is K in the Lifeguard paper.
-pub(super) const CONFIRMATIONS_EXPECTED: usize = 2;
+/// The immediate result of a new report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Failed,
+    /// Another observer has evidence that the process is gone. A probe can confirm or refute it quickly.
+    NeedsProbe,
+}
 
-impl Membership {
-    /// Suspects a member. Notifies it first, so that it can refute. `confirmed_dead` tells whether there is evidence
-    /// that its process is gone.
-    pub(super) fn suspect(&mut self, now: Instant, id: NodeId, confirmed_dead: bool) {
-        let Some(member) = self.table.get(id).filter(|member| member.state().is_visible()) else { return };
-        let (generation, incarnation) = (member.record.generation, member.record.status.incarnation);
-        let to = member.record.profile.addr;
-        let status = MemberStatus {
-            incarnation,
-            state: NodeState::Suspect,
-            suspicion_reports: SuspicionReports::single(self.local_id, confirmed_dead),
-            degraded: member.record.status.degraded,
-        };
-        debug!(
-            node = ?self.local_id,
-            member = ?id,
-            phi = self.phi_of(now, id),
-            confirmed_dead,
-            "suspecting member"
-        );
-        if let Some(member) = self.table.get_mut(id) {
-            member.observations_mut().last_notified_at = Some(now);
+impl Verdicts {
+    pub(super) fn new(timeout_floor: Duration, heartbeat_interval: Duration) -> Self {
+        Self { timeout_floor, heartbeat_interval, timers: SuspicionTimers::default() }
+    }
+
+    /// Updates the timer of a member that has changed. The timeout of a new suspicion starts at `silent_since`.
+    pub(super) fn handle_transition(
+        &mut self,
+        now: Instant,
+        table: &MemberTable,
+        prober: &Prober,
+        transition: &Transition,
+        source: UpdateSource,
+        silent_since: Instant,
+    ) -> Option<Verdict> {
+        let id = transition.id();
+        let is_suspect = transition.current.state == NodeState::Suspect;
+        if !is_suspect || transition.raises_version() {
+            self.timers.cancel(id);
         }
-        let state = NodeState::Suspect;
-        let notice = SuspectNotice { subject: id, state, generation, incarnation, addr: Some(to) };
-        self.send_without_broadcasts(to, DatagramBody::SuspectNotice(notice));
-        self.merge_update(now, MemberUpdate::StatusOnly { id, generation, status }, UpdateSource::Local);
-    }
+        if !is_suspect {
+            return None;
+        }
 
-    /// Returns whether this node has already reported the member's current incarnation as suspect.
-    pub(super) fn is_suspected_locally(&self, id: NodeId) -> bool {
-        self.table
-            .get(id)
-            .is_some_and(|member| member.record.status.suspicion_reports.has_report_from(self.local_id))
-    }
-
-    /// Schedules the evaluation of a suspicion that is new or has a new report, or marks the member as failed
-    /// immediately.
-    pub(super) fn schedule_suspicion(&mut self, now: Instant, id: NodeId, source: UpdateSource) {
-        let Some(member) = self.table.get(id) else { return };
-        let confirmed_dead_count = member.record.status.suspicion_reports.confirmed_dead_count();
         // Records from a sync may be outdated, so the member gets the full timeout to refute them.
         let is_current = !matches!(source, UpdateSource::Stream { .. });
-        let is_only_report =
-            || confirmed_dead_count == 1 && self.is_suspected_locally(id) && self.is_only_observer(id);
-        if (is_current && confirmed_dead_count >= 2) || is_only_report() {
-            self.mark_failed(now, id);
-            return;
+        let confirmed_dead_count = transition.current.record.status.suspicion_reports.confirmed_dead_count();
+        let is_confirmed_dead = is_current && confirmed_dead_count >= 2;
+        if is_confirmed_dead || (confirmed_dead_count == 1 && is_only_observer(table, prober, id)) {
+            return Some(Verdict::Failed);
         }
-        let default_start = self.isolation_detector.last_survivor_since().unwrap_or(now);
-        let started_at = self.suspicion_timers.started_at(id).unwrap_or(default_start);
-        // Evaluated for the first time after the minimum timeout. The actual timeout depends on which observers are
-        // alive then.
-        let earliest_expiry =
-            started_at + suspicion_timeout_min(self.config.suspicion_min, self.table.live_count());
-        self.suspicion_timers.schedule(id, started_at, earliest_expiry.max(now));
-        if confirmed_dead_count > 0 && is_current && !self.is_suspected_locally(id) {
-            // Another observer has evidence that the process is gone. Check it now, to confirm or refute it quickly.
-            self.probe_by_stream_now(now, id);
-        }
+
+        // Evaluated for the first time after the minimum timeout. The actual timeout depends on which observers are alive
+        // then.
+        let started_at = self.timers.started_at(id).unwrap_or(silent_since);
+        let earliest_expiry = started_at + suspicion_timeout_min(self.timeout_floor, table.live_count());
+        self.timers.schedule(id, started_at, earliest_expiry.max(now));
+
+        let needs_probe = is_current && confirmed_dead_count > 0 && !table.is_suspected_locally(id);
+        needs_probe.then_some(Verdict::NeedsProbe)
     }
 
-    /// Evaluates all suspicions whose timer has expired.
-    pub(super) fn expire_suspicions(&mut self, now: Instant) {
-        for id in self.suspicion_timers.expired(now) {
-            self.expire_suspicion(now, id);
-        }
-    }
-
-    fn expire_suspicion(&mut self, now: Instant, id: NodeId) {
-        let Some(started_at) = self.suspicion_timers.started_at(id) else { return };
-        if let Some(until) = self.suspicion_paused_until(now) {
-            self.suspicion_timers.schedule(id, started_at, until);
-            return;
-        }
-        let expires_at = started_at + self.suspicion_timeout(id);
-        let report_count =
-            self.table.get(id).map_or(0, |member| member.record.status.suspicion_reports.len());
+    /// Returns whether a suspect has failed. Otherwise schedules its next evaluation.
+    pub(super) fn judge(&mut self, now: Instant, table: &MemberTable, prober: &Prober, id: NodeId) -> bool {
+        let Some(started_at) = self.timers.started_at(id) else { return false };
+        let expires_at = started_at + self.timeout(table, id);
         if expires_at > now {
-            self.suspicion_timers.schedule(id, started_at, expires_at.min(now + SUSPICION_RECHECK_INTERVAL));
-        } else if report_count >= 2 || (self.is_suspected_locally(id) && self.is_only_observer(id)) {
-            self.mark_failed(now, id);
-        } else {
-            // A single report is not enough. Wait for a second one, for a refutation, or until no other observer is
-            // left.
-            self.suspicion_timers.schedule(id, started_at, now + self.config.heartbeat_interval);
+            self.postpone(id, expires_at.min(now + SUSPICION_RECHECK_INTERVAL));
+            return false;
+        }
+
+        let report_count = table.get(id).map_or(0, |member| member.record.status.suspicion_reports.len());
+        let has_failed = report_count >= 2 || is_only_observer(table, prober, id);
+        if !has_failed {
+            // Wait for a second report, for a refutation, or until no other observer is left.
+            self.postpone(id, now + self.heartbeat_interval);
+        }
+        has_failed
+    }
+
+    pub(super) fn postpone(&mut self, id: NodeId, until: Instant) {
+        if let Some(started_at) = self.timers.started_at(id) {
+            self.timers.schedule(id, started_at, until);
         }
     }
 
-    fn mark_failed(&mut self, now: Instant, id: NodeId) {
-        let alone = self.table.get(id).is_some_and(|member| member.record.status.suspicion_reports.len() < 2);
-        debug!(node = ?self.local_id, member = ?id, confirmed = !alone, "marking suspect as failed");
-        if let Some(transition) = self.table.mark_failed(now, id, alone, &mut self.rng) {
-            self.apply_transition(now, &transition, UpdateSource::Local);
-        }
+    pub(super) fn due(&self, now: Instant) -> Vec<NodeId> {
+        self.timers.expired(now)
     }
 
-    fn suspicion_timeout(&self, id: NodeId) -> Duration {
-        let live_reporters = self.table.get(id).map_or(0, |member| {
-            let reports = member.record.status.suspicion_reports.iter();
-            reports.filter(|report| self.is_alive(report.reporter)).count()
-        });
-        let observers = 1 + self.count_other_alive(id, CONFIRMATIONS_EXPECTED);
-        let confirmations_expected = (observers - 1).min(CONFIRMATIONS_EXPECTED);
-        let confirmations = live_reporters.saturating_sub(1);
-        suspicion_timeout(
-            self.config.suspicion_min,
-            self.table.live_count(),
-            confirmations,
-            confirmations_expected,
-        )
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.timers.next_timeout()
     }
 
     /// Returns the timeout after which the report of a single remaining node is sufficient.
-    pub(super) fn suspicion_timeout_max(&self) -> Duration {
-        suspicion_timeout_max(self.config.suspicion_min, self.table.live_count())
+    pub(super) fn timeout_max(&self, table: &MemberTable) -> Duration {
+        suspicion_timeout_max(self.timeout_floor, table.live_count())
     }
 
-    /// Returns whether no other node can confirm the suspicion: there are only two nodes, or all others are gone or
-    /// unresponsive.
-    pub(super) fn is_only_observer(&self, id: NodeId) -> bool {
-        !self.table.live_peers.iter().any(|other| other != id && self.is_responsive(other))
-    }
+    fn timeout(&self, table: &MemberTable, id: NodeId) -> Duration {
+        let reports =
+            table.get(id).into_iter().flat_map(|member| member.record.status.suspicion_reports.iter());
+        let live_reporters = reports.filter(|report| table.is_alive(report.reporter)).count();
+        let confirmations = live_reporters.saturating_sub(1);
 
-    /// Counts the alive members other than this node and `id`, up to `limit`.
-    fn count_other_alive(&self, id: NodeId, limit: usize) -> usize {
-        self.table.live_peers.iter().filter(|&other| other != id && self.is_alive(other)).take(limit).count()
-    }
+        let other_observers = table.peers().filter(|&other| other != id && table.is_alive(other));
+        let expected = other_observers.take(CONFIRMATIONS_EXPECTED).count();
 
-    fn is_alive(&self, id: NodeId) -> bool {
-        self.table.state(id) == Some(NodeState::Alive)
+        suspicion_timeout(self.timeout_floor, table.live_count(), confirmations, expected)
     }
+}
+
+/// Returns whether this node suspects the member and no other node can confirm it: there are only two nodes, or all others are
+/// gone or unresponsive.
+fn is_only_observer(table: &MemberTable, prober: &Prober, id: NodeId) -> bool {
+    table.is_suspected_locally(id)
+        && !table.peers().any(|other| other != id && prober.is_responsive(table, other))
 }

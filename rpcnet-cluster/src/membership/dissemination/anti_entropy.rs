@@ -9,16 +9,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use fastrand::Rng;
 use tracing::trace;
 
-use super::limits::{
-    DIFFERING_PEERS_MAX, STREAM_BYTES_MAX, STREAM_SYNC_TIMEOUT, STREAM_UPDATES_MAX, SYNC_DELAY,
-    SYNC_INTERVAL_MIN,
+use crate::base::NodeId;
+use crate::membership::limits::{
+    DIFFERING_PEERS_MAX, STREAM_BYTES_MAX, STREAM_UPDATES_MAX, SYNC_DELAY, SYNC_INTERVAL_MIN,
 };
-use super::message::{BUCKET_COUNT, Envelope, PeerRequest, RecordPage};
-use super::record::MemberUpdate;
-use super::stream_requests::RequestPurpose;
-use super::{Membership, NodeId};
+use crate::membership::message::{BUCKET_COUNT, Envelope, PeerRequest, RecordPage, Request, RequestPurpose};
+use crate::membership::table::{MemberTable, MemberUpdate};
 
 /// Bytes of a message that are reserved for the envelope and length fields.
 const PAGE_OVERHEAD_BYTES: usize = 1_024;
@@ -39,27 +38,55 @@ struct DifferingPeer {
 }
 
 impl AntiEntropy {
-    /// Records whether the root hash of a peer equals that of this node.
-    pub(super) fn record_root_comparison(
-        &mut self,
-        now: Instant,
-        peer: NodeId,
-        addr: SocketAddr,
-        equal: bool,
-    ) {
-        if equal {
-            self.differing_peers.remove(&peer);
-        } else if self.differing_peers.len() < DIFFERING_PEERS_MAX || self.differing_peers.contains_key(&peer)
-        {
-            self.differing_peers.entry(peer).or_insert(DifferingPeer { sync_at: now + SYNC_DELAY, addr });
+    /// Records whether the root hash of a visible or restarted member equals that of this node.
+    pub(super) fn compare_root_hash(&mut self, now: Instant, table: &MemberTable, sender: &Envelope) {
+        let Some(member) = table.get(sender.from) else { return };
+        let is_restarted = sender.generation > member.record.generation;
+        if !member.state().is_visible() && !is_restarted {
+            return;
+        }
+
+        if sender.root_hash == table.root_hash() {
+            self.differing_peers.remove(&sender.from);
+        } else if self.differing_peers.len() < DIFFERING_PEERS_MAX {
+            // The address comes from the member table, not from the packet, so that a forged packet cannot direct a
+            // stream to a third party.
+            let differing = DifferingPeer { sync_at: now + SYNC_DELAY, addr: member.addr() };
+            self.differing_peers.entry(sender.from).or_insert(differing);
         }
     }
 
     /// Schedules a sync with a peer without the usual delay.
-    pub(super) fn schedule_now(&mut self, now: Instant, peer: NodeId, addr: SocketAddr, differs: bool) {
-        if differs && self.differing_peers.len() < DIFFERING_PEERS_MAX {
+    pub(super) fn schedule_now(&mut self, now: Instant, peer: NodeId, addr: SocketAddr) {
+        if self.differing_peers.len() < DIFFERING_PEERS_MAX {
             self.differing_peers.insert(peer, DifferingPeer { sync_at: now, addr });
         }
+    }
+
+    pub(super) fn poll_request(
+        &mut self,
+        now: Instant,
+        table: &MemberTable,
+        rng: &mut Rng,
+    ) -> Option<Request> {
+        if self.next_timeout()? > now {
+            return None;
+        }
+
+        // A random peer, so that many nodes do not choose the same one.
+        let due = self.differing_peers.iter().filter(|(_, differing)| differing.sync_at <= now);
+        let due: Vec<_> = due.map(|(&peer, differing)| (peer, differing.addr)).collect();
+        let (peer, to) = rng.choice(due)?;
+        trace!(node = ?table.local_id(), ?peer, "starting anti-entropy sync");
+        self.differing_peers.remove(&peer);
+
+        let message = PeerRequest::Sync { bucket_hashes: Box::new(*table.bucket_hashes()) };
+        Some(Request { to, message, purpose: RequestPurpose::Sync { peer } })
+    }
+
+    /// Records that the request of a sync is pending.
+    pub(super) fn record_request(&mut self) {
+        self.in_flight = true;
     }
 
     pub(super) fn handle_failure(&mut self, now: Instant, peer: NodeId) {
@@ -67,12 +94,11 @@ impl AntiEntropy {
         self.finish_sync(now);
     }
 
-    fn finish_sync(&mut self, now: Instant) {
+    pub(super) fn finish_sync(&mut self, now: Instant) {
         self.in_flight = false;
         self.not_before = Some(now + SYNC_INTERVAL_MIN);
     }
 
-    /// Returns whether a sync is running or overdue.
     pub(super) fn is_syncing(&self, now: Instant) -> bool {
         self.in_flight || self.differing_peers.values().any(|differing| differing.sync_at <= now)
     }
@@ -86,110 +112,80 @@ impl AntiEntropy {
     }
 }
 
-impl Membership {
-    pub(super) fn sync_if_due(&mut self, now: Instant) {
-        if self.anti_entropy.next_timeout().is_none_or(|at| at > now) {
-            return;
+/// Returns the records of the buckets whose hashes differ from `peer_hashes`, as many complete buckets as fit into a message.
+pub(crate) fn build_page(
+    table: &MemberTable,
+    peer_hashes: &[u64; BUCKET_COUNT],
+    rng: &mut Rng,
+) -> RecordPage {
+    let differs = |bucket: usize| table.bucket_hashes()[bucket] != peer_hashes[bucket];
+
+    let mut records: Vec<Vec<MemberUpdate>> = vec![Vec::new(); BUCKET_COUNT];
+    let mut bytes = [0; BUCKET_COUNT];
+    for (_, member) in table.iter() {
+        let bucket = member.record.bucket();
+        if differs(bucket) {
+            bytes[bucket] += member.record.as_bytes().len() + 2;
+            records[bucket].push(MemberUpdate::Full(member.record.clone()));
         }
-        let due = self.anti_entropy.differing_peers.iter().filter(|(_, differing)| differing.sync_at <= now);
-        let due: Vec<_> = due.map(|(&peer, differing)| (peer, differing.addr)).collect();
-        // A random peer, so that many nodes do not choose the same one.
-        let Some((peer, to)) = self.rng.choice(due) else { return };
-        trace!(node = ?self.local_id, ?peer, "starting anti-entropy sync");
-        self.anti_entropy.differing_peers.remove(&peer);
-        let request = PeerRequest::Sync { bucket_hashes: Box::new(*self.table.bucket_hashes()) };
-        let purpose = RequestPurpose::Sync { peer, to };
-        self.anti_entropy.in_flight =
-            self.send_request(now, to, &request, STREAM_SYNC_TIMEOUT, purpose).is_some();
     }
 
-    /// Returns the records of the buckets whose hashes differ from `theirs`, as many complete buckets as fit into a
-    /// message.
-    pub(super) fn build_page(&mut self, peer_hashes: &[u64; BUCKET_COUNT]) -> RecordPage {
-        let local_hashes = self.table.bucket_hashes();
-        let mut records: Vec<Vec<MemberUpdate>> = vec![Vec::new(); BUCKET_COUNT];
-        let mut bytes = [0; BUCKET_COUNT];
-        for (_, member) in self.table.iter() {
-            let bucket = member.record.bucket();
-            if local_hashes[bucket] != peer_hashes[bucket] {
-                bytes[bucket] += member.record.as_bytes().len() + 2;
-                records[bucket].push(MemberUpdate::Full(member.record.clone()));
-            }
+    let mut page = RecordPage { covered_buckets: [0; BUCKET_COUNT / 8], updates: Vec::new() };
+    let mut remaining_bytes = STREAM_BYTES_MAX - PAGE_OVERHEAD_BYTES;
+    // The random start gives each bucket a chance to be included if not all fit.
+    let start = rng.usize(..BUCKET_COUNT);
+    for bucket in (0..BUCKET_COUNT).map(|offset| (start + offset) % BUCKET_COUNT) {
+        let fits = bytes[bucket] <= remaining_bytes
+            && page.updates.len() + records[bucket].len() <= STREAM_UPDATES_MAX;
+        if differs(bucket) && fits {
+            remaining_bytes -= bytes[bucket];
+            page.add_bucket(bucket);
+            page.updates.append(&mut records[bucket]);
         }
-        let mut page = RecordPage { covered_buckets: [0; BUCKET_COUNT / 8], updates: Vec::new() };
-        let mut remaining_bytes = STREAM_BYTES_MAX - PAGE_OVERHEAD_BYTES;
-        // The random start gives each bucket a chance to be included if not all fit.
-        let start = self.rng.usize(..BUCKET_COUNT);
-        for bucket in (0..BUCKET_COUNT).map(|offset| (start + offset) % BUCKET_COUNT) {
-            let fits = bytes[bucket] <= remaining_bytes
-                && page.updates.len() + records[bucket].len() <= STREAM_UPDATES_MAX;
-            if local_hashes[bucket] != peer_hashes[bucket] && fits {
-                remaining_bytes -= bytes[bucket];
-                page.add_bucket(bucket);
-                page.updates.append(&mut records[bucket]);
-            }
+    }
+    page
+}
+
+/// The content of a peer's page, for a comparison with the table after the page is merged.
+#[derive(Debug)]
+pub(crate) struct PageSummary {
+    /// The page without its records.
+    buckets: RecordPage,
+    record_hashes: BTreeMap<NodeId, u64>,
+}
+
+impl PageSummary {
+    pub(crate) fn new(page: &RecordPage) -> Self {
+        let id_and_hash = |update: &MemberUpdate| update.record().map(|record| (record.id, record.hash()));
+        Self {
+            buckets: RecordPage { covered_buckets: page.covered_buckets, updates: Vec::new() },
+            record_hashes: page.updates.iter().filter_map(id_and_hash).collect(),
         }
-        page
     }
 
-    /// Merges the page of a peer, and sends it the records that it lacks.
-    pub(super) fn handle_page(&mut self, now: Instant, to: SocketAddr, from: &Envelope, page: RecordPage) {
-        self.anti_entropy.finish_sync(now);
-        self.notify_if_forgotten(now, from, to);
-        let peer_hashes: BTreeMap<_, _> = page.updates.iter().filter_map(id_and_hash).collect();
-        let covered = page.covered_buckets;
-        self.merge_records(now, page.updates);
-        let page = RecordPage { covered_buckets: covered, updates: Vec::new() };
-        let updates = self.records_missing_at_peer(&page, &peer_hashes);
-        if !updates.is_empty() {
-            self.send_request(
-                now,
-                to,
-                &PeerRequest::Push { updates },
-                STREAM_SYNC_TIMEOUT,
-                RequestPurpose::Push,
-            );
-        }
-        // The page may not have contained all differences.
-        self.anti_entropy.schedule_now(
-            now,
-            from.from,
-            to,
-            covers_any_bucket(&covered) && self.table.root_hash() != from.root_hash,
-        );
+    pub(super) fn covers_any_bucket(&self) -> bool {
+        self.buckets.covered_buckets.iter().any(|&byte| byte != 0)
     }
 
-    /// Returns the records of the covered buckets that the peer does not have or has in another version.
-    fn records_missing_at_peer(
-        &self,
-        page: &RecordPage,
-        peer_hashes: &BTreeMap<NodeId, u64>,
-    ) -> Vec<MemberUpdate> {
+    /// Returns the request with the records of the covered buckets that the peer does not have, or has in another version.
+    pub(super) fn push_request(&self, table: &MemberTable, to: SocketAddr) -> Option<Request> {
+        let missing = table.iter().map(|(_, member)| &member.record).filter(|record| {
+            self.buckets.covers_bucket(record.bucket())
+                && self.record_hashes.get(&record.id) != Some(&record.hash())
+        });
+
         let mut remaining_bytes = STREAM_BYTES_MAX - PAGE_OVERHEAD_BYTES;
         let mut updates = Vec::new();
-        for (id, member) in self.table.iter().filter(|(_, member)| page.covers_bucket(member.record.bucket()))
-        {
-            if peer_hashes.get(&id) == Some(&member.record.hash()) {
-                continue;
-            }
-            let bytes = member.record.as_bytes().len() + 2;
-            if bytes > remaining_bytes || updates.len() >= STREAM_UPDATES_MAX {
-                break;
-            }
-            remaining_bytes -= bytes;
-            updates.push(MemberUpdate::Full(member.record.clone()));
+        for record in missing.take(STREAM_UPDATES_MAX) {
+            let Some(rest) = remaining_bytes.checked_sub(record.as_bytes().len() + 2) else { break };
+            remaining_bytes = rest;
+            updates.push(MemberUpdate::Full(record.clone()));
         }
-        updates
-    }
-}
 
-fn id_and_hash(update: &MemberUpdate) -> Option<(NodeId, u64)> {
-    match update {
-        MemberUpdate::Full(record) => Some((record.id, record.hash())),
-        MemberUpdate::StatusOnly { .. } => None,
+        (!updates.is_empty()).then_some(Request {
+            to,
+            message: PeerRequest::Push { updates },
+            purpose: RequestPurpose::Push,
+        })
     }
-}
-
-fn covers_any_bucket(covered: &[u8; BUCKET_COUNT / 8]) -> bool {
-    covered.iter().any(|&byte| byte != 0)
 }

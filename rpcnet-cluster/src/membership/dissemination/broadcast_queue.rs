@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::NodeId;
-use super::limits::{GOSSIP_BACKLOG_MIN, TRANSMITS_MAX};
+use crate::base::NodeId;
+use crate::membership::limits::{GOSSIP_BACKLOG_MIN, TRANSMITS_MAX};
 
 /// The kind of an update. Updates are sent in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum BroadcastPriority {
+pub(super) enum BroadcastPriority {
     /// A member refuted a suspicion or failure.
     Refuted,
     /// A member failed or left.
@@ -19,7 +19,7 @@ pub(crate) enum BroadcastPriority {
 
 /// The pending updates. There is at most one per member, so the member table bounds the queue.
 #[derive(Debug, Default)]
-pub(crate) struct BroadcastQueue {
+pub(super) struct BroadcastQueue {
     entries: BTreeMap<NodeId, QueuedBroadcast>,
     /// The pending updates, sorted by priority, then by the number of transmissions.
     send_order: BTreeSet<(BroadcastPriority, u8, NodeId)>,
@@ -36,23 +36,23 @@ struct QueuedBroadcast {
 
 /// An update to write into a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Broadcast {
-    pub(crate) id: NodeId,
-    pub(crate) full_record: bool,
+pub(super) struct Broadcast {
+    pub(super) id: NodeId,
+    pub(super) full_record: bool,
 }
 
 impl BroadcastQueue {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Returns whether more updates are pending than one datagram per peer and round can deliver in a reasonable time.
-    pub(crate) fn has_backlog(&self) -> bool {
+    pub(super) fn has_backlog(&self) -> bool {
         self.entries.len() > GOSSIP_BACKLOG_MIN
     }
 
     /// Queues an update and resets its transmission count. If the whole record was still pending, it remains so.
-    pub(crate) fn push(&mut self, id: NodeId, priority: BroadcastPriority, full_record: bool) {
+    pub(super) fn push(&mut self, id: NodeId, priority: BroadcastPriority, full_record: bool) {
         let was_full_record = self.remove(id).is_some_and(|entry| entry.full_record);
         self.insert(
             id,
@@ -65,14 +65,14 @@ impl BroadcastQueue {
     ///
     /// With memberlist's formula, 4·⌈log10(N + 1)⌉, 1.5 % of the updates miss a node in small clusters at 25 % packet
     /// loss.
-    pub(crate) fn transmit_limit(&self, live: usize) -> u8 {
+    pub(super) fn transmit_limit(&self, live: usize) -> u8 {
         let log2 = (usize::BITS - live.leading_zeros()) as u8;
         if self.has_backlog() { log2 } else { (3 * log2).min(TRANSMITS_MAX) }
     }
 
     /// Calls `write` with the pending updates in order until it returns `NoRoom`. Removes updates that have been sent
     /// often enough.
-    pub(crate) fn write_pending(
+    pub(super) fn write_pending(
         &mut self,
         live: usize,
         mut write: impl FnMut(Broadcast) -> BroadcastOutcome,
@@ -114,7 +114,7 @@ impl BroadcastQueue {
 
 /// The result of writing an update into a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BroadcastOutcome {
+pub(super) enum BroadcastOutcome {
     Written,
     /// The update was not written. It remains pending for other datagrams.
     Skipped,

@@ -1,100 +1,116 @@
-//! Outgoing datagrams, and the gossip that they carry.
+//! Gossip: sends pending updates to random peers, in rounds with a limited rate.
 
-use std::net::SocketAddr;
+use std::cmp::Reverse;
 use std::time::Instant;
 
-use super::broadcast_queue::BroadcastOutcome;
-use super::limits::{DATAGRAM_BYTES_MAX, GOSSIP_BACKLOG_DATAGRAMS, GOSSIP_FANOUT, GOSSIP_INTERVAL};
-use super::message::{DatagramBody, DatagramWriter, Envelope, encode_update};
-use super::{Membership, MembershipOutput, NodeId, NodeState};
+use fastrand::Rng;
+
+use super::broadcast_queue::{BroadcastOutcome, BroadcastPriority, BroadcastQueue};
+use crate::base::{NodeId, NodeState};
+use crate::membership::limits::{
+    DATAGRAM_BYTES_MAX, GOSSIP_BACKLOG_DATAGRAMS, GOSSIP_FANOUT, GOSSIP_INTERVAL,
+};
+use crate::membership::message::{DatagramBody, DatagramWriter, Piggyback, Transmit, encode_update};
+use crate::membership::table::{MemberTable, Transition};
 
 /// If a datagram has less free space than this, no further update is written into it.
 const UPDATE_ROOM_MIN: usize = 64;
 
-/// Schedules gossip rounds and limits their rate.
-#[derive(Debug, Default)]
-pub(super) struct GossipRateLimiter {
+/// The pending updates, and the schedule of the rounds that send them.
+#[derive(Debug)]
+pub(super) struct Gossip {
+    queue: BroadcastQueue,
     next_round_at: Option<Instant>,
-    /// The bytes that may be sent now. Refilled at the configured rate, up to the amount of one second.
+    bytes_per_second: usize,
+    /// The bytes that rounds may send now. Refilled at the configured rate, up to the amount of one second.
     available_bytes: usize,
     refilled_at: Option<Instant>,
 }
 
-impl GossipRateLimiter {
+impl Gossip {
+    pub(super) fn new(bytes_per_second: usize) -> Self {
+        Self {
+            queue: BroadcastQueue::default(),
+            next_round_at: None,
+            bytes_per_second,
+            available_bytes: 0,
+            refilled_at: None,
+        }
+    }
+
+    pub(super) fn push_transition(&mut self, transition: &Transition) {
+        let needs_full_record = transition.change.generation || transition.change.tags;
+        self.queue.push(transition.id(), priority_of(transition), needs_full_record);
+    }
+
+    pub(super) fn push_refutation(&mut self, now: Instant, local_id: NodeId) {
+        self.queue.push(local_id, BroadcastPriority::Refuted, false);
+        self.next_round_at = Some(now);
+    }
+
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         self.next_round_at
     }
 
-    fn refill(&mut self, now: Instant, bytes_per_second: usize) {
-        let elapsed =
-            self.refilled_at.map_or(1.0, |at| now.saturating_duration_since(at).as_secs_f64().min(1.0));
-        self.available_bytes = self
-            .available_bytes
-            .saturating_add((elapsed * bytes_per_second as f64) as usize)
-            .min(bytes_per_second);
-        self.refilled_at = Some(now);
-    }
-}
-
-impl Membership {
-    pub(super) fn envelope(&self) -> Envelope {
-        let record = self.table.local_record();
-        let (view_hash, in_minority) = self.partition_detector.local_side();
-        Envelope {
-            cluster_hash: self.cluster_hash,
-            from: self.local_id,
-            generation: record.generation,
-            incarnation: record.status.incarnation,
-            root_hash: self.table.root_hash(),
-            health: self.local_health.score(),
-            view_hash,
-            // Nodes that lack the blocking seed in their list must not found a cluster with this node either.
-            in_minority: in_minority || self.is_founding_blocked(),
-            degraded: record.status.degraded,
-            is_established: self.partition_detector.is_established(),
-            exclusion: None,
+    pub(super) fn schedule_round(&mut self, now: Instant, table: &MemberTable, rng: &mut Rng) {
+        if self.next_round_at.is_none() && self.needs_round(table) {
+            // The random delay collects updates that arrive together into one round.
+            self.next_round_at = Some(now + GOSSIP_INTERVAL.mul_f64(0.25 * rng.f64()));
         }
     }
 
-    /// Returns the envelope of a message to a member, which tells the member if it was marked as failed.
-    pub(super) fn envelope_to(&self, id: NodeId) -> Envelope {
-        Envelope { exclusion: self.exclusion_notice_for(id), ..self.envelope() }
-    }
-
-    /// Sends a message without gossip: to suspects, to unknown nodes, and where a response must not be larger than its
-    /// request.
-    pub(super) fn send_without_broadcasts(&mut self, to: SocketAddr, body: DatagramBody) {
-        let sequence = self.next_sequence();
-        let bytes = DatagramWriter::new(&self.envelope(), sequence, body).finish();
-        self.outputs.push_back(MembershipOutput::SendDatagram { to, bytes });
-    }
-
-    /// Sends a message without gossip to a member that may have been marked as failed.
-    pub(super) fn send_to_member(&mut self, to: SocketAddr, id: NodeId, body: DatagramBody) {
-        let sequence = self.next_sequence();
-        let bytes = DatagramWriter::new(&self.envelope_to(id), sequence, body).finish();
-        self.outputs.push_back(MembershipOutput::SendDatagram { to, bytes });
-    }
-
-    /// Sends a message to a member with as many pending updates as fit. Returns its size if it contains any.
-    pub(super) fn send_with_broadcasts(
+    /// Returns the datagrams of a round if one is due. It goes to random peers. While there is a backlog, recently heard peers
+    /// are preferred, and each gets several datagrams.
+    pub(super) fn start_round(
         &mut self,
-        to: SocketAddr,
-        id: NodeId,
-        body: DatagramBody,
-    ) -> Option<usize> {
-        let sequence = self.next_sequence();
-        let mut writer = DatagramWriter::new(&self.envelope_to(id), sequence, body);
-        let (table, mut has_updates) = (&self.table, false);
-        self.broadcasts.write_pending(table.live_count(), |update| {
+        now: Instant,
+        table: &MemberTable,
+        is_responsive: impl Fn(NodeId) -> bool,
+        rng: &mut Rng,
+    ) -> Option<Vec<Transmit>> {
+        self.next_round_at.take_if(|at| *at <= now)?;
+        self.refill(now);
+
+        let (peers, datagrams_per_peer) = if self.queue.has_backlog() {
+            (recently_heard_peers(table, is_responsive, rng), GOSSIP_BACKLOG_DATAGRAMS)
+        } else {
+            (table.random_peers(GOSSIP_FANOUT, rng, is_responsive), 1)
+        };
+
+        let datagram =
+            |id| Some(Transmit::to_member(id, table.addr(id)?, DatagramBody::Gossip).with(Piggyback::Gossip));
+        Some(peers.repeat(datagrams_per_peer).into_iter().filter_map(datagram).collect())
+    }
+
+    pub(super) fn finish_round(&mut self, now: Instant, table: &MemberTable) {
+        if self.needs_round(table) {
+            self.next_round_at = Some(now + GOSSIP_INTERVAL);
+        }
+    }
+
+    /// Returns whether a datagram may be sent now. Only those of rounds count for the rate.
+    pub(super) fn is_within_rate(&self, transmit: &Transmit) -> bool {
+        !belongs_to_round(transmit) || self.available_bytes >= DATAGRAM_BYTES_MAX
+    }
+
+    /// Adds as many pending updates as fit, and returns the datagram. Returns `None` if it would be useless.
+    pub(super) fn fill(
+        &mut self,
+        table: &MemberTable,
+        transmit: &Transmit,
+        mut writer: DatagramWriter,
+    ) -> Option<Vec<u8>> {
+        let mut has_updates = false;
+        self.queue.write_pending(table.live_count(), |update| {
             if writer.remaining_bytes() < UPDATE_ROOM_MIN {
                 return BroadcastOutcome::NoRoom;
             }
             // The member has been removed from the table in the meantime.
             let Some(member) = table.get(update.id) else { return BroadcastOutcome::Obsolete };
-            if update.id == id {
+            if transmit.receiver == Some(update.id) {
                 return BroadcastOutcome::Skipped;
             }
+
             let written = if update.full_record {
                 writer.push(member.record.as_bytes())
             } else {
@@ -103,93 +119,53 @@ impl Membership {
             has_updates |= written;
             if written { BroadcastOutcome::Written } else { BroadcastOutcome::Skipped }
         });
+
         let bytes = writer.finish();
-        let size = bytes.len();
-        // A gossip message without updates is useless. All other messages are sent anyway.
-        if has_updates || body != DatagramBody::Gossip {
-            self.outputs.push_back(MembershipOutput::SendDatagram { to, bytes });
-        }
-        has_updates.then_some(size)
-    }
-
-    /// Sends a probe. Suspect and overdue members get no updates: these would probably be lost, but counted as sent.
-    pub(super) fn send_ping(&mut self, id: NodeId, nonce: u64) {
-        let Some(member) = self.table.get(id) else { return };
-        let (to, body) = (member.record.profile.addr, DatagramBody::Ping { nonce });
-        if self.is_responsive(id) {
-            self.send_with_broadcasts(to, id, body);
-        } else {
-            self.send_to_member(to, id, body);
-        }
-    }
-
-    /// Returns whether the member is alive and has no overdue probe.
-    pub(super) fn is_responsive(&self, id: NodeId) -> bool {
-        let is_overdue = self.monitors.get(&id).is_some_and(|monitor| monitor.overdue.is_some());
-        !is_overdue && self.table.state(id) == Some(NodeState::Alive)
-    }
-
-    pub(super) fn schedule_gossip(&mut self, now: Instant) {
-        if self.gossip_limiter.next_round_at.is_none()
-            && !self.broadcasts.is_empty()
-            && self.table.live_peers.len() > 0
-        {
-            // The random delay collects updates that arrive together into one round.
-            self.gossip_limiter.next_round_at = Some(now + GOSSIP_INTERVAL.mul_f64(0.25 * self.rng.f64()));
-        }
-    }
-
-    /// Starts a gossip round immediately, for urgent updates.
-    pub(super) fn gossip_now(&mut self, now: Instant) {
-        self.gossip_limiter.next_round_at = Some(now);
-        self.gossip_if_due(now);
-    }
-
-    /// Runs a gossip round if it is due. It goes to random peers. While there is a backlog, recently heard peers are
-    /// preferred.
-    pub(super) fn gossip_if_due(&mut self, now: Instant) {
-        if self.gossip_limiter.next_round_at.is_none_or(|at| at > now) {
-            return;
-        }
-        self.gossip_limiter.next_round_at = None;
-        self.gossip_limiter.refill(now, self.config.gossip_bytes_per_second);
-        let (peers, datagrams) = if self.broadcasts.has_backlog() {
-            (self.recently_heard_peers(), GOSSIP_BACKLOG_DATAGRAMS)
-        } else {
-            (self.random_peers(GOSSIP_FANOUT, |_| true), 1)
-        };
-        for _ in 0..datagrams {
-            for &id in &peers {
-                self.send_gossip(id);
+        if belongs_to_round(transmit) {
+            if !has_updates {
+                return None;
             }
+            self.available_bytes -= bytes.len();
         }
-        if !self.broadcasts.is_empty() && self.table.live_peers.len() > 0 {
-            self.gossip_limiter.next_round_at = Some(now + GOSSIP_INTERVAL);
-        }
+        Some(bytes)
     }
 
-    fn send_gossip(&mut self, id: NodeId) {
-        if self.gossip_limiter.available_bytes < DATAGRAM_BYTES_MAX {
-            return;
-        }
-        let Some(to) = self.table.get(id).map(|member| member.record.profile.addr) else { return };
-        if let Some(size) = self.send_with_broadcasts(to, id, DatagramBody::Gossip) {
-            self.gossip_limiter.available_bytes -= size;
-        }
+    fn needs_round(&self, table: &MemberTable) -> bool {
+        !self.queue.is_empty() && table.live_count() > 1
     }
 
-    fn recently_heard_peers(&mut self) -> Vec<NodeId> {
-        let mut peers = self.random_peers(4 * GOSSIP_FANOUT, |_| true);
-        peers.sort_by_key(|&id| {
-            std::cmp::Reverse(self.table.get(id).and_then(|member| member.observations().last_heard_at))
-        });
-        peers.truncate(GOSSIP_FANOUT);
-        peers
-    }
+    fn refill(&mut self, now: Instant) {
+        let seconds =
+            self.refilled_at.map_or(1.0, |at| now.saturating_duration_since(at).as_secs_f64().min(1.0));
+        let earned = (seconds * self.bytes_per_second as f64) as usize;
 
-    /// Returns up to `count` random members that are alive, not overdue and accepted by `eligible`.
-    pub(super) fn random_peers(&mut self, count: usize, eligible: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let mut rng = self.rng.fork();
-        self.table.live_peers.sample(count, &mut rng, |id| self.is_responsive(id) && eligible(id))
+        self.available_bytes = self.available_bytes.saturating_add(earned).min(self.bytes_per_second);
+        self.refilled_at = Some(now);
+    }
+}
+
+/// Returns whether updates are the only purpose of a datagram.
+fn belongs_to_round(transmit: &Transmit) -> bool {
+    transmit.body == DatagramBody::Gossip && transmit.piggyback == Piggyback::Gossip
+}
+
+fn recently_heard_peers(
+    table: &MemberTable,
+    is_responsive: impl Fn(NodeId) -> bool,
+    rng: &mut Rng,
+) -> Vec<NodeId> {
+    let mut peers = table.random_peers(4 * GOSSIP_FANOUT, rng, is_responsive);
+    peers.sort_by_key(|&id| Reverse(table.get(id).and_then(|member| member.observations().last_heard_at)));
+    peers.truncate(GOSSIP_FANOUT);
+    peers
+}
+
+fn priority_of(transition: &Transition) -> BroadcastPriority {
+    match transition.current.state {
+        NodeState::Failed | NodeState::Left => BroadcastPriority::Departed,
+        NodeState::Suspect => BroadcastPriority::Suspected,
+        NodeState::Alive if transition.change.generation => BroadcastPriority::Joined,
+        NodeState::Alive if transition.change.status => BroadcastPriority::Refuted,
+        NodeState::Alive => BroadcastPriority::TagsChanged,
     }
 }

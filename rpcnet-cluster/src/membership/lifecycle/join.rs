@@ -11,30 +11,28 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use tracing::debug;
 
-use super::limits::{
+use crate::base::NodeId;
+use crate::membership::limits::{
     SEED_BACKOFF_MAX, SEED_BACKOFF_MIN, SEED_RECHECK_INTERVAL, SEED_REJECTION_TTL, SEEDS_MAX,
-    STREAM_SYNC_TIMEOUT,
 };
-use super::message::{Envelope, PeerRequest, RecordPage};
-use super::record::MemberUpdate;
-use super::state_machine::LifecyclePhase;
-use super::stream_requests::RequestPurpose;
-use super::transition::UpdateSource;
-use super::{Membership, MembershipOutput, StreamFailure};
+use crate::membership::message::{Envelope, PeerRequest, Request, RequestPurpose};
+use crate::membership::table::{MemberTable, MemberUpdate};
+use crate::membership::{MembershipOutput, StreamFailure};
 
 /// The seeds and their retry state.
 #[derive(Debug, Default)]
-pub(super) struct SeedJoiner {
-    seeds: Vec<SeedState>,
+pub(crate) struct Seeds {
+    seeds: Vec<Seed>,
     has_joined: bool,
     /// A message has arrived from an established node on the side with the quorum.
     has_found_cluster: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct SeedState {
+struct Seed {
     addr: SocketAddr,
     /// The number of consecutive failures.
     failed_attempts: u32,
@@ -44,7 +42,160 @@ struct SeedState {
     rejected_at: Option<Instant>,
 }
 
-impl SeedState {
+/// Returns the request with which this node joins the cluster of the node at `seed`.
+pub(crate) fn join_request(table: &MemberTable, seed: SocketAddr) -> Request {
+    debug!(node = ?table.local_id(), %seed, "sending join request");
+
+    let record = Box::new(MemberUpdate::Full(table.local_record().clone()));
+    Request { to: seed, message: PeerRequest::Join { record }, purpose: RequestPurpose::Join }
+}
+
+impl Seeds {
+    pub(crate) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.seeds.iter().map(|seed| seed.addr)
+    }
+
+    /// Returns whether there are seeds other than this node, and none of them has responded yet or is a responsive member.
+    pub(crate) fn is_join_pending(
+        &self,
+        table: &MemberTable,
+        is_responsive: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let local_addr = table.local_record().profile.addr;
+        let mut others = self.addrs().filter(|&addr| addr != local_addr).peekable();
+
+        !self.has_joined
+            && others.peek().is_some()
+            && !others.any(|addr| is_member_addr(table, addr, &is_responsive))
+    }
+
+    /// Returns whether a join request is pending, and none has been accepted yet.
+    pub(crate) fn is_first_response_pending(&self) -> bool {
+        !self.has_joined && self.seeds.iter().any(|seed| seed.in_flight)
+    }
+
+    /// Returns whether this node must not found a cluster, because a seed responds but cannot be joined.
+    pub(crate) fn is_founding_blocked(&self, has_baseline: bool) -> bool {
+        self.is_without_cluster(has_baseline) && self.seeds.iter().any(|seed| seed.rejected_at.is_some())
+    }
+
+    /// Replaces the list of seeds. Seeds that are in both lists keep their retry state.
+    pub(super) fn replace(&mut self, now: Instant, addrs: &[SocketAddr]) {
+        let mut list: Vec<Seed> = Vec::new();
+        for &addr in addrs {
+            if list.len() < SEEDS_MAX && !list.iter().any(|seed| seed.addr == addr) {
+                let new = Seed {
+                    addr,
+                    failed_attempts: 0,
+                    next_attempt_at: now,
+                    in_flight: false,
+                    rejected_at: None,
+                };
+                list.push(self.find(addr).map_or(new, |known| *known));
+            }
+        }
+        self.seeds = list;
+    }
+
+    pub(super) fn record_sender(&mut self, sender: &Envelope) {
+        self.has_found_cluster |= sender.is_established && !sender.in_minority;
+    }
+
+    /// Makes all seeds due now.
+    pub(super) fn retry_now(&mut self, now: Instant) {
+        self.seeds.iter_mut().for_each(|seed| seed.next_attempt_at = seed.next_attempt_at.min(now));
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.seeds.iter().filter(|seed| !seed.in_flight).map(|seed| seed.next_attempt_at).min()
+    }
+
+    /// Returns the next seed that is due and not a responsive member.
+    pub(super) fn poll_due(
+        &mut self,
+        now: Instant,
+        table: &MemberTable,
+        is_responsive: impl Fn(NodeId) -> bool,
+    ) -> Option<SocketAddr> {
+        for seed in self.seeds.iter_mut().filter(|seed| !seed.in_flight && seed.next_attempt_at <= now) {
+            seed.next_attempt_at = now + SEED_RECHECK_INTERVAL;
+            if !is_member_addr(table, seed.addr, &is_responsive) {
+                return Some(seed.addr);
+            }
+            seed.record_success();
+        }
+        None
+    }
+
+    pub(super) fn record_request(&mut self, addr: SocketAddr) {
+        if let Some(seed) = self.find(addr) {
+            seed.in_flight = true;
+        }
+    }
+
+    pub(super) fn handle_success(
+        &mut self,
+        now: Instant,
+        local_id: NodeId,
+        addr: SocketAddr,
+        sender: &Envelope,
+    ) -> Option<MembershipOutput> {
+        if sender.from == local_id {
+            debug!(node = ?local_id, seed = %addr, "seed removed: it is this node itself");
+            self.seeds.retain(|seed| seed.addr != addr);
+            return Some(MembershipOutput::SeedIsSelf { seed: addr });
+        }
+
+        if let Some(seed) = self.find(addr) {
+            seed.in_flight = false;
+            seed.next_attempt_at = now + SEED_RECHECK_INTERVAL;
+            seed.record_success();
+        }
+        self.record_sender(sender);
+
+        let had_joined = std::mem::replace(&mut self.has_joined, true);
+        (!had_joined).then_some(MembershipOutput::Joined { seed: addr })
+    }
+
+    pub(super) fn handle_failure(
+        &mut self,
+        now: Instant,
+        local_id: NodeId,
+        addr: SocketAddr,
+        failure: StreamFailure,
+        has_baseline: bool,
+        rng: &mut Rng,
+    ) -> Option<MembershipOutput> {
+        let jitter = 0.5 + 0.5 * rng.f64();
+        let is_without_cluster = self.is_without_cluster(has_baseline);
+        let seed = self.find(addr)?;
+
+        let mut backoff = seed_backoff(seed.failed_attempts);
+        seed.record_failure(now, failure);
+        if is_without_cluster && seed.rejected_at.is_some() {
+            // There may be no quorum at all between the end of this seed and the next attempt.
+            backoff = backoff.min(SEED_RECHECK_INTERVAL);
+        }
+
+        let retry_in = backoff.mul_f64(jitter);
+        seed.in_flight = false;
+        seed.next_attempt_at = now + retry_in;
+
+        let attempts = seed.failed_attempts;
+        debug!(node = ?local_id, seed = %addr, %failure, attempts, ?retry_in, "join request failed");
+        Some(MembershipOutput::SeedUnreachable { seed: addr, failure, attempts, retry_in })
+    }
+
+    fn is_without_cluster(&self, has_baseline: bool) -> bool {
+        !has_baseline && !self.has_found_cluster
+    }
+
+    fn find(&mut self, addr: SocketAddr) -> Option<&mut Seed> {
+        self.seeds.iter_mut().find(|seed| seed.addr == addr)
+    }
+}
+
+impl Seed {
     fn record_success(&mut self) {
         self.failed_attempts = 0;
         self.rejected_at = None;
@@ -60,154 +211,10 @@ impl SeedState {
     }
 }
 
-impl SeedJoiner {
-    /// Replaces the list of seeds. Seeds that are in both lists keep their retry state.
-    pub(super) fn replace(&mut self, now: Instant, addrs: &[SocketAddr]) {
-        let mut list: Vec<SeedState> = Vec::new();
-        for &addr in addrs {
-            if list.len() < SEEDS_MAX && !list.iter().any(|seed| seed.addr == addr) {
-                let new = SeedState {
-                    addr,
-                    failed_attempts: 0,
-                    next_attempt_at: now,
-                    in_flight: false,
-                    rejected_at: None,
-                };
-                list.push(self.seeds.iter().copied().find(|seed| seed.addr == addr).unwrap_or(new));
-            }
-        }
-        self.seeds = list;
-    }
-
-    pub(super) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {
-        self.seeds.iter().map(|seed| seed.addr)
-    }
-
-    /// Records whether the sender of a message belongs to a running cluster.
-    pub(super) fn record_sender(&mut self, sender: &Envelope) {
-        self.has_found_cluster |= sender.is_established && !sender.in_minority;
-    }
-
-    /// Makes all seeds due now.
-    pub(super) fn retry_now(&mut self, now: Instant) {
-        self.seeds.iter_mut().for_each(|seed| seed.next_attempt_at = seed.next_attempt_at.min(now));
-    }
-
-    pub(super) fn next_timeout(&self) -> Option<Instant> {
-        self.seeds.iter().filter(|seed| !seed.in_flight).map(|seed| seed.next_attempt_at).min()
-    }
-
-    fn find(&mut self, addr: SocketAddr) -> Option<&mut SeedState> {
-        self.seeds.iter_mut().find(|seed| seed.addr == addr)
-    }
-}
-
-impl Membership {
-    /// Returns whether there are seeds other than this node, and none of them has responded yet or is a responsive member.
-    pub(super) fn is_join_pending(&self) -> bool {
-        let local_addr = self.table.local_record().profile.addr;
-        let mut others = self.seeds.addrs().filter(|&addr| addr != local_addr).peekable();
-        !self.seeds.has_joined && others.peek().is_some() && !others.any(|addr| self.is_member_addr(addr))
-    }
-
-    /// Returns whether this node still waits for the members that a seed knows. In a large cluster, the response to a join
-    /// request has only a part of them, and a sync follows.
-    pub(crate) fn is_receiving_members(&self, now: Instant) -> bool {
-        let awaits_response = !self.seeds.has_joined && self.seeds.seeds.iter().any(|seed| seed.in_flight);
-        awaits_response || self.is_join_pending() || self.anti_entropy.is_syncing(now)
-    }
-
-    /// Returns whether this node must not found a cluster, because a seed responds but cannot be joined.
-    pub(super) fn is_founding_blocked(&self) -> bool {
-        self.is_without_cluster() && self.seeds.seeds.iter().any(|seed| seed.rejected_at.is_some())
-    }
-
-    fn is_without_cluster(&self) -> bool {
-        !self.partition_detector.has_baseline() && !self.seeds.has_found_cluster
-    }
-
-    pub(super) fn contact_due_seeds(&mut self, now: Instant) {
-        if !matches!(self.phase, LifecyclePhase::Running) {
-            return;
-        }
-        let due = |seed: &SeedState| !seed.in_flight && seed.next_attempt_at <= now;
-        let due: Vec<_> = self.seeds.seeds.iter().filter(|seed| due(seed)).map(|seed| seed.addr).collect();
-        for addr in due {
-            let is_member = self.is_member_addr(addr);
-            let in_flight = !is_member && self.send_join_request(now, addr);
-            let Some(seed) = self.seeds.find(addr) else { continue };
-            seed.in_flight = in_flight;
-            seed.next_attempt_at = now + SEED_RECHECK_INTERVAL;
-            if is_member {
-                seed.record_success();
-            }
-        }
-    }
-
-    pub(super) fn send_join_request(&mut self, now: Instant, seed: SocketAddr) -> bool {
-        debug!(node = ?self.local_id, %seed, "sending join request");
-        let record = Box::new(MemberUpdate::Full(self.table.local_record().clone()));
-        let purpose = RequestPurpose::Join { seed };
-        self.send_request(now, seed, &PeerRequest::Join { record }, STREAM_SYNC_TIMEOUT, purpose).is_some()
-    }
-
-    pub(super) fn handle_join_response(
-        &mut self,
-        now: Instant,
-        seed: SocketAddr,
-        from: &Envelope,
-        page: RecordPage,
-    ) {
-        if let Some(seed) = self.seeds.find(seed) {
-            seed.in_flight = false;
-            seed.record_success();
-            seed.next_attempt_at = now + SEED_RECHECK_INTERVAL;
-        }
-        if from.from == self.local_id {
-            // The seed is another address of this node.
-            debug!(node = ?self.local_id, %seed, "seed removed: it is this node itself");
-            self.seeds.seeds.retain(|other| other.addr != seed);
-            self.outputs.push_back(MembershipOutput::SeedIsSelf { seed });
-            return;
-        }
-        debug!(
-            node = ?self.local_id,
-            %seed,
-            member = ?from.from,
-            records = page.updates.len(),
-            "join request accepted"
-        );
-        self.seeds.record_sender(from);
-        self.notify_if_forgotten(now, from, seed);
-        for update in page.updates {
-            self.merge_update(now, update, UpdateSource::Stream { rebroadcast: false });
-        }
-        // The page may not contain all records: sync until the root hashes are equal.
-        self.anti_entropy.schedule_now(now, from.from, seed, from.root_hash != self.table.root_hash());
-        if !std::mem::replace(&mut self.seeds.has_joined, true) {
-            self.outputs.push_back(MembershipOutput::Joined { seed });
-        }
-    }
-
-    pub(super) fn handle_join_failure(&mut self, now: Instant, addr: SocketAddr, failure: StreamFailure) {
-        let jitter = 0.5 + 0.5 * self.rng.f64();
-        let is_without_cluster = self.is_without_cluster();
-        let Some(seed) = self.seeds.find(addr) else { return };
-
-        let mut backoff = seed_backoff(seed.failed_attempts);
-        seed.record_failure(now, failure);
-        if is_without_cluster && seed.rejected_at.is_some() {
-            // There may be no quorum at all between the end of this seed and the next attempt.
-            backoff = backoff.min(SEED_RECHECK_INTERVAL);
-        }
-
-        let retry_in = backoff.mul_f64(jitter);
-        seed.in_flight = false;
-        seed.next_attempt_at = now + retry_in;
-        let attempts = seed.failed_attempts;
-        debug!(node = ?self.local_id, seed = %addr, %failure, attempts, ?retry_in, "join request failed");
-        self.outputs.push_back(MembershipOutput::SeedUnreachable { seed: addr, failure, attempts, retry_in });
-    }
+/// Returns whether this node or a responsive member has this gossip address. An unresponsive member may have been replaced by
+/// another process at the same address.
+fn is_member_addr(table: &MemberTable, addr: SocketAddr, is_responsive: impl Fn(NodeId) -> bool) -> bool {
+    table.iter().any(|(id, member)| member.addr() == addr && is_responsive(id))
 }
 
 fn seed_backoff(attempts: u32) -> Duration {

@@ -1,16 +1,15 @@
 //! Leaves the cluster in an orderly way, so that other nodes need not detect a failure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use tracing::debug;
+use fastrand::Rng;
 
-use super::limits::{LEAVE_ACK_TIMEOUT, LEAVE_EXTRA_PEERS, LEAVE_LINGER, LEAVE_RETRY_INTERVAL};
-use super::message::{DatagramBody, DatagramWriter};
-use super::record::MemberRecord;
-use super::state_machine::LifecyclePhase;
-use super::{Membership, MembershipOutput, NodeState};
+use crate::base::NodeId;
+use crate::membership::limits::{LEAVE_ACK_TIMEOUT, LEAVE_EXTRA_PEERS, LEAVE_LINGER, LEAVE_RETRY_INTERVAL};
+use crate::membership::message::{DatagramBody, Piggyback, Transmit};
+use crate::membership::table::MemberTable;
 
 /// The state of a node that is leaving.
 ///
@@ -18,7 +17,7 @@ use super::{Membership, MembershipOutput, NodeState};
 /// single notice could be lost, and members that have not received the notice yet would suspect a node that stops
 /// responding.
 #[derive(Debug)]
-pub(super) struct LeaveState {
+pub(super) struct Leave {
     /// The members that have not acknowledged, by nonce: at most five observers and three others.
     unacked: BTreeMap<u64, SocketAddr>,
     notified_count: usize,
@@ -27,54 +26,20 @@ pub(super) struct LeaveState {
     linger_until: Option<Instant>,
 }
 
-impl LeaveState {
-    pub(super) fn handle_ack(&mut self, nonce: u64) {
-        self.unacked.remove(&nonce);
-    }
+impl Leave {
+    /// Selects the members to notify: the observers of this node, and some random ones.
+    pub(super) fn new(
+        now: Instant,
+        table: &MemberTable,
+        is_responsive: impl Fn(NodeId) -> bool,
+        rng: &mut Rng,
+    ) -> Self {
+        let mut peers = table.observers();
+        peers.extend(table.random_peers(LEAVE_EXTRA_PEERS, rng, is_responsive));
 
-    fn has_enough_acks(&self) -> bool {
-        self.unacked.len() * 2 <= self.notified_count
-    }
-
-    pub(super) fn next_timeout(&self) -> Instant {
-        self.linger_until.unwrap_or(self.next_send_at.min(self.ack_deadline))
-    }
-}
-
-impl Membership {
-    /// Leaves the cluster.
-    ///
-    /// Notifies this node's observers and three other members, and repeats the notice until half of them have
-    /// acknowledged, for at most two seconds. Then the node responds to probes for another second.
-    /// [`MembershipOutput::Left`] is the last output.
-    pub fn leave(&mut self, now: Instant) {
-        if matches!(self.phase, LifecyclePhase::Leaving(_) | LifecyclePhase::Left) {
-            return;
-        }
-        self.begin_input(now);
-        let mut record = MemberRecord::clone(self.table.local_record());
-        record.status.state = NodeState::Left;
-        self.phase = LifecyclePhase::Leaving(self.new_leave_state(now));
-        debug!(node = ?self.local_id, "leaving the cluster");
-        self.monitors.clear();
-        self.partition_detector.handle_leave();
-        self.update_local_record(now, record);
-        self.drive_leave(now);
-        self.finish_input(now);
-    }
-
-    fn new_leave_state(&mut self, now: Instant) -> LeaveState {
-        let mut peers: BTreeSet<_> = self.table.observers();
-        peers.extend(self.random_peers(LEAVE_EXTRA_PEERS, |_| true));
-        peers.remove(&self.local_id);
-        let addrs: Vec<_> = peers
-            .into_iter()
-            .filter_map(|id| self.table.get(id))
-            .filter(|member| member.state().is_visible())
-            .map(|member| member.record.profile.addr)
-            .collect();
-        let unacked: BTreeMap<_, _> = addrs.into_iter().map(|addr| (self.rng.u64(..), addr)).collect();
-        LeaveState {
+        let members = peers.into_iter().filter_map(|id| table.visible(id));
+        let unacked: BTreeMap<_, _> = members.map(|member| (rng.u64(..), member.addr())).collect();
+        Self {
             notified_count: unacked.len(),
             unacked,
             next_send_at: now,
@@ -83,32 +48,35 @@ impl Membership {
         }
     }
 
-    /// Runs the timers of a node that is leaving.
-    pub(super) fn drive_leave(&mut self, now: Instant) {
-        let LifecyclePhase::Leaving(leave) = &mut self.phase else { return };
-        if leave.notified_count == 0 || leave.linger_until.is_some_and(|until| until <= now) {
-            debug!(node = ?self.local_id, unacknowledged = leave.unacked.len(), "left the cluster");
-            self.phase = LifecyclePhase::Left;
-            self.outputs.push_back(MembershipOutput::Left);
-            return;
-        }
-        if leave.linger_until.is_none() && (leave.has_enough_acks() || leave.ack_deadline <= now) {
-            leave.linger_until = Some(now + LEAVE_LINGER);
-        }
-        if leave.linger_until.is_none() && leave.next_send_at <= now {
-            leave.next_send_at = now + LEAVE_RETRY_INTERVAL;
-            let unacked: Vec<_> = leave.unacked.iter().map(|(&nonce, &to)| (nonce, to)).collect();
-            for (nonce, to) in unacked {
-                self.send_leave_notice(nonce, to);
-            }
-        }
+    pub(super) fn handle_ack(&mut self, nonce: u64) {
+        self.unacked.remove(&nonce);
     }
 
-    /// Sends a ping that contains this node's record with the state `Left`. The response acknowledges it.
-    fn send_leave_notice(&mut self, nonce: u64, to: SocketAddr) {
-        let sequence = self.next_sequence();
-        let mut writer = DatagramWriter::new(&self.envelope(), sequence, DatagramBody::Ping { nonce });
-        writer.push(self.table.local_record().as_bytes());
-        self.outputs.push_back(MembershipOutput::SendDatagram { to, bytes: writer.finish() });
+    /// Returns the notices that are due: pings with this node's record in the state `Left`. The response acknowledges one.
+    pub(super) fn poll_notices(&mut self, now: Instant) -> Vec<Transmit> {
+        let has_enough_acks = self.unacked.len() * 2 <= self.notified_count;
+        if has_enough_acks || self.ack_deadline <= now {
+            self.linger_until.get_or_insert(now + LEAVE_LINGER);
+        }
+        if self.linger_until.is_some() || now < self.next_send_at {
+            return Vec::new();
+        }
+
+        self.next_send_at = now + LEAVE_RETRY_INTERVAL;
+        let notice =
+            |(&nonce, &to)| Transmit::to_addr(to, DatagramBody::Ping { nonce }).with(Piggyback::LocalRecord);
+        self.unacked.iter().map(notice).collect()
+    }
+
+    pub(super) fn is_done(&self, now: Instant) -> bool {
+        self.notified_count == 0 || self.linger_until.is_some_and(|until| until <= now)
+    }
+
+    pub(super) fn unacked_count(&self) -> usize {
+        self.unacked.len()
+    }
+
+    pub(super) fn next_timeout(&self) -> Instant {
+        self.linger_until.unwrap_or(self.next_send_at.min(self.ack_deadline))
     }
 }

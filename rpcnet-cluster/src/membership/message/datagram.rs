@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::super::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_UPDATES_MAX, SEAL_BYTES};
-use super::super::record::MemberUpdate;
+use super::super::table::MemberUpdate;
 use super::super::{Generation, Incarnation, NodeId, NodeState};
 use super::update::{RecordLookup, decode_state, decode_update, encode_state};
 use super::{Envelope, FieldReader, FieldWriter, MessageError};

@@ -21,7 +21,9 @@
 //! Bytes after the known fields are ignored, so later versions can add fields.
 
 mod datagram;
+mod decode_error;
 mod fields;
+mod outgoing;
 mod stream;
 mod update;
 
@@ -30,14 +32,18 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 use thiserror::Error;
 
+pub use decode_error::DecodeError;
+
 pub(crate) use datagram::{Datagram, DatagramBody, DatagramWriter, SuspectNotice};
 pub(crate) use fields::{FieldReader, FieldWriter};
+pub(crate) use outgoing::{Piggyback, Request, RequestPurpose, Transmit};
 pub(crate) use stream::{
     BUCKET_COUNT, JoinRejection, PeerRequest, PeerResponse, RecordPage, decode_request, decode_response,
     encode_request, encode_response,
 };
 pub(crate) use update::{encode_record, encode_update};
 
+use super::table::{MemberStatus, MemberUpdate};
 use super::{Generation, Incarnation, NodeId};
 
 /// The current protocol version, which is also the oldest supported one.
@@ -121,6 +127,16 @@ const EXCLUDED_FLAG: u8 = 0x10;
 const HEALTH_MASK: u8 = 0x0f;
 
 impl Envelope {
+    pub(crate) fn version(&self) -> (Generation, Incarnation) {
+        (self.generation, self.incarnation)
+    }
+
+    /// Returns the status of the sender, which is alive because it has sent this envelope.
+    pub(crate) fn to_update(self) -> MemberUpdate {
+        let status = MemberStatus { degraded: self.degraded, ..MemberStatus::alive(self.incarnation) };
+        MemberUpdate::StatusOnly { id: self.from, generation: self.generation, status }
+    }
+
     fn encode(&self, kind: u8, out: &mut FieldWriter) {
         out.append(&message_prefix(self.cluster_hash));
         out.u8(kind);

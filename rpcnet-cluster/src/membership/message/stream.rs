@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::super::Generation;
 use super::super::limits::{STREAM_BYTES_MAX, STREAM_UPDATES_MAX};
-use super::super::record::MemberUpdate;
+use super::super::table::MemberUpdate;
 use super::update::{RecordLookup, decode_update, encode_update};
 use super::{Envelope, FieldReader, FieldWriter, MessageError};
 

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::encoded_record::EncodedRecord;
 use super::super::limits::{
     LABEL_BYTES_MAX, SUSPICION_REPORTS_MAX, TAG_VERSION_MAX, TAGS_BYTES_MAX, TAGS_MAX,
 };
-use super::super::record::{MemberRecord, MemberStatus, MemberUpdate, NodeProfile};
-use super::super::suspicion_reports::{SuspicionReport, SuspicionReports};
-use super::super::tags::{Tags, tags_bytes};
+use super::super::table::{
+    EncodedRecord, MemberRecord, MemberStatus, MemberUpdate, NodeProfile, SuspicionReport, SuspicionReports,
+    Tags, tags_bytes,
+};
 use super::super::{Generation, NodeId, NodeState};
 use super::{FieldReader, FieldWriter, MessageError};
 

@@ -1,43 +1,28 @@
-//! The state machine of a node: its parts, commands and timers.
+//! [`Membership`] and its public methods. It connects the four parts; `routing` has the connections.
 
-use std::collections::{BTreeMap, VecDeque};
+mod routing;
+
+use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use fastrand::Rng;
-use tracing::debug;
+use tracing::trace;
 
-use crate::detector::inverse_phi;
-
-use super::address_claims::AddressClaims;
-use super::anti_entropy::AntiEntropy;
-use super::broadcast_queue::BroadcastQueue;
-use super::degraded_detector::DegradedDetector;
-use super::duplicate_id::DuplicateDetector;
-use super::encoded_record::RecordPool;
-use super::isolation::IsolationDetector;
-use super::join::SeedJoiner;
-use super::leave::LeaveState;
+use super::detection::FailureDetector;
+use super::dissemination::{Disseminator, PendingRequest};
+use super::lifecycle::{Lifecycle, leader};
 use super::limits::{OUTPUTS_CAPACITY_MAX, SWEEP_INTERVAL};
-use super::local_health::{LocalHealth, StallDetector};
-use super::message::cluster_hash;
-use super::outbound::GossipRateLimiter;
-use super::partition_glue::new_partition_detector;
-use super::peer_monitor::{PeerMonitor, PhiParams};
-use super::probe_relay::RelayedProbes;
-use super::record::MemberRecord;
-
-use super::refutation::RefutationLimiter;
-use super::stream_requests::StreamRequests;
-use super::suspect_notices::SuspectNoticeQueue;
-use super::suspicion::SuspicionTimers;
-use super::table::MemberTable;
-use crate::partition::PartitionDetector;
-
-use super::{
-    ClusterEvent, Generation, IDENTITY_TAG, Incarnation, MemberView, MembershipConfig, MembershipOutput,
-    Node, NodeId, NodeIdentity, NodeState, TagError,
+use super::message::{
+    Datagram, PeerResponse, RequestPurpose, cluster_hash, decode_request, decode_response, encode_response,
 };
+use super::table::{MemberRecord, MemberTable, RecordPool};
+use super::{
+    MembershipConfig, MembershipOutput, MessageError, NodeIdentity, StreamFailure, StreamRequestId, TagError,
+    partition_glue,
+};
+use crate::base::{ClusterEvent, Generation, IDENTITY_TAG, MemberView, Node, NodeId, NodeState};
+use crate::partition::{PartitionDetector, Quorum, QuorumRule};
 
 /// The membership protocol of one node, as a state machine without sockets, clocks or tasks.
 ///
@@ -72,53 +57,22 @@ use super::{
 /// ```
 #[derive(Debug)]
 pub struct Membership {
-    pub(super) local_id: NodeId,
-    pub(super) config: MembershipConfig,
-    pub(super) cluster_hash: u64,
-    pub(super) phi_threshold_sigmas: f64,
-    pub(super) rng: Rng,
-    pub(super) phase: LifecyclePhase,
-    pub(super) table: MemberTable,
-    pub(super) broadcasts: BroadcastQueue,
-    pub(super) gossip_limiter: GossipRateLimiter,
-    pub(super) suspect_notices: SuspectNoticeQueue,
-    pub(super) monitors: BTreeMap<NodeId, PeerMonitor>,
-    /// The monitors must be recomputed at the end of the current input.
-    pub(super) monitors_stale: bool,
-    pub(super) relayed_probes: RelayedProbes,
-    pub(super) suspicion_timers: SuspicionTimers,
-    pub(super) refutation_limiter: RefutationLimiter,
-    /// The last incarnation in which this node learned that the side with the quorum had marked it as failed.
-    pub(super) excluded_in: Option<(Generation, Incarnation)>,
-    pub(super) address_claims: AddressClaims,
-    pub(super) duplicate_detector: DuplicateDetector,
-    pub(super) local_health: LocalHealth,
-    pub(super) stall_detector: StallDetector,
-    pub(super) degraded_detector: DegradedDetector,
-    pub(super) isolation_detector: IsolationDetector,
-    pub(super) seeds: SeedJoiner,
-    pub(super) anti_entropy: AntiEntropy,
-    pub(super) stream_requests: StreamRequests,
-    pub(super) partition_detector: PartitionDetector,
+    table: MemberTable,
+    detector: FailureDetector,
+    disseminator: Disseminator,
+    lifecycle: Lifecycle,
+    partitions: PartitionDetector,
+
+    cluster_hash: u64,
+    quorum_rule: QuorumRule,
+    rng: Rng,
     /// The driver empties the queue after each input, so the outputs of one input bound its size.
-    pub(super) outputs: VecDeque<MembershipOutput>,
-    /// The sequence number of the last sent datagram.
-    pub(super) datagrams_sent: u64,
+    outputs: VecDeque<MembershipOutput>,
     next_sweep_at: Option<Instant>,
-    /// The time of the last input.
     last_input_at: Option<Instant>,
 }
 
-/// The phase in a node's lifecycle.
-#[derive(Debug)]
-pub(super) enum LifecyclePhase {
-    /// Created and not started: responds to messages, but sends none on its own.
-    Idle,
-    Running,
-    Leaving(LeaveState),
-    Left,
-}
-
+// Commands.
 impl Membership {
     /// Creates a node that knows no other node. `seed` initializes its random number generator.
     pub fn new(identity: NodeIdentity, config: MembershipConfig, seed: u64) -> Self {
@@ -144,40 +98,21 @@ impl Membership {
         seed: u64,
         pool: Option<RecordPool>,
     ) -> Self {
-        let (id, record) = (identity.id(), identity.into_record());
-        let mut outputs = VecDeque::new();
-        outputs.push_back(MembershipOutput::Event(ClusterEvent::NodeJoined(record.to_node())));
+        let record = identity.into_record();
+        let joined = MembershipOutput::Event(ClusterEvent::NodeJoined(record.to_node()));
+
         Self {
-            local_id: id,
-            cluster_hash: cluster_hash(&config.cluster_name),
-            phi_threshold_sigmas: inverse_phi(config.phi_threshold),
-            rng: Rng::with_seed(seed),
-            phase: LifecyclePhase::Idle,
+            partitions: partition_glue::new_detector(&config, record.id),
             table: MemberTable::new(record, pool),
-            broadcasts: BroadcastQueue::default(),
-            gossip_limiter: GossipRateLimiter::default(),
-            suspect_notices: SuspectNoticeQueue::default(),
-            monitors: BTreeMap::new(),
-            monitors_stale: false,
-            relayed_probes: RelayedProbes::default(),
-            suspicion_timers: SuspicionTimers::default(),
-            refutation_limiter: RefutationLimiter::default(),
-            excluded_in: None,
-            address_claims: AddressClaims::default(),
-            duplicate_detector: DuplicateDetector::default(),
-            local_health: LocalHealth::default(),
-            stall_detector: StallDetector::default(),
-            degraded_detector: DegradedDetector::default(),
-            isolation_detector: IsolationDetector::default(),
-            seeds: SeedJoiner::default(),
-            anti_entropy: AntiEntropy::default(),
-            stream_requests: StreamRequests::default(),
-            partition_detector: new_partition_detector(&config, id),
-            outputs,
-            datagrams_sent: 0,
+            detector: FailureDetector::new(&config),
+            disseminator: Disseminator::new(config.gossip_bytes_per_second),
+            lifecycle: Lifecycle::default(),
+            cluster_hash: cluster_hash(&config.cluster_name),
+            quorum_rule: config.quorum,
+            rng: Rng::with_seed(seed),
+            outputs: VecDeque::from([joined]),
             next_sweep_at: None,
             last_input_at: None,
-            config,
         }
     }
 
@@ -188,14 +123,38 @@ impl Membership {
     ///
     /// Only the first 32 seeds are used.
     pub fn join(&mut self, now: Instant, seeds: &[SocketAddr]) {
-        if matches!(self.phase, LifecyclePhase::Idle) {
-            self.phase = LifecyclePhase::Running;
-            self.stall_detector.record_tick(now);
+        if self.lifecycle.start() {
+            self.detector.start(now);
             self.next_sweep_at = Some(now + SWEEP_INTERVAL);
         }
+
         self.begin_input(now);
-        self.seeds.replace(now, seeds);
+        self.lifecycle.set_seeds(now, seeds);
         self.contact_due_seeds(now);
+        self.finish_input(now);
+    }
+
+    /// Leaves the cluster.
+    ///
+    /// Notifies this node's observers and three other members, and repeats the notice until half of them have
+    /// acknowledged, for at most two seconds. Then the node responds to probes for another second.
+    /// [`MembershipOutput::Left`] is the last output.
+    pub fn leave(&mut self, now: Instant) {
+        if self.lifecycle.is_leaving() || self.lifecycle.has_left() {
+            return;
+        }
+        self.begin_input(now);
+
+        self.lifecycle.start_leave(now, &self.table, self.detector.responsive(&self.table), &mut self.rng);
+        self.detector.stop();
+        self.partitions.handle_leave();
+
+        let mut record = self.local_record();
+        record.status.state = NodeState::Left;
+        self.update_local_record(now, record);
+
+        let notices = self.lifecycle.drive_leave(now, &self.table);
+        self.apply_lifecycle(now, notices);
         self.finish_input(now);
     }
 
@@ -204,7 +163,7 @@ impl Membership {
     /// # Errors
     /// Returns an error if a limit on tags is exceeded. The tags are unchanged then.
     pub fn set_tag(&mut self, now: Instant, key: &str, value: &str) -> Result<(), TagError> {
-        let mut record = MemberRecord::clone(self.table.local_record());
+        let mut record = self.local_record();
         if record.tags.set(key, value)? {
             self.publish_tags(now, record, key);
         }
@@ -213,7 +172,7 @@ impl Membership {
 
     /// Removes a tag of this node and gossips the change. Returns `false` if the tag does not exist.
     pub fn remove_tag(&mut self, now: Instant, key: &str) -> bool {
-        let mut record = MemberRecord::clone(self.table.local_record());
+        let mut record = self.local_record();
         let removed = record.tags.remove(key);
         if removed {
             self.publish_tags(now, record, key);
@@ -233,33 +192,173 @@ impl Membership {
 
     /// Reports that a call to a node failed. The node is probed immediately, but not suspected because of the report.
     pub fn report_failure(&mut self, now: Instant, id: NodeId) {
-        if matches!(self.phase, LifecyclePhase::Running) {
-            self.begin_input(now);
-            self.probe_reported_node(now, id);
-            self.finish_input(now);
+        if !self.lifecycle.is_running() {
+            return;
         }
+
+        self.begin_input(now);
+        let decisions = self.detector.probe(now, &self.table, id, &mut self.rng);
+        self.apply_detection(now, decisions);
+        self.finish_input(now);
+    }
+
+    /// Confirms that the application has reconciled the data of both sides, so that the partition is healed.
+    ///
+    /// Ignored unless [`MembershipConfig::requires_reconciliation`] is set and a
+    /// [`ViewsMerged`](super::ClusterEvent::ViewsMerged) event waits for the confirmation.
+    pub fn mark_reconciled(&mut self, now: Instant) {
+        self.begin_input(now);
+        self.partitions.handle_reconciled(now);
+        self.apply_partition_outputs(now);
+        self.finish_input(now);
+    }
+
+    /// Starts an anti-entropy sync with random members and contacts all seeds immediately.
+    pub fn resync(&mut self, now: Instant) {
+        self.begin_input(now);
+        self.disseminator.resync(now, &self.table, self.detector.responsive(&self.table), &mut self.rng);
+        self.lifecycle.retry_seeds(now);
+        self.finish_input(now);
+    }
+}
+
+// The inputs and outputs of the driver.
+impl Membership {
+    /// Processes a datagram that was received from the address `from`.
+    ///
+    /// # Errors
+    /// Returns an error if it is not a valid message of another node in this cluster, or if it was received before. Nothing
+    /// has changed; count the error.
+    pub fn handle_datagram(
+        &mut self,
+        now: Instant,
+        from: SocketAddr,
+        bytes: &[u8],
+    ) -> Result<(), MessageError> {
+        let datagram =
+            Datagram::decode(self.cluster_hash, bytes, &|id, bytes| self.table.lookup_encoded(id, bytes))?;
+        let sender = &datagram.envelope;
+        if sender.from == self.local_id() {
+            return Err(MessageError::FromSelf);
+        }
+        if self.lifecycle.has_left() {
+            return Ok(());
+        }
+        if !self.table.accept_sequence(sender.from, sender.generation, datagram.sequence) {
+            return Err(MessageError::Replayed);
+        }
+
+        self.begin_input(now);
+        self.route_datagram(now, from, datagram);
+        self.finish_input(now);
+        Ok(())
+    }
+
+    /// Processes an ICMP message "port unreachable" from the host at `addr`.
+    ///
+    /// If this node monitors a member at that address, it probes it over a stream immediately. The next message has an effect
+    /// only after the member has restarted or refuted a suspicion. Otherwise the host would answer each probe with another
+    /// message, which would trigger another probe.
+    pub fn handle_port_unreachable(&mut self, now: Instant, addr: SocketAddr) {
+        if !self.lifecycle.is_running() {
+            return;
+        }
+        self.begin_input(now);
+
+        let peers = self.detector.prober().peers();
+        let peers_at_addr: Vec<_> = peers.filter(|&id| self.table.addr(id) == Some(addr)).collect();
+        for id in peers_at_addr {
+            trace!(node = ?self.local_id(), member = ?id, %addr, "port unreachable");
+            let decisions = self.detector.verify_process(now, &self.table, id, &mut self.rng);
+            self.apply_detection(now, decisions);
+        }
+        self.finish_input(now);
+    }
+
+    /// Processes a request that arrived over a stream, and returns the response. The request identifies its sender, so
+    /// the address of the stream does not matter.
+    ///
+    /// # Errors
+    /// Returns an error if it is not a valid request of this cluster. Nothing has changed; count the error and close
+    /// the stream.
+    pub fn handle_stream_request(&mut self, now: Instant, bytes: &[u8]) -> Result<Vec<u8>, MessageError> {
+        let (sender, request) =
+            decode_request(self.cluster_hash, bytes, &|id, bytes| self.table.lookup_encoded(id, bytes))?;
+        if self.lifecycle.has_left() {
+            // Not a valid response to a join or sync request, so the sender contacts another node.
+            return Ok(encode_response(&self.envelope(), &PeerResponse::Done));
+        }
+
+        self.begin_input(now);
+        let response = self.route_request(now, &sender, request);
+        let bytes = encode_response(&self.envelope_to(sender.from), &response);
+        self.finish_input(now);
+        Ok(bytes)
+    }
+
+    /// Processes the response to a [`MembershipOutput::SendRequest`], or the reason why there is none. Ignores an id
+    /// that is no longer pending.
+    ///
+    /// # Errors
+    /// Returns an error if the response is not a valid message of this cluster. The request then counts as failed.
+    pub fn handle_stream_response(
+        &mut self,
+        now: Instant,
+        id: StreamRequestId,
+        result: Result<Vec<u8>, StreamFailure>,
+    ) -> Result<(), MessageError> {
+        let request = self.disseminator.finish_request(id);
+        if self.lifecycle.has_left() {
+            return Ok(());
+        }
+
+        self.begin_input(now);
+        let mut outcome = Ok(());
+        match (request, result) {
+            (Some(request), Ok(bytes)) => outcome = self.handle_response_bytes(now, request, &bytes),
+            (Some(request), Err(failure)) => self.route_failure(now, request, failure),
+            (None, _) => {}
+        }
+        self.finish_input(now);
+        outcome
+    }
+
+    fn handle_response_bytes(
+        &mut self,
+        now: Instant,
+        request: PendingRequest,
+        bytes: &[u8],
+    ) -> Result<(), MessageError> {
+        let decoded =
+            decode_response(self.cluster_hash, bytes, &|id, bytes| self.table.lookup_encoded(id, bytes));
+        let (sender, response) = decoded.inspect_err(|&error| {
+            self.route_failure(now, request, StreamFailure::Undecodable(error.into()));
+        })?;
+
+        self.route_response(now, request, &sender, response);
+        Ok(())
     }
 
     /// Runs all timers that have expired. Harmless if called early.
     pub fn handle_timeout(&mut self, now: Instant) {
-        if matches!(self.phase, LifecyclePhase::Idle | LifecyclePhase::Left) {
+        if !self.lifecycle.is_running() && !self.lifecycle.is_leaving() {
             return;
         }
         self.begin_input(now);
-        if self.stall_detector.next_tick_at(self.config.heartbeat_interval).is_some_and(|at| at <= now) {
+
+        if self.detector.poll_tick(now) {
             self.tick(now);
         }
-        if matches!(self.phase, LifecyclePhase::Running) {
-            self.refute_deferred(now);
-            self.drive_monitors(now);
-            self.expire_suspicions(now);
-            self.contact_due_seeds(now);
-            self.sync_if_due(now);
+        if self.lifecycle.is_running() {
+            self.run_timers(now);
         }
-        self.expire_relayed_probes(now);
+        let nacks = self.detector.expire_relayed_probes(now);
+        self.send_all(nacks);
         self.gossip_if_due(now);
+
         // Must be last: a node that has left sends nothing.
-        self.drive_leave(now);
+        let decisions = self.lifecycle.drive_leave(now, &self.table);
+        self.apply_lifecycle(now, decisions);
         self.finish_input(now);
     }
 
@@ -277,35 +376,27 @@ impl Membership {
     ///
     /// Returns `None` before [`join`](Self::join) and after the node has left.
     pub fn next_timeout(&self) -> Option<Instant> {
-        let (LifecyclePhase::Running | LifecyclePhase::Leaving(_), Some(now)) =
-            (&self.phase, self.last_input_at)
-        else {
+        let now = self.last_input_at?;
+        let timeouts = if self.lifecycle.is_running() {
+            [
+                self.detector.next_timeout(now),
+                self.disseminator.next_timeout(),
+                self.partitions.next_timeout(),
+            ]
+        } else if self.lifecycle.is_leaving() {
+            [self.detector.next_timeout_after_stop(), self.disseminator.next_gossip_round(), None]
+        } else {
             return None;
         };
-        let tick = self.stall_detector.next_tick_at(self.config.heartbeat_interval);
-        let common = [tick, self.gossip_limiter.next_timeout(), self.relayed_probes.next_timeout()];
-        let by_phase = match &self.phase {
-            LifecyclePhase::Leaving(leave) => {
-                [Some(leave.next_timeout()), None, None, None, None, None, None, None, None]
-            }
-            _ => [
-                self.next_monitor_timeout(),
-                self.isolation_detector.next_timeout(now),
-                self.suspicion_timers.next_timeout(),
-                self.seeds.next_timeout(),
-                self.anti_entropy.next_timeout(),
-                self.refutation_limiter.next_timeout(),
-                self.degraded_detector.next_timeout(),
-                self.partition_detector.next_timeout(),
-                self.suspect_notices.next_timeout(),
-            ],
-        };
-        common.into_iter().chain(by_phase).flatten().min()
+        timeouts.into_iter().flatten().chain(self.lifecycle.next_timeout()).min()
     }
+}
 
+// Queries.
+impl Membership {
     /// Returns the id of this node.
     pub fn local_id(&self) -> NodeId {
-        self.local_id
+        self.table.local_id()
     }
 
     /// Returns the generation of this node. It increases at runtime if the cluster has a newer version of this node
@@ -319,35 +410,18 @@ impl Membership {
         self.table.local_record().to_node()
     }
 
-    #[cfg(test)]
     pub(super) fn local_record(&self) -> MemberRecord {
         MemberRecord::clone(self.table.local_record())
     }
 
     /// Returns all nodes that are alive or suspect, including this one, ordered by id.
     pub fn visible_nodes(&self) -> impl Iterator<Item = Node> + '_ {
-        self.table
-            .iter()
-            .filter(|(_, member)| member.state().is_visible())
-            .map(|(_, member)| member.record.to_node())
+        self.table.visible_records().map(MemberRecord::to_node)
     }
 
     /// Returns all known members with their health, including failed and left ones that are not removed yet.
     pub fn members(&self, now: Instant) -> impl Iterator<Item = MemberView> + '_ {
-        let params = self.phi_params();
-        self.table.iter().map(move |(id, member)| {
-            let monitor = self.monitors.get(&id).filter(|_| member.state().is_visible());
-            let suspect_at = monitor.and_then(|monitor| monitor.suspect_at(&params));
-            MemberView {
-                node: member.record.to_node(),
-                state: member.state(),
-                monitored: monitor.is_some(),
-                phi: monitor.map_or(0.0, |monitor| monitor.phi(now, &params)),
-                time_to_suspicion: suspect_at.map(|at| at.saturating_duration_since(now)),
-                mean_round_trip: monitor.and_then(PeerMonitor::mean_round_trip),
-                link_down: member.observations().link_down,
-            }
-        })
+        self.table.iter().map(move |(_, member)| self.detector.view_of(now, member))
     }
 
     /// Returns the state of a node, or `None` if it is unknown.
@@ -355,86 +429,112 @@ impl Membership {
         self.table.state(id)
     }
 
+    /// Returns whether a node is a visible member and responds to this one, as far as is known. Always `true` for this
+    /// node itself.
+    pub fn can_reach(&self, id: NodeId) -> bool {
+        self.detector.can_reach(&self.table, id)
+    }
+
     /// Returns Lifeguard's local health score, from 0 (healthy) to 8. A node with a higher score waits longer before it
     /// suspects others.
     pub fn local_health(&self) -> u8 {
-        self.local_health.score()
+        self.detector.health_score()
     }
 
     /// Returns whether this node is isolated: neither members nor seeds respond to it. An isolated node suspects no
     /// member.
     pub fn is_isolated(&self) -> bool {
-        self.isolation_detector.is_isolated()
+        self.detector.is_isolated()
+    }
+
+    /// Returns the quorum as this node sees it. During a network partition, only the side that holds the quorum may act
+    /// as the cluster.
+    ///
+    /// The result expires; see [`quorum_expires_at`](Self::quorum_expires_at).
+    pub fn quorum(&self) -> Quorum {
+        self.partitions.quorum()
+    }
+
+    /// Returns when the quorum is no longer held unless this node receives another input: two heartbeat intervals after the
+    /// last tick. If this time passes, the node was paused, and the other nodes may have continued without it.
+    pub fn quorum_expires_at(&self) -> Option<Instant> {
+        self.detector.stalled_at()
+    }
+
+    /// Returns whether this node holds the quorum at the time `now`, even if it was paused until then.
+    pub fn holds_quorum(&self, now: Instant) -> bool {
+        self.quorum().held && self.quorum_expires_at().is_some_and(|at| now <= at)
+    }
+
+    /// Returns the oldest visible node with the tag `key` and, if given, this value. Nodes that joined or came back within the
+    /// last five seconds are not selected.
+    ///
+    /// Returns `None` if this node does not hold the quorum at the time `now`, or if fewer than two thirds of its monitored
+    /// peers see the same members.
+    pub fn leader(&self, now: Instant, key: &str, value: Option<&str>) -> Option<Node> {
+        let peers = self.detector.prober().visible_peers(&self.table);
+        if !self.holds_quorum(now) || !self.partitions.is_view_agreed(&peers) {
+            return None;
+        }
+        leader::oldest_with_tag(&self.table, key, value, |id| self.partitions.is_recent(id))
     }
 
     /// Returns how many records of new members were rejected because the table is full (32 768 members).
     pub fn records_rejected_by_limit(&self) -> u64 {
-        self.table.records_rejected_by_limit
+        self.table.records_rejected_by_limit()
     }
 
     /// Returns how many records were rejected because they are not newer than the last known version of a removed
     /// member.
     pub fn records_rejected_by_tombstone(&self) -> u64 {
-        self.table.records_rejected_by_tombstone
+        self.table.records_rejected_by_tombstone()
     }
 
-    /// Must be called before each input. Detects whether this node was stalled since its last tick.
-    pub(super) fn begin_input(&mut self, now: Instant) {
-        self.last_input_at = Some(now);
-        if self.stall_detector.detect_stall(now, self.config.heartbeat_interval) {
-            self.local_health.worsen();
-            self.degraded_detector.record_incident(now);
-            debug!(
-                node = ?self.local_id,
-                health = self.local_health.score(),
-                "this node was stalled for more than two heartbeat intervals"
-            );
-            self.reset_monitors(now);
-            self.partition_detector.handle_pause(now);
-        }
+    /// Returns how many records were rejected because the member responds at its known address, or because its generation is out
+    /// of range.
+    pub fn claims_rejected(&self) -> u64 {
+        self.lifecycle.claims_rejected()
     }
 
-    /// Must be called after each input. Updates everything that depends on several parts.
-    pub(super) fn finish_input(&mut self, now: Instant) {
-        if matches!(self.phase, LifecyclePhase::Running) {
-            self.publish_degraded(now);
-            self.update_isolation(now);
-            self.update_monitors(now);
-            self.update_partition(now);
-        }
-        self.flush_suspect_notices(now);
-        self.schedule_gossip(now);
+    /// Returns whether a pending request is a join request.
+    pub(crate) fn is_join_request(&self, id: StreamRequestId) -> bool {
+        self.disseminator.request_purpose(id) == Some(RequestPurpose::Join)
     }
 
-    fn tick(&mut self, now: Instant) {
-        self.stall_detector.record_tick(now);
-        self.expire_stream_requests(now);
-        // The rings stop looking past a failed member after some time, without an event. Checking once per second is
-        // enough.
-        self.monitors_stale = true;
-        if matches!(self.phase, LifecyclePhase::Running) {
-            self.probe_random_member(now);
-        }
-        if self.next_sweep_at.is_some_and(|at| at <= now) {
-            self.table.sweep(now);
-            self.next_sweep_at = Some(now + SWEEP_INTERVAL);
-        }
+    /// Returns whether this node still waits for the members that a seed knows. In a large cluster, the response to a join
+    /// request has only a part of them, and a sync follows.
+    pub(crate) fn is_receiving_members(&self, now: Instant) -> bool {
+        let seeds = self.lifecycle.seeds();
+        seeds.is_first_response_pending()
+            || seeds.is_join_pending(&self.table, self.detector.responsive(&self.table))
+            || self.disseminator.is_syncing(now)
+    }
+}
+
+// Access for the tests of the whole protocol.
+#[cfg(test)]
+impl Membership {
+    pub(super) fn table(&self) -> &MemberTable {
+        &self.table
     }
 
-    /// Returns the parameters of φ. The acceptable pause grows with this node's local health score.
-    pub(super) fn phi_params(&self) -> PhiParams {
-        let multiplier = u32::from(self.local_health.score()) + 1;
-        PhiParams {
-            heartbeat_interval: self.config.heartbeat_interval,
-            acceptable_pause: self.config.acceptable_pause * multiplier,
-            threshold_sigmas: self.phi_threshold_sigmas,
-        }
+    pub(super) fn sweep(&mut self, now: Instant) {
+        self.table.sweep(now);
     }
 
-    /// Returns when to check again if this node may neither suspect members nor mark them as failed now, or `None` if
-    /// it may.
-    pub(super) fn suspicion_paused_until(&self, now: Instant) -> Option<Instant> {
-        let recheck_at = self.isolation_detector.is_isolated().then(|| now + Duration::from_millis(250));
-        self.stall_detector.grace_until(now).or(recheck_at)
+    pub(super) fn next_sequence(&mut self) -> u64 {
+        self.disseminator.next_sequence()
+    }
+
+    pub(super) fn partitions_mut(&mut self) -> &mut PartitionDetector {
+        &mut self.partitions
+    }
+
+    pub(super) fn was_excluded(&self) -> bool {
+        self.lifecycle.was_excluded()
+    }
+
+    pub(super) fn outputs_capacity(&self) -> usize {
+        self.outputs.capacity()
     }
 }

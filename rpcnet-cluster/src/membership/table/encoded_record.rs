@@ -1,12 +1,14 @@
 //! An immutable member record with its encoding and hash, and a pool that shares such records between nodes.
+//!
+//! A record is stored once, together with its encoding. A received record that is already known is therefore not decoded.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::NodeId;
-use super::message::{bucket_of, encode_record, hash};
-use super::record::MemberRecord;
+use super::record::{MemberRecord, MemberUpdate, RecordChanges};
+use crate::base::NodeId;
+use crate::membership::message::{bucket_of, encode_record, hash};
 
 /// An immutable record with its encoding and hash, which are computed once. Cloning increments a reference count.
 #[derive(Clone, Debug)]
@@ -34,6 +36,29 @@ impl EncodedRecord {
     /// Returns the anti-entropy bucket that the record belongs to.
     pub(crate) fn bucket(&self) -> usize {
         usize::from(self.0.bucket)
+    }
+
+    /// Returns the record after a merge, or `None` if the update changes nothing.
+    pub(super) fn merged(&self, update: &MemberUpdate) -> Option<(Self, RecordChanges)> {
+        match update {
+            MemberUpdate::Full(other) if self == other => None,
+            MemberUpdate::Full(other) if other.generation > self.generation => {
+                Some((other.clone(), RecordChanges::ALL))
+            }
+            MemberUpdate::Full(other) => {
+                let mut record = MemberRecord::clone(self);
+                let change = record.merge(other);
+                change.any().then(|| (record.into(), change))
+            }
+            // A status is useless without the profile of the same generation. A sync transfers both.
+            MemberUpdate::StatusOnly { generation, .. } if *generation != self.generation => None,
+            MemberUpdate::StatusOnly { status, .. } => {
+                let mut merged = self.status.clone();
+                let change = RecordChanges { status: merged.merge(status), ..RecordChanges::default() };
+                let record = || MemberRecord { status: merged, ..MemberRecord::clone(self) };
+                change.any().then(|| (record().into(), change))
+            }
+        }
     }
 }
 
@@ -71,13 +96,13 @@ pub struct RecordPool(Arc<Mutex<BTreeMap<NodeId, EncodedRecord>>>);
 
 impl RecordPool {
     /// Returns the latest record of a member if its encoding equals `bytes`.
-    pub(super) fn find(&self, id: NodeId, bytes: &[u8]) -> Option<EncodedRecord> {
+    pub(crate) fn find(&self, id: NodeId, bytes: &[u8]) -> Option<EncodedRecord> {
         let records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         records.get(&id).filter(|record| record.as_bytes() == bytes).cloned()
     }
 
     /// Makes `record` the latest of its member. Returns the pooled instance if an equal record is already there.
-    pub(super) fn intern(&self, record: EncodedRecord) -> EncodedRecord {
+    pub(crate) fn intern(&self, record: EncodedRecord) -> EncodedRecord {
         let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = records.entry(record.id).or_insert_with(|| record.clone());
         if *latest != record {

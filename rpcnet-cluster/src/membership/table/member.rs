@@ -1,12 +1,13 @@
 //! A member as this node sees it: the replicated record, and local observations that are not replicated.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::encoded_record::EncodedRecord;
-use super::limits::{SUSPICION_BACKOFF_MAX, SUSPICION_BACKOFF_MIN, SUSPICION_BACKOFF_RESET};
 use super::record::RecordChanges;
 use super::replay_window::ReplayWindow;
-use super::{Generation, Incarnation, NodeState};
+use crate::base::{Generation, Incarnation, NodeState};
+use crate::membership::limits::{SUSPICION_BACKOFF_MAX, SUSPICION_BACKOFF_MIN, SUSPICION_BACKOFF_RESET};
 
 /// A member's record with this node's own observations. A node has one per member, so it is kept small.
 #[derive(Clone, Debug)]
@@ -21,11 +22,11 @@ pub(crate) struct Member {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LocalObservations {
     /// This node marked the member as failed without a second observer. For other nodes it is still a suspect.
-    pub(crate) locally_failed: bool,
+    pub(super) locally_failed: bool,
     /// When this node last sent the member a suspect notice.
-    pub(crate) last_notified_at: Option<Instant>,
+    pub(super) last_notified_at: Option<Instant>,
     /// When this node last sent a notice to another process with the member's id.
-    pub(crate) other_process_notified_at: Option<Instant>,
+    pub(super) other_process_notified_at: Option<Instant>,
     /// When the last message from the member arrived.
     pub(crate) last_heard_at: Option<Instant>,
     /// The member responds to other nodes, but not to this one.
@@ -33,7 +34,7 @@ pub(crate) struct LocalObservations {
     /// The last time at which this node saw the member as failed while it or its peers held the quorum.
     pub(crate) failure_verdict: Option<FailureVerdict>,
     pub(crate) suspicion_backoff: SuspicionBackoff,
-    pub(crate) replay_window: ReplayWindow,
+    pub(super) replay_window: ReplayWindow,
     /// When the member responded at its address although a record had moved it. `None` if it did not respond to the last check.
     pub(crate) claim_rejected_at: Option<Instant>,
 }
@@ -43,6 +44,48 @@ pub(crate) struct LocalObservations {
 pub(crate) struct FailureVerdict {
     pub(crate) incarnation: Incarnation,
     pub(crate) decided_at: Instant,
+}
+
+/// A new fact about a member that only this node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Observation {
+    /// A message from the member has arrived.
+    Heard,
+    /// This node has sent a suspect notice.
+    Notified(Recipient),
+    /// The member responds to other nodes, but not to this one.
+    LinkDown,
+    LinkUp,
+    /// A stream probe to or from the member has arrived. One node has sent datagrams to the other one in vain, possibly because a
+    /// forged one had a very high number. All sequence numbers are accepted again, until the next datagram arrives.
+    StreamProbe,
+    /// The member has refuted a suspicion of this node.
+    Refuted {
+        /// No network partition explains the suspicion.
+        mistaken: bool,
+        /// This node had reported that the process was gone.
+        confirmed_dead: bool,
+    },
+    /// A check of the member's address has ended, which replaces the result of the previous one.
+    AddressChecked,
+    /// The member has responded at its address although a record had moved it.
+    ClaimRejected,
+    /// The cluster continues without this failed member.
+    Excluded {
+        decided_at: Instant,
+    },
+    ExclusionRevoked,
+}
+
+/// The process that gets a suspect notice. Each kind has its own rate limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recipient {
+    Member,
+    /// Another process with the member's id, which starts a new generation. An attacker can cause such notices with recorded
+    /// datagrams of an earlier process.
+    OtherProcess,
+    /// A member that was removed from the table.
+    Removed,
 }
 
 static NO_OBSERVATIONS: LocalObservations = LocalObservations {
@@ -58,21 +101,56 @@ static NO_OBSERVATIONS: LocalObservations = LocalObservations {
 };
 
 impl Member {
-    pub(crate) fn new(record: EncodedRecord, now: Option<Instant>) -> Self {
+    pub(super) fn new(record: EncodedRecord, now: Option<Instant>) -> Self {
         Self { record, state_changed_at: now, observations: None }
+    }
+
+    /// Returns the gossip address.
+    pub(crate) fn addr(&self) -> SocketAddr {
+        self.record.profile.addr
     }
 
     pub(crate) fn observations(&self) -> &LocalObservations {
         self.observations.as_deref().unwrap_or(&NO_OBSERVATIONS)
     }
 
-    pub(crate) fn observations_mut(&mut self) -> &mut LocalObservations {
+    pub(super) fn observations_mut(&mut self) -> &mut LocalObservations {
         self.observations.get_or_insert_default()
+    }
+
+    pub(super) fn observe(&mut self, now: Instant, observation: Observation) {
+        let (generation, incarnation) = self.record.version();
+        let known = self.observations_mut();
+
+        match observation {
+            Observation::Heard => known.last_heard_at = Some(now),
+            Observation::Notified(Recipient::OtherProcess) => known.other_process_notified_at = Some(now),
+            Observation::Notified(Recipient::Member | Recipient::Removed) => {
+                known.last_notified_at = Some(now);
+            }
+            Observation::LinkDown => known.link_down = true,
+            Observation::LinkUp => known.link_down = false,
+            Observation::StreamProbe => known.replay_window = ReplayWindow::default(),
+            Observation::Refuted { mistaken, confirmed_dead } => {
+                if mistaken {
+                    known.suspicion_backoff.record_refutation(now);
+                }
+                if confirmed_dead {
+                    known.suspicion_backoff.refusal_disproved_in = Some(generation);
+                }
+            }
+            Observation::AddressChecked => known.claim_rejected_at = None,
+            Observation::ClaimRejected => known.claim_rejected_at = Some(now),
+            Observation::Excluded { decided_at } => {
+                known.failure_verdict = Some(FailureVerdict { incarnation, decided_at });
+            }
+            Observation::ExclusionRevoked => known.failure_verdict = None,
+        }
     }
 
     /// Replaces the record and discards observations that no longer apply. Returns the former
     /// [`sync_hash`](Self::sync_hash).
-    pub(crate) fn replace_record(&mut self, record: EncodedRecord, change: RecordChanges) -> Option<u64> {
+    pub(super) fn replace_record(&mut self, record: EncodedRecord, change: RecordChanges) -> Option<u64> {
         let hash = self.sync_hash();
         let incarnation_raised = record.status.incarnation > self.record.status.incarnation;
         self.record = record;
@@ -108,7 +186,7 @@ impl Member {
     ///
     /// Members that have left or that two observers report as failed have none: nodes forget them at different times,
     /// which must not look like a difference.
-    pub(crate) fn sync_hash(&self) -> Option<u64> {
+    pub(super) fn sync_hash(&self) -> Option<u64> {
         let status = &self.record.status;
         let is_departed = match status.state {
             NodeState::Alive | NodeState::Suspect => false,
@@ -131,7 +209,7 @@ pub(crate) struct SuspicionBackoff {
 
 impl SuspicionBackoff {
     /// Records that the member refuted a suspicion of this node.
-    pub(crate) fn record_refutation(&mut self, now: Instant) {
+    pub(super) fn record_refutation(&mut self, now: Instant) {
         if self
             .last_refuted_at
             .is_none_or(|last| now.saturating_duration_since(last) > SUSPICION_BACKOFF_RESET)

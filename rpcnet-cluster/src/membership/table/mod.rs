@@ -1,24 +1,58 @@
-//! The table of all known members.
+//! The member table: the records of all known members, and what this node has observed about them.
+//!
+//! * `record` has the replicated fields and the rules for merging them, with `tags` and `suspicion_reports`.
+//! * `member` adds the facts that only this node knows. `tombstones` remain after a member is removed.
+//! * `rings` and `shuffled_peers` are orders of the members, from which the other parts select peers.
+//! * Each change of a record returns a `transition`, and `events` translates it for the application.
+
+mod encoded_record;
+mod events;
+mod member;
+mod record;
+mod replay_window;
+mod rings;
+mod shuffled_peers;
+mod suspicion_reports;
+mod tags;
+#[cfg(test)]
+mod tests;
+mod tombstones;
+mod transition;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use tracing::{debug, trace};
 
-use super::{
-    encoded_record::{EncodedRecord, RecordPool},
-    limits::{FAILED_RETENTION, LEFT_RETENTION, MEMBERS_MAX},
-    member::Member,
-    message::{BUCKET_COUNT, bucket_of},
-    record::{MemberRecord, MemberUpdate, RecordChanges},
-};
-use crate::base::DEPARTED_MEMBERS_MAX;
+use super::limits::{FAILED_RETENTION, LEFT_RETENTION, MEMBERS_MAX};
+use super::message::{BUCKET_COUNT, bucket_of};
+use crate::base::{DEPARTED_MEMBERS_MAX, Generation, Incarnation, NodeId, NodeState};
 
-use super::rings::ObserverRings;
-use super::shuffled_peers::ShuffledPeers;
-use super::tombstones::Tombstones;
-use super::{Generation, Incarnation, Node, NodeId, NodeState};
+use record::RecordChanges;
+use shuffled_peers::ShuffledPeers;
+use tombstones::Tombstones;
+use transition::MemberSnapshot;
+
+#[cfg_attr(
+    not(feature = "__internals"),
+    expect(unreachable_pub, reason = "public for the simulator only")
+)]
+pub use encoded_record::RecordPool;
+pub use tags::TagError;
+
+pub(crate) use encoded_record::EncodedRecord;
+pub(crate) use events::events_of;
+pub(crate) use member::{Member, Observation, Recipient};
+pub(crate) use record::{MemberRecord, MemberStatus, MemberUpdate, NodeProfile, is_loopback};
+pub(crate) use rings::{ObserverRings, RingTruncated, SuccessorState};
+pub(crate) use suspicion_reports::{SuspicionReport, SuspicionReports};
+pub(crate) use tags::{Tags, check_label, tags_bytes};
+pub(crate) use transition::{Transition, UpdateSource};
+
+/// The maximum number of members that [`MemberTable::next_peer`] examines.
+const NEXT_PEER_ATTEMPTS: usize = 8;
 
 /// All known members, with the peer list, rings and hashes derived from them.
 ///
@@ -32,8 +66,8 @@ pub(crate) struct MemberTable {
     members: BTreeMap<NodeId, Member>,
     /// The records that the nodes of this process share, if there are several.
     pool: Option<RecordPool>,
-    pub(crate) live_peers: ShuffledPeers,
-    pub(crate) rings: ObserverRings,
+    live_peers: ShuffledPeers,
+    rings: ObserverRings,
     bucket_hashes: Box<[u64; BUCKET_COUNT]>,
     /// The XOR of all bucket hashes. It is part of every message.
     root_hash: u64,
@@ -41,30 +75,12 @@ pub(crate) struct MemberTable {
     /// Failed and left members, oldest first.
     departed: VecDeque<NodeId>,
     /// Records of new members that were rejected because the table is full.
-    pub(crate) records_rejected_by_limit: u64,
+    records_rejected_by_limit: u64,
     /// Records that were rejected because they are not newer than the tombstone of a removed member.
-    pub(crate) records_rejected_by_tombstone: u64,
+    records_rejected_by_tombstone: u64,
 }
 
-/// A change of a member, with its previous data.
-#[derive(Clone, Debug)]
-pub(crate) struct Transition {
-    pub(crate) id: NodeId,
-    pub(crate) change: RecordChanges,
-    pub(crate) previous: Option<PreviousMember>,
-}
-
-/// The data of a member before a change.
-#[derive(Clone, Debug)]
-pub(crate) struct PreviousMember {
-    pub(crate) state: NodeState,
-    pub(crate) node: Node,
-    /// This node had suspected the member.
-    pub(crate) suspected_locally: bool,
-    /// This node had evidence that the process was gone.
-    pub(crate) confirmed_dead_locally: bool,
-}
-
+// Queries.
 impl MemberTable {
     /// Creates a table that contains only this node.
     pub(crate) fn new(record: MemberRecord, pool: Option<RecordPool>) -> Self {
@@ -91,15 +107,13 @@ impl MemberTable {
         self.members.get(&id)
     }
 
-    /// Returns a member to update its local observations. Its record changes only through
-    /// [`apply_update`](Self::apply_update) and [`mark_failed`](Self::mark_failed).
-    pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut Member> {
-        self.members.get_mut(&id)
+    /// Returns a member if it is alive or suspect.
+    pub(crate) fn visible(&self, id: NodeId) -> Option<&Member> {
+        self.get(id).filter(|member| member.state().is_visible())
     }
 
-    /// Returns all members to update their local observations, like [`get_mut`](Self::get_mut).
-    pub(crate) fn members_mut(&mut self) -> impl Iterator<Item = &mut Member> {
-        self.members.values_mut()
+    pub(crate) fn local_id(&self) -> NodeId {
+        self.local_id
     }
 
     pub(crate) fn local_record(&self) -> &EncodedRecord {
@@ -123,8 +137,44 @@ impl MemberTable {
         self.members.iter().map(|(&id, member)| (id, member))
     }
 
+    /// Returns the records of the visible members, including this node, ordered by id.
+    pub(crate) fn visible_records(&self) -> impl Iterator<Item = &MemberRecord> {
+        self.members.values().filter(|member| member.state().is_visible()).map(|member| &*member.record)
+    }
+
+    pub(crate) fn addr(&self, id: NodeId) -> Option<SocketAddr> {
+        self.get(id).map(Member::addr)
+    }
+
     pub(crate) fn state(&self, id: NodeId) -> Option<NodeState> {
         self.members.get(&id).map(Member::state)
+    }
+
+    pub(crate) fn is_visible(&self, id: NodeId) -> bool {
+        self.visible(id).is_some()
+    }
+
+    pub(crate) fn is_alive(&self, id: NodeId) -> bool {
+        self.state(id) == Some(NodeState::Alive)
+    }
+
+    /// Returns whether this node has already reported the member's current incarnation as suspect.
+    pub(crate) fn is_suspected_locally(&self, id: NodeId) -> bool {
+        self.get(id)
+            .is_some_and(|member| member.record.status.suspicion_reports.has_report_from(self.local_id))
+    }
+
+    pub(crate) fn last_notified_at(&self, id: NodeId, recipient: Recipient) -> Option<Instant> {
+        match recipient {
+            Recipient::Member => self.get(id)?.observations().last_notified_at,
+            Recipient::OtherProcess => self.get(id)?.observations().other_process_notified_at,
+            Recipient::Removed => self.tombstones.last_notified_at(id),
+        }
+    }
+
+    /// Returns the last known version of a removed member.
+    pub(crate) fn tombstone_version(&self, id: NodeId) -> Option<(Generation, Incarnation)> {
+        self.tombstones.version(id)
     }
 
     /// Returns the number of visible members, including this node.
@@ -140,7 +190,43 @@ impl MemberTable {
         &self.bucket_hashes
     }
 
-    /// Extends the rings after a [`RingTruncated`](super::rings::RingTruncated) error.
+    pub(crate) fn records_rejected_by_limit(&self) -> u64 {
+        self.records_rejected_by_limit
+    }
+
+    pub(crate) fn records_rejected_by_tombstone(&self) -> u64 {
+        self.records_rejected_by_tombstone
+    }
+}
+
+// The selection of peers.
+impl MemberTable {
+    /// Returns the visible members except this node.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.live_peers.iter()
+    }
+
+    /// Returns up to `count` random peers that `eligible` accepts.
+    pub(crate) fn random_peers(
+        &self,
+        count: usize,
+        rng: &mut Rng,
+        eligible: impl Fn(NodeId) -> bool,
+    ) -> Vec<NodeId> {
+        self.live_peers.sample(count, &mut rng.fork(), eligible)
+    }
+
+    /// Continues the round that visits every peer, up to the next one that `eligible` accepts.
+    pub(crate) fn next_peer(&mut self, rng: &mut Rng, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let attempts = self.live_peers.len().min(NEXT_PEER_ATTEMPTS);
+        std::iter::from_fn(|| self.live_peers.next_peer(rng)).take(attempts).find(|&id| eligible(id))
+    }
+
+    pub(crate) fn rings(&self) -> &ObserverRings {
+        &self.rings
+    }
+
+    /// Extends the rings after a [`RingTruncated`] error.
     pub(crate) fn grow_rings(&mut self) {
         self.rings.grow(ring_members(&self.members));
     }
@@ -148,6 +234,30 @@ impl MemberTable {
     /// Returns the members that monitor this node, assuming that they have the same view of the cluster.
     pub(crate) fn observers(&self) -> BTreeSet<NodeId> {
         self.rings.predecessors(ring_members(&self.members))
+    }
+}
+
+// Changes.
+impl MemberTable {
+    pub(crate) fn observe(&mut self, now: Instant, id: NodeId, observation: Observation) {
+        if observation == Observation::Notified(Recipient::Removed) {
+            self.tombstones.record_notice(now, id);
+        } else if let Some(member) = self.members.get_mut(&id) {
+            member.observe(now, observation);
+        }
+    }
+
+    pub(crate) fn observe_all(&mut self, now: Instant, observations: Vec<(NodeId, Observation)>) {
+        observations.into_iter().for_each(|(id, observation)| self.observe(now, id, observation));
+    }
+
+    /// Records the sequence number of a received datagram. Returns `false` if it was received before or is too old to tell.
+    ///
+    /// Accepts datagrams of a process that is unknown or newer than its record. Such a datagram is not trusted as a report
+    /// about the current state of the cluster, and its record usually follows within a second.
+    pub(crate) fn accept_sequence(&mut self, id: NodeId, generation: Generation, sequence: u64) -> bool {
+        let member = self.members.get_mut(&id).filter(|member| member.record.generation == generation);
+        member.is_none_or(|member| member.observations_mut().replay_window.accept(sequence))
     }
 
     /// Merges an update. Returns `None` if it changes nothing.
@@ -159,15 +269,15 @@ impl MemberTable {
     ) -> Option<Transition> {
         let id = update.id();
         let Some(member) = self.members.get_mut(&id) else { return self.insert(now, update, rng) };
-        let (record, change) = merge_update(&member.record, update)?;
-        let previous = PreviousMember::from_member(member, self.local_id);
+        let (record, change) = member.record.merged(update)?;
+
+        let previous = MemberSnapshot::from(&*member);
         let previous_hash = member.replace_record(intern_record(self.pool.as_ref(), record), change);
         if member.state() != previous.state || change.generation {
             member.state_changed_at = Some(now);
         }
-        let hashes = (previous_hash, member.sync_hash());
-        self.update_derived(id, hashes, previous.state, rng);
-        Some(Transition { id, change, previous: Some(previous) })
+
+        self.finish_change(previous, previous_hash, change, rng)
     }
 
     fn insert(&mut self, now: Instant, update: &MemberUpdate, rng: &mut Rng) -> Option<Transition> {
@@ -186,6 +296,7 @@ impl MemberTable {
             );
             return None;
         }
+
         if self.members.len() >= MEMBERS_MAX {
             self.forget_oldest_departed();
         }
@@ -199,12 +310,12 @@ impl MemberTable {
             );
             return None;
         }
+
         self.tombstones.remove(record.id);
-        let record = intern_record(self.pool.as_ref(), record.clone());
-        let id = record.id;
-        self.insert_member(Member::new(record, Some(now)), rng);
-        let change = RecordChanges { generation: true, status: true, tags: true };
-        Some(Transition { id, change, previous: None })
+        let member = Member::new(intern_record(self.pool.as_ref(), record.clone()), Some(now));
+        let current = MemberSnapshot::from(&member);
+        self.insert_member(member, rng);
+        Some(Transition { previous: None, current, change: RecordChanges::ALL })
     }
 
     fn insert_member(&mut self, member: Member, rng: &mut Rng) {
@@ -214,44 +325,43 @@ impl MemberTable {
         self.update_memberships(id, None, state, rng);
     }
 
-    /// Marks a suspect as failed. If `alone`, no second observer confirmed it: other nodes still see a suspect.
-    pub(crate) fn mark_failed(
-        &mut self,
-        now: Instant,
-        id: NodeId,
-        alone: bool,
-        rng: &mut Rng,
-    ) -> Option<Transition> {
+    /// Marks a suspect as failed. If no second observer has confirmed it, other nodes still see a suspect.
+    pub(crate) fn mark_failed(&mut self, now: Instant, id: NodeId, rng: &mut Rng) -> Option<Transition> {
         let member = self.members.get_mut(&id).filter(|member| member.state() == NodeState::Suspect)?;
-        let previous = PreviousMember::from_member(member, self.local_id);
+        let confirmed = member.record.status.suspicion_reports.len() >= 2;
+        debug!(node = ?self.local_id, member = ?id, confirmed, "marking suspect as failed");
+
+        let previous = MemberSnapshot::from(&*member);
         let change = RecordChanges { status: true, ..RecordChanges::default() };
         let mut record = MemberRecord::clone(&member.record);
         record.status.state = NodeState::Failed;
         let previous_hash = member.replace_record(intern_record(self.pool.as_ref(), record.into()), change);
-        if alone {
+        if !confirmed {
             member.observations_mut().locally_failed = true;
         }
         member.state_changed_at = Some(now);
-        let hashes = (previous_hash, member.sync_hash());
-        self.update_derived(id, hashes, previous.state, rng);
-        Some(Transition { id, change, previous: Some(previous) })
+
+        self.finish_change(previous, previous_hash, change, rng)
     }
 
     /// Updates everything that is derived from a member after its record changed.
-    fn update_derived(
+    fn finish_change(
         &mut self,
-        id: NodeId,
-        hashes: (Option<u64>, Option<u64>),
-        previous: NodeState,
+        previous: MemberSnapshot,
+        previous_hash: Option<u64>,
+        change: RecordChanges,
         rng: &mut Rng,
-    ) {
-        let Some(member) = self.members.get(&id) else { return };
-        let current = member.state();
+    ) -> Option<Transition> {
+        let id = previous.record.id;
+        let member = self.members.get(&id)?;
+        let current = MemberSnapshot::from(member);
+
+        self.update_hashes(id, (previous_hash, member.sync_hash()));
+        self.update_memberships(id, Some(previous.state), current.state, rng);
         if id == self.local_id {
-            self.local_record = member.record.clone();
+            self.local_record = current.record.clone();
         }
-        self.update_hashes(id, hashes);
-        self.update_memberships(id, Some(previous), current, rng);
+        Some(Transition { previous: Some(previous), current, change })
     }
 
     /// Adds the member to the rings and peer lists of its new state, and removes it from the others.
@@ -326,44 +436,6 @@ impl MemberTable {
             self.tombstones.add(&member.record);
         }
     }
-
-    /// Returns the version to send to a removed member that still uses an old one; see [`Tombstones::notice_for`].
-    pub(crate) fn tombstone_notice(
-        &mut self,
-        now: Instant,
-        id: NodeId,
-        version: (Generation, Incarnation),
-    ) -> Option<(Generation, Incarnation)> {
-        self.tombstones.notice_for(now, id, version)
-    }
-
-    /// Returns the last known version of a removed member.
-    pub(crate) fn tombstone_version(&self, id: NodeId) -> Option<(Generation, Incarnation)> {
-        self.tombstones.version(id)
-    }
-}
-
-/// Returns the merged record, or `None` if the update changes nothing.
-fn merge_update(current: &EncodedRecord, update: &MemberUpdate) -> Option<(EncodedRecord, RecordChanges)> {
-    match update {
-        MemberUpdate::Full(other) if current == other => None,
-        MemberUpdate::Full(other) if other.generation > current.generation => {
-            Some((other.clone(), RecordChanges { generation: true, status: true, tags: true }))
-        }
-        MemberUpdate::Full(other) => {
-            let mut record = MemberRecord::clone(current);
-            let change = record.merge(other);
-            change.any().then(|| (record.into(), change))
-        }
-        // A status is useless without the profile of the same generation. A sync transfers both.
-        MemberUpdate::StatusOnly { generation, .. } if *generation != current.generation => None,
-        MemberUpdate::StatusOnly { status, .. } => {
-            let mut merged = current.status.clone();
-            let change = RecordChanges { status: merged.merge(status), ..RecordChanges::default() };
-            let record = || MemberRecord { status: merged, ..MemberRecord::clone(current) };
-            change.any().then(|| (record().into(), change))
-        }
-    }
 }
 
 /// Shares the record with the other nodes of this process if there is a pool.
@@ -371,20 +443,6 @@ fn intern_record(pool: Option<&RecordPool>, record: EncodedRecord) -> EncodedRec
     match pool {
         Some(pool) => pool.intern(record),
         None => record,
-    }
-}
-
-impl PreviousMember {
-    fn from_member(member: &Member, local_id: NodeId) -> Self {
-        let reports = &member.record.status.suspicion_reports;
-        Self {
-            state: member.state(),
-            node: member.record.to_node(),
-            suspected_locally: reports.has_report_from(local_id),
-            confirmed_dead_locally: reports
-                .iter()
-                .any(|report| report.reporter == local_id && report.confirmed_dead),
-        }
     }
 }
 
@@ -396,6 +454,3 @@ fn belongs_in_rings(state: NodeState) -> bool {
 fn ring_members(members: &BTreeMap<NodeId, Member>) -> impl Iterator<Item = NodeId> + Clone + '_ {
     members.iter().filter(|(_, member)| belongs_in_rings(member.state())).map(|(&id, _)| id)
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -4,15 +4,16 @@
 //! deliveries do not matter. A higher generation replaces everything. Within a generation, status, tags and profile are
 //! merged independently: changing a tag does not refute a suspicion. Only the node itself raises its generation and
 //! incarnation. Other nodes can only raise the state.
+//!
+//! `message/update.rs` encodes the fields.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::IDENTITY_TAG;
 use super::encoded_record::EncodedRecord;
 use super::suspicion_reports::SuspicionReports;
 use super::tags::Tags;
-use super::{Generation, Incarnation, Node, NodeId, NodeState};
+use crate::base::{Generation, IDENTITY_TAG, Incarnation, Node, NodeId, NodeState};
 
 /// Everything that nodes exchange about a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,9 @@ pub(crate) struct RecordChanges {
 }
 
 impl RecordChanges {
+    /// The changes of a new member or a new generation.
+    pub(super) const ALL: Self = Self { generation: true, status: true, tags: true };
+
     pub(crate) fn any(self) -> bool {
         self.generation || self.status || self.tags
     }
@@ -84,6 +88,10 @@ pub(crate) fn is_loopback(addr: SocketAddr) -> bool {
 }
 
 impl MemberRecord {
+    pub(crate) fn version(&self) -> (Generation, Incarnation) {
+        (self.generation, self.status.incarnation)
+    }
+
     /// Merges another version of the same member's record.
     pub(crate) fn merge(&mut self, other: &Self) -> RecordChanges {
         debug_assert_eq!(self.id, other.id, "only records of the same member can be merged");
@@ -109,7 +117,7 @@ impl MemberRecord {
             return RecordChanges::default();
         }
         *self = other.clone();
-        RecordChanges { generation: true, status: true, tags: true }
+        RecordChanges::ALL
     }
 
     /// Returns whether both records lead to the same process: they have the same gossip address, RPC address and server identity. A
@@ -122,7 +130,7 @@ impl MemberRecord {
     /// Returns the logical time at which this process joined the cluster. The node with the lowest value is the oldest one.
     ///
     /// It is the generation, which is the start time by the node's clock, unless that would wrongly make a joining node older
-    /// than the nodes that it found; see `leader`.
+    /// than the nodes that it found; see `lifecycle::leader`.
     pub(crate) fn started_at(&self) -> u64 {
         self.generation.0.max(self.tags.joined_after.saturating_add(1))
     }
@@ -202,6 +210,14 @@ impl MemberUpdate {
         match self {
             Self::Full(record) => &record.status,
             Self::StatusOnly { status, .. } => status,
+        }
+    }
+
+    /// Returns the whole record if the update contains it.
+    pub(crate) fn record(&self) -> Option<&EncodedRecord> {
+        match self {
+            Self::Full(record) => Some(record),
+            Self::StatusOnly { .. } => None,
         }
     }
 

@@ -2,17 +2,14 @@
 //!
 //! A node numbers all its datagrams, whatever their destination. Each receiver remembers which of the latest numbers it has
 //! received, so that it accepts each datagram once. An attacker who repeats recorded datagrams could otherwise present an old
-//! view of the cluster as the current one.
-
-use super::message::{Datagram, Envelope};
-use super::{Membership, MessageError, NodeId};
+//! view of the cluster as the current one. The numbers belong to a generation, and start at 1 after each restart.
 
 /// The received sequence numbers of a member in its current generation.
 ///
 /// It covers the latest 128 numbers. In normal operation, a node sends them within ten seconds. While it sends gossip at the
 /// maximum rate, they take a quarter of a second, which is more than packets are reordered by.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReplayWindow {
+pub(super) struct ReplayWindow {
     highest: u64,
     /// Bit `n` is set if the number `highest - n` was received.
     received: [u64; 2],
@@ -20,10 +17,10 @@ pub(crate) struct ReplayWindow {
 
 impl ReplayWindow {
     /// The window of a member that has not sent a datagram.
-    pub(crate) const EMPTY: Self = Self { highest: 0, received: [0; 2] };
+    pub(super) const EMPTY: Self = Self { highest: 0, received: [0; 2] };
 
     /// Records a sequence number. Returns `false` if it was received before or is too old to tell.
-    pub(crate) fn accept(&mut self, sequence: u64) -> bool {
+    pub(super) fn accept(&mut self, sequence: u64) -> bool {
         let mut received = u128::from(self.received[1]) << 64 | u128::from(self.received[0]);
         if sequence > self.highest {
             let shift = u32::try_from(sequence - self.highest).unwrap_or(u32::MAX);
@@ -37,34 +34,6 @@ impl ReplayWindow {
         }
         self.received = [received as u64, (received >> 64) as u64];
         is_new
-    }
-}
-
-impl Membership {
-    /// Returns the sequence number for the next datagram. The first one is 1.
-    pub(super) fn next_sequence(&mut self) -> u64 {
-        self.datagrams_sent += 1;
-        self.datagrams_sent
-    }
-
-    /// Records the sequence number of a received datagram.
-    ///
-    /// Accepts datagrams of a process that is unknown or newer than its record. Such a datagram is not trusted as a report
-    /// about the current state of the cluster, and its record usually follows within a second.
-    pub(super) fn check_replay(&mut self, datagram: &Datagram) -> Result<(), MessageError> {
-        let Envelope { from, generation, .. } = datagram.envelope;
-        let member = self.table.get_mut(from).filter(|member| member.record.generation == generation);
-        let is_new =
-            member.is_none_or(|member| member.observations_mut().replay_window.accept(datagram.sequence));
-        if is_new { Ok(()) } else { Err(MessageError::Replayed) }
-    }
-
-    /// Accepts all sequence numbers of a member again, until its next datagram arrives. Must be called for stream probes: one node
-    /// has sent datagrams to the other one in vain, possibly because a forged one had a very high number.
-    pub(super) fn reset_replay_window(&mut self, id: NodeId) {
-        if let Some(member) = self.table.get_mut(id) {
-            member.observations_mut().replay_window = ReplayWindow::default();
-        }
     }
 }
 

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::NodeId;
-use super::limits::{RING_COUNT, RING_MONITORS_MAX};
-use super::message::hash;
+use crate::base::NodeId;
+use crate::membership::limits::{RING_COUNT, RING_MONITORS_MAX};
+use crate::membership::message::hash;
 
 /// The salt of the first ring's order. Ring `r` uses `RING_SALT + r`.
 const RING_SALT: u64 = 0x7269_6e67_0000;
@@ -39,7 +39,7 @@ struct ObserverRing {
     is_truncated: bool,
 }
 
-/// A walk needs more successors than the ring keeps. Call [`ObserverRings::grow`] and repeat it.
+/// A walk needs more successors than the ring keeps. Call [`grow_rings`](super::MemberTable::grow_rings) and repeat it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RingTruncated;
 

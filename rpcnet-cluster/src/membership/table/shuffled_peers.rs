@@ -2,22 +2,22 @@
 
 use fastrand::Rng;
 
-use super::NodeId;
+use crate::base::NodeId;
 
 /// A shuffled list with a cursor, for random samples and for rounds that visit every member (SWIM, §4.3).
 #[derive(Debug, Default)]
-pub(crate) struct ShuffledPeers {
+pub(super) struct ShuffledPeers {
     ids: Vec<NodeId>,
     cursor: usize,
 }
 
 impl ShuffledPeers {
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.ids.len()
     }
 
     /// Adds a member that is not in the list.
-    pub(crate) fn insert(&mut self, id: NodeId, rng: &mut Rng) {
+    pub(super) fn insert(&mut self, id: NodeId, rng: &mut Rng) {
         debug_assert!(!self.ids.contains(&id), "a member is added only when it becomes visible");
         // An inside-out shuffle step: all orders stay equally likely.
         let index = rng.usize(..=self.ids.len());
@@ -30,18 +30,18 @@ impl ShuffledPeers {
         self.ids.swap(index, last);
     }
 
-    pub(crate) fn remove(&mut self, id: NodeId) {
+    pub(super) fn remove(&mut self, id: NodeId) {
         if let Some(index) = self.ids.iter().position(|&peer| peer == id) {
             self.ids.swap_remove(index);
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(super) fn iter(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.ids.iter().copied()
     }
 
     /// Returns the next member of the round, and reshuffles the list after a round.
-    pub(crate) fn next_peer(&mut self, rng: &mut Rng) -> Option<NodeId> {
+    pub(super) fn next_peer(&mut self, rng: &mut Rng) -> Option<NodeId> {
         if self.cursor >= self.ids.len() {
             self.cursor = 0;
             rng.shuffle(&mut self.ids);
@@ -53,7 +53,7 @@ impl ShuffledPeers {
 
     /// Returns up to `count` distinct random members that `eligible` accepts. Examines at most `4 * count + 8` members,
     /// so the cost does not grow with the list if few are eligible.
-    pub(crate) fn sample(
+    pub(super) fn sample(
         &self,
         count: usize,
         rng: &mut Rng,

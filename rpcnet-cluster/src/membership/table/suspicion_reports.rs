@@ -1,7 +1,7 @@
 //! The reports of observers that suspect a member, with their evidence.
 
-use super::NodeId;
-use super::limits::SUSPICION_REPORTS_MAX;
+use crate::base::NodeId;
+use crate::membership::limits::SUSPICION_REPORTS_MAX;
 
 /// The report of one observer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,11 @@ impl SuspicionReports {
 
     pub(crate) fn has_report_from(&self, id: NodeId) -> bool {
         self.0.iter().any(|existing| existing.reporter == id)
+    }
+
+    /// Returns whether this observer has evidence that the process is gone.
+    pub(crate) fn is_confirmed_dead_by(&self, id: NodeId) -> bool {
+        self.0.iter().any(|existing| existing.reporter == id && existing.confirmed_dead)
     }
 
     /// Returns the number of reports with evidence that the process is gone.

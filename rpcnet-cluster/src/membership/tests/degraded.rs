@@ -1,7 +1,7 @@
 //! Degraded nodes: they announce it themselves and stay members.
 
 use super::super::message::encode_update;
-use super::super::record::{MemberStatus, MemberUpdate};
+use super::super::table::{MemberStatus, MemberUpdate};
 use super::super::{ClusterEvent, Generation, Incarnation, Node};
 use super::refutation::{datagram_about, suspect_status};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};

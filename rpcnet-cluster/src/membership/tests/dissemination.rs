@@ -1,6 +1,6 @@
 //! Dissemination of updates by gossip, anti-entropy and leave notices.
 
-use super::super::record::MemberStatus;
+use super::super::table::MemberStatus;
 use super::super::{ClusterEvent, Incarnation, NodeState};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
 use crate::test_support::environment::sweep_size;

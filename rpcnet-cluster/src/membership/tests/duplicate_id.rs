@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::super::limits::{CLOCK_GENERATION_MAX, GENERATION_STEP_MAX};
 use super::super::message::{DatagramBody, DatagramWriter, encode_update};
-use super::super::record::{MemberRecord, MemberUpdate};
+use super::super::table::{MemberRecord, MemberUpdate};
 use super::super::{Generation, IDENTITY_TAG, NodeState, StreamFailure};
 use super::refutation::envelope_from;
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};

@@ -6,8 +6,7 @@ use super::super::message::{
     Datagram, DatagramBody, DatagramWriter, Envelope, PeerRequest, SuspectNotice, cluster_hash,
     encode_request,
 };
-use super::super::record::{MemberStatus, MemberUpdate};
-use super::super::suspicion_reports::SuspicionReports;
+use super::super::table::{MemberStatus, MemberUpdate, SuspicionReports};
 use super::super::{ClusterEvent, Incarnation, MembershipOutput, NodeState};
 use super::refutation::{datagram_about, suspect_status};
 use super::simulation::{LoggedEvent, SimulatedCluster, addr, id, ms, secs};
@@ -135,7 +134,7 @@ fn each_node_probes_all_members_over_time() {
         let membership = &cluster.hosts[observer].membership;
         let was_probed = |subject: usize| {
             membership
-                .table
+                .table()
                 .get(id(subject))
                 .is_some_and(|member| member.observations().last_heard_at > Some(quiet_since))
         };
@@ -209,7 +208,7 @@ fn accepts_a_relayed_response_only_from_the_probed_node() {
     let now = cluster.now();
     let helper = &mut cluster.hosts[0].membership;
     helper.handle_datagram(now, other_addr, &request).unwrap();
-    let target = helper.table.get(id(2)).unwrap().record.profile.addr;
+    let target = helper.table().get(id(2)).unwrap().record.profile.addr;
     let sent: Vec<_> = std::iter::from_fn(|| helper.poll_output()).collect();
     let nonce = sent.iter().find_map(|output| match output {
         MembershipOutput::SendDatagram { to, bytes } if *to == target => {

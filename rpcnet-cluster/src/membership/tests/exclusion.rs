@@ -87,7 +87,7 @@ fn a_node_that_returns_after_the_others_have_removed_it_reconciles_before_it_hol
         cluster.pause(0);
         cluster.run_for(secs(40));
         let tomorrow = cluster.now() + FAILED_RETENTION;
-        cluster.hosts.iter_mut().for_each(|host| host.membership.table.sweep(tomorrow));
+        cluster.hosts.iter_mut().for_each(|host| host.membership.sweep(tomorrow));
         assert_eq!(cluster.state(1, 0), None);
         cluster.resume(0);
         for _ in 0..600 {
@@ -259,12 +259,12 @@ fn a_node_without_the_quorum_also_reports_that_the_majority_has_continued_withou
     let mut cluster = stable_cluster(5, 1);
     cluster.pause(0);
     for _ in 0..30 {
-        cluster.hosts[1].membership.partition_detector.handle_exclusion();
+        cluster.hosts[1].membership.partitions_mut().handle_exclusion();
         cluster.run_for(secs(1));
     }
     (2..5).for_each(|index| cluster.silence_host(index));
     cluster.drop_received_while_paused(0);
     cluster.resume(0);
     cluster.run_for(secs(1));
-    assert!(cluster.hosts[0].membership.excluded_in.is_some());
+    assert!(cluster.hosts[0].membership.was_excluded());
 }

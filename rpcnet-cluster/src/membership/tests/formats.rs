@@ -8,12 +8,11 @@ use std::time::Instant;
 
 use uuid::Uuid;
 
-use crate::membership::encoded_record::EncodedRecord;
 use crate::membership::message::*;
-use crate::membership::record::{MemberRecord, MemberStatus, MemberUpdate, NodeProfile};
-use crate::membership::rings::{ObserverRings, SuccessorState};
-use crate::membership::suspicion_reports::SuspicionReports;
-use crate::membership::tags::Tags;
+use crate::membership::table::{
+    EncodedRecord, MemberRecord, MemberStatus, MemberUpdate, NodeProfile, ObserverRings, SuccessorState,
+    SuspicionReports, Tags,
+};
 use crate::membership::{
     DRAINING_TAG, Generation, IDENTITY_TAG, Incarnation, Membership, MembershipConfig, NodeId, NodeIdentity,
     NodeState,
@@ -247,7 +246,7 @@ fn the_hashes_that_nodes_compare_are_fixed() {
         );
     }
 
-    FIXTURE.assert_value("hash.buckets", node.table.bucket_hashes());
+    FIXTURE.assert_value("hash.buckets", node.table().bucket_hashes());
     FIXTURE.assert_value("hash.root", node.envelope().root_hash);
     FIXTURE.assert_value("hash.view", node.envelope().view_hash);
 }

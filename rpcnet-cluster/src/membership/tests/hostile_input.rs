@@ -7,7 +7,7 @@ use super::super::message::{
     Datagram, DatagramBody, DatagramWriter, Envelope, PeerRequest, cluster_hash, decode_request,
     decode_response, encode_request, encode_update,
 };
-use super::super::record::MemberUpdate;
+use super::super::table::MemberUpdate;
 use super::super::{Generation, Incarnation, MessageError};
 use super::simulation::{SimulatedCluster, addr, id, secs};
 

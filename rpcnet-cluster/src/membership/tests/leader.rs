@@ -1,8 +1,8 @@
 //! The leader stays when nodes join or come back.
 
 use super::super::NodeId;
-use super::super::table::tests::test_record;
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
+use super::test_table::test_record;
 use crate::test_support::environment::sweep_size;
 
 fn leader_seen_by(cluster: &SimulatedCluster, index: usize) -> Option<NodeId> {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::super::encoded_record::{EncodedRecord, RecordPool};
 use super::super::message::{Datagram, DatagramBody, DatagramWriter, Envelope, cluster_hash, encode_update};
-use super::super::record::{MemberRecord, MemberStatus, MemberUpdate, NodeProfile};
+use super::super::table::{
+    EncodedRecord, MemberRecord, MemberStatus, MemberUpdate, NodeProfile, RecordPool, SuspicionReport,
+    SuspicionReports, Tags,
+};
 
-use super::super::suspicion_reports::{SuspicionReport, SuspicionReports};
-use super::super::tags::Tags;
 use super::super::{Generation, Incarnation, NodeState};
 use super::simulation::id;
 use crate::test_support::environment::sweep_size;

@@ -1,4 +1,4 @@
-//! Tests of the membership protocol in a simulated cluster with virtual time.
+//! Tests of the membership protocol in a simulated cluster with virtual time. Each part also has tests of its own.
 
 mod chaos;
 mod degraded;
@@ -22,3 +22,4 @@ mod simulation;
 mod stalls;
 mod survivors;
 mod suspect_notices;
+pub(super) mod test_table;

@@ -2,8 +2,7 @@
 
 use super::super::limits::{CLOCK_GENERATION_MAX, GENERATION_STEP_MAX};
 use super::super::message::{DatagramBody, DatagramWriter, Envelope, cluster_hash, encode_update};
-use super::super::record::{MemberRecord, MemberStatus, MemberUpdate};
-use super::super::suspicion_reports::SuspicionReports;
+use super::super::table::{MemberRecord, MemberStatus, MemberUpdate, SuspicionReports};
 use super::super::{ClusterEvent, Generation, Incarnation, NodeState};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
 

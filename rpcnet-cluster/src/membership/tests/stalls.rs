@@ -90,7 +90,7 @@ fn a_late_stream_response_after_a_stall_updates_the_node() {
         now += secs(60);
         let late = node.handle_stream_response(now, StreamRequestId(99), Err(StreamFailure::Unreachable));
         assert!(late.is_ok());
-        assert_eq!(node.table.local_record().status.degraded, incident == DEGRADED_INCIDENTS, "{incident}");
+        assert_eq!(node.table().local_record().status.degraded, incident == DEGRADED_INCIDENTS, "{incident}");
         node.handle_timeout(now);
     }
 }

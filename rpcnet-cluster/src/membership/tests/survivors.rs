@@ -39,7 +39,7 @@ fn halves_rejoin_after_they_have_removed_each_other() {
         });
         assert!(cluster.run_until(secs(60), |cluster| cluster.all_views_have(half)).is_some());
         let tomorrow = cluster.now() + FAILED_RETENTION;
-        cluster.hosts.iter_mut().for_each(|host| host.membership.table.sweep(tomorrow));
+        cluster.hosts.iter_mut().for_each(|host| host.membership.sweep(tomorrow));
         cluster.unblock_links();
         // Contacting a seed again can take 15 s plus a timeout.
         let elapsed = cluster.run_until(secs(30), |cluster| cluster.all_views_have(nodes));

@@ -6,8 +6,7 @@ use std::time::Instant;
 
 use super::super::limits::{OUTPUTS_CAPACITY_MAX, SUSPECT_NOTICES_BATCH_MAX};
 use super::super::message::{Datagram, DatagramBody, Envelope, PeerRequest, cluster_hash, encode_request};
-use super::super::record::{MemberRecord, MemberStatus, MemberUpdate};
-use super::super::suspicion_reports::SuspicionReports;
+use super::super::table::{MemberRecord, MemberStatus, MemberUpdate, SuspicionReports};
 use super::super::{Incarnation, Membership, MembershipOutput, NodeState};
 use super::simulation::{SimulatedCluster, addr, id, ms, secs};
 
@@ -81,9 +80,9 @@ fn notifies_many_suspects_in_batches() {
     let suspected = push_request(&cluster, fictitious_records(&cluster, &failed));
     let (now, membership) = (cluster.now(), &mut cluster.hosts[0].membership);
     membership.handle_stream_request(now, &joined).unwrap();
-    assert!(membership.outputs.capacity() > SUSPECT_COUNT, "there is one event per member");
+    assert!(membership.outputs_capacity() > SUSPECT_COUNT, "there is one event per member");
     assert!(notified_addrs(membership).is_empty());
-    assert!(membership.outputs.capacity() <= OUTPUTS_CAPACITY_MAX, "the queue shrinks again");
+    assert!(membership.outputs_capacity() <= OUTPUTS_CAPACITY_MAX, "the queue shrinks again");
 
     membership.handle_stream_request(now, &suspected).unwrap();
     let mut batches = vec![notified_addrs(membership)];

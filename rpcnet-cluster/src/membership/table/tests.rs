@@ -1,21 +1,8 @@
 //! Tests of the member table.
 
 use super::*;
-use crate::membership::record::{MemberStatus, NodeProfile};
-use crate::membership::tags::Tags;
-use std::net::SocketAddr;
-use uuid::Uuid;
-
-pub(crate) fn test_record(number: u128, generation: u64) -> MemberRecord {
-    let addr = SocketAddr::from(([127, 0, 0, 1], 1));
-    MemberRecord {
-        id: NodeId::new(Uuid::from_u128(number)),
-        generation: Generation(generation),
-        status: MemberStatus::alive(Incarnation(0)),
-        profile: NodeProfile { addr, rpc_addr: None, label: "".into(), capacity: 0 },
-        tags: Tags::default(),
-    }
-}
+use crate::base::ClusterEvent;
+use crate::membership::tests::test_table::{TestTable, id, test_record};
 
 fn left_update(number: u128) -> MemberUpdate {
     let mut record = test_record(number, 1);
@@ -31,8 +18,7 @@ fn rejects_an_old_record_of_a_removed_member() {
     table.apply_update(now, &left_update(1), &mut rng);
     let later = now + LEFT_RETENTION;
     table.sweep(later);
-    let id = NodeId::new(Uuid::from_u128(1));
-    assert!(table.get(id).is_none(), "a member that left is removed after an hour");
+    assert!(table.get(id(1)).is_none(), "a member that left is removed after an hour");
     assert!(
         table.apply_update(later, &MemberUpdate::Full(test_record(1, 1).into()), &mut rng).is_none(),
         "an old record does not revive it"
@@ -66,11 +52,55 @@ fn bounds_the_number_of_departed_members() {
     assert_eq!((table.members.len(), table.records_rejected_by_limit), (MEMBERS_MAX, 0));
     table.sweep(now);
     assert_eq!(table.members.len(), 1 + DEPARTED_MEMBERS_MAX);
-    let newest = NodeId::new(Uuid::from_u128(2 * MEMBERS_MAX as u128));
+    let newest = id(2 * MEMBERS_MAX as u128);
     assert!(table.get(newest).is_some(), "the oldest are removed first");
     assert!(
         table
             .apply_update(now, &MemberUpdate::Full(test_record(0x1_0000_0000, 1).into()), &mut rng)
             .is_some()
     );
+}
+
+/// Returns the events that an update causes.
+fn events(table: &mut TestTable, update: impl FnOnce(&mut MemberRecord)) -> Vec<ClusterEvent> {
+    let transition = table.change(1, update);
+    events_of(&transition, id(0), || 9.0)
+}
+
+#[test]
+fn reports_a_suspicion_and_its_refutation_as_events() {
+    let mut table = TestTable::with_peers(1);
+
+    let suspected = events(&mut table, |record| record.status.state = NodeState::Suspect);
+    assert!(matches!(suspected[..], [ClusterEvent::NodeSuspected { phi: 9.0, .. }]), "{suspected:?}");
+
+    let refuted = events(&mut table, |record| record.status = MemberStatus::alive(Incarnation(1)));
+    assert!(matches!(refuted[..], [ClusterEvent::NodeRecovered(_)]), "{refuted:?}");
+}
+
+#[test]
+fn reports_a_restart_as_the_failure_of_the_old_process_and_a_join() {
+    let mut table = TestTable::with_peers(1);
+
+    let restarted = events(&mut table, |record| record.generation = Generation(2));
+
+    let [ClusterEvent::NodeFailed(old), ClusterEvent::NodeJoined(new)] = &restarted[..] else {
+        panic!("{restarted:?}")
+    };
+    assert_eq!((old.generation, new.generation), (Generation(1), Generation(2)));
+}
+
+#[test]
+fn forgets_the_observations_of_a_process_when_it_restarts() {
+    let mut table = TestTable::with_peers(1);
+    let now = table.now;
+    table.observe(now, id(1), Observation::LinkDown);
+    assert!(table.accept_sequence(id(1), Generation(1), 7));
+    assert!(!table.accept_sequence(id(1), Generation(1), 7));
+    assert!(table.get(id(1)).unwrap().observations().link_down);
+
+    table.change(1, |record| record.generation = Generation(2));
+
+    assert!(table.accept_sequence(id(1), Generation(2), 7));
+    assert!(!table.get(id(1)).unwrap().observations().link_down);
 }
