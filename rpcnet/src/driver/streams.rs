@@ -210,7 +210,8 @@ impl<C: ConnectionRef> Future for OutboundStreamTask<C> {
             // Let the connection send this batch before the next one is created. Otherwise the peer would wait for
             // several batches.
             WriteStatus::Done if more => cx.waker().wake_by_ref(),
-            WriteStatus::Done | WriteStatus::Blocked => {}
+            WriteStatus::Done => self.queue.release_large_buffer(),
+            WriteStatus::Blocked => {}
         }
         Poll::Pending
     }

@@ -62,6 +62,10 @@ impl FuzzConnection {
         Self(Connection::new(role, limits, now))
     }
 
+    pub fn let_windows_grow(&mut self) {
+        self.0.let_windows_grow();
+    }
+
     pub fn handle_bytes(&mut self, now: Instant, bytes: &mut BytesMut) {
         self.0.handle_bytes(now, bytes);
     }
@@ -179,6 +183,11 @@ impl FuzzConnection {
     /// Checks the counters and limits of the connection. Returns the number of bytes that wait to be sent.
     pub fn audit(&self) -> usize {
         self.0.audit().unsent_bytes
+    }
+
+    /// Returns the number of bytes by which the windows of all streams have grown.
+    pub fn window_growth(&self) -> usize {
+        self.0.audit().window_growth
     }
 
     /// Returns whether the connection uses no resources.

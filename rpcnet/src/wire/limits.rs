@@ -13,7 +13,7 @@ use crate::base::{Executed, Reason, Status};
 /// | [`message_bytes_max`](Self::message_bytes_max) | 16 MiB | the size of a message, which is held in memory as a whole |
 /// | [`calls_max`](Self::calls_max) | 4096 | concurrent calls per connection; each has a handler on the server |
 /// | [`streams_max`](Self::streams_max) | 256 | concurrent calls with streams; each can have a window of unread items |
-/// | [`stream_window`](Self::stream_window) | 256 KiB | sent but unread items per stream: the amount that a 2 Gbit/s network transfers in 1 ms |
+/// | [`stream_window`](Self::stream_window) | 256 KiB | sent but unread items per stream: the amount that a 2 Gbit/s network transfers in 1 ms. Only the default grows |
 /// | [`buffered_bytes_max`](Self::buffered_bytes_max) | 64 MiB | the arguments of large calls of a connection, until their handlers end |
 /// | [`unsent_bytes_max`](Self::unsent_bytes_max) | 4 MiB | responses that the client has not read; above it, the server reads no further calls |
 /// | [`queued_bytes_max`](Self::queued_bytes_max) | 64 MiB | data queued for a peer that does not read; above it, calls wait and responses are rejected |
@@ -47,6 +47,10 @@ pub struct Limits {
     pub streams_max: u32,
     /// The flow-control window of each stream, in bytes: the maximum amount of items that are in transit or unread. At
     /// least 4 KiB.
+    ///
+    /// **With the default value, this is the initial window.** For a reader that keeps up, it grows to four times the bytes that are
+    /// read per round trip, and at most to 16 MiB. The windows of a connection together grow by at most half of `buffered_bytes_max`.
+    /// With any other value, the window is fixed.
     ///
     /// A writer that has filled the window waits until the reader has read some items. Each frame adds 16 bytes, and
     /// each item that shares a frame with others adds 2 bytes. An item larger than the window is sent in parts.
@@ -89,6 +93,18 @@ impl Default for Limits {
             keepalive_interval: Duration::from_secs(10),
             keepalive_timeout: Duration::from_secs(5),
         }
+    }
+}
+
+impl Limits {
+    /// Returns whether the window has its default. A program that sets another value relies on it as a limit.
+    pub(super) fn has_growing_windows(&self) -> bool {
+        self.stream_window == Self::default().stream_window
+    }
+
+    /// Returns the number of bytes by which all windows of a connection can grow.
+    pub(super) fn window_growth_max(&self) -> usize {
+        self.buffered_bytes_max / 2
     }
 }
 

@@ -11,7 +11,10 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use super::limits::Limits;
+use super::{
+    limits::Limits,
+    stream_memory::{StreamMemory, StreamTotals},
+};
 use crate::base::{Executed, Reason, Status};
 
 /// The memory that a server needs for a call besides its head and arguments: the context, a task and a small future.
@@ -28,7 +31,7 @@ const METADATA_PAIR_BYTES: usize = 128;
 const LARGE_CALLS_EIGHTHS: usize = 6;
 
 /// The bytes of unread responses per connection that do not count towards the total: about two ordinary writes.
-const UNCOUNTED_RESPONSE_BYTES: usize = 512 << 10;
+pub(super) const UNCOUNTED_RESPONSE_BYTES: usize = 512 << 10;
 
 /// A response of up to this size takes no more memory than the status that would replace it.
 const SHORT_RESPONSE_BYTES_MAX: usize = 256;
@@ -54,6 +57,7 @@ pub(crate) struct ServerMemory {
     rejections: AtomicUsize,
     /// The total of all [`UnreadResponses`]. It is not part of `used`, because it would make the server reject all clients.
     unread: AtomicUsize,
+    pub(super) streams: StreamTotals,
 }
 
 impl ServerMemory {
@@ -62,8 +66,8 @@ impl ServerMemory {
     }
 
     pub(crate) fn with_layer_bytes(max: usize, layer_bytes: usize) -> Arc<Self> {
-        let (used, rejections, unread) = Default::default();
-        Arc::new(Self { used, max, layer_bytes, rejections, unread })
+        let (used, rejections, unread, streams) = Default::default();
+        Arc::new(Self { used, max, layer_bytes, rejections, unread, streams })
     }
 
     #[cold]
@@ -75,6 +79,10 @@ impl ServerMemory {
     pub(crate) fn used(&self) -> usize {
         self.used.load(Relaxed)
     }
+
+    pub(super) fn max(&self) -> usize {
+        self.max
+    }
 }
 
 /// The memory budgets of a connection. When the server's memory fills up, it first rejects large calls, then aborts streams, and
@@ -85,6 +93,8 @@ pub(super) struct ConnectionMemory {
     pub(super) items: Arc<MemoryBudget>,
     pub(super) small_calls: Arc<MemoryBudget>,
     pub(super) unread: UnreadResponses,
+    /// Created when a stream needs it.
+    pub(super) streams: Option<Arc<StreamMemory>>,
 }
 
 impl ConnectionMemory {
@@ -94,16 +104,34 @@ impl ConnectionMemory {
             Arc::new(MemoryBudget { used: AtomicUsize::new(0), max, server, server_max })
         };
         let windows = (limits.streams_max as usize).saturating_mul(limits.stream_window as usize);
+        let growth = if limits.has_growing_windows() { limits.window_growth_max() } else { 0 };
+        let windows = windows.saturating_add(growth);
+        let large_calls = budget(limits.buffered_bytes_max, LARGE_CALLS_EIGHTHS);
+        // An end that accepts no streams, such as a client, saves the allocation.
+        let items = match limits.streams_max {
+            0 => Arc::clone(&large_calls),
+            _ => budget(limits.buffered_bytes_max.saturating_add(windows), 7),
+        };
         Self {
-            large_calls: budget(limits.buffered_bytes_max, LARGE_CALLS_EIGHTHS),
-            items: budget(limits.buffered_bytes_max.saturating_add(windows), 7),
+            large_calls,
+            items,
             small_calls: budget(usize::MAX, 8),
+            streams: None,
             unread: UnreadResponses {
                 server: Arc::clone(server),
                 server_max: server.max.max(limits.queued_bytes_max),
                 bytes: 0,
             },
         }
+    }
+
+    /// Frees the budgets of streams if no stream uses them.
+    pub(super) fn release_buffers(&mut self) {
+        self.streams.take_if(|streams| Arc::strong_count(streams) == 1);
+    }
+
+    pub(super) fn streams(&mut self, limits: &Limits) -> Arc<StreamMemory> {
+        Arc::clone(self.streams.get_or_insert_with(|| StreamMemory::new(&self.unread.server, limits)))
     }
 
     /// Returns how often the server has rejected data of any connection for lack of memory.

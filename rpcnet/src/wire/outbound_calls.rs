@@ -436,7 +436,9 @@ impl OutboundCalls {
                     call.streams.as_deref()
                 }
             };
-            usage.unread_bytes += streams.map_or(0, |streams| streams.receiving.audit());
+            if let Some(streams) = streams {
+                streams.receiving.audit(usage);
+            }
         }
     }
 }

@@ -6,3 +6,4 @@ mod file_descriptors;
 mod message_size;
 mod misbehaving_clients;
 mod overload;
+mod stream_windows;

@@ -62,6 +62,8 @@ struct NetworkState {
     /// return errors.
     epochs: BTreeMap<IpAddr, u64>,
     pipes: BTreeMap<u64, Pipe>,
+    /// The maximum number of unread bytes per pipe, which stands for the buffers of real sockets. A writer waits above it.
+    stream_buffer_bytes: usize,
     last_pipe_id: u64,
     last_port: u16,
 }
@@ -79,6 +81,7 @@ impl MemoryNetwork {
             sockets: BTreeMap::new(),
             epochs: BTreeMap::new(),
             pipes: BTreeMap::new(),
+            stream_buffer_bytes: 256 << 10,
             last_pipe_id: 0,
             last_port: EPHEMERAL_PORT_MIN - 1,
         };
@@ -100,6 +103,12 @@ impl MemoryNetwork {
     /// Sets the one-way latency. It does not change packets that are in flight.
     pub fn set_latency(&self, latency: Duration) {
         self.shared.state.lock().faults.latency = latency;
+    }
+
+    /// Sets the number of bytes per stream and direction that can be in flight or unread: 256 KiB by default, and at least 1. A
+    /// stream transfers at most this amount per one-way latency.
+    pub fn set_stream_buffer(&self, bytes: usize) {
+        self.shared.state.lock().stream_buffer_bytes = bytes.max(1);
     }
 
     /// Sets the probability that a datagram is lost, from 0 to 1. Streams are reliable.

@@ -38,9 +38,6 @@ pub(super) enum PipeCloseReason {
     Reset,
 }
 
-/// The maximum number of unread bytes per pipe, which stands for the send buffer of a real socket. A writer waits above it.
-const PIPE_BYTES_MAX: usize = 256 << 10;
-
 impl Pipe {
     pub(super) fn new(from: IpAddr, to: IpAddr) -> Self {
         Self {
@@ -139,14 +136,14 @@ impl AsyncRead for MemoryStream {
 impl AsyncWrite for MemoryStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let mut net = self.shared.state.lock();
-        let NetworkState { pipes, faults, .. } = &mut *net;
+        let NetworkState { pipes, faults, stream_buffer_bytes, .. } = &mut *net;
         // The peer has dropped its stream. As with TCP, the write succeeds, and a read reports the end.
         let Some(pipe) = pipes.get_mut(&self.write_pipe) else { return Poll::Ready(Ok(bytes.len())) };
         let arrives_at = Instant::now() + faults.latency(pipe.from, pipe.to);
         if pipe.close_reason.is_some() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let space = PIPE_BYTES_MAX.saturating_sub(pipe.buffered_bytes);
+        let space = stream_buffer_bytes.saturating_sub(pipe.buffered_bytes);
         if space == 0 {
             pipe.write_waker = Some(cx.waker().clone());
             return Poll::Pending;

@@ -16,6 +16,8 @@ pub(crate) struct ConnectionUsage {
     pub(crate) response_bytes: usize,
     /// Unread items and incomplete items, including their frame headers.
     pub(crate) unread_bytes: usize,
+    /// The bytes by which the windows of all streams have grown.
+    pub(crate) window_growth: usize,
     /// Data that waits to be sent.
     pub(crate) unsent_bytes: usize,
     /// Events that the driver has not polled yet.
@@ -32,13 +34,23 @@ impl ConnectionUsage {
         );
         // `streams_max` limits the streams of inbound calls. The streams of outbound calls are limited by the peer.
         let streams_max = limits.streams_max as usize + self.outbound_calls;
-        assert!(self.unread_bytes <= streams_max * window, "a stream exceeds its window: {self:?}");
+        let windows = streams_max * window + self.window_growth;
+        assert!(self.unread_bytes <= windows, "a stream exceeds its window: {self:?}");
+        assert!(
+            self.window_growth <= limits.window_growth_max(),
+            "the windows exceed their budget: {self:?}"
+        );
         let response_bytes_max = self.outbound_calls * limits.message_bytes_max as usize;
         assert!(self.response_bytes <= response_bytes_max, "a response is too large: {self:?}");
     }
 }
 
 impl Connection {
+    /// Lets windows of any initial size grow, so that short tests reach their limits.
+    pub(crate) fn let_windows_grow(&mut self) {
+        self.windows_grow = true;
+    }
+
     /// Counts the resources in use.
     ///
     /// # Panics
@@ -58,6 +70,11 @@ impl Connection {
         if !closed {
             self.inbound_calls.audit(&mut usage);
             usage.assert_within_limits(&self.limits);
+
+            let reserved =
+                self.inbound_calls.memory.streams.as_ref().map_or(0, |memory| memory.window_growth());
+            assert_eq!(usage.window_growth, reserved, "growth of the windows");
+            assert!(self.windows_grow || reserved == 0, "a fixed window has grown");
         }
         usage
     }

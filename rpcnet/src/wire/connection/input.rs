@@ -38,7 +38,7 @@ impl Connection {
                 {
                     return Err(CloseReason::ShutDown);
                 }
-                Ok(Some((hello, methods))) => self.handle_hello(hello, methods),
+                Ok(Some((hello, methods))) => self.handle_hello(now, hello, methods),
                 Err(reason) => return Err(self.reject_peer(reason)),
             }
         }
@@ -52,10 +52,13 @@ impl Connection {
         Ok(())
     }
 
-    fn handle_hello(&mut self, hello: Hello, methods: MethodVersions) {
+    fn handle_hello(&mut self, now: Instant, hello: Hello, methods: MethodVersions) {
         match self.role {
             Role::Acceptor => self.send_server_hello(),
-            Role::Connector => self.server_methods = methods,
+            Role::Connector => {
+                self.server_methods = methods;
+                self.round_trip.record(now, self.last_call_at);
+            }
         }
         let Hello { calls_max, message_bytes_max, .. } = hello;
         debug!(role = ?self.role, calls_max, message_bytes_max, "handshake complete");
@@ -81,12 +84,19 @@ impl Connection {
         let id = frame.header.stream_id;
         let action = match frame.header.kind {
             FrameKind::Call => {
+                if self.round_trip.shortest().is_none() {
+                    // The first call follows the hello of this end, and no items delay it.
+                    self.round_trip.record(now, self.last_call_at);
+                }
                 self.last_call_at = now;
                 let admit = !self.draining && (!self.is_keyed_only || frame.header.has_flag(flags::KEYED));
                 self.inbound_calls.handle_call(now, frame, &self.limits, admit)?
             }
             FrameKind::Data | FrameKind::Pack | FrameKind::Reply if self.outbound_calls.owns(id) => {
                 self.handle_response_frame(frame)?;
+                if frame.header.kind != FrameKind::Reply {
+                    self.adapt_window(now, id);
+                }
                 InboundAction::Nothing
             }
             FrameKind::Finish | FrameKind::Reset => self.handle_stream_end(frame)?,
@@ -96,6 +106,7 @@ impl Connection {
             }
             FrameKind::Data | FrameKind::Pack => {
                 let action = self.inbound_calls.handle_data(frame, &self.limits)?;
+                self.adapt_window(now, id);
                 self.grant_credit(id);
                 action
             }
@@ -120,6 +131,7 @@ impl Connection {
             }
             FrameKind::Pong => {
                 self.pong_number = self.pong_number.max(id.to_bits());
+                self.round_trip.handle_pong(now, id.to_bits());
                 self.resume_writers();
                 InboundAction::Nothing
             }

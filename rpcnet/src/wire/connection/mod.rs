@@ -18,6 +18,7 @@ use tracing::{debug, trace};
 pub(crate) use self::audit::ConnectionUsage;
 pub(crate) use self::streams::WriteStatus;
 use super::{
+    flow_control::RoundTrip,
     frame::FrameKind,
     hello::{Hello, MethodVersions, ServerIds},
     inbound_calls::InboundCalls,
@@ -67,9 +68,14 @@ pub(crate) struct Connection {
     /// The number in the pings of this end, and the highest number in a pong of the peer.
     ping_number: u64,
     pong_number: u64,
+    round_trip: RoundTrip,
+    /// The windows of received streams follow the bandwidth-delay product.
+    windows_grow: bool,
     outputs: VecDeque<ConnectionOutput>,
     /// Streams whose writers wait until the outbox has room.
     pub(super) parked_writers: Vec<StreamId>,
+    /// Selects the parked writer that continues first.
+    writer_turn: u16,
 }
 
 #[derive(Debug)]
@@ -122,8 +128,11 @@ impl Connection {
             pending_pong: None,
             ping_number: 0,
             pong_number: 0,
+            round_trip: RoundTrip::default(),
+            windows_grow: limits.has_growing_windows(),
             outputs: VecDeque::new(),
             parked_writers: Vec::new(),
+            writer_turn: 0,
             limits,
         }
     }

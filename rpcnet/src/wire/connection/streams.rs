@@ -1,9 +1,11 @@
 //! The commands and frames of a connection that concern streams.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use tracing::trace;
 
-use super::Connection;
+use super::{Connection, Role};
 use crate::{
     base::{Executed, Reason, Status},
     wire::{
@@ -14,6 +16,7 @@ use crate::{
         outbound_calls::OutboundCalls,
         output::{CloseReason, ConnectionOutput},
         stream_id::StreamId,
+        stream_memory::{UnsentItems, WindowGrowth},
     },
 };
 
@@ -32,6 +35,46 @@ impl Connection {
     /// Queues items of a stream for sending, as many as the window and the outbox allow. Removes them from the front of
     /// `items`.
     pub(crate) fn write_items(&mut self, id: StreamId, items: &mut ItemQueue) -> WriteStatus {
+        let batch_bytes = items.byte_len();
+        let status = self.queue_items(id, items);
+        if self.role == Role::Connector {
+            return status;
+        }
+
+        match self.count_unsent_items(id, status, batch_bytes) {
+            Ok(()) => status,
+            Err(overloaded) => {
+                self.finish_stream(id, Err(overloaded));
+                WriteStatus::Closed
+            }
+        }
+    }
+
+    /// Counts the batch of a response stream towards the total of the server while its writer waits. The whole batch stays in
+    /// memory until its last byte is queued, and the writer takes no further items before that.
+    fn count_unsent_items(
+        &mut self,
+        id: StreamId,
+        status: WriteStatus,
+        batch_bytes: usize,
+    ) -> Result<(), Status> {
+        let Some(streams) = self.inbound_calls.streams_mut(id) else { return Ok(()) };
+        if status != WriteStatus::Blocked {
+            streams.sending.unsent_items = None;
+            return Ok(());
+        }
+        if streams.sending.unsent_items.is_some() || batch_bytes == 0 {
+            return Ok(());
+        }
+
+        let unsent = UnsentItems::reserve(self.inbound_calls.memory.streams(&self.limits), batch_bytes)?;
+        if let Some(streams) = self.inbound_calls.streams_mut(id) {
+            streams.sending.unsent_items = Some(unsent);
+        }
+        Ok(())
+    }
+
+    fn queue_items(&mut self, id: StreamId, items: &mut ItemQueue) -> WriteStatus {
         let max = self.peer_message_bytes_max() as usize;
         let Some(streams) = call_streams_mut(&mut self.outbound_calls, &mut self.inbound_calls, id) else {
             return WriteStatus::Closed;
@@ -119,6 +162,28 @@ impl Connection {
         }
     }
 
+    /// Adapts the window of the peer's stream to the bandwidth-delay product, after a frame of the stream has arrived.
+    pub(super) fn adapt_window(&mut self, now: Instant, id: StreamId) {
+        let streams = call_streams_mut(&mut self.outbound_calls, &mut self.inbound_calls, id);
+        let Some(streams) = streams.filter(|streams| self.windows_grow && streams.receiving.is_open()) else {
+            return;
+        };
+
+        if streams.receiving.take_probe_request() && self.round_trip.start_probe(now, self.ping_number + 1) {
+            self.ping_number += 1;
+            self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
+        }
+
+        let Some(round_trip) = self.round_trip.shortest() else { return };
+        let Some(needed) = streams.receiving.measure_window(now, round_trip) else { return };
+
+        let budget = WindowGrowth::new(self.inbound_calls.memory.streams(&self.limits));
+        if let Some(streams) = call_streams_mut(&mut self.outbound_calls, &mut self.inbound_calls, id) {
+            streams.receiving.grow_window(needed, budget);
+        }
+        self.grant_credit(id);
+    }
+
     /// Discards the stream that the peer sends with a call, and tells the peer to stop.
     pub(crate) fn stop_reading(&mut self, id: StreamId) {
         if self.inbound_calls.stop_reading(id) {
@@ -177,8 +242,16 @@ impl Connection {
     }
 
     /// Wakes the writers that wait for room in the outbox.
+    ///
+    /// They take turns at being first. A writer with a large item and much credit fills the outbox alone, so it would also be the
+    /// first to wait again.
     pub(super) fn resume_writers(&mut self) {
         if !self.parked_writers.is_empty() && !self.outbox.is_full() {
+            self.writer_turn = self.writer_turn.wrapping_add(1);
+            let first = usize::from(self.writer_turn) % self.parked_writers.len();
+            self.parked_writers.sort_unstable();
+            self.parked_writers.rotate_left(first);
+
             self.outputs.extend(self.parked_writers.drain(..).map(ConnectionOutput::StreamWritable));
         }
     }

@@ -150,6 +150,13 @@ impl ItemQueue {
         }
     }
 
+    /// Frees the buffer of an empty queue if it is large. A stream that has paused after a burst would keep it for long.
+    pub(crate) fn release_large_buffer(&mut self) {
+        if self.is_empty() && self.small.try_reclaim(2 * LARGE_ITEM_BYTES_MIN) {
+            self.small = BytesMut::new();
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
@@ -173,5 +180,22 @@ impl FromIterator<Bytes> for ItemQueue {
         let mut queue = Self::default();
         queue.extend(items);
         queue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_only_a_large_buffer_without_items() {
+        for (items, is_kept) in [(1, true), (60, false)] {
+            let mut queue: ItemQueue = std::iter::repeat_n(Bytes::from_static(&[7; 1000]), items).collect();
+            queue.release_large_buffer();
+            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), items);
+
+            queue.release_large_buffer();
+            assert_eq!(queue.small.try_reclaim(1000), is_kept);
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Flow control for the streams of a call.
 //!
 //! A receiver grants *credit* to its sender, in bytes. Credit limits the items that are in transit or unread. It is
-//! granted again in portions of at least an eighth of the window while the items are read.
+//! granted again in portions of at least an eighth of the window while the items are read. The [window] grows for a reader
+//! that keeps up.
 //!
 //! A frame with items costs its payload plus its header. Small items can share a frame, in which each item is prefixed
 //! with its length. Even empty items therefore use credit.
@@ -13,10 +14,13 @@
 mod item_queue;
 mod pack;
 mod receiving_stream;
+mod round_trip;
 mod sending_stream;
+mod window;
 
 pub(crate) use item_queue::ItemQueue;
 pub(crate) use receiving_stream::{ReadStatus, ReceivingStream};
+pub(super) use round_trip::RoundTrip;
 pub(crate) use sending_stream::SendingStream;
 
 use super::frame::HEADER_BYTES;

@@ -1,11 +1,15 @@
 //! The receiving side of a stream.
 
-use std::collections::VecDeque;
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
 use super::{
     credit_cost,
     item_queue::ItemQueue,
     pack::{self, PackError},
+    window::Window,
 };
 use crate::{
     base::{Executed, Reason, Status},
@@ -14,6 +18,7 @@ use crate::{
         memory::Reservation,
         output::CloseReason,
         stream_id::StreamId,
+        stream_memory::WindowGrowth,
     },
 };
 
@@ -29,7 +34,7 @@ use crate::{
 /// `last_read_cost` = `window`.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivingStream {
-    window: usize,
+    window: Window,
     /// The number of bytes that the peer can still send.
     credit: usize,
     /// Credit of items that have been read, not yet granted to the peer again.
@@ -46,6 +51,10 @@ pub(crate) struct ReceivingStream {
     /// Counts the payloads of `partial_item`, of `ready_batches` and of the reader's last batch, which are `last_read_bytes`.
     memory: Reservation,
     last_read_bytes: usize,
+    /// The last read found no items.
+    is_reader_waiting: bool,
+    /// The credit that the peer has to use before the round trip is measured. Short streams cause no ping.
+    cost_until_probe: Option<usize>,
 }
 
 /// Items that are passed to the reader together.
@@ -74,12 +83,19 @@ pub(crate) enum ReadStatus {
 
 impl ReceivingStream {
     pub(crate) fn new(window: u32, memory: Reservation) -> Self {
-        Self { window: window as usize, credit: window as usize, memory, ..Self::default() }
+        let credit = window as usize;
+        Self {
+            window: Window::new(credit),
+            credit,
+            memory,
+            cost_until_probe: Some(credit / 4),
+            ..Self::default()
+        }
     }
 
     /// Returns whether further items can arrive.
     pub(crate) fn is_open(&self) -> bool {
-        self.window > 0 && self.end.is_none()
+        self.window.initial() > 0 && self.end.is_none()
     }
 
     /// Handles a frame that carries whole items, or a fragment of one item. Returns a status if the stream must be aborted.
@@ -94,6 +110,7 @@ impl ReceivingStream {
         }
         let (id, payload, cost) = (frame.header.stream_id, frame.payload, credit_cost(frame.payload.len()));
         self.credit = self.credit.checked_sub(cost).ok_or_else(|| credit_exceeded(id))?;
+        self.cost_until_probe = self.cost_until_probe.map(|rest| rest.saturating_sub(cost));
         if !self.items_fit(frame, message_bytes_max as usize)? {
             return Ok(Some(item_too_large(message_bytes_max)));
         }
@@ -140,7 +157,11 @@ impl ReceivingStream {
     /// Returns the batch to which new items of this cost must be added.
     fn batch_with_room(&mut self, cost: usize, bytes: usize) -> &mut ItemQueue {
         self.unread_cost += cost;
-        if self.ready_batches.back().is_none_or(|last| last.cost >= self.window / BATCHES_PER_WINDOW) {
+        if self
+            .ready_batches
+            .back()
+            .is_none_or(|last| last.cost >= self.window.initial() / BATCHES_PER_WINDOW)
+        {
             self.ready_batches.push_back(ItemBatch::default());
         }
         let last = self.ready_batches.len() - 1;
@@ -153,15 +174,16 @@ impl ReceivingStream {
     /// larger than the window could never arrive.
     fn release_partial_credit(&mut self) {
         if self.unread_cost == 0 && self.last_read_cost == 0 {
-            self.ungranted_credit += std::mem::take(&mut self.partial_cost);
+            self.ungranted_credit += self.window.record_read(std::mem::take(&mut self.partial_cost));
         }
     }
 
     /// Moves the next batch of items to the reader. The previous batch counts as read.
     pub(crate) fn read(&mut self, items: &mut ItemQueue) -> ReadStatus {
         debug_assert!(items.is_empty(), "the reader has consumed the previous batch");
-        self.ungranted_credit += std::mem::take(&mut self.last_read_cost);
+        self.ungranted_credit += self.window.record_read(std::mem::take(&mut self.last_read_cost));
         self.memory.shrink(std::mem::take(&mut self.last_read_bytes));
+        self.is_reader_waiting = self.ready_batches.is_empty();
         if let Some(batch) = self.ready_batches.pop_front() {
             *items = batch.items;
             (self.last_read_cost, self.last_read_bytes) = (batch.cost, batch.bytes);
@@ -170,19 +192,42 @@ impl ReceivingStream {
         }
         self.release_partial_credit();
         match &self.end {
-            Some(end) => ReadStatus::Ended(end.clone()),
+            Some(end) => {
+                self.window.reset();
+                ReadStatus::Ended(end.clone())
+            }
             None => ReadStatus::Pending,
         }
     }
 
+    /// Returns true once, when the stream has become long enough for a measurement of the round trip.
+    pub(in crate::wire) fn take_probe_request(&mut self) -> bool {
+        self.cost_until_probe.take_if(|rest| *rest == 0).is_some()
+    }
+
+    /// Measures the rate of the reader when a frame has arrived. Returns the size that the window needs, if it can grow to it.
+    ///
+    /// It grows only while the reader waits for items. Otherwise a larger window would only hold more unread ones.
+    pub(in crate::wire) fn measure_window(&mut self, now: Instant, round_trip: Duration) -> Option<usize> {
+        let needed = self.window.measure(now, round_trip)?;
+        self.window.shrink_towards(needed);
+
+        (self.is_reader_waiting && needed > self.window.initial()).then_some(needed)
+    }
+
+    /// Grows the window to a size from `measure_window`, as far as the budget allows.
+    pub(in crate::wire) fn grow_window(&mut self, needed: usize, budget: WindowGrowth) {
+        self.ungranted_credit += self.window.grow_towards(needed, budget);
+    }
+
     /// Returns the credit for the next CREDIT frame, or `None` if it is less than an eighth of the window.
     pub(crate) fn take_credit_grant(&mut self) -> Option<u32> {
-        if !self.is_open() || self.ungranted_credit < self.window / BATCHES_PER_WINDOW {
+        if !self.is_open() || self.ungranted_credit < self.window.size() / BATCHES_PER_WINDOW {
             return None;
         }
         let grant = std::mem::take(&mut self.ungranted_credit);
         self.credit += grant;
-        // The window is a `u32`, and the grant is a part of it.
+        // The window fits into a `u32`, and the grant is a part of it.
         Some(grant as u32)
     }
 
@@ -199,6 +244,8 @@ impl ReceivingStream {
     pub(crate) fn discard(&mut self) {
         self.end(Ok(()));
         (self.ready_batches, self.memory) = Default::default();
+        (self.partial_cost, self.unread_cost, self.last_read_cost) = (0, 0, 0);
+        self.window.reset();
     }
 }
 
@@ -219,14 +266,19 @@ fn incomplete_item() -> Status {
 
 #[cfg(any(test, fuzzing))]
 impl ReceivingStream {
-    /// Returns the credit of all unread items, and checks that the parts of the window add up.
-    pub(in crate::wire) fn audit(&self) -> usize {
+    /// Adds the unread items and the growth of the window to `usage`, and checks that the parts of the window add up.
+    pub(in crate::wire) fn audit(&self, usage: &mut crate::wire::ConnectionUsage) {
         let ready: usize = self.ready_batches.iter().map(|batch| batch.bytes).sum();
         self.memory.audit(self.partial_item.len() + ready + self.last_read_bytes);
         let unread = self.partial_cost + self.unread_cost + self.last_read_cost;
         if self.is_open() {
-            assert_eq!(self.credit + self.ungranted_credit + unread, self.window, "parts of the window");
+            assert_eq!(
+                self.credit + self.ungranted_credit + unread,
+                self.window.size(),
+                "parts of the window"
+            );
         }
-        unread
+        usage.unread_bytes += unread;
+        usage.window_growth += self.window.size() - self.window.initial();
     }
 }

@@ -5,6 +5,7 @@ use bytes::{Buf, Bytes};
 use super::{credit_cost, item_queue::ItemQueue, pack};
 use crate::wire::{
     frame::HEADER_BYTES, limits::FRAME_PAYLOAD_MAX, outbox::Outbox, output::CloseReason, stream_id::StreamId,
+    stream_memory::UnsentItems,
 };
 
 /// The minimum size of a part of an item. If the credit is not sufficient for it, the item waits for more credit.
@@ -22,11 +23,13 @@ pub(crate) struct SendingStream {
     credit: usize,
     /// The unsent rest of the current item.
     unsent_fragment: Option<Bytes>,
+    /// Present while the writer of a response stream waits with items.
+    pub(in crate::wire) unsent_items: Option<UnsentItems>,
 }
 
 impl SendingStream {
     pub(crate) fn with_window(window: u32) -> Self {
-        Self { open: true, credit: window as usize, unsent_fragment: None }
+        Self { open: true, credit: window as usize, ..Self::default() }
     }
 
     pub(crate) fn is_open(&self) -> bool {

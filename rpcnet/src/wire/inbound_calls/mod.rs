@@ -45,7 +45,8 @@ pub(super) struct InboundCalls {
     /// The next time to check the calls: the earliest of their deadlines and `stall_check`. It can be too early, because it is not
     /// updated when a call ends.
     earliest_deadline: Option<Instant>,
-    stall_check: Option<stalls::StallCheck>,
+    /// Boxed, because an idle connection has none.
+    stall_check: Option<Box<stalls::StallCheck>>,
     /// Ended calls with streams. Their readers and writers must be notified.
     closed_streams: Vec<StreamId>,
 }
@@ -88,7 +89,9 @@ impl InboundCalls {
     pub(super) fn release_buffers(&mut self) {
         if self.live_count == 0 {
             self.slots = Vec::new();
+            self.stall_check = None;
         }
+        self.memory.release_buffers();
     }
 
     pub(super) fn last_accepted(&self) -> StreamId {
@@ -465,7 +468,7 @@ impl InboundCalls {
                 }
                 InboundSlot::Running(RunningCall { streams: Some(streams), .. }) => {
                     with_streams += 1;
-                    usage.unread_bytes += streams.receiving.audit();
+                    streams.receiving.audit(usage);
                 }
                 InboundSlot::Running(_) | InboundSlot::Discarding(_) | InboundSlot::Free => {}
             }

@@ -27,10 +27,12 @@ pub(super) struct StallCheck {
 
 impl InboundCalls {
     pub(super) fn schedule_stall_check(&mut self, now: Instant) {
-        let check = self.stall_check.get_or_insert_with(|| StallCheck {
-            at: now + CHECK_INTERVAL,
-            last_accepted: self.last_accepted,
-            server_rejections: self.memory.server_rejections(),
+        let check = self.stall_check.get_or_insert_with(|| {
+            Box::new(StallCheck {
+                at: now + CHECK_INTERVAL,
+                last_accepted: self.last_accepted,
+                server_rejections: self.memory.server_rejections(),
+            })
         });
         self.earliest_deadline = self.earliest_deadline.into_iter().chain([check.at]).min();
     }
@@ -50,7 +52,7 @@ impl InboundCalls {
         for slot in 0..self.slots.len() {
             let InboundSlot::Receiving(call, _) = &self.slots[slot] else { continue };
             let id = call.id;
-            if due.is_some_and(|check| id <= check.last_accepted) {
+            if due.as_ref().is_some_and(|check| id <= check.last_accepted) {
                 self.discard_arguments(id);
                 expired.push(ExpiredCall {
                     id,

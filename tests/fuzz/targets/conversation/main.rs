@@ -74,6 +74,9 @@ impl ConnectionHarness {
     fn new(hello: &Hello) -> Self {
         let (now, connects) = (Instant::now(), hello.connects);
         let mut connection = FuzzConnection::new(connects, small_limits(), now);
+        connection.let_windows_grow();
+        // Windows grow only on a connection whose round trip takes time.
+        let now = now + Duration::from_millis(100);
         connection.handle_bytes(now, &mut hello.encode());
         take_outgoing(&mut connection);
         assert!(matches!(drain_events(&mut connection)[..], [Event::Ready]));

@@ -126,6 +126,8 @@ pub(crate) fn put_padding(out: &mut Vec<u8>, bytes: usize) {
 #[derive(Debug, Default)]
 pub(crate) struct ResponseReader {
     buffer: Vec<u8>,
+    /// The stream id and the number of bytes of each CREDIT frame.
+    pub(crate) credits: Vec<(u64, u32)>,
 }
 
 impl ResponseReader {
@@ -139,6 +141,9 @@ impl ResponseReader {
             let Some(frame) = self.buffer.get(at + HEADER_BYTES..end) else { break };
             if kind == REPLY {
                 on_response(response_name(frame));
+            }
+            if let (CREDIT, Some(id), Some(bytes)) = (kind, header.last_chunk(), frame.first_chunk()) {
+                self.credits.push((u64::from_le_bytes(*id), u32::from_le_bytes(*bytes)));
             }
             at = end;
         }

@@ -54,7 +54,11 @@ impl ResponseCounts {
 pub(crate) struct RawConnection {
     writer: OwnedWriteHalf,
     reader: Reader,
+    credits: Credits,
 }
+
+/// The total credit that the server has granted, by stream id.
+type Credits = Arc<Mutex<BTreeMap<u64, usize>>>;
 
 enum Reader {
     All(JoinHandle<()>),
@@ -72,13 +76,21 @@ impl RawConnection {
         let extension_len = stream.read_u16_le().await?;
         stream.read_exact(&mut vec![0; extension_len.into()]).await?;
         let (reader, writer) = stream.into_split();
+        let credits = Credits::default();
         let reader = match reading {
-            ReadMode::All => {
-                Reader::All(tokio::spawn(read_responses(reader, target.response_counts.clone())))
-            }
+            ReadMode::All => Reader::All(tokio::spawn(read_responses(
+                reader,
+                target.response_counts.clone(),
+                Arc::clone(&credits),
+            ))),
             ReadMode::Nothing => Reader::Nothing { _read_half: reader },
         };
-        Ok(Self { writer, reader })
+        Ok(Self { writer, reader, credits })
+    }
+
+    /// Returns the credit that the server has granted to a stream, without its initial window.
+    pub(crate) fn granted_credit(&self, id: u64) -> usize {
+        self.credits.lock().unwrap_or_else(PoisonError::into_inner).get(&id).copied().unwrap_or(0)
     }
 
     /// Writes the bytes, but stops at `until`. Returns an error if the server has closed the connection.
@@ -100,11 +112,16 @@ impl Drop for RawConnection {
     }
 }
 
-/// Reads until the server closes the connection, and counts the responses.
-async fn read_responses(mut reader: OwnedReadHalf, counts: ResponseCounts) {
+/// Reads until the server closes the connection, and counts the responses and the credit.
+async fn read_responses(mut reader: OwnedReadHalf, counts: ResponseCounts, credits: Credits) {
     let (mut buffer, mut responses) = (vec![0; 64 << 10], ResponseReader::default());
     while let Ok(read @ 1..) = reader.read(&mut buffer).await {
         responses.handle_bytes(&buffer[..read], |outcome| counts.record(outcome));
+
+        let mut credits = credits.lock().unwrap_or_else(PoisonError::into_inner);
+        for (id, bytes) in responses.credits.drain(..) {
+            *credits.entry(id).or_default() += bytes as usize;
+        }
     }
 }
 

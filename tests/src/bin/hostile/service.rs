@@ -66,13 +66,24 @@ pub(crate) trait Target {
 
     /// Returns an endless stream.
     async fn source(&self) -> rpcnet::Result<Streaming<Bytes>>;
+
+    /// Reads the stream for 600 ms, then keeps it unread.
+    async fn stalling_sink(&self, items: Streaming<Bytes>) -> rpcnet::Result<()>;
+
+    /// Returns an endless stream of items of 1 MiB.
+    async fn blob_source(&self) -> rpcnet::Result<Streaming<Bytes>>;
 }
 
 /// The duration of the methods that cannot be cancelled.
 const UNCANCELLABLE_DURATION: Duration = Duration::from_millis(500);
 
+/// The time for which `stalling_sink` reads.
+const READING_DURATION: Duration = Duration::from_millis(600);
+
 /// The size of an item of `source`.
 const SOURCE_ITEM_BYTES: usize = 1000;
+
+static BLOB: [u8; 1 << 20] = [0; 1 << 20];
 
 /// Counts the running handlers that cannot be cancelled.
 #[derive(Debug, Default, Clone)]
@@ -171,6 +182,16 @@ impl Target for TargetHandler {
 
     async fn source(&self) -> rpcnet::Result<Streaming<Bytes>> {
         Ok(Streaming::iter(std::iter::repeat_with(|| Bytes::from(vec![7; SOURCE_ITEM_BYTES]))))
+    }
+
+    async fn stalling_sink(&self, mut items: Streaming<Bytes>) -> rpcnet::Result<()> {
+        let read_all = async { while items.next().await.is_some() {} };
+        let _ = tokio::time::timeout(READING_DURATION, read_all).await;
+        std::future::pending().await
+    }
+
+    async fn blob_source(&self) -> rpcnet::Result<Streaming<Bytes>> {
+        Ok(Streaming::iter(std::iter::repeat(Bytes::from_static(&BLOB))))
     }
 }
 

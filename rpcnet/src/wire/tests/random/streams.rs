@@ -13,20 +13,46 @@ use crate::wire::{
 /// A small window, so that it is often full.
 const WINDOW: u32 = 8 << 10;
 
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+
 /// The end (true for the server) and the index of the call.
 type StreamTarget = (bool, Index);
 
 #[derive(Debug, Clone)]
 enum Operation {
-    Open { timeout_ms: Option<u16> },
-    Respond { which: Index, stream: bool },
-    Write { target: StreamTarget, bytes: usize, items: usize },
-    Read { target: StreamTarget },
-    Finish { target: StreamTarget, complete: bool },
+    Open {
+        timeout_ms: Option<u16>,
+    },
+    Respond {
+        which: Index,
+        stream: bool,
+    },
+    Write {
+        target: StreamTarget,
+        bytes: usize,
+        items: usize,
+    },
+    Read {
+        target: StreamTarget,
+    },
+    Finish {
+        target: StreamTarget,
+        complete: bool,
+    },
     StopReading(Index),
     Close(Index),
-    Transmit { from_client: bool, at_most: usize },
-    AdvanceTime { millis: u16 },
+    Transmit {
+        from_client: bool,
+        at_most: usize,
+    },
+    AdvanceTime {
+        millis: u16,
+    },
+    /// Writes, transmits and reads for several round trips, as a reader that keeps up does.
+    Flow {
+        target: StreamTarget,
+        round_trips: usize,
+    },
 }
 
 fn operations() -> impl Strategy<Value = Vec<Operation>> {
@@ -43,6 +69,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
         12 => (any::<bool>(), 1..20_000usize)
             .prop_map(|(from_client, at_most)| Operation::Transmit { from_client, at_most }),
         1 => (1..300u16).prop_map(|millis| Operation::AdvanceTime { millis }),
+        1 => (at(), 1..5usize).prop_map(|(target, round_trips)| Operation::Flow { target, round_trips }),
     ];
     prop::collection::vec(operation, 1..120)
 }
@@ -78,12 +105,38 @@ fn numbered_item(number: u32, bytes: usize) -> Bytes {
 struct Simulation {
     pair: ConnectionPair,
     model: CallModel,
+    /// The largest growth that the windows of one end have had.
+    window_growth_peak: usize,
 }
 
 impl Simulation {
     fn new() -> Self {
         let limits = Limits { stream_window: WINDOW, streams_max: 8, ..Limits::default() };
-        Self { pair: ConnectionPair::with_limits(limits, limits), model: CallModel::default() }
+        Self {
+            pair: ConnectionPair::with_limits(limits, limits),
+            model: CallModel::default(),
+            window_growth_peak: 0,
+        }
+    }
+
+    /// Creates ends whose windows grow, with a round trip of 10 ms and a budget that two streams can use up.
+    fn with_growing_windows() -> Self {
+        let limits = Limits {
+            stream_window: WINDOW,
+            streams_max: 8,
+            buffered_bytes_max: 100_000,
+            ..Limits::default()
+        };
+        let start = Instant::now();
+        let [client, server] = [Role::Connector, Role::Acceptor].map(|role| {
+            let mut endpoint = TestEndpoint::new(role, limits, start);
+            endpoint.connection.let_windows_grow();
+            endpoint
+        });
+
+        let mut pair = ConnectionPair { now: start + ROUND_TRIP, client, server };
+        pair.exchange();
+        Self { pair, model: CallModel::default(), window_growth_peak: 0 }
     }
 
     fn pick_call(&self, which: &Index) -> Option<StreamId> {
@@ -139,6 +192,7 @@ impl Simulation {
                     self.model.calls.remove(&id);
                 }
             }
+            Operation::Flow { target, round_trips } => (0..round_trips).for_each(|_| self.flow(target)),
             Operation::Transmit { from_client, at_most } => self.transmit(from_client, at_most),
             Operation::AdvanceTime { millis } => {
                 self.pair.now += Duration::from_millis(millis.into());
@@ -147,6 +201,14 @@ impl Simulation {
             }
         }
         self.check_outputs();
+    }
+
+    fn flow(&mut self, (server, which): StreamTarget) {
+        self.run(Operation::Write { target: (server, which), bytes: 4000, items: 10 });
+        self.run(Operation::Transmit { from_client: !server, at_most: usize::MAX });
+        (0..10).for_each(|_| self.run(Operation::Read { target: (!server, which) }));
+        self.pair.now += ROUND_TRIP;
+        self.run(Operation::Transmit { from_client: server, at_most: usize::MAX });
     }
 
     fn open(&mut self, timeout_ms: Option<u16>) {
@@ -172,7 +234,7 @@ impl Simulation {
         written.unread_items.extend(first..first + taken);
         // Only the last item can be larger than the window, because it is sent in parts.
         let unread_bytes = written.unread_items.len().saturating_sub(1) * (bytes.max(4) + 16);
-        let bound = 2 * WINDOW as usize + 40_016;
+        let bound = 2 * (WINDOW as usize + self.window_growth_peak) + 40_016;
         assert!(taken == 0 || bytes > 600 || unread_bytes <= bound, "{unread_bytes} unread bytes");
     }
 
@@ -204,7 +266,7 @@ impl Simulation {
     }
 
     fn transmit(&mut self, from_client: bool, at_most: usize) {
-        let Self { pair, model } = self;
+        let Self { pair, model, .. } = self;
         let endpoint = if from_client { &mut pair.client } else { &mut pair.server };
         let undelivered = &mut model.undelivered_bytes[usize::from(from_client)];
         undelivered.extend_from_slice(&endpoint.transmit());
@@ -235,8 +297,9 @@ impl Simulation {
                 _ => {}
             }
         }
-        self.pair.client.connection.audit();
-        self.pair.server.connection.audit();
+        for endpoint in [&self.pair.client, &self.pair.server] {
+            self.window_growth_peak = self.window_growth_peak.max(endpoint.connection.audit().window_growth);
+        }
     }
 
     /// Responds to all calls and closes them. Then neither end may have calls or resources left.
@@ -280,6 +343,17 @@ proptest! {
     #[test]
     fn transfers_each_item_once_and_in_order(operations in operations()) {
         let mut simulation = Simulation::new();
+        operations.into_iter().for_each(|operation| simulation.run(operation));
+        simulation.finish();
+    }
+
+    #[test]
+    fn growing_windows_keep_the_items_in_order_and_return_their_memory(operations in operations(), which: Index) {
+        let mut simulation = Simulation::with_growing_windows();
+        simulation.run(Operation::Open { timeout_ms: None });
+        simulation.run(Operation::Flow { target: (false, which), round_trips: 3 });
+        prop_assert!(simulation.window_growth_peak > 0);
+
         operations.into_iter().for_each(|operation| simulation.run(operation));
         simulation.finish();
     }

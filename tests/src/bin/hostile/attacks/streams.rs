@@ -8,6 +8,7 @@ use super::{Attack, Target, attack, server_limits};
 use crate::{
     frames::{self, CREDIT, DATA, END, ITEMS, STREAMING},
     raw_connection::{AttackProgress, BATCH_INTERVAL, RawConnection, ReadMode, flood},
+    serve::REQUEST_BYTES_MAX,
 };
 
 /// The bytes of the stream window that each frame uses in addition to its payload.
@@ -18,9 +19,17 @@ const WRITE_BYTES: usize = 256 << 10;
 
 const BATCH_ITEMS: u64 = 20;
 
+/// The connections of an attack on a total of the server.
+const CONNECTIONS: u64 = 8;
+
+/// The uploads per connection of `fake-round-trip`, and the round trip that it pretends to have.
+const UPLOADS: u64 = 8;
+const FAKE_ROUND_TRIP: Duration = Duration::from_millis(250);
+
 pub(super) fn attacks() -> Vec<Attack> {
     let limits = server_limits();
     let windows = limits.streams_max as usize * limits.stream_window as usize;
+    let initial_windows = (CONNECTIONS * UPLOADS) as usize * limits.stream_window as usize;
     vec![
         attack!("credit-overflow", "credits", credit_overflow),
         attack!("past-the-credit", "items", past_the_credit),
@@ -34,6 +43,18 @@ pub(super) fn attacks() -> Vec<Attack> {
             .with_memory_bound(2 * windows, "twice `streams_max` x `stream_window`"),
         attack!("too-many-streams", "streams", too_many_streams)
             .with_memory_bound(windows, "`streams_max` x `stream_window`"),
+        attack!("fake-round-trip", "items", fake_round_trip)
+            .with_memory_bound(
+                initial_windows + REQUEST_BYTES_MAX / 4,
+                "the windows and a quarter of `request_bytes_max`",
+            )
+            .with_duration_min(Duration::from_secs(12)),
+        attack!("unread-sources-spread", "streams", unread_sources_spread)
+            .with_memory_bound(
+                REQUEST_BYTES_MAX + REQUEST_BYTES_MAX / 4,
+                "`request_bytes_max`, and a quarter for the allocator",
+            )
+            .with_duration_min(Duration::from_secs(6)),
     ]
 }
 
@@ -91,6 +112,71 @@ async fn unread_source(target: Target) -> io::Result<AttackProgress> {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     Ok(AttackProgress { sent: streams_max(), connections: 1 })
+}
+
+/// Opens streams of large items on several connections, and grants no credit.
+async fn unread_sources_spread(target: Target) -> io::Result<AttackProgress> {
+    let mut connections = Vec::new();
+    for _ in 0..CONNECTIONS {
+        connections.push(RawConnection::connect(&target, ReadMode::Nothing).await?);
+    }
+
+    let mut sent = 0;
+    while sent < CONNECTIONS * streams_max() && Instant::now() < target.deadline {
+        let (stream, mut bytes) = (sent / CONNECTIONS, Vec::new());
+        frames::put_call(
+            &mut bytes,
+            "Target/blob_source",
+            STREAMING,
+            frames::call_id(stream + 1, stream),
+            &[],
+        );
+        connections[(sent % CONNECTIONS) as usize].send(&bytes, target.deadline).await?;
+        sent += 1;
+        if sent % 2 == 0 {
+            tokio::time::sleep(BATCH_INTERVAL).await;
+        }
+    }
+
+    tokio::time::sleep_until(target.deadline).await;
+    Ok(AttackProgress { sent, connections: CONNECTIONS })
+}
+
+/// Delays the first calls and replies to no ping, so that the server grows its windows. Fills them when the handlers stop reading.
+async fn fake_round_trip(target: Target) -> io::Result<AttackProgress> {
+    const ITEM_BYTES: usize = 60_000;
+
+    let mut connections = Vec::new();
+    for _ in 0..CONNECTIONS {
+        connections.push((RawConnection::connect(&target, ReadMode::All).await?, [0; UPLOADS as usize]));
+    }
+    tokio::time::sleep(FAKE_ROUND_TRIP).await;
+
+    // A length before the bytes makes the item valid, so that the handler continues to read.
+    let item = [&[251][..], &(ITEM_BYTES as u16).to_le_bytes(), &[7; ITEM_BYTES]].concat();
+    let cost = item.len() + FRAME_WINDOW_BYTES;
+    let window = server_limits().stream_window as usize;
+    let (mut bytes, mut sent) = (Vec::new(), 0);
+
+    while Instant::now() < target.deadline {
+        for (connection, used_credits) in &mut connections {
+            bytes.clear();
+            for (stream, used) in (0..).zip(used_credits) {
+                let id = frames::call_id(stream + 1, stream);
+                if *used == 0 {
+                    frames::put_call(&mut bytes, "Target/stalling_sink", STREAMING | ITEMS, id, &[]);
+                }
+                if *used + cost <= window + connection.granted_credit(id) {
+                    put_item(&mut bytes, stream, &item);
+                    *used += cost;
+                    sent += 1;
+                }
+            }
+            connection.send(&bytes, target.deadline).await?;
+            tokio::time::sleep(BATCH_INTERVAL / 2).await;
+        }
+    }
+    Ok(AttackProgress { sent, connections: CONNECTIONS })
 }
 
 /// Opens `streams_max` streams to the server and fills their windows with items of `length` bytes. Each item is followed by

@@ -1,0 +1,137 @@
+//! Limits the memory that streams take beyond their initial windows, per connection and in total.
+//!
+//! Both totals of the server are separate from its memory for requests. Otherwise clients that only keep streams open could make it
+//! reject the calls of other clients.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use super::{
+    limits::Limits,
+    memory::{ServerMemory, UNCOUNTED_RESPONSE_BYTES},
+};
+use crate::base::{Executed, Reason, Status};
+
+/// The totals of all connections of a server.
+#[derive(Debug, Default)]
+pub(super) struct StreamTotals {
+    pub(super) window_growth: AtomicUsize,
+    pub(super) unsent_items: AtomicUsize,
+}
+
+/// The budgets for the streams of one connection.
+#[derive(Debug)]
+pub(super) struct StreamMemory {
+    server: Arc<ServerMemory>,
+    connection: StreamTotals,
+    window_growth_max: usize,
+    server_unsent_items_max: usize,
+}
+
+impl StreamMemory {
+    pub(super) fn new(server: &Arc<ServerMemory>, limits: &Limits) -> Arc<Self> {
+        Arc::new(Self {
+            server: Arc::clone(server),
+            connection: StreamTotals::default(),
+            window_growth_max: limits.window_growth_max(),
+            server_unsent_items_max: server.max().max(limits.queued_bytes_max),
+        })
+    }
+
+    /// Returns the number of bytes by which the windows of the connection have grown.
+    #[cfg(any(test, fuzzing))]
+    pub(super) fn window_growth(&self) -> usize {
+        self.connection.window_growth.load(Relaxed)
+    }
+}
+
+/// The bytes by which one window has grown. They return to the budgets when it is dropped.
+#[derive(Debug)]
+pub(super) struct WindowGrowth {
+    memory: Arc<StreamMemory>,
+    bytes: usize,
+}
+
+impl WindowGrowth {
+    pub(super) fn new(memory: Arc<StreamMemory>) -> Self {
+        Self { memory, bytes: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes as many of `bytes` as the budgets have left, and returns their number.
+    ///
+    /// Items that arrive count as requests, and a server rejects data when three quarters of that memory are in use. Windows
+    /// therefore get one quarter, and only while the requests take at most one half.
+    pub(super) fn grow_up_to(&mut self, bytes: usize) -> usize {
+        let StreamMemory { server, connection, window_growth_max, .. } = &*self.memory;
+        if server.used() > server.max() / 2 {
+            return 0;
+        }
+
+        let allowed = take_up_to(&connection.window_growth, bytes, *window_growth_max);
+        let taken = take_up_to(&server.streams.window_growth, allowed, server.max() / 4);
+        connection.window_growth.fetch_sub(allowed - taken, Relaxed);
+
+        self.bytes += taken;
+        taken
+    }
+
+    pub(super) fn shrink(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.memory.connection.window_growth.fetch_sub(bytes, Relaxed);
+        self.memory.server.streams.window_growth.fetch_sub(bytes, Relaxed);
+    }
+}
+
+impl Drop for WindowGrowth {
+    fn drop(&mut self) {
+        self.shrink(self.bytes);
+    }
+}
+
+/// Adds as many of `bytes` to `used` as fit below `max`, and returns their number.
+fn take_up_to(used: &AtomicUsize, bytes: usize, max: usize) -> usize {
+    let fitting = |used| bytes.min(max.saturating_sub(used));
+    let (Ok(before) | Err(before)) = used.fetch_update(Relaxed, Relaxed, |used| Some(used + fitting(used)));
+    fitting(before)
+}
+
+/// Counts the items that a response stream holds while it waits for its client, until it is dropped.
+#[derive(Debug)]
+pub(super) struct UnsentItems {
+    memory: Arc<StreamMemory>,
+    bytes: usize,
+}
+
+impl UnsentItems {
+    /// Fails if the server's total is exceeded. This spares a connection that holds little, so that clients which do not read cannot
+    /// abort the streams of the others. It also spares the only waiting stream, so that an item of any size can be sent.
+    pub(super) fn reserve(memory: Arc<StreamMemory>, bytes: usize) -> Result<Self, Status> {
+        let connection = memory.connection.unsent_items.fetch_add(bytes, Relaxed);
+        let server = memory.server.streams.unsent_items.fetch_add(bytes, Relaxed);
+        let max = memory.server_unsent_items_max;
+        let reserved = Self { memory, bytes };
+
+        if server == 0 || server + bytes <= max || connection + bytes <= UNCOUNTED_RESPONSE_BYTES {
+            return Ok(reserved);
+        }
+
+        let message = format!(
+            "stream aborted: the server already holds {server} bytes of items that its clients have not read (limit: the server's \
+             `ServerBuilder::request_bytes_max`)"
+        );
+        Err(Status::new(Reason::Overloaded, Executed::Yes, message))
+    }
+}
+
+impl Drop for UnsentItems {
+    fn drop(&mut self) {
+        self.memory.connection.unsent_items.fetch_sub(self.bytes, Relaxed);
+        self.memory.server.streams.unsent_items.fetch_sub(self.bytes, Relaxed);
+    }
+}
