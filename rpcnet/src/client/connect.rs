@@ -99,6 +99,7 @@ pub(super) struct Connector {
     pub(super) timeout: Duration,
     /// Whether the connections are for keyed calls to a draining server.
     pub(super) is_keyed_only: bool,
+    pub(super) compression: bool,
 }
 
 impl Connector {
@@ -123,7 +124,8 @@ impl Connector {
         let dial_error = |error| ConnectError::Dial { address: address(), cause: Arc::new(error) };
         self.address.check_connectable().map_err(dial_error)?;
         let stream = self.transport.connect(&self.address).await.map_err(dial_error)?;
-        let connection = ClientConnection::start(stream, address(), self.limits, self.is_keyed_only);
+        let connection =
+            ClientConnection::start(stream, address(), self.limits, self.is_keyed_only, self.compression);
         match std::future::poll_fn(|cx| connection.poll_handshake(cx)).await {
             Ok(()) => Ok(connection),
             Err(reason) => Err(ConnectError::Handshake { address: address(), reason }),

@@ -56,7 +56,7 @@ async fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
     server.set_nodelay(true).unwrap();
     let address = Address::from("10.0.0.1:80");
     let limits = Limits::default();
-    let client = ClientConnection::start(Box::new(client), address, limits, false);
+    let client = ClientConnection::start(Box::new(client), address, limits, false, false);
     let connection = Connection::new(Role::Acceptor, limits, Instant::now());
     (client, ScriptedServer { connection, stream: server, received: BytesMut::new() })
 }
@@ -91,7 +91,13 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
 #[tokio::test(start_paused = true)]
 async fn an_unused_connection_closes_although_the_server_does_not_read() {
     let (client, mut server) = tokio::io::duplex(1);
-    drop(ClientConnection::start(Box::new(client), Address::from("10.0.0.1:80"), Limits::default(), false));
+    drop(ClientConnection::start(
+        Box::new(client),
+        Address::from("10.0.0.1:80"),
+        Limits::default(),
+        false,
+        false,
+    ));
     tokio::time::sleep(Duration::from_millis(1)).await;
     server.write_all(b"R").await.expect_err("the client has closed the connection");
 }

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, trace};
@@ -67,6 +68,20 @@ impl<S> SharedConnection<S> {
         drop(state);
         driver.into_iter().for_each(Waker::wake);
         result
+    }
+
+    /// Moves the bytes of the next write into `out`, and compresses them after the lock was released.
+    #[inline]
+    fn poll_transmit(&self, out: &mut BytesMut) -> bool {
+        let mut state = self.state.lock();
+        let has_data = state.connection.poll_transmit(out);
+
+        #[cfg(feature = "lz4")]
+        if state.connection.compresses() {
+            drop(state);
+            crate::wire::compress_frames(out);
+        }
+        has_data
     }
 
     /// Wakes the driver even if the connection has no pending work.
@@ -238,7 +253,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         let shared = &self.shared;
         let mut has_taken_data = false;
         let written = self.buffered_io.poll_write(cx, |out| {
-            let has_data = shared.lock().connection.poll_transmit(out);
+            let has_data = shared.poll_transmit(out);
             has_taken_data |= has_data;
             has_data
         });

@@ -303,6 +303,19 @@ impl ServerBuilder {
         self
     }
 
+    /// Compresses messages and stream items of at least 1 KiB with LZ4, in both directions. Default: off. Needs the feature `lz4`.
+    ///
+    /// It applies to the clients that have this feature too, and all others keep working. All limits count the original size.
+    /// Compression saves time only on a network that is slower than the processor.
+    ///
+    /// **Do not use it if one message or stream contains both a secret and data that an attacker chooses.** The compressed size
+    /// can reveal the secret, even with TLS. Metadata is never compressed.
+    #[cfg(feature = "lz4")]
+    pub fn compression(mut self, is_enabled: bool) -> Self {
+        self.settings.compression = is_enabled;
+        self
+    }
+
     /// Sets the limits for the records of keyed calls that are kept in memory.
     pub fn cache_limits(mut self, limits: CacheLimits) -> Self {
         self.settings.cache = limits;

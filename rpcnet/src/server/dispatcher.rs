@@ -44,6 +44,7 @@ pub(crate) struct RequestDispatcher {
     pub(crate) router: Router,
     pub(crate) cache: Arc<IdempotencyCache>,
     pub(crate) limits: Limits,
+    pub(crate) compression: bool,
     /// The ids that the server announces on each connection.
     pub(crate) ids: ServerIds,
     pub(crate) methods: MethodVersions,
@@ -103,6 +104,7 @@ impl RequestDispatcher {
             router,
             cache,
             limits: settings.limits,
+            compression: settings.compression,
             ids,
             admission: settings.admission(),
             #[cfg(feature = "tower")]

@@ -15,6 +15,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct ServerSettings {
     pub(crate) limits: Limits,
+    pub(crate) compression: bool,
     pub(crate) cache: CacheLimits,
     /// Keeps the records of keyed calls. If it is `None`, they are kept in memory.
     pub(crate) store: Option<Arc<dyn RecordStore>>,
@@ -35,6 +36,7 @@ impl Default for ServerSettings {
     fn default() -> Self {
         Self {
             limits: Limits::default(),
+            compression: false,
             cache: CacheLimits::default(),
             store: None,
             keyed_gauge: KeyedCallMonitor::default(),

@@ -19,6 +19,12 @@ pub use crate::wire::reencode::{
     HELLO_BYTES_MAX, INCOMPLETE_FRAME_BYTES_MAX, ReencodedFrame, check_hello_round_trip, decode_frame,
 };
 
+/// Compresses the large payloads of valid frames.
+#[cfg(feature = "lz4")]
+pub fn compress_frames(frames: &mut BytesMut) {
+    wire::compress_frames(frames);
+}
+
 /// One end of a connection.
 #[derive(Debug)]
 pub struct FuzzConnection(Connection);
@@ -60,6 +66,11 @@ impl FuzzConnection {
     pub fn new(connects: bool, limits: Limits, now: Instant) -> Self {
         let role = if connects { Role::Connector } else { Role::Acceptor };
         Self(Connection::new(role, limits, now))
+    }
+
+    #[cfg(feature = "lz4")]
+    pub fn with_compression(self, is_offered: bool) -> Self {
+        Self(self.0.with_compression(is_offered))
     }
 
     pub fn let_windows_grow(&mut self) {
@@ -157,7 +168,12 @@ impl FuzzConnection {
     }
 
     pub fn poll_transmit(&mut self, out: &mut BytesMut) -> bool {
-        self.0.poll_transmit(out)
+        let has_data = self.0.poll_transmit(out);
+        #[cfg(feature = "lz4")]
+        if self.0.compresses() {
+            compress_frames(out);
+        }
+        has_data
     }
 
     pub fn next_timeout(&self) -> Option<Instant> {

@@ -45,6 +45,9 @@ const FIXED_BYTES: usize = 26;
 /// The flag of a connector that sends only keyed calls. A draining server accepts no other connections.
 const KEYED_ONLY: u8 = 1;
 
+/// The flag of an end that offers compression. It is used if both ends set it.
+const LZ4: u8 = 4;
+
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
@@ -147,6 +150,8 @@ pub(crate) struct Hello {
     pub(crate) versions: (u8, u8),
     /// The flag [`KEYED_ONLY`].
     pub(crate) is_keyed_only: bool,
+    /// The flag [`LZ4`].
+    pub(crate) offers_compression: bool,
     pub(crate) message_bytes_max: u32,
     pub(crate) calls_max: u32,
     /// The number of concurrent calls that can have streams.
@@ -163,6 +168,7 @@ impl Hello {
         Self {
             versions: (VERSION, VERSION),
             is_keyed_only: false,
+            offers_compression: false,
             message_bytes_max: limits.message_bytes_max,
             calls_max: limits.calls_max,
             streams_max: limits.streams_max,
@@ -174,6 +180,7 @@ impl Hello {
     /// Appends the hello to `out`. Only an acceptor sends `methods`.
     pub(crate) fn encode(&self, methods: &MethodVersions, out: &mut BytesMut) {
         let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
+        let flags = if self.offers_compression { flags | LZ4 } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
@@ -202,7 +209,7 @@ impl Hello {
         }
         let Some(fixed) = bytes.get(..FIXED_BYTES) else { return Ok(None) };
         let mut rest = &fixed[MAGIC.len() + 2..];
-        let is_keyed_only = rest.get_u8() & KEYED_ONLY != 0;
+        let flags = rest.get_u8();
         rest.advance(1);
         let (message_bytes_max, calls_max) = (rest.get_u32_le(), rest.get_u32_le());
         let (streams_max, stream_window) = (rest.get_u32_le(), rest.get_u32_le());
@@ -223,7 +230,8 @@ impl Hello {
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),
-            is_keyed_only,
+            is_keyed_only: flags & KEYED_ONLY != 0,
+            offers_compression: flags & LZ4 != 0,
             message_bytes_max,
             calls_max,
             streams_max,

@@ -2,6 +2,7 @@
 
 mod blocking_handlers;
 mod codecs;
+mod compression;
 mod deadlines;
 mod invalid;
 mod resending;

@@ -59,6 +59,7 @@ impl ChannelBuilder {
             limits: Limits::default(),
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
             is_keyed_only: false,
+            compression: cfg!(feature = "lz4"),
         };
         Self { connector, connections: NonZeroUsize::MIN, options: CallOptions::new(), request_ids: None }
     }
@@ -89,6 +90,14 @@ impl ChannelBuilder {
     /// Sets the limits of each connection, such as the maximum message size.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.connector.limits = limits;
+        self
+    }
+
+    /// Sets whether the channel uses [compression](crate::ServerBuilder::compression) if its server has turned it on. Default: yes.
+    /// Needs the feature `lz4`.
+    #[cfg(feature = "lz4")]
+    pub fn compression(mut self, is_allowed: bool) -> Self {
+        self.connector.compression = is_allowed;
         self
     }
 

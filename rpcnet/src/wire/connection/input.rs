@@ -6,6 +6,8 @@ use bytes::{Buf, BytesMut};
 use tracing::{debug, trace};
 
 use super::{Connection, ConnectionState, PeerState, Role};
+#[cfg(feature = "lz4")]
+use crate::wire::compression::decompress_frame;
 use crate::{
     base::{Executed, Reason, Status},
     wire::{
@@ -43,9 +45,13 @@ impl Connection {
             }
         }
         let mut rest = &bytes[..];
+        #[cfg(feature = "lz4")]
+        let mut buffer = Vec::new();
         while !self.is_closed()
             && let Some(frame) = Frame::decode(&mut rest)?
         {
+            #[cfg(feature = "lz4")]
+            let frame = if self.compression { decompress_frame(frame, &mut buffer)? } else { frame };
             self.handle_frame(now, &frame)?;
         }
         bytes.advance(bytes.len() - rest.len());
@@ -53,6 +59,7 @@ impl Connection {
     }
 
     fn handle_hello(&mut self, now: Instant, hello: Hello, methods: MethodVersions) {
+        self.compression &= hello.offers_compression;
         match self.role {
             Role::Acceptor => self.send_server_hello(),
             Role::Connector => {
@@ -67,7 +74,8 @@ impl Connection {
     }
 
     fn send_server_hello(&mut self) {
-        let hello = Hello::new(&self.limits, self.server_ids);
+        let hello =
+            Hello { offers_compression: self.compression, ..Hello::new(&self.limits, self.server_ids) };
         self.outbox.write_with(|out| hello.encode(&self.server_methods, out));
     }
 

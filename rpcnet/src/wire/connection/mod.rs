@@ -60,6 +60,8 @@ pub(crate) struct Connection {
     draining: bool,
     /// See [`keyed_only`](Self::keyed_only).
     is_keyed_only: bool,
+    /// This end offers compression. After the handshake: both ends do.
+    compression: bool,
     has_received: bool,
     /// The arrival of the last call of the peer, or the start of the connection.
     pub(crate) last_call_at: Instant,
@@ -123,6 +125,7 @@ impl Connection {
             keepalive: Keepalive::new(now, &limits),
             draining: false,
             is_keyed_only: false,
+            compression: false,
             has_received: false,
             last_call_at: now,
             pending_pong: None,
@@ -151,12 +154,24 @@ impl Connection {
     /// Restricts a new connection to keyed calls. A connector announces this in its hello. An acceptor rejects other calls, and
     /// closes the connection without a hello if the connector has not announced it: such a client then treats the server as stopped.
     pub(crate) fn keyed_only(mut self, is_keyed_only: bool) -> Self {
-        if is_keyed_only && self.role == Role::Connector {
-            let hello = Hello { is_keyed_only, ..Hello::new(&self.limits, None) };
+        self.is_keyed_only = is_keyed_only;
+        self.replace_connector_hello()
+    }
+
+    /// Offers compression in the hello of a new connection. It must be false without the feature `lz4`.
+    pub(crate) fn with_compression(mut self, is_offered: bool) -> Self {
+        self.compression = is_offered;
+        self.replace_connector_hello()
+    }
+
+    fn replace_connector_hello(mut self) -> Self {
+        if self.role == Role::Connector {
+            let (is_keyed_only, offers_compression) = (self.is_keyed_only, self.compression);
+            let hello = Hello { is_keyed_only, offers_compression, ..Hello::new(&self.limits, None) };
             self.outbox = Outbox::default();
             self.outbox.write_with(|out| hello.encode(&MethodVersions::default(), out));
         }
-        Self { is_keyed_only, ..self }
+        self
     }
 
     // ── input ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -262,6 +277,12 @@ impl Connection {
         self.count_unread();
         self.resume_writers();
         has_data
+    }
+
+    /// Returns whether the bytes from `poll_transmit` should pass through [`compress_frames`](super::compress_frames).
+    #[cfg(feature = "lz4")]
+    pub(crate) fn compresses(&self) -> bool {
+        self.compression && matches!(self.state, ConnectionState::Open(_))
     }
 
     /// Returns the time at which `handle_timeout` must be called.

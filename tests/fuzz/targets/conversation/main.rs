@@ -18,7 +18,7 @@ use std::{
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use rpcnet::fuzzing::{Event, FuzzConnection, NewCall};
+use rpcnet::fuzzing::{Event, FuzzConnection, NewCall, compress_frames};
 use rpcnet_fuzz::{drain_events, small_limits, take_outgoing};
 use steps::Step;
 
@@ -36,6 +36,7 @@ struct ConnectionHarness {
     now: Instant,
     connection: FuzzConnection,
     connects: bool,
+    compresses: bool,
     /// Bytes that the peer has sent and the transport has not delivered.
     in_flight: BytesMut,
     /// Bytes that the connection has received and not consumed, because a frame is incomplete.
@@ -60,8 +61,13 @@ struct Hello {
 }
 
 impl Hello {
+    fn offers_compression(&self) -> bool {
+        self.window % 2 == 1
+    }
+
     fn encode(&self) -> BytesMut {
         let mut bytes = BytesMut::from(&b"RpcN\x02\x02\x01\0"[..]);
+        bytes[6] |= if self.offers_compression() { 4 } else { 0 };
         let limits = [self.message_bytes_max, self.calls_max.into(), self.streams_max.into()];
         limits.iter().for_each(|limit| bytes.extend_from_slice(&limit.to_le_bytes()));
         bytes.extend_from_slice(&self.window.max(4 << 10).to_le_bytes());
@@ -73,7 +79,7 @@ impl Hello {
 impl ConnectionHarness {
     fn new(hello: &Hello) -> Self {
         let (now, connects) = (Instant::now(), hello.connects);
-        let mut connection = FuzzConnection::new(connects, small_limits(), now);
+        let mut connection = FuzzConnection::new(connects, small_limits(), now).with_compression(true);
         connection.let_windows_grow();
         // Windows grow only on a connection whose round trip takes time.
         let now = now + Duration::from_millis(100);
@@ -84,6 +90,7 @@ impl ConnectionHarness {
             now,
             connection,
             connects,
+            compresses: hello.offers_compression(),
             in_flight: BytesMut::new(),
             receive_buffer: BytesMut::new(),
             last_sequence: 0,
@@ -109,7 +116,11 @@ impl ConnectionHarness {
         match step {
             Step::SendRaw(bytes) => self.in_flight.extend_from_slice(bytes),
             Step::SendFrame(frame) => {
-                let bytes = frame.encode(&mut self.last_sequence, !self.connects);
+                let mut bytes = BytesMut::from(&frame.encode(&mut self.last_sequence, !self.connects)[..]);
+                if self.compresses {
+                    compress_frames(&mut bytes);
+                    frame.corrupt_payload(&mut bytes);
+                }
                 self.in_flight.extend_from_slice(&bytes);
             }
             Step::Deliver(bytes) => self.deliver(bytes.into()),

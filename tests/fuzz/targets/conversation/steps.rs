@@ -113,6 +113,17 @@ impl Frame<'_> {
         bytes
     }
 
+    /// Changes one byte in the payload of a quarter of the encoded frames, so that compressed ones become invalid.
+    pub(crate) fn corrupt_payload(&self, encoded: &mut [u8]) {
+        let head_len = usize::from(u16::from_le_bytes([encoded[6], encoded[7]]));
+        let [value, at] = self.payload.to_be_bytes();
+        if self.kind >= 192
+            && let Some(byte) = encoded.get_mut(16 + head_len + usize::from(at))
+        {
+            *byte = value;
+        }
+    }
+
     fn stream_id(&self, last_sequence: &mut u64, by_acceptor: bool) -> u64 {
         let encode = |sequence: u64, slot: u8, by_acceptor: bool| {
             sequence << 24 | u64::from(slot % 10) << 1 | u64::from(by_acceptor)

@@ -37,9 +37,10 @@ pub(crate) struct ConnectionPair {
 }
 
 impl ConnectionPair {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(compresses: bool) -> Self {
         let now = Instant::now();
-        let connection = |connects| FuzzConnection::new(connects, small_limits(), now);
+        let connection =
+            |connects| FuzzConnection::new(connects, small_limits(), now).with_compression(compresses);
         let mut pair = Self {
             now,
             connections: [connection(true), connection(false)],

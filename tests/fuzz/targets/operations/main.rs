@@ -21,7 +21,8 @@ use steps::Step;
 
 fuzz_target!(|data: &[u8]| {
     let mut data = Unstructured::new(data);
-    let mut pair = ConnectionPair::new();
+    let compresses = data.len() % 2 == 1;
+    let mut pair = ConnectionPair::new(compresses);
     while !data.is_empty()
         && let Ok(step) = Step::arbitrary(&mut data)
     {

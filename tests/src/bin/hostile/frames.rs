@@ -19,6 +19,10 @@ pub(crate) const KEYED: u8 = 2;
 pub(crate) const STREAMING: u8 = 4;
 pub(crate) const ITEMS: u8 = 8;
 pub(crate) const METADATA: u8 = 32;
+pub(crate) const COMPRESSED: u8 = 128;
+
+/// The flag of a hello that offers compression.
+pub(crate) const HELLO_LZ4: u8 = 4;
 
 const HEADER_BYTES: usize = 16;
 const REPLY: u8 = 3;
@@ -73,9 +77,14 @@ pub(crate) fn put_call(out: &mut Vec<u8>, method: &str, flags: u8, id: u64, argu
     put_frame(out, CALL, END | flags, id, &encode_call_head(method), arguments);
 }
 
+/// Appends the first frame of a call whose arguments follow.
+pub(crate) fn put_call_start(out: &mut Vec<u8>, method: &str, id: u64) {
+    put_frame(out, CALL, 0, id, &encode_call_head(method), &[]);
+}
+
 /// Appends a call whose arguments are longer than a frame.
 pub(crate) fn put_long_call(out: &mut Vec<u8>, method: &str, id: u64, arguments: &[u8]) {
-    put_frame(out, CALL, 0, id, &encode_call_head(method), &[]);
+    put_call_start(out, method, id);
     for part in arguments.chunks(60_000) {
         put_frame(out, DATA, 0, id, &[], part);
     }

@@ -70,8 +70,20 @@ enum Reader {
 
 impl RawConnection {
     pub(crate) async fn connect(target: &Target, reading: ReadMode) -> io::Result<Self> {
+        Self::connect_with_flags(target, reading, 0).await
+    }
+
+    /// Connects with these flags in the hello.
+    pub(crate) async fn connect_with_flags(
+        target: &Target,
+        reading: ReadMode,
+        flags: u8,
+    ) -> io::Result<Self> {
+        let mut hello = HELLO;
+        hello[6] = flags;
+
         let mut stream = TcpStream::connect(target.addr).await?;
-        stream.write_all(&HELLO).await?;
+        stream.write_all(&hello).await?;
         stream.read_exact(&mut [0; HELLO_BYTES - 2]).await?;
         let extension_len = stream.read_u16_le().await?;
         stream.read_exact(&mut vec![0; extension_len.into()]).await?;

@@ -63,6 +63,7 @@ async fn serve(handlers: RunningHandlers) -> Result<(), Box<dyn Error>> {
         .layer(authenticate)
         .layer(tower::layer::layer_fn(WaitService))
         .request_bytes_max(REQUEST_BYTES_MAX)
+        .compression(true)
         .cache_limits(cache_limits)
         .connections_max(CONNECTIONS_MAX)
         .bind("127.0.0.1:0")

@@ -31,7 +31,11 @@ static JSON: AtomicU64 = AtomicU64::new(0);
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// Runs a worker with `service`, or a client that repeats `make_calls` with increasing numbers.
-pub(crate) async fn run<F>(service: impl Service, make_calls: fn(ResilientClient, u64) -> F) -> Result<()>
+pub(crate) async fn run<F>(
+    service: impl Service,
+    compresses: bool,
+    make_calls: fn(ResilientClient, u64) -> F,
+) -> Result<()>
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -41,7 +45,12 @@ where
             JSON.fetch_add((request.codec() == Codec::Json).into(), Relaxed);
             Ok(())
         });
-        let server = Server::builder().service(service).layer(count_json).bind("127.0.0.1:0").await?;
+        let server = Server::builder()
+            .service(service)
+            .compression(compresses)
+            .layer(count_json)
+            .bind("127.0.0.1:0")
+            .await?;
         let cluster = node.tag("role", "worker").advertise(server.local_addr()).join().await?;
         let shutdown = async {
             report_until_stopped(&cluster, 0).await;

@@ -35,6 +35,9 @@ trait Orders {
     async fn place(&self, request_id: Uuid, order: Order) -> rpcnet::Result<Receipt>;
 
     async fn import(&self, orders: Streaming<Order>) -> rpcnet::Result<Streaming<Receipt>>;
+
+    #[rpc(read)]
+    async fn terms(&self, text: String) -> rpcnet::Result<String>;
 }
 
 struct Shop;
@@ -51,6 +54,10 @@ impl Orders for Shop {
     async fn import(&self, orders: Streaming<Order>) -> rpcnet::Result<Streaming<Receipt>> {
         Ok(orders.try_map(|order| Ok(receipt(&order))))
     }
+
+    async fn terms(&self, text: String) -> rpcnet::Result<String> {
+        Ok(text)
+    }
 }
 
 fn receipt(order: &Order) -> Receipt {
@@ -64,11 +71,13 @@ async fn make_calls(client: ResilientClient, number: u64) {
     let (orders, expected) = (OrdersClient::new(client), receipt(&order));
     node::record(orders.quote("eu".to_owned(), order.clone()).await, &expected);
     node::record(orders.place(Uuid::new_v4(), order.clone()).await, &expected);
+    let terms = format!("clause {number}; ").repeat(200);
+    node::record(orders.terms(terms.clone()).await, &terms);
     let receipts = orders.import(Streaming::iter(vec![order; 3])).await;
     node::record(node::collect(receipts).await, &vec![expected; 3]);
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> rpcnet::Result<()> {
-    node::run(OrdersServer::new(Shop), make_calls).await
+    node::run(OrdersServer::new(Shop), false, make_calls).await
 }

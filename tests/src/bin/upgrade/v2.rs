@@ -1,6 +1,7 @@
 //! The new version of the service of `upgrade`.
 //!
-//! It has an optional field, a renamed field, a reordered enum, a new method, and one argument less.
+//! It has an optional field, a renamed field, a reordered enum, a new method, and one argument less. Its workers turn on
+//! compression.
 
 mod node;
 
@@ -41,6 +42,9 @@ trait Orders {
     async fn import(&self, orders: Streaming<Order>) -> rpcnet::Result<Streaming<Receipt>>;
 
     #[rpc(read)]
+    async fn terms(&self, text: String) -> rpcnet::Result<String>;
+
+    #[rpc(read)]
     async fn total(&self, order: Order) -> rpcnet::Result<u64>;
 }
 
@@ -57,6 +61,10 @@ impl Orders for Shop {
 
     async fn import(&self, orders: Streaming<Order>) -> rpcnet::Result<Streaming<Receipt>> {
         Ok(orders.try_map(|order| Ok(receipt(&order))))
+    }
+
+    async fn terms(&self, text: String) -> rpcnet::Result<String> {
+        Ok(text)
     }
 
     async fn total(&self, order: Order) -> rpcnet::Result<u64> {
@@ -81,11 +89,13 @@ async fn make_calls(client: ResilientClient, number: u64) {
     node::record(orders.quote(order.clone()).await, &expected);
     node::record(orders.place(Uuid::new_v4(), order.clone()).await, &expected);
     node::record(orders.total(order.clone()).await, &expected.total);
+    let terms = format!("clause {number}; ").repeat(200);
+    node::record(orders.terms(terms.clone()).await, &terms);
     let receipts = orders.import(Streaming::iter(vec![order; 3])).await;
     node::record(node::collect(receipts).await, &vec![expected; 3]);
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> rpcnet::Result<()> {
-    node::run(OrdersServer::new(Shop), make_calls).await
+    node::run(OrdersServer::new(Shop), true, make_calls).await
 }

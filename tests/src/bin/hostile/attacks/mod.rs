@@ -1,6 +1,7 @@
 //! The attacks, grouped by the part of the protocol that they abuse.
 
 mod calls;
+mod compression;
 mod connections;
 mod control;
 mod lengths;
@@ -100,6 +101,7 @@ fn server_limits() -> Limits {
 pub(crate) fn all_attacks() -> Vec<Attack> {
     [
         calls::attacks(),
+        compression::attacks(),
         connections::attacks(),
         lengths::attacks(),
         memory::attacks(),
