@@ -1,6 +1,6 @@
 //! The names of release `2b7d8f3`, as aliases and forwarders. The page "Migrate from an earlier release" of the book lists them.
 //!
-//! The crate re-exports `root`. The old names of `metrics` and `testkit` are in these modules, which must not import this one.
+//! The crate re-exports `root`. The aliases of `membership`, `metrics` and `testkit` are in these modules.
 
 #![expect(
     non_snake_case,
@@ -55,29 +55,6 @@ pub(crate) mod root {
     #[doc(hidden)]
     #[deprecated(note = "use `DecodeErrorCounts`")]
     pub type UnreadableCounts = crate::DecodeErrorCounts;
-}
-
-// Has no `Identity`: it would be ambiguous in a program that imports both `rpcnet::*` and `membership::*`.
-pub(crate) mod membership {
-    #[doc(hidden)]
-    #[deprecated(note = "use `MembershipConfig`")]
-    pub type Config = crate::membership::MembershipConfig;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `MessageError`")]
-    pub type Malformed = crate::membership::MessageError;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `MembershipOutput`")]
-    pub type Output = crate::membership::MembershipOutput;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `StreamRequestId`")]
-    pub type StreamId = crate::membership::StreamRequestId;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `DecodeError`")]
-    pub type Unreadable = crate::membership::DecodeError;
 }
 
 #[doc(hidden)]

@@ -11,8 +11,13 @@ use std::{
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-const CRATE_ROOTS: &[&str] =
-    &["rpcnet/src/lib.rs", "rpcnet-cli/src/main.rs", "rpcnet-http/src/lib.rs", "rpcnet-macros/src/lib.rs"];
+const CRATE_ROOTS: &[&str] = &[
+    "rpcnet/src/lib.rs",
+    "rpcnet-cli/src/main.rs",
+    "rpcnet-cluster/src/lib.rs",
+    "rpcnet-http/src/lib.rs",
+    "rpcnet-macros/src/lib.rs",
+];
 
 #[test]
 fn top_level_modules_form_no_cycle() {

@@ -24,6 +24,7 @@
 //                                       └────── suspicion, failure ──────┘
 
 mod config;
+mod deprecated;
 mod detection;
 mod dissemination;
 mod lifecycle;
@@ -39,8 +40,8 @@ mod tests;
 pub use crate::base::{
     ClusterEvent, DRAINING_TAG, Generation, IDENTITY_TAG, Incarnation, MemberView, Node, NodeId, NodeState,
 };
-pub use crate::deprecated::membership::*;
 pub use config::{MembershipConfig, NodeIdentity};
+pub use deprecated::*;
 pub use message::{DecodeError, MessageError};
 pub use output::{MembershipOutput, StreamFailure, StreamRequestId};
 pub use state_machine::Membership;
