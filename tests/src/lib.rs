@@ -1,6 +1,5 @@
 //! Simulators, test programs and their shared utilities.
 
-pub mod output;
 pub mod plot;
 #[cfg(target_os = "linux")]
 pub mod process;

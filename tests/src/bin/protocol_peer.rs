@@ -3,6 +3,7 @@
 //! The server chooses a TCP port and prints its address as the first line. It also serves on the Unix socket if a path is given.
 //! The process ends when its standard input is closed, so it cannot outlive its parent.
 
+use clap::Parser;
 use rpcnet::{Executed, Reason, Status, prelude::*};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -189,13 +190,20 @@ async fn serve(handler: &PeerHandler, address: &str) -> rpcnet::Result<String> {
     Ok(address)
 }
 
+/// A server for testing clients in other languages.
+#[derive(Parser)]
+struct Args {
+    /// The path of a Unix socket on which to serve too
+    socket: Option<String>,
+}
+
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
     let handler = PeerHandler::default();
-    if let Some(path) = std::env::args().nth(1) {
+    if let Some(path) = Args::parse().socket {
         serve(&handler, &format!("unix:{path}")).await?;
     }
-    rpcnet_tests::print_line!("{}", serve(&handler, "127.0.0.1:0").await?);
+    println!("{}", serve(&handler, "127.0.0.1:0").await?);
     tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await?;
     Ok(())
 }

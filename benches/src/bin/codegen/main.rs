@@ -16,33 +16,21 @@ mod service;
 mod sources;
 mod timing;
 
-use std::{
-    io::{self, Write},
-    process::ExitCode,
-};
+use std::process::ExitCode;
+
+use clap::Parser;
 
 use crate::{
-    args::{Command, HELP, Settings},
-    code_size::CodeSize,
-    failure::Failure,
-    framework::Framework,
-    report::Report,
-    samples::Samples,
-    service::Method,
+    args::Settings, code_size::CodeSize, failure::Failure, framework::Framework, report::Report,
+    samples::Samples, service::Method,
 };
 
 fn main() -> ExitCode {
     if compiler::is_wrapper() {
         return compiler::run_compiler();
     }
-    match Command::parse(std::env::args_os().skip(1)) {
-        Ok(Command::Run(settings)) => print_report(measure(settings)),
-        Ok(Command::Help) => print_text(HELP),
-        Err(error) => {
-            eprintln!("error: {error}; see `--help`");
-            ExitCode::from(2)
-        }
-    }
+
+    print_report(measure(Settings::parse()))
 }
 
 fn measure(settings: Settings) -> Result<Report, Failure> {
@@ -59,16 +47,13 @@ fn measure(settings: Settings) -> Result<Report, Failure> {
 
 fn print_report(report: Result<Report, Failure>) -> ExitCode {
     match report {
-        Ok(report) => print_text(&format!("{report}\n")),
+        Ok(report) => {
+            println!("{report}");
+            ExitCode::SUCCESS
+        }
         Err(failure) => {
             eprintln!("error: {failure}");
             ExitCode::FAILURE
         }
     }
-}
-
-fn print_text(text: &str) -> ExitCode {
-    // A reader such as `head` may close the pipe early.
-    let _ = io::stdout().write_all(text.as_bytes());
-    ExitCode::SUCCESS
 }

@@ -1,21 +1,75 @@
 //! The command line.
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, net::SocketAddr, num::ParseIntError, path::PathBuf, time::Duration};
+
+use clap::{ArgAction, Parser};
 
 use crate::{BoxError, subject::Subject};
 
-#[derive(Debug)]
+/// Benchmarks of RpcNet. Each option can also be written as `name=value`.
+#[derive(Debug, Parser)]
+#[command(args_override_self = true)]
+pub(crate) enum Command {
+    /// Compare RpcNet with other systems
+    Compare(Args),
+    /// Compare calls to many workers with a direct channel
+    Workers(Args),
+    /// Run the server of a system. `compare` starts this process
+    #[command(hide = true)]
+    Serve {
+        #[arg(value_parser = Subject::from_name)]
+        subject: Subject,
+        certificates: PathBuf,
+    },
+    /// Run the client of a system. `compare` starts this process
+    #[command(hide = true)]
+    Call {
+        #[arg(value_parser = Subject::from_name)]
+        subject: Subject,
+        certificates: PathBuf,
+        address: SocketAddr,
+    },
+}
+
+impl Command {
+    /// Parses the arguments of the process, and reads `name=value` as `--name=value`.
+    pub(crate) fn from_env() -> Self {
+        let is_name = |name: &str| name.chars().all(|c| c.is_ascii_lowercase());
+
+        Self::parse_from(std::env::args().map(|word| match word.split_once('=') {
+            Some((name, _)) if is_name(name) => format!("--{word}"),
+            _ => word,
+        }))
+    }
+}
+
+#[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    /// The number of measurements of each system and point
+    #[arg(long, default_value_t = 5)]
     pub(crate) rounds: usize,
-    /// The duration of one measurement. The warm-up before it takes a quarter of this time.
+    /// The duration of one measurement. The warm-up before it takes a quarter of this time
+    #[arg(long = "millis", value_name = "MILLIS", default_value = "500", value_parser = parse_millis)]
     pub(crate) duration: Duration,
+    /// The systems to compare
+    #[arg(long = "systems", value_name = "NAMES", action = ArgAction::Set, value_delimiter = ',')]
+    #[arg(default_values_t = Subject::ALL.to_vec(), value_parser = Subject::from_name)]
     pub(crate) subjects: Vec<Subject>,
-    /// The workloads of the echo systems.
+    /// The workloads of the echo systems, as bytes x callers
+    #[arg(long = "points", value_name = "POINTS", action = ArgAction::Set, value_delimiter = ',')]
+    #[arg(default_value = "64x1,64x16,64x64,64x512,1024x16,1024x64,65536x16,65536x64")]
+    #[arg(value_parser = Workload::parse)]
     pub(crate) workloads: Vec<Workload>,
-    /// A file to write the table to as CSV, in addition to the standard output.
+    /// A file to write the table to as CSV, in addition to the standard output
+    #[arg(long, value_name = "FILE")]
     pub(crate) table: Option<PathBuf>,
-    /// A file for the data of a plot: calls per second by number of callers.
+    /// A file for the data of a plot: calls per second by number of callers
+    #[arg(long, value_name = "FILE")]
     pub(crate) plot: Option<PathBuf>,
+}
+
+fn parse_millis(text: &str) -> Result<Duration, ParseIntError> {
+    text.parse().map(Duration::from_millis)
 }
 
 /// The payload size and the number of concurrent callers of a measurement.
@@ -27,17 +81,6 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    const ALL: [Workload; 8] = [
-        Workload { bytes: 64, callers: 1 },
-        Workload { bytes: 64, callers: 16 },
-        Workload { bytes: 64, callers: 64 },
-        Workload { bytes: 64, callers: 512 },
-        Workload { bytes: 1 << 10, callers: 16 },
-        Workload { bytes: 1 << 10, callers: 64 },
-        Workload { bytes: 64 << 10, callers: 16 },
-        Workload { bytes: 64 << 10, callers: 64 },
-    ];
-
     fn parse(text: &str) -> Result<Self, BoxError> {
         let (bytes, callers) = text.split_once('x').ok_or("a point is bytes x callers, such as 64x512")?;
         Ok(Self { bytes: bytes.parse()?, callers: callers.parse()? })
@@ -47,39 +90,5 @@ impl Workload {
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} B, {} callers", self.bytes, self.callers)
-    }
-}
-
-impl Args {
-    pub(crate) fn parse(words: &[&str]) -> Result<Self, BoxError> {
-        let mut args = Self {
-            rounds: 5,
-            duration: Duration::from_millis(500),
-            subjects: Subject::ALL.to_vec(),
-            workloads: Workload::ALL.to_vec(),
-            table: None,
-            plot: None,
-        };
-        for word in words {
-            match word.split_once('=') {
-                Some(("rounds", rounds)) => args.rounds = rounds.parse()?,
-                Some(("millis", millis)) => args.duration = Duration::from_millis(millis.parse()?),
-                Some(("systems", names)) => {
-                    args.subjects = names.split(',').map(Subject::from_name).collect::<Result<_, _>>()?;
-                }
-                Some(("points", points)) => {
-                    args.workloads = points.split(',').map(Workload::parse).collect::<Result<_, _>>()?;
-                }
-                Some(("table", file)) => args.table = Some(file.into()),
-                Some(("plot", file)) => args.plot = Some(file.into()),
-                _ => {
-                    return Err(format!(
-                        "unknown argument {word}: expected rounds=, millis=, systems=, points=, table=, plot="
-                    )
-                    .into());
-                }
-            }
-        }
-        Ok(args)
     }
 }

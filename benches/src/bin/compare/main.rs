@@ -28,34 +28,24 @@ mod streams;
 mod subject;
 mod workers;
 
-use std::{collections::BTreeSet, error::Error, path::Path};
+use std::{collections::BTreeSet, error::Error};
 
 use self::{
-    args::{Args, Workload},
+    args::{Args, Command, Workload},
     net::Certificates,
     process::{ProcessPair, Role},
     report::Report,
-    subject::Subject,
 };
 
 /// Any error ends the program.
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
 fn main() -> Result<(), BoxError> {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = args.iter().map(String::as_str).collect();
-    match words[..] {
-        ["serve", subject, folder] => Subject::from_name(subject)?.run(Role::Server, Path::new(folder)),
-        ["call", subject, folder, address] => {
-            Subject::from_name(subject)?.run(Role::Client(address.parse()?), Path::new(folder))
-        }
-        ["compare", ref rest @ ..] => compare(&Args::parse(rest)?),
-        ["workers", ref rest @ ..] => workers::run(&Args::parse(rest)?),
-        _ => {
-            Err("usage: rpcnet-bench compare [rounds=5] [millis=500] [systems=a,b] [points=64x1,64x512] [table=FILE] \
-             [plot=FILE]\n       rpcnet-bench workers [rounds=5] [millis=500] [points=64x64]"
-                .into())
-        }
+    match Command::from_env() {
+        Command::Compare(args) => compare(&args),
+        Command::Workers(args) => workers::run(&args),
+        Command::Serve { subject, certificates } => subject.run(Role::Server, &certificates),
+        Command::Call { subject, certificates, address } => subject.run(Role::Client(address), &certificates),
     }
 }
 

@@ -15,15 +15,27 @@ mod subject;
 
 use std::{error::Error, time::Duration};
 
+use clap::Parser;
+
 use self::{measure::Measurement, report::Report, subject::Subject};
 
 /// The numbers of concurrent callers. Each caller makes one call after the other.
 const CALLERS: [usize; 3] = [1, 64, 512];
 
+/// Measures whether each call should have its own QUIC stream.
+#[derive(Parser)]
+struct Args {
+    /// The number of measurements of each system and point
+    #[arg(default_value_t = 5)]
+    rounds: usize,
+    /// The duration of one measurement
+    #[arg(default_value_t = 1.0)]
+    seconds: f64,
+}
+
 fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    let mut args = std::env::args().skip(1);
-    let rounds: usize = args.next().map_or(Ok(5), |text| text.parse())?;
-    let seconds: f64 = args.next().map_or(Ok(1.0), |text| text.parse())?;
+    let Args { rounds, seconds } = Args::parse();
+
     let one_thread = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let (server, client) = (one_thread()?, one_thread()?);
     let subjects = Subject::all(&server, &client)?;

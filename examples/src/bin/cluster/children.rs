@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{args::Command, child::ReadyMessage};
+use crate::{args::Role, child::ReadyMessage};
 
 /// A child process could not be started, or has exited.
 #[derive(Debug, thiserror::Error)]
@@ -54,14 +54,14 @@ impl ChildProcesses {
     /// Starts the gateway.
     pub(crate) async fn start(stderr_lines: StderrSender) -> Result<Self, ChildError> {
         let mut children = Self { running: Vec::new(), stderr_lines };
-        children.start_child(Self::GATEWAY_LABEL, &Command::gateway_args()).await?;
+        children.start_child(Self::GATEWAY_LABEL, &Role::gateway_args()).await?;
         Ok(children)
     }
 
     /// Starts a worker with all running processes as seeds. One reachable seed is enough.
     pub(crate) async fn start_worker(&mut self, label: &str) -> Result<(), ChildError> {
         let seeds: Vec<_> = self.running.iter().map(|child| child.ready.gossip_addr).collect();
-        self.start_child(label, &Command::worker_args(label, &seeds)).await
+        self.start_child(label, &Role::worker_args(label, &seeds)).await
     }
 
     /// Returns the address of the gateway's RPC server.

@@ -29,45 +29,34 @@ mod summary;
 mod table;
 mod worker;
 
-use std::{
-    error::Error,
-    io::{self, Write},
-    process::ExitCode,
-};
+use std::{error::Error, io, process::ExitCode, time::Duration};
 
+use clap::Parser;
 use rpcnet_examples::signal::stop_signal;
 use tokio::runtime;
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
 use crate::{
-    args::{Command, HELP, Settings},
+    args::{Args, Role},
     corpus::Corpus,
     screen::Screen,
 };
 
 fn main() -> ExitCode {
-    match Command::parse(std::env::args_os().skip(1)) {
-        Ok(Command::Run(settings)) => run_program(&settings),
-        Ok(Command::Help) => {
-            // Fails only if the reader has closed the pipe.
-            let _ = io::stdout().write_all(HELP.as_bytes());
-            ExitCode::SUCCESS
-        }
-        Ok(Command::Gateway) => run_child(gateway::run()),
-        Ok(Command::Worker { label, seeds }) => run_child(worker::run(label, seeds)),
-        Err(error) => {
-            eprintln!("error: {error}; see `--help`");
-            ExitCode::from(2)
-        }
+    let args = Args::parse();
+    match args.role {
+        None => run_program(&args),
+        Some(Role::Gateway) => run_child(gateway::run()),
+        Some(Role::Worker { label, seeds }) => run_child(worker::run(label, seeds)),
     }
 }
 
 /// Runs the process that the user starts.
-fn run_program(settings: &Settings) -> ExitCode {
+fn run_program(args: &Args) -> ExitCode {
     // Reads the input before it starts any process, because the folder can be empty.
-    let result = Corpus::read(&settings.input).map_err(Box::from).and_then(|corpus| {
+    let result = Corpus::read(&args.input).map_err(Box::from).and_then(|corpus| {
         let runtime = runtime::Builder::new_multi_thread().enable_all().build()?;
-        runtime.block_on(run_or_interrupt(settings, corpus))
+        runtime.block_on(run_or_interrupt(args, corpus))
     });
     result.unwrap_or_else(|error| {
         eprintln!("error: {error}");
@@ -76,12 +65,12 @@ fn run_program(settings: &Settings) -> ExitCode {
 }
 
 /// Runs until the end or a signal. All child processes have exited when this returns.
-async fn run_or_interrupt(settings: &Settings, corpus: Corpus) -> Result<ExitCode, Box<dyn Error>> {
+async fn run_or_interrupt(args: &Args, corpus: Corpus) -> Result<ExitCode, Box<dyn Error>> {
     let stop = stop_signal()?;
     let mut screen = Screen::stdout();
     screen.note(&corpus)?;
     let signal = tokio::select! {
-        result = run::run(corpus, settings.duration, &mut screen) => {
+        result = run::run(corpus, Duration::from_secs(args.seconds), &mut screen) => {
             let summary = result?;
             let failures = summary.failures();
             failures.iter().try_for_each(|failure| screen.note(format_args!("failure: {failure}")))?;

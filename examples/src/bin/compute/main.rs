@@ -5,26 +5,41 @@ mod config;
 mod service;
 mod worker;
 
-use std::{env, io, process::ExitCode};
+use std::{io, process::ExitCode};
 
-use rpcnet::AppError;
+use clap::{Parser, Subcommand};
 use rpcnet_examples::signal::stop_signal;
 use tracing_subscriber::EnvFilter;
 
 use crate::config::Config;
 
+/// Runs a worker. All settings come from environment variables.
+#[derive(Parser)]
+struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Send calls to the workers instead
+    Client,
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
+    let args = Args::parse();
+
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(io::stderr).init();
-    if let Err(error) = run().await {
+    if let Err(error) = run(args).await {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
 }
 
-async fn run() -> rpcnet::Result<()> {
+async fn run(args: Args) -> rpcnet::Result<()> {
     // The handlers are installed first: the first process of a container ignores signals that have no handler.
     let signal = stop_signal()?;
     let stop = async {
@@ -32,9 +47,8 @@ async fn run() -> rpcnet::Result<()> {
     };
 
     let config = Config::from_env()?;
-    match env::args().nth(1).as_deref() {
+    match args.command {
         None => worker::run(&config, stop).await,
-        Some("client") => client::run(&config, stop).await,
-        Some(other) => Err(AppError::msg(format!("unknown argument `{other}`; usage: compute [client]"))),
+        Some(Command::Client) => client::run(&config, stop).await,
     }
 }

@@ -31,27 +31,56 @@ mod tally;
 
 use std::{process::ExitCode, time::Duration};
 
-use rpcnet_tests::print_line;
+use clap::Parser;
 use store::StoreKind;
 use tally::CallTally;
 
-fn main() -> ExitCode {
-    let mut args = std::env::args().skip(1).peekable();
+/// Checks that keyed calls run exactly once under failure.
+#[derive(Parser)]
+#[command(args_override_self = true)]
+struct Args {
+    /// The virtual time of each simulated run
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// The first seed
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The number of simulated runs
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// Where the workers keep their records. Redis needs --processes
+    #[arg(long, value_enum, default_value_t = StoreKind::Memory)]
+    store: StoreKind,
+    /// Run real processes
+    #[arg(long)]
+    processes: bool,
+    /// The number of crashes, restarts and other events, with --processes
+    #[arg(long, default_value_t = 100)]
+    events: u64,
     #[cfg(target_os = "linux")]
-    if args.next_if_eq("--worker").is_some() {
-        return processes::worker(args);
+    #[command(subcommand)]
+    child: Option<Child>,
+}
+
+/// The processes that the program starts.
+#[cfg(target_os = "linux")]
+#[derive(clap::Subcommand)]
+enum Child {
+    #[command(long_flag = "worker", hide = true)]
+    Worker(processes::WorkerArgs),
+}
+
+fn main() -> ExitCode {
+    let args = Args::parse();
+    #[cfg(target_os = "linux")]
+    if let Some(Child::Worker(worker)) = args.child {
+        return processes::worker(worker);
     }
-    let args = match Args::parse(args) {
-        Ok(args) => args,
-        Err(error) => {
-            eprintln!("{error}\n\n{USAGE}");
-            return ExitCode::from(2);
-        }
-    };
+
     match if args.processes { run_with_processes(&args) } else { run_simulated(&args) } {
         Ok(tally) => {
-            tally.unknown_causes().for_each(|line| print_line!("{line}"));
-            print_line!("{}", tally.summary());
+            tally.unknown_causes().for_each(|line| println!("{line}"));
+            println!("{}", tally.summary());
             // A process that is killed many times per second interrupts most calls, so the share of unknown outcomes is not
             // limited.
             let is_successful = if args.processes { tally.is_exactly_once() } else { tally.meets_goals() };
@@ -63,9 +92,6 @@ fn main() -> ExitCode {
         }
     }
 }
-
-const USAGE: &str = "usage: exactly-once [--seconds N] [--seed K] [--seeds N] [--store memory|redb]
-       exactly-once --processes [--store memory|redb|redis] [--events N] [--seed K]";
 
 #[cfg(target_os = "linux")]
 fn run_with_processes(args: &Args) -> Result<CallTally, String> {
@@ -87,7 +113,7 @@ fn run_simulated(args: &Args) -> Result<CallTally, String> {
     for seed in args.seed..args.seed + args.seeds {
         let tally = run_seed(Duration::from_secs(args.seconds), seed, args.store);
         if args.seeds > 1 && !tally.is_exactly_once() {
-            print_line!("seed {seed}: {}", tally.summary());
+            println!("seed {seed}: {}", tally.summary());
         }
         total.merge(&tally);
     }
@@ -100,41 +126,4 @@ fn run_seed(duration: Duration, seed: u64, store: StoreKind) -> CallTally {
     fastrand::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     runtime.expect("cannot create a tokio runtime").block_on(callers::run_seed(duration, seed, store))
-}
-
-struct Args {
-    seconds: u64,
-    seed: u64,
-    seeds: u64,
-    events: u64,
-    store: StoreKind,
-    processes: bool,
-}
-
-impl Args {
-    fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut parsed =
-            Self { seconds: 60, seed: 1, seeds: 1, events: 100, store: StoreKind::Memory, processes: false };
-        while let Some(option) = args.next() {
-            if option == "--processes" {
-                parsed.processes = true;
-                continue;
-            }
-            let value = args.next().unwrap_or_default();
-            if option == "--store" {
-                parsed.store =
-                    StoreKind::from_name(&value).ok_or_else(|| format!("unknown store {value:?}"))?;
-                continue;
-            }
-            let value = value.parse().map_err(|_| format!("the option {option} needs a number"))?;
-            match option.as_str() {
-                "--seconds" => parsed.seconds = value,
-                "--seed" => parsed.seed = value,
-                "--seeds" => parsed.seeds = value,
-                "--events" => parsed.events = value,
-                _ => return Err(format!("unknown option {option:?}")),
-            }
-        }
-        Ok(parsed)
-    }
 }

@@ -1,7 +1,7 @@
 //! The store for the idempotency records of the workers.
 
 /// A kind of store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum StoreKind {
     Memory,
     Redb,
@@ -9,10 +9,6 @@ pub(crate) enum StoreKind {
 }
 
 impl StoreKind {
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
-        [Self::Memory, Self::Redb, Self::Redis].into_iter().find(|kind| kind.name() == name)
-    }
-
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",

@@ -15,17 +15,20 @@ use std::process::ExitCode;
 
 #[cfg(target_os = "linux")]
 fn main() -> ExitCode {
-    let mut args = std::env::args().skip(1).peekable();
-    if args.next_if_eq(node::NODE_ARG).is_some() {
+    use clap::Parser;
+
+    let settings = measure::Settings::parse();
+    if settings.node {
         return node::main();
     }
-    match measure::Settings::parse(args).and_then(measure::run) {
+
+    match measure::run(settings) {
         Ok(cost) => {
-            rpcnet_tests::print_line!("{cost}");
+            println!("{cost}");
             if cost.meets_goals() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {
-            eprintln!("{error}\n\nusage: followers [--followers N] [--seconds N]");
+            eprintln!("{error}");
             ExitCode::from(2)
         }
     }

@@ -2,12 +2,13 @@
 
 use std::{fmt, fs, time::Duration};
 
+use clap::builder::RangedU64ValueParser;
 use rpcnet_cluster::WorkerRegistry;
 use rpcnet_tests::process::ChildProcess;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{CHANGE_TAG, NODE_ARG};
+use crate::node::CHANGE_TAG;
 
 /// The CPU time that all followers together may cost, in percent of a core.
 const CPU_PERCENT_MAX: f64 = 5.0;
@@ -16,27 +17,19 @@ const KIB_PER_FOLLOWER_MAX: f64 = 64.0;
 /// The time in which all followers must be up to date. It allows for a machine under load.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
-#[derive(Debug)]
+/// Measures the cost of remote registries for the node that they follow.
+#[derive(Debug, clap::Parser)]
+#[command(args_override_self = true)]
 pub(crate) struct Settings {
+    /// The number of registries
+    #[arg(long, default_value_t = 1_000, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     followers: usize,
+    /// The duration of a measurement
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-}
-
-impl Settings {
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut settings = Self { followers: 1_000, seconds: 20 };
-        while let Some(option) = args.next() {
-            let value = args.next().unwrap_or_default();
-            let number = value.parse::<usize>().ok().filter(|number| *number > 0);
-            let number = number.ok_or_else(|| format!("the option {option} needs a positive number"))?;
-            match option.as_str() {
-                "--followers" => settings.followers = number,
-                "--seconds" => settings.seconds = number as u64,
-                _ => return Err(format!("unknown option {option:?}")),
-            }
-        }
-        Ok(settings)
-    }
+    /// Run as the node. The program starts this process itself
+    #[arg(long, hide = true)]
+    pub(crate) node: bool,
 }
 
 /// The CPU time and memory that remote registries cost the node that they follow.
@@ -64,7 +57,7 @@ impl FollowerCost {
 impl fmt::Display for FollowerCost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { settings, baseline_cpu_percent, cpu_percent, kib_per_follower } = self;
-        let Settings { followers, seconds } = settings;
+        let Settings { followers, seconds, .. } = settings;
         let added = self.added_cpu_percent();
         writeln!(
             f,
@@ -94,7 +87,7 @@ pub(crate) fn run(settings: Settings) -> Result<FollowerCost, String> {
 }
 
 async fn measure_cost(settings: Settings) -> Result<FollowerCost, String> {
-    let node = ChildProcess::spawn_self([NODE_ARG], "ready").await?;
+    let node = ChildProcess::spawn_self(["--node"], "ready").await?;
     let addr =
         node.ready_line().strip_prefix("ready ").ok_or("the node did not print its address")?.to_owned();
     let id = node.id().ok_or("the node has ended")?;

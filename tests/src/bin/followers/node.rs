@@ -4,12 +4,9 @@ use std::{error::Error, process::ExitCode, time::Duration};
 
 use rpcnet::Server;
 use rpcnet_cluster::{ClusterMembership, WorkerRegistry};
-use rpcnet_tests::{print_line, process::exit_with_parent};
+use rpcnet_tests::process::exit_with_parent;
 
 use crate::measure::raise_open_files_limit;
-
-/// The argument that starts this program as the node.
-pub(crate) const NODE_ARG: &str = "--node";
 
 /// The tag with the number of the last change.
 pub(crate) const CHANGE_TAG: &str = "change";
@@ -34,7 +31,7 @@ async fn serve() -> Result<(), Box<dyn Error>> {
         ClusterMembership::builder().bind_addr("127.0.0.1:0").label("node").advertise(&addr).join().await?;
     server.service(WorkerRegistry::feed_service(&node))?;
     tokio::spawn(server.serve());
-    print_line!("ready {addr}");
+    println!("ready {addr}");
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     for change in 0_u64.. {
         ticks.tick().await;

@@ -2,7 +2,7 @@
 
 use std::{error::Error, process::ExitCode, time::Duration};
 
-use rpcnet_tests::print_line;
+use clap::Parser;
 
 use crate::{
     attacks::{self, Attack, Target},
@@ -10,11 +10,8 @@ use crate::{
     raw_connection::ResponseCounts,
     report::{AttackReport, Summary},
     serve,
-    server_process::{self, ServerProcess},
+    server_process::ServerProcess,
 };
-
-/// The default duration of an attack, including the periods without it.
-const ATTACK_SECONDS_DEFAULT: u64 = 3;
 
 /// The number of times that each attack is repeated.
 const ROUNDS: u32 = 3;
@@ -22,37 +19,31 @@ const ROUNDS: u32 = 3;
 /// The pause after an attack, in which the server finishes the remaining work, before the client is measured again.
 const RECOVERY_PAUSE: Duration = Duration::from_millis(100);
 
-const USAGE: &str = "usage: hostile [--list] [--attack NAME] [--seconds N]";
-
+/// Attacks a server with malicious clients and measures the damage.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Args {
+    /// Print the names of the attacks
+    #[arg(long)]
     list: bool,
+    /// Run only this attack
+    #[arg(long, value_name = "NAME")]
     attack: Option<String>,
+    /// The duration of an attack, including the periods without it
+    #[arg(long, default_value_t = 3)]
     seconds: u64,
-}
-
-impl Args {
-    fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, Box<dyn Error>> {
-        let mut parsed = Self { list: false, attack: None, seconds: ATTACK_SECONDS_DEFAULT };
-        while let Some(arg) = args.next() {
-            match arg.as_str() {
-                "--list" => parsed.list = true,
-                "--attack" => parsed.attack = Some(args.next().ok_or(USAGE)?),
-                "--seconds" => parsed.seconds = args.next().ok_or(USAGE)?.parse()?,
-                _ => return Err(USAGE.into()),
-            }
-        }
-        Ok(parsed)
-    }
+    /// Run as the server, optionally with a limit for open files. The program starts this process itself
+    #[arg(long, hide = true)]
+    serve: Option<Option<u64>>,
 }
 
 pub(crate) fn main() -> ExitCode {
-    let args: Vec<_> = std::env::args().skip(1).collect();
-    let result = match args.split_first() {
-        Some((first, rest)) if first == server_process::SERVE_ARG => {
-            serve::run(rest.first().map(String::as_str)).map(|()| true)
-        }
-        _ => Args::parse(args.into_iter()).and_then(|args| run_attacks(&args)),
+    let args = Args::parse();
+    let result = match args.serve {
+        Some(files_max) => serve::run(files_max).map(|()| true),
+        None => run_attacks(&args),
     };
+
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -67,7 +58,7 @@ pub(crate) fn main() -> ExitCode {
 fn run_attacks(args: &Args) -> Result<bool, Box<dyn Error>> {
     let mut attacks = attacks::all_attacks();
     if args.list {
-        attacks.iter().for_each(|attack| print_line!("{}", attack.name));
+        attacks.iter().for_each(|attack| println!("{}", attack.name));
         return Ok(true);
     }
     if let Some(name) = &args.attack {
@@ -79,10 +70,10 @@ fn run_attacks(args: &Args) -> Result<bool, Box<dyn Error>> {
     let mut summary = Summary::default();
     for attack in &attacks {
         let report = run_attack(attack, Duration::from_secs(args.seconds))?;
-        print_line!("{report}");
+        println!("{report}");
         summary.record(&report);
     }
-    print_line!("{summary}");
+    println!("{summary}");
     Ok(summary.is_successful())
 }
 

@@ -34,10 +34,10 @@ pub(crate) const WAITING_METHOD: &str = "wait_in_layer";
 const TOKEN: (&str, &str) = ("authorization", "Bearer customer-token");
 
 /// Serves until the standard input is closed. `files_max` limits the number of open files.
-pub(crate) fn run(files_max: Option<&str>) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(files_max: Option<u64>) -> Result<(), Box<dyn Error>> {
     if let Some(files) = files_max {
         let current = getrlimit(Resource::Nofile);
-        setrlimit(Resource::Nofile, Rlimit { current: Some(files.parse()?), ..current })?;
+        setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..current })?;
     }
     tracing::subscriber::set_global_default(event_counter::EventCounter)?;
     let handlers = RunningHandlers::default();

@@ -7,9 +7,6 @@ use std::{
     process::{self, ChildStdin, ChildStdout, Command, Stdio},
 };
 
-/// The argument that starts this program as the server.
-pub(crate) const SERVE_ARG: &str = "--serve";
-
 /// The server process. Dropping it kills the process.
 pub(crate) struct ServerProcess {
     process: process::Child,
@@ -31,7 +28,7 @@ impl ServerProcess {
     /// Starts a server. `files_max` limits its open files; by default the limit of this process applies.
     pub(crate) fn start(files_max: Option<u64>) -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg(SERVE_ARG).args(files_max.map(|files| files.to_string()));
+        command.arg("--serve").args(files_max.map(|files| files.to_string()));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let (Some(stdin), Some(stdout)) = (process.stdin.take(), process.stdout.take()) else {
             return Err(io::Error::other("the server has no standard input and output"));

@@ -27,8 +27,24 @@ mod scenarios;
 
 use std::process::ExitCode;
 
+/// Injects faults into a cluster of real processes in network namespaces.
 #[cfg(target_os = "linux")]
-use rpcnet_tests::output;
+#[derive(clap::Parser)]
+struct Args {
+    /// The number of simulated runs per comparison
+    #[arg(long, default_value_t = 20)]
+    seeds: u64,
+    #[command(subcommand)]
+    child: Option<Child>,
+}
+
+/// The processes that the program starts.
+#[cfg(target_os = "linux")]
+#[derive(clap::Subcommand)]
+enum Child {
+    #[command(long_flag = "node", hide = true)]
+    Node(node::NodeArgs),
+}
 
 /// Errors of the environment. Missed expectations are not errors.
 #[cfg(target_os = "linux")]
@@ -36,22 +52,24 @@ type BoxResult<T> = Result<T, Box<dyn std::error::Error>>;
 
 #[cfg(not(target_os = "linux"))]
 fn main() -> ExitCode {
-    rpcnet_tests::print_line!("skipped: network namespaces need Linux");
+    println!("skipped: network namespaces need Linux");
     ExitCode::SUCCESS
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let args: Vec<_> = std::env::args().skip(1).collect();
-    let result = match args.split_first() {
-        Some((first, rest)) if first == node::NODE_ARG => node::run(rest).await.map(|()| true),
-        _ => run(&args).await,
+    use clap::Parser;
+
+    let args = Args::parse();
+    let result = match args.child {
+        Some(Child::Node(node)) => node::run(node).await.map(|()| true),
+        None => run(args.seeds).await,
     };
+
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(error) if output::is_broken_pipe(error.as_ref()) => ExitCode::from(output::BROKEN_PIPE_EXIT_CODE),
         Err(error) => {
             eprintln!("netns: {error}");
             ExitCode::FAILURE
@@ -60,20 +78,11 @@ async fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-async fn run(args: &[String]) -> BoxResult<bool> {
+async fn run(seeds: u64) -> BoxResult<bool> {
     use tokio::signal::unix::{SignalKind, signal};
 
-    let seeds = match args {
-        [] => 20,
-        [option, seeds] if option == "--seeds" => seeds.parse()?,
-        _ => {
-            return Err(
-                "usage: netns [--seeds N], where N is the number of simulated runs per comparison".into()
-            );
-        }
-    };
     if let Err(reason) = namespace_network::check_support() {
-        output::write_line(format_args!("skipped: {reason}\nsummary: skipped=1"))?;
+        println!("skipped: {reason}\nsummary: skipped=1");
         return Ok(std::env::var_os("CI").is_none());
     }
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -88,6 +97,6 @@ async fn run(args: &[String]) -> BoxResult<bool> {
     let agree = comparisons.iter().filter(|comparison| comparison.matches_expectation()).count();
     let fields: Vec<_> = comparisons.iter().map(comparison::Comparison::to_field).collect();
     let (nodes, fields, count) = (namespace_cluster::NODE_COUNT, fields.join(" "), comparisons.len());
-    output::write_line(format_args!("summary: nodes={nodes} {fields} rows={count} agree={agree}"))?;
+    println!("summary: nodes={nodes} {fields} rows={count} agree={agree}");
     Ok(agree == comparisons.len())
 }

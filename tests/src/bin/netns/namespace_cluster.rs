@@ -13,7 +13,6 @@ use tokio::sync::mpsc;
 
 use crate::BoxResult;
 use crate::namespace_network::{NamespaceNetwork, faketime_library, node_addr};
-use crate::node::NODE_ARG;
 use crate::node_event::{MemberView, NodeEvent, NodeEventKind};
 
 /// The number of nodes. They are numbered from 1.
@@ -86,7 +85,7 @@ impl NamespaceCluster {
         process.ledger_status = None;
         process.leader_id.clear();
         let mut command = Command::new(&prefix[0]);
-        command.args(&prefix[1..]).arg(std::env::current_exe()?).arg(NODE_ARG).arg(process.addr.to_string());
+        command.args(&prefix[1..]).arg(std::env::current_exe()?).arg("--node").arg(process.addr.to_string());
         command.arg(self.temp_dir.path().join(node.to_string())).envs(process.env.clone());
         command.args([1, 2, NODE_COUNT].map(|seed| SocketAddr::from((node_addr(seed), PORT)).to_string()));
         // With its own process group, the node does not receive a SIGINT from the terminal. This process ends it instead.

@@ -1,19 +1,25 @@
 //! The node process. It prints its membership events and ends when its standard input is closed.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    io::Write,
+    path::PathBuf,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use rpcnet_cluster::{ClusterEvent, ClusterMembership, Node};
-use rpcnet_tests::output;
 use tokio::io::AsyncReadExt;
 
 use crate::{BoxResult, ledger};
 
-/// The argument that starts this program as a node.
-pub(crate) const NODE_ARG: &str = "--node";
+/// The arguments of a node.
+#[derive(clap::Args)]
+pub(crate) struct NodeArgs {
+    bind: String,
+    state: PathBuf,
+    seeds: Vec<String>,
+}
 
-/// Runs a node. The arguments are its address, the path of its state file, and the addresses of the seeds.
-pub(crate) async fn run(args: &[String]) -> BoxResult<()> {
-    let [bind, state, seeds @ ..] = args else { return Err("usage: --node BIND STATE SEEDS…".into()) };
+pub(crate) async fn run(NodeArgs { bind, state, seeds }: NodeArgs) -> BoxResult<()> {
     let node = ClusterMembership::builder().bind_addr(bind).state_file(state).seeds(seeds).allow_plaintext();
     let node = node.tag("role", "writer").reconcile(|_| async {
         // An error means that the parent process has ended. This process ends too.
@@ -69,5 +75,5 @@ fn event_line(event: &ClusterEvent) -> Option<String> {
 }
 
 pub(crate) fn print_event(line: &str) -> std::io::Result<()> {
-    output::write_line(format_args!("{line}"))
+    writeln!(std::io::stdout(), "{line}")
 }

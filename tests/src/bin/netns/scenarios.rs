@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use rpcnet_tests::output;
 use rustix::process::Signal;
 
 use crate::BoxResult;
@@ -33,22 +32,21 @@ const ONE_WAY_DURATION: Duration = Duration::from_secs(30);
 pub(crate) async fn run_all(cluster: &mut NamespaceCluster, seeds: u64) -> BoxResult<Vec<Comparison>> {
     let mut comparisons = Vec::new();
     let mut add = |comparison: Comparison| {
-        output::write_line(format_args!("{}", comparison.to_line()))?;
+        println!("{}", comparison.to_line());
         comparisons.push(comparison);
-        Ok::<_, std::io::Error>(())
     };
-    add(bootstrap(cluster, seeds).await?)?;
-    add(crash(cluster, seeds).await?)?;
-    add(silent_host(cluster, seeds).await?)?;
-    stall(cluster, seeds).await?.into_iter().try_for_each(&mut add)?;
-    add(rejoin_at_new_address(cluster).await?)?;
-    add(one_way(cluster).await?)?;
-    half_split(cluster, seeds).await?.into_iter().try_for_each(&mut add)?;
-    rejecting_firewall(cluster).await?.into_iter().try_for_each(&mut add)?;
+    add(bootstrap(cluster, seeds).await?);
+    add(crash(cluster, seeds).await?);
+    add(silent_host(cluster, seeds).await?);
+    stall(cluster, seeds).await?.into_iter().for_each(&mut add);
+    add(rejoin_at_new_address(cluster).await?);
+    add(one_way(cluster).await?);
+    half_split(cluster, seeds).await?.into_iter().for_each(&mut add);
+    rejecting_firewall(cluster).await?.into_iter().for_each(&mut add);
     for resume in [Resume::Connected, Resume::Disconnected] {
-        paused_leader(cluster, resume).await?.into_iter().try_for_each(&mut add)?;
+        paused_leader(cluster, resume).await?.into_iter().for_each(&mut add);
     }
-    add(late_clock(cluster).await?)?;
+    add(late_clock(cluster).await?);
     Ok(comparisons)
 }
 

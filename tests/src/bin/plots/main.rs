@@ -2,15 +2,12 @@
 
 use std::{fs, path::Path, process::ExitCode};
 
-use rpcnet_tests::{
-    plot::{PLOT_DIRS, render},
-    print_line,
-};
+use rpcnet_tests::plot::{PLOT_DIRS, render};
 
 fn main() -> ExitCode {
     match render_all() {
         Ok(count) => {
-            print_line!("summary: drawn={count}");
+            println!("summary: drawn={count}");
             ExitCode::SUCCESS
         }
         Err(error) => {

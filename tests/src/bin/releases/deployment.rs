@@ -9,7 +9,6 @@ use std::{
 
 use rpcnet::{Result, transport::tls::development::CertificateAuthority};
 use rpcnet_tests::{
-    print_line,
     process::ChildProcess,
     rolling::{Counts, NodeProcess},
     temp_dir::TempDir,
@@ -59,7 +58,7 @@ pub(crate) async fn roll_forward_and_back(release: &str, released_program: &Path
     let payments = ledger.iter().map(|payment| payment.request_id).collect::<BTreeSet<_>>().len();
     let duplicates = ledger.len() - payments;
     let Counts([calls, failed, wrong, json]) = deployment.total;
-    print_line!(
+    println!(
         "summary: release={release} calls={calls} failed={failed} wrong={wrong} json={json} payments={payments} \
          duplicates={duplicates}"
     );
@@ -117,7 +116,7 @@ impl Deployment<'_> {
         }
 
         let Counts([calls, failed, wrong, json]) = self.total;
-        print_line!("{step:<20} leader={leader} calls={calls} failed={failed} wrong={wrong} json={json}");
+        println!("{step:<20} leader={leader} calls={calls} failed={failed} wrong={wrong} json={json}");
         Ok(())
     }
 

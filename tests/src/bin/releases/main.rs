@@ -11,12 +11,21 @@ mod deployment;
 #[cfg(target_os = "linux")]
 mod node;
 
+/// Rolls a cluster from each release to the current code and back, under load.
+#[cfg(target_os = "linux")]
+#[derive(clap::Parser)]
+struct Args {
+    /// Run as a node. It reads these values itself, because it is also built with the dependencies of a release
+    #[arg(long, hide = true, num_args = 1..)]
+    node: Option<Vec<String>>,
+}
+
 #[cfg(target_os = "linux")]
 fn main() -> rpcnet::Result<()> {
-    match std::env::args().nth(1).as_deref() {
-        Some(node::NODE_ARG) => return node::main(),
-        Some(other) => return Err(format!("unknown argument `{other}`; this program takes none").into()),
-        None => {}
+    use clap::Parser;
+
+    if Args::parse().node.is_some() {
+        return node::main();
     }
 
     for release in include_str!("../../../releases/releases.txt").split_whitespace() {

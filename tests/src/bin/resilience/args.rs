@@ -1,36 +1,34 @@
 //! The command-line arguments.
 
-pub(crate) const USAGE: &str = "usage: resilience [--scenario NAME] [--seed K] [--processes]";
+use rpcnet_tests::resilience::SCENARIOS;
 
-#[derive(Debug)]
+/// Measures calls under failure.
+#[derive(Debug, clap::Parser)]
+#[command(args_override_self = true, after_help = list_scenarios())]
 pub(crate) struct Args {
-    /// `None` selects all scenarios.
+    /// Run only this scenario
+    #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
+    /// The seed of the load and the faults
+    #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
+    /// Run real processes instead of virtual time
+    #[arg(long)]
     pub(crate) processes: bool,
+    #[cfg(target_os = "linux")]
+    #[command(subcommand)]
+    pub(crate) child: Option<Child>,
+}
+
+/// The processes that the program starts.
+#[cfg(target_os = "linux")]
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Child {
+    #[command(long_flag = "worker", hide = true)]
+    Worker { label: String, seed: u64, seed_addr: String },
 }
 
 impl Args {
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut parsed = Self { scenario: None, seed: 1, processes: false };
-        while let Some(option) = args.next() {
-            if option == "--processes" {
-                parsed.processes = true;
-                continue;
-            }
-            let value = args.next().ok_or_else(|| format!("the option {option} needs a value"))?;
-            match option.as_str() {
-                "--scenario" => parsed.scenario = Some(value),
-                "--seed" => {
-                    parsed.seed =
-                        value.parse().map_err(|_| format!("invalid --seed {value:?}: expected a number"))?;
-                }
-                _ => return Err(format!("unknown option {option:?}")),
-            }
-        }
-        Ok(parsed)
-    }
-
     /// Returns the selected scenarios of a list.
     pub(crate) fn select<T>(
         &self,
@@ -46,4 +44,9 @@ impl Args {
             }
         }
     }
+}
+
+fn list_scenarios() -> String {
+    let lines = SCENARIOS.iter().map(|scenario| format!("  {:16} {}\n", scenario.name, scenario.description));
+    format!("Scenarios:\n{}", lines.collect::<String>())
 }

@@ -11,23 +11,17 @@ mod args;
 
 use std::process::ExitCode;
 
-use args::{Args, USAGE};
-use rpcnet_tests::print_line;
+use args::Args;
+use clap::Parser;
 use rpcnet_tests::resilience::{Report, SCENARIOS, run_scenario};
 
 fn main() -> ExitCode {
-    let mut args = std::env::args().skip(1).peekable();
+    let args = Args::parse();
     #[cfg(target_os = "linux")]
-    if args.next_if_eq(rpcnet_tests::resilience::processes::WORKER_ARG).is_some() {
-        return rpcnet_tests::resilience::processes::worker(args);
+    if let Some(args::Child::Worker { label, seed, seed_addr }) = &args.child {
+        return rpcnet_tests::resilience::processes::worker(label, *seed, seed_addr);
     }
-    let args = match Args::parse(args) {
-        Ok(args) => args,
-        Err(error) => {
-            eprintln!("{error}\n\n{USAGE}\n\n{}", list_scenarios());
-            return ExitCode::from(2);
-        }
-    };
+
     match if args.processes { run_with_processes(&args) } else { run_simulated(&args) } {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -65,10 +59,6 @@ fn run_with_processes(_: &Args) -> Result<bool, String> {
 }
 
 fn print_report(name: &str, description: &str, seed: u64, report: &Report) -> bool {
-    print_line!("{name}: {description}\n{report}{}\n", report.summary(name, seed));
+    println!("{name}: {description}\n{report}{}\n", report.summary(name, seed));
     report.is_met()
-}
-
-fn list_scenarios() -> String {
-    SCENARIOS.iter().map(|scenario| format!("  {:14} {}\n", scenario.name, scenario.description)).collect()
 }

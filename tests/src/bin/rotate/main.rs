@@ -11,14 +11,25 @@ mod certificate_files;
 
 use std::{process::ExitCode, time::Duration};
 
+use clap::Parser;
 use rpcnet::{Channel, Server, transport::tls::Tls};
-use rpcnet_tests::print_line;
 
 use self::{call_load::CallLoad, certificate_files::CertificateFiles};
 
+/// Replaces the certificates of a server and its clients while calls run.
+#[derive(Parser)]
+struct Args {
+    /// The number of new certificate authorities
+    #[arg(long, default_value_t = 10)]
+    rotations: u64,
+    /// The number of concurrent callers
+    #[arg(long, default_value_t = 8)]
+    callers: u64,
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
-    match run().await {
+    match run(Args::parse()).await {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -30,9 +41,7 @@ async fn main() -> ExitCode {
 
 type BoxResult<T> = Result<T, Box<dyn std::error::Error>>;
 
-async fn run() -> BoxResult<bool> {
-    let rotations = number_option("--rotations", 10)?;
-    let callers = number_option("--callers", 8)?;
+async fn run(Args { rotations, callers }: Args) -> BoxResult<bool> {
     let mut files = CertificateFiles::new()?;
     let (server_tls, client_tls) = (files.tls_for("server")?, files.tls_for("client")?);
 
@@ -56,13 +65,13 @@ async fn run() -> BoxResult<bool> {
         }
         let is_rejected = Channel::builder(address.clone()).transport(stale_tls).connect().await.is_err();
         stale_refused += u64::from(is_rejected);
-        print_line!("rotation {rotation:>2}: {}", load.progress_line());
+        println!("rotation {rotation:>2}: {}", load.progress_line());
     }
     let seconds = started_at.elapsed().as_secs_f64();
     let report = load.finish().await;
     serving.abort();
-    report.errors.iter().for_each(|error| print_line!("call failed: {error}"));
-    print_line!(
+    report.errors.iter().for_each(|error| println!("call failed: {error}"));
+    println!(
         "summary: calls={} failed={} rotations={rotations} connections={} stale_refused={stale_refused} worst_ms={} seconds={seconds:.1}",
         report.calls,
         report.failed,
@@ -82,17 +91,5 @@ async fn wait_for_reload(tls: &Tls, reloads: u64) -> BoxResult<()> {
             Err(format!("the certificates were not reloaded within 30 s: {:?}", tls.status().borrow().error)
                 .into())
         }
-    }
-}
-
-/// Returns the value of a numeric option.
-fn number_option(name: &str, default: u64) -> BoxResult<u64> {
-    let mut arguments = std::env::args().skip_while(|argument| argument != name);
-    match (arguments.next(), arguments.next()) {
-        (None, _) => Ok(default),
-        (Some(_), Some(value)) => {
-            value.parse().map_err(|error| format!("invalid value {value:?} of {name}: {error}").into())
-        }
-        (Some(_), None) => Err(format!("the option {name} needs a number").into()),
     }
 }

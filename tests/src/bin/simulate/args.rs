@@ -2,21 +2,41 @@
 
 use std::ops::Range;
 
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use rpcnet_tests::sim::{SCENARIOS, SimulationConfig, SimulationResult};
 
-#[derive(Debug)]
+/// Runs the membership protocol in a simulated network.
+#[derive(Debug, clap::Parser)]
+#[command(args_override_self = true)]
 pub(crate) struct Args {
+    /// The faults to simulate
+    #[arg(long, value_parser = scenarios())]
     scenario: String,
+    /// The number of nodes [default: depends on the scenario]
+    #[arg(long)]
     nodes: Option<usize>,
+    /// The share of lost datagrams, from 0 to below 1
+    #[arg(long, value_parser = parse_share)]
     loss: Option<f64>,
-    pub(crate) seeds: Range<u64>,
+    /// Run one seed
+    #[arg(long, overrides_with = "seeds")]
+    seed: Option<u64>,
+    /// Run the seeds from 0 to below N, or from A to below B
+    #[arg(long, value_name = "N|A..B", default_value = "1", value_parser = parse_seeds)]
+    seeds: Range<u64>,
+    /// Write the time series to a file
+    #[arg(long, value_name = "FILE")]
     pub(crate) csv: Option<String>,
+    /// Write the events to a file
+    #[arg(long = "events", value_name = "FILE")]
     pub(crate) event_log: Option<String>,
+    /// The protocol. The feature `foca` adds foca
+    #[arg(long = "core", value_enum, default_value_t = ProtocolKind::Rpcnet)]
     pub(crate) protocol: ProtocolKind,
 }
 
 /// The simulated protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ProtocolKind {
     Rpcnet,
     #[cfg(feature = "foca")]
@@ -24,6 +44,10 @@ pub(crate) enum ProtocolKind {
 }
 
 impl Args {
+    pub(crate) fn seeds(&self) -> Range<u64> {
+        self.seed.map_or(self.seeds.clone(), |seed| seed..seed + 1)
+    }
+
     pub(crate) fn simulation_config(&self, seed: u64) -> SimulationConfig {
         SimulationConfig {
             scenario: self.scenario.clone(),
@@ -44,49 +68,8 @@ impl Args {
     }
 }
 
-pub(crate) fn usage() -> String {
-    let mut text = String::from(
-        "usage: simulate --nodes N --scenario S [--seed K | --seeds M | --seeds A..B] [--loss P] [--csv FILE] [--events FILE] \
-         [--core rpcnet|foca]\n\nscenarios:\n",
-    );
-    for (name, description) in SCENARIOS {
-        text += &format!("  {name:16} {description}\n");
-    }
-    text
-}
-
-pub(crate) fn parse(words: impl Iterator<Item = String>) -> Result<Args, String> {
-    let mut args = Args {
-        scenario: String::new(),
-        nodes: None,
-        loss: None,
-        seeds: 0..1,
-        csv: None,
-        event_log: None,
-        protocol: ProtocolKind::Rpcnet,
-    };
-    let mut words = words;
-    while let Some(option) = words.next() {
-        let value = words.next().ok_or_else(|| format!("the option `{option}` needs a value"))?;
-        match option.as_str() {
-            "--scenario" => args.scenario = value,
-            "--nodes" => args.nodes = Some(parse_number(&value)?),
-            "--seed" => args.seeds = parse_number(&value).map(|seed| seed..seed + 1)?,
-            "--seeds" => args.seeds = parse_seeds(&value)?,
-            "--loss" => args.loss = Some(parse_share(&value)?),
-            "--events" => args.event_log = Some(value),
-            "--csv" => args.csv = Some(value),
-            "--core" => args.protocol = parse_protocol(&value)?,
-            _ => return Err(format!("unknown option `{option}`")),
-        }
-    }
-    match args.scenario.as_str() {
-        "" => Err("no scenario selected: set --scenario".into()),
-        name if SCENARIOS.iter().all(|(known, _)| *known != name) => {
-            Err(format!("unknown scenario `{name}`"))
-        }
-        _ => Ok(args),
-    }
+fn scenarios() -> PossibleValuesParser {
+    SCENARIOS.iter().map(|(name, description)| PossibleValue::new(*name).help(*description)).into()
 }
 
 fn parse_number<T: std::str::FromStr>(value: &str) -> Result<T, String> {
@@ -107,16 +90,5 @@ fn parse_share(value: &str) -> Result<f64, String> {
         Ok(share)
     } else {
         Err(format!("invalid loss `{value}`: expected a share from 0 to below 1"))
-    }
-}
-
-fn parse_protocol(value: &str) -> Result<ProtocolKind, String> {
-    match value {
-        "rpcnet" => Ok(ProtocolKind::Rpcnet),
-        #[cfg(feature = "foca")]
-        "foca" => Ok(ProtocolKind::Foca),
-        #[cfg(not(feature = "foca"))]
-        "foca" => Err("foca is not compiled in: build with `--features foca`".into()),
-        other => Err(format!("unknown protocol `{other}`")),
     }
 }

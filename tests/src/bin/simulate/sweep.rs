@@ -21,7 +21,7 @@ pub(crate) fn sweep<C: ProtocolCore>(
     args: &Args,
     mut handle_result: impl FnMut(SimulationResult) -> Result<(), String>,
 ) -> Result<(), String> {
-    let Range { start, end } = args.seeds;
+    let Range { start, end } = args.seeds();
     let next_seed = AtomicU64::new(start);
     thread::scope(|scope| {
         let (sender, results) = mpsc::channel();

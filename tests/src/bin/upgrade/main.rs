@@ -6,10 +6,7 @@
 use std::process::ExitCode;
 
 use rpcnet::Result;
-use rpcnet_tests::{
-    print_line,
-    rolling::{Counts, NodeProcess, cargo_build},
-};
+use rpcnet_tests::rolling::{Counts, NodeProcess, cargo_build};
 
 const WORKERS: usize = 3;
 const CLIENTS: usize = 2;
@@ -34,9 +31,7 @@ fn main() -> Result<ExitCode> {
         deployment.total.add(&process.stop()?)?;
     }
     let Counts([calls, failed, wrong, json]) = deployment.total;
-    print_line!(
-        "summary: calls={calls} failed={failed} wrong={wrong} json_after_upgrade={json_after_upgrade}"
-    );
+    println!("summary: calls={calls} failed={failed} wrong={wrong} json_after_upgrade={json_after_upgrade}");
     // Without JSON calls, the two versions have never met.
     Ok(if failed + wrong + json_after_upgrade == 0 && json > 0 {
         ExitCode::SUCCESS
@@ -90,7 +85,7 @@ impl Deployment {
             self.total.add(&line)?;
         }
         let Counts([calls, failed, wrong, json]) = counts;
-        print_line!("{step:<14} calls={calls} failed={failed} wrong={wrong} json={json}");
+        println!("{step:<14} calls={calls} failed={failed} wrong={wrong} json={json}");
         Ok(json)
     }
 }

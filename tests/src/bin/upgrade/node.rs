@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
+use clap::Parser;
 use rpcnet::{Codec, Result, Service, layer::AuthorizeLayer, prelude::*};
 use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
-use rpcnet_tests::print_line;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     task::JoinSet,
@@ -30,6 +30,15 @@ static WRONG: AtomicU64 = AtomicU64::new(0);
 static JSON: AtomicU64 = AtomicU64::new(0);
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
+/// One process of the program `upgrade`.
+#[derive(Parser)]
+struct Args {
+    #[arg(value_parser = ["worker", "client"])]
+    role: String,
+    /// The gossip addresses of other nodes
+    seeds: Vec<String>,
+}
+
 /// Runs a worker with `service`, or a client that repeats `make_calls` with increasing numbers.
 pub(crate) async fn run<F>(
     service: impl Service,
@@ -39,8 +48,10 @@ pub(crate) async fn run<F>(
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let node = ClusterMembership::builder().bind_addr("127.0.0.1:0").seeds(std::env::args().skip(2));
-    if std::env::args().nth(1).as_deref() == Some("worker") {
+    let args = Args::parse();
+    let node = ClusterMembership::builder().bind_addr("127.0.0.1:0").seeds(args.seeds);
+
+    if args.role == "worker" {
         let count_json = AuthorizeLayer::new(|request| {
             JSON.fetch_add((request.codec() == Codec::Json).into(), Relaxed);
             Ok(())
@@ -85,7 +96,7 @@ async fn repeat<F: Future<Output = ()>>(
 }
 
 async fn report_until_stopped(cluster: &ClusterMembership, calls_per_step: u64) {
-    print_line!("{}", cluster.local_addr());
+    println!("{}", cluster.local_addr());
     let mut input = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(_)) = input.next_line().await {
         let goal = CALLS.load(Relaxed) + calls_per_step;
@@ -97,7 +108,7 @@ async fn report_until_stopped(cluster: &ClusterMembership, calls_per_step: u64) 
 }
 
 fn print_counts() {
-    print_line!(
+    println!(
         "{}",
         [&CALLS, &FAILED, &WRONG, &JSON].map(|count| count.swap(0, Relaxed).to_string()).join(" ")
     );

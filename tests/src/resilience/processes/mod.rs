@@ -13,7 +13,7 @@ mod worker;
 use std::pin::Pin;
 
 use self::process_cluster::ProcessCluster;
-pub use self::worker::{WORKER_ARG, main as worker};
+pub use self::worker::main as worker;
 use super::{Report, format_millis};
 
 /// A scenario with real processes, by name.

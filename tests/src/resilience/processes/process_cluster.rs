@@ -9,10 +9,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    super::{CallSamples, LoadGenerator},
-    worker::WORKER_ARG,
-};
+use super::super::{CallSamples, LoadGenerator};
 use crate::process::ChildProcess;
 
 /// The time in which the client must see the expected workers.
@@ -83,7 +80,7 @@ impl ProcessCluster {
 
     async fn start_worker(&self, number: usize) -> Result<ChildProcess, String> {
         let (seed, seed_addr) = (self.seed * 1_000 + number as u64, self.client_node.local_addr());
-        let args = [WORKER_ARG.to_owned(), worker_label(number), seed.to_string(), seed_addr.to_string()];
+        let args = ["--worker".to_owned(), worker_label(number), seed.to_string(), seed_addr.to_string()];
         ChildProcess::spawn_self(args, "ready").await
     }
 }

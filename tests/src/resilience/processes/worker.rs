@@ -9,25 +9,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::super::{HandlerBehavior, SimulatedHandler};
 use crate::process::exit_with_parent;
 
-/// The argument that starts the program as a worker: `--worker <label> <random seed> <address of a cluster node>`.
-pub const WORKER_ARG: &str = "--worker";
-
 const WORK_BEHAVIOR: HandlerBehavior =
     HandlerBehavior::Responds { mean: Duration::from_millis(20), spread: Duration::from_millis(2) };
 
 /// The time in which running calls can end after SIGTERM.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs a worker until SIGTERM. `args` are the arguments after [`WORKER_ARG`].
-pub fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
-    let (label, seed) = (args.next(), args.next().and_then(|seed| seed.parse().ok()));
-    let (Some(label), Some(seed), Some(seed_addr)) = (label, seed, args.next()) else {
-        return ExitCode::from(2);
-    };
+/// Runs a worker until SIGTERM. `seed_addr` is the gossip address of another node.
+pub fn main(label: &str, seed: u64, seed_addr: &str) -> ExitCode {
     exit_with_parent();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let result =
-        runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(serve(&label, seed, &seed_addr)));
+        runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(serve(label, seed, seed_addr)));
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -51,7 +44,7 @@ async fn serve(label: &str, seed: u64, seed_addr: &str) -> Result<(), Box<dyn Er
         .advertise(rpc_addr);
     let node = node.join().await?;
     // The parent process waits for this line.
-    crate::print_line!("ready");
+    println!("ready");
     terminate.recv().await;
     match node.drain(&server_handle, DRAIN_TIMEOUT).await.calls_aborted {
         0 => Ok(()),

@@ -20,7 +20,7 @@ mod worker;
 
 use rpcnet_tests::temp_dir::TempDir;
 
-pub(crate) use self::worker::main as worker;
+pub(crate) use self::worker::{WorkerArgs, main as worker};
 use self::{log::ExecutionLog, results::CallerResults};
 use crate::{store::StoreKind, tally::CallTally};
 

@@ -10,7 +10,6 @@ use std::{
 
 use parking_lot::Mutex;
 use rpcnet::{AppError, CallError, Executed, Reason};
-use rpcnet_tests::output;
 use uuid::Uuid;
 
 use super::log::ExecutionLog;
@@ -130,8 +129,7 @@ impl CallerResults {
 }
 
 fn print_problem(problem: &str, id: Uuid) {
-    // `print_line!` could exit here without stopping the workers and removing the temporary directory.
-    let _ = output::write_line(format_args!("{problem}: {id}"));
+    println!("{problem}: {id}");
 }
 
 /// The failed attempts of a request so far.

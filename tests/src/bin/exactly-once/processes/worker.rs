@@ -1,6 +1,13 @@
 //! The worker process. Its method logs each execution.
 
-use std::{error::Error, ffi::OsString, path::Path, process::ExitCode, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    ffi::OsString,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
 
 use rpcnet::{Metadata, ServerHandle, prelude::*, store::RecordStore};
 use rpcnet_cluster::ClusterMembership;
@@ -69,14 +76,20 @@ pub(super) fn label(number: usize) -> String {
     format!("worker-{number}")
 }
 
-/// Runs a worker. `args` are the arguments after `--worker`, which [`start`] passes.
-pub(crate) fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
-    let kind = args.next().as_deref().and_then(StoreKind::from_name);
-    let (folder, number) = (args.next(), args.next().and_then(|number| number.parse().ok()));
-    let (Some(kind), Some(folder), Some(number)) = (kind, folder, number) else { return ExitCode::from(2) };
+/// The arguments that [`start`] passes.
+#[derive(clap::Args)]
+pub(crate) struct WorkerArgs {
+    kind: StoreKind,
+    folder: PathBuf,
+    number: usize,
+    seed_node: Option<String>,
+}
+
+/// Runs a worker.
+pub(crate) fn main(WorkerArgs { kind, folder, number, seed_node }: WorkerArgs) -> ExitCode {
     rpcnet_tests::process::exit_with_parent();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let serve = serve(kind, folder.as_ref(), number, args.next());
+    let serve = serve(kind, &folder, number, seed_node);
     let result = runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(serve));
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -101,7 +114,7 @@ async fn serve(
     let Some(seed_node) = seed_node else {
         let server = server.bind(socket_address(folder)).await?;
         // The parent process waits for this line.
-        rpcnet_tests::print_line!("ready");
+        println!("ready");
         server.serve().await;
         return Ok(());
     };
@@ -114,7 +127,7 @@ async fn serve(
 
 async fn drain_at_sigterm(node: ClusterMembership, server: &ServerHandle) -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
-    rpcnet_tests::print_line!("ready");
+    println!("ready");
     terminate.recv().await;
     node.drain(server, DRAIN_TIMEOUT).await;
     Ok(())
