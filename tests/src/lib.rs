@@ -7,4 +7,3 @@ pub mod repository;
 pub mod resilience;
 pub mod rolling;
 pub mod sim;
-pub mod temp_dir;

@@ -82,7 +82,8 @@ async fn a_remote_registry_follows_a_member() -> Result<(), Box<dyn std::error::
 
 #[tokio::test]
 async fn a_state_file_keeps_the_node_id_across_restarts() -> Result<(), Box<dyn std::error::Error>> {
-    let state = std::env::temp_dir().join(format!("rpcnet-guide-state-{}", std::process::id()));
+    let folder = tempfile::tempdir()?;
+    let state = folder.path().join("state");
     let seed = ClusterMembership::builder().join().await?;
     let seeds = [seed.local_addr().to_string()];
     let node = join_cluster(&state, &seeds).await?;
@@ -91,7 +92,6 @@ async fn a_state_file_keeps_the_node_id_across_restarts() -> Result<(), Box<dyn 
     let id = node.local_node_id();
     node.leave().await;
     let again = join_cluster(&state, &seeds).await?;
-    std::fs::remove_file(&state)?;
     assert_eq!(again.local_node_id(), id);
     again.joined().await;
     assert_eq!(again.visible_nodes().len(), 2);

@@ -27,11 +27,11 @@ const NEW_KEY: &str = "1f8b3c5d7e9a0b2c4d6e8f0a1b3c5d7e9f1a2b4c6d8e0f2a3b5c7d9e1
 
 #[tokio::test]
 async fn nodes_with_the_same_key_file_find_each_other() -> Result<(), Box<dyn std::error::Error>> {
-    let keys = std::env::temp_dir().join(format!("rpcnet-guide-keys-{}", std::process::id()));
+    let folder = tempfile::tempdir()?;
+    let keys = folder.path().join("gossip.keys");
     std::fs::write(&keys, format!("# since May\n{OLD_KEY}\n"))?;
     let first = join_cluster(&keys, &[]).await?;
     let second = join_cluster(&keys, &[first.local_addr().to_string()]).await?;
-    std::fs::remove_file(&keys)?;
     second.joined().await;
     assert_eq!(second.visible_nodes().len(), 2);
     Ok(())

@@ -9,23 +9,7 @@ use rpcnet::{
 };
 
 use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, Security, WorkerRegistry};
-
-/// A folder for one test. Deleted at its end.
-struct TempDir(std::path::PathBuf);
-
-impl TempDir {
-    fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("rpcnet-guide-{}", Uuid::new_v4()));
-        std::fs::create_dir(&path).expect("the folder can be created");
-        Self(path)
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
+use tempfile::TempDir;
 
 #[rpc_trait]
 trait Bank {
@@ -49,8 +33,8 @@ impl Bank for BankService {
 
 #[tokio::test]
 async fn development_certificates_are_created_automatically() -> rpcnet::Result<()> {
-    let folder = TempDir::new();
-    let folder = folder.0.join("certificates");
+    let folder = TempDir::new()?;
+    let folder = folder.path().join("certificates");
     let tls = Tls::development(&folder)?;
     let server =
         Server::builder().service(BankServer::new(BankService)).transport(tls).bind("127.0.0.1:0").await?;
@@ -66,8 +50,8 @@ async fn development_certificates_are_created_automatically() -> rpcnet::Result<
 
 #[tokio::test]
 async fn access_rules_restrict_callers_by_identity() -> rpcnet::Result<()> {
-    let folder = TempDir::new();
-    let file = |name: &str| folder.0.join(name);
+    let folder = TempDir::new()?;
+    let file = |name: &str| folder.path().join(name);
     let authority = CertificateAuthority::new()?;
     let write = |name: &str, pem: &rpcnet::transport::tls::Pem| {
         std::fs::write(file(name), pem.to_vec()?).map_err(AppError::from)
@@ -115,7 +99,7 @@ async fn access_rules_restrict_callers_by_identity() -> rpcnet::Result<()> {
 
 #[tokio::test]
 async fn one_file_secures_a_cluster() -> rpcnet::Result<()> {
-    let folder = TempDir::new();
+    let folder = TempDir::new()?;
     let authority = CertificateAuthority::new()?;
     let own = authority.issue(["spiffe://prod/workers/bank"])?;
     for (name, bytes) in [
@@ -125,9 +109,9 @@ async fn one_file_secures_a_cluster() -> rpcnet::Result<()> {
         ("gossip.keys", "5e".repeat(32).into_bytes()),
         ("security.toml", include_bytes!("../security.toml").to_vec()),
     ] {
-        std::fs::write(folder.0.join(name), bytes)?;
+        std::fs::write(folder.path().join(name), bytes)?;
     }
-    let file = folder.0.join("security.toml");
+    let file = folder.path().join("security.toml");
 
     // ANCHOR: cluster
     let security = Security::from_file(file)?;

@@ -11,9 +11,8 @@ fn echo_server() -> rpcnet::ServerBuilder {
 #[cfg(unix)]
 #[tokio::test]
 async fn unix_domain_socket() -> Result<(), Box<dyn std::error::Error>> {
-    let folder = std::env::temp_dir().join(format!("rpcnet-guide-{}", std::process::id()));
-    std::fs::create_dir(&folder)?;
-    let path = folder.join("echo.sock");
+    let folder = tempfile::tempdir()?;
+    let path = folder.path().join("echo.sock");
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopped = async move { drop(stopped.await) };
     let server = echo_server().bind(&path).await?;
@@ -23,7 +22,6 @@ async fn unix_domain_socket() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(channel.call("echo", "hello").await?, "hello");
     drop((channel, stop));
     serving.await?;
-    std::fs::remove_dir(&folder)?;
     Ok(())
 }
 

@@ -72,13 +72,9 @@ async fn serve(file: &Path) -> Result<RunningServer, Box<dyn std::error::Error>>
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let file = std::env::temp_dir().join(format!("ledger-{}.redb", Uuid::new_v4()));
-    let result = run(&file).await;
-    std::fs::remove_file(&file)?;
-    result
-}
+    let folder = tempfile::tempdir()?;
+    let file = &folder.path().join("ledger.redb");
 
-async fn run(file: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let id = Uuid::new_v4();
     let RunningServer { ledger, shutdown, task } = serve(file).await?;
     println!("payment: {} cents", ledger.deposit(id, "savings".into(), 500).await?);

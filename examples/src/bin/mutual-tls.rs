@@ -34,13 +34,11 @@ impl Bank for BankService {
 }
 
 /// A temporary folder with certificates. In production, an authority such as SPIRE or Vault issues them.
-struct Certificates(PathBuf);
+struct Certificates(tempfile::TempDir);
 
 impl Certificates {
     fn issue(names: &[(&str, &str)]) -> rpcnet::Result<Self> {
-        let folder = std::env::temp_dir().join(format!("rpcnet-mutual-tls-{}", Uuid::new_v4()));
-        std::fs::create_dir(&folder)?;
-        let certificates = Self(folder);
+        let certificates = Self(tempfile::tempdir()?);
         let authority = CertificateAuthority::new()?;
         for (name, identity) in names {
             let issued = authority.issue([*identity])?;
@@ -52,7 +50,7 @@ impl Certificates {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 
     /// Returns the TLS configuration of the process `name`. Its clients connect only to servers with the identity of the bank.
@@ -62,12 +60,6 @@ impl Certificates {
             .roots(roots)
             .server_identity("spiffe://prod/bank".parse()?)
             .build()?)
-    }
-}
-
-impl Drop for Certificates {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 

@@ -206,9 +206,8 @@ mod tests {
 
     #[test]
     fn file_errors_contain_the_path_and_the_cause() {
-        let dir = std::env::temp_dir().join(format!("rpcnet-keys-{}", uuid::Uuid::new_v4()));
-        std::fs::create_dir(&dir).unwrap();
-        let path = dir.join("keys");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("keys");
         let error = Keyring::from_file(&path).unwrap_err().to_string();
         assert!(error.contains(&path.display().to_string()), "{error}");
         std::fs::write(&path, "x").unwrap();
@@ -216,7 +215,6 @@ mod tests {
         assert!(error.contains("line 1"), "{error}");
         std::fs::write(&path, HEX).unwrap();
         assert_eq!(Keyring::from_file(&path).unwrap().keys().len(), 1);
-        std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]

@@ -298,7 +298,6 @@ mod tests {
 
     use super::*;
     use crate::test_support::fixture::{RELEASES, fixture_path};
-    use crate::test_support::temp_dir::TempDir;
 
     #[test]
     fn reads_the_security_files_of_all_releases() {
@@ -317,8 +316,8 @@ mod tests {
 
     #[test]
     fn rejects_a_security_file_of_a_newer_version() {
-        let dir = TempDir::new();
-        let path = dir.0.join("security.toml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("security.toml");
         let valid = fs::read_to_string(fixture_path("92f950c/security.toml")).unwrap();
 
         for settings in [valid.as_str(), "[vault]\nrole = 'orders'"] {

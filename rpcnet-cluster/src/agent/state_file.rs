@@ -34,11 +34,11 @@ const LINKS_MAX: usize = 40;
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use rpcnet_cluster::{ClusterMembership, JoinError, StateFileError};
 ///
-/// # let file = std::env::temp_dir().join(format!("not-a-state-{}", std::process::id()));
+/// # let directory = tempfile::tempdir()?;
+/// # let file = directory.path().join("notes");
 /// std::fs::write(&file, "notes for Monday")?;
 /// let node = ClusterMembership::builder().state_file(&file).join().await;
 /// assert!(matches!(node, Err(JoinError::StateFile { cause: StateFileError::NotAStateFile, .. })), "{node:?}");
-/// # std::fs::remove_file(&file)?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Error)]
@@ -261,12 +261,12 @@ pub(super) fn warn_write_failed(file: &StateFile, error: &io::Error) {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+    use tempfile::TempDir;
 
     use super::*;
-    use crate::test_support::temp_dir::TempDir;
 
     fn state_file(dir: &TempDir) -> StateFile {
-        StateFile::new(dir.0.join("node"))
+        StateFile::new(dir.path().join("node"))
     }
 
     fn unix_time(millis: u64) -> SystemTime {
@@ -310,19 +310,19 @@ mod tests {
 
     #[test]
     fn reads_the_written_state_and_leaves_no_temporary_file() {
-        let dir = TempDir::new();
+        let dir = TempDir::new().unwrap();
         let file = state_file(&dir);
         assert!(file.read().unwrap().is_none());
         for generation in [1, u64::from(u32::MAX), CLOCK_GENERATION_MAX] {
             file.write(state(7, generation)).unwrap();
             assert_eq!(file.read().unwrap(), Some(state(7, generation)));
         }
-        assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn rejects_files_with_other_contents_and_does_not_change_them() {
-        let dir = TempDir::new();
+        let dir = TempDir::new().unwrap();
         let valid = state(7, 5).to_text();
         let (too_large, without_id) = ("x".repeat(1 << 20), &valid[..FILE_HEADER.len() + 8]);
         for text in ["7", "root:x:0:0", &too_large, without_id, "\0\0\0"] {
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn keeps_the_id_of_a_file_with_an_unusual_generation() {
-        let dir = TempDir::new();
+        let dir = TempDir::new().unwrap();
         let valid = state(7, 5).to_text();
         for generation in
             ["", "generation", "generation 5x", "generation 18446744073709551615", "generation -1"]
@@ -352,11 +352,11 @@ mod tests {
 
     #[test]
     fn a_missing_directory_is_an_error_and_a_failed_write_keeps_the_old_state() {
-        let dir = TempDir::new();
-        let missing = StateFile::new(dir.0.join("missing").join("node"));
+        let dir = TempDir::new().unwrap();
+        let missing = StateFile::new(dir.path().join("missing").join("node"));
         assert!(matches!(missing.read(), Err(StateFileError::ReadFailed(_))));
         // The write fails, because the name of the temporary file is too long.
-        let file = StateFile::new(dir.0.join("n".repeat(255)));
+        let file = StateFile::new(dir.path().join("n".repeat(255)));
         fs::write(file.path(), state(7, 5).to_text()).unwrap();
         file.write(state(7, 6)).unwrap_err();
         assert_eq!(file.read().unwrap(), Some(state(7, 5)));
@@ -376,8 +376,8 @@ mod tests {
 
     #[test]
     fn a_write_keeps_other_files_in_the_directory() {
-        let dir = TempDir::new();
-        let neighbour = dir.0.join("node.new");
+        let dir = TempDir::new().unwrap();
+        let neighbour = dir.path().join("node.new");
         fs::write(&neighbour, "notes").unwrap();
 
         state_file(&dir).write(state(7, 5)).unwrap();
@@ -387,7 +387,7 @@ mod tests {
 
     #[test]
     fn a_write_keeps_a_file_that_has_replaced_the_state_file() {
-        let dir = TempDir::new();
+        let dir = TempDir::new().unwrap();
         let file = state_file(&dir);
         file.write(state(7, 5)).unwrap();
 
@@ -401,21 +401,24 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn a_write_keeps_a_symbolic_link_and_updates_its_target() {
-        let dir = TempDir::new();
+        let dir = TempDir::new().unwrap();
         let file = state_file(&dir);
         std::os::unix::fs::symlink("target", file.path()).unwrap();
 
         for generation in [5, 6] {
             file.write(state(7, generation)).unwrap();
             assert!(file.path().is_symlink());
-            assert_eq!(fs::read_to_string(dir.0.join("target")).unwrap(), state(7, generation).to_text());
+            assert_eq!(
+                fs::read_to_string(dir.path().join("target")).unwrap(),
+                state(7, generation).to_text()
+            );
         }
     }
 
     #[cfg(unix)]
     #[test]
     fn a_write_keeps_a_special_file() {
-        let dir = TempDir::new();
+        let dir = TempDir::new().unwrap();
         let file = state_file(&dir);
         let _socket = std::os::unix::net::UnixListener::bind(file.path()).unwrap();
 

@@ -3,4 +3,3 @@
 pub(crate) mod environment;
 pub(crate) mod fixture;
 pub(crate) mod log;
-pub(crate) mod temp_dir;

@@ -101,7 +101,7 @@ impl TestTransport {
 
     #[cfg(unix)]
     fn unix() -> Self {
-        let directory = temp_dir::TempDir::new();
+        let directory = tempfile::tempdir().expect("cannot create a temporary directory");
         let (path, unused_address) = (directory.path().to_owned(), directory.path().join("unused").into());
         let count = std::cell::Cell::new(0);
         let new_address = move || {
@@ -120,7 +120,7 @@ impl TestTransport {
     #[cfg(target_os = "linux")]
     fn abstract_unix() -> Self {
         // The path of the directory makes the names unique.
-        let directory = temp_dir::TempDir::new();
+        let directory = tempfile::tempdir().expect("cannot create a temporary directory");
         let name = format!("unix:@{}", directory.path().display());
         let unused_address = Address::from(format!("{name}/unused"));
         let count = std::cell::Cell::new(0);
@@ -191,48 +191,6 @@ fn mutual_tls(underlying_transport: impl Transport) -> super::tls::Tls {
         .allow_development_anywhere()
         .build()
         .expect("the certificates are valid")
-}
-
-#[cfg(unix)]
-pub(super) mod temp_dir {
-    //! A temporary directory for a test.
-
-    use std::{
-        io::ErrorKind,
-        path::{Path, PathBuf},
-        sync::atomic::{AtomicU32, Ordering},
-    };
-
-    /// A new directory. Dropping it removes the directory with its contents.
-    #[derive(Debug)]
-    pub(in super::super) struct TempDir(PathBuf);
-
-    static NEXT_ID: AtomicU32 = AtomicU32::new(0);
-
-    impl TempDir {
-        pub(in super::super) fn new() -> Self {
-            loop {
-                let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-                let path = std::env::temp_dir().join(format!("rpcnet-{}-{id}", std::process::id()));
-                match std::fs::create_dir(&path) {
-                    Ok(()) => return Self(path),
-                    // Left behind by a killed process with the same id.
-                    Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                    Err(error) => panic!("cannot create {}: {error}", path.display()),
-                }
-            }
-        }
-
-        pub(in super::super) fn path(&self) -> &Path {
-            &self.0
-        }
-    }
-
-    impl Drop for TempDir {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_dir_all(&self.0);
-        }
-    }
 }
 
 async fn accept(listener: &mut Box<dyn Listener>) -> io::Result<AcceptedConnection> {

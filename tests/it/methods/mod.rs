@@ -271,7 +271,7 @@ async fn memory_network_fixture() -> TransportFixture<Channel> {
 #[cfg(unix)]
 async fn unix_socket_fixture() -> TransportFixture<Channel> {
     let handler = KindsHandler::default();
-    let folder = crate::transport::unix_sockets::TempDir::new();
+    let folder = tempfile::tempdir().unwrap();
     let server = Server::builder().service(KindsServer::new(handler.clone()));
     let server = server.bind(folder.path().join("kinds.sock")).await.unwrap();
     let address = server.local_addr();

@@ -18,7 +18,7 @@ use rpcnet_cluster::{
     ResilientClient,
     testkit::{TestCluster, TestNode},
 };
-use rpcnet_tests::temp_dir::TempDir;
+use tempfile::TempDir;
 use tokio::{
     sync::Semaphore,
     task::JoinHandle,

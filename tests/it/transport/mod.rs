@@ -5,4 +5,4 @@ mod bind_and_connect;
 pub(crate) mod quic;
 pub(crate) mod tls;
 #[cfg(unix)]
-pub(crate) mod unix_sockets;
+mod unix_sockets;

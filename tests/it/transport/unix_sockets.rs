@@ -2,55 +2,17 @@
 //!
 //! Real sockets need real time, so these tests wait for events and never for a duration.
 
-use std::{
-    io::ErrorKind,
-    os::unix::net::UnixListener as StdListener,
-    path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use std::{io::ErrorKind, os::unix::net::UnixListener as StdListener, path::Path, sync::Arc, time::Duration};
 
 use rpcnet::{
     Address, BindError, CallOptions, ConnectError, Executed, Reason,
     prelude::*,
     transport::{Tcp, Unix},
 };
+use tempfile::TempDir;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::test_server::{BenchClient, BenchError, BenchHandler, BenchServer};
-
-/// A temporary directory, which is deleted with its contents on drop.
-pub(crate) struct TempDir(PathBuf);
-
-static LAST_DIR_NUMBER: AtomicU32 = AtomicU32::new(0);
-
-impl TempDir {
-    pub(crate) fn new() -> Self {
-        loop {
-            let number = LAST_DIR_NUMBER.fetch_add(1, Ordering::Relaxed);
-            let path = std::env::temp_dir().join(format!("rpcnet-it-{}-{number}", std::process::id()));
-            match std::fs::create_dir(&path) {
-                Ok(()) => return Self(path),
-                // Left over from a killed process that had the same id.
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                Err(error) => panic!("{}: {error}", path.display()),
-            }
-        }
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 /// A running server on a Unix domain socket.
 struct UnixServer {
@@ -85,7 +47,7 @@ async fn wait_until(condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn serves_and_calls_with_only_a_socket_path() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("bench.sock");
     let text = format!("unix:{}", path.display());
     let server =
@@ -102,7 +64,7 @@ async fn serves_and_calls_with_only_a_socket_path() {
 
 #[tokio::test]
 async fn tcp_settings_do_not_affect_unix_sockets() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("x.sock");
     let server = Server::builder().allow_plaintext().bind(&path).await.unwrap();
     tokio::spawn(server.serve());
@@ -130,7 +92,7 @@ async fn a_client_on_a_unix_socket_has_no_ip_address() {
             Ok(ctx.peer().is_some())
         }
     }
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     for (at, expected) in
         [(Address::from(directory.path().join("peer.sock")), false), ("127.0.0.1:0".into(), true)]
     {
@@ -144,7 +106,7 @@ async fn a_client_on_a_unix_socket_has_no_ip_address() {
 
 #[tokio::test]
 async fn the_socket_of_a_killed_server_is_replaced() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("left.sock");
     drop(StdListener::bind(&path).unwrap());
     let error = Channel::connect(&path).await.unwrap_err();
@@ -156,7 +118,7 @@ async fn the_socket_of_a_killed_server_is_replaced() {
 
 #[tokio::test]
 async fn binding_to_a_path_in_use_fails_and_names_the_other_process() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("live.sock");
     let _running = start_server(&path).await;
     let bench = BenchClient::connect(&path).await.unwrap();
@@ -171,7 +133,7 @@ async fn binding_to_a_path_in_use_fails_and_names_the_other_process() {
 
 #[tokio::test]
 async fn errors_name_the_path() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let missing = directory.path().join("missing").join("x.sock");
     let error = Server::builder().bind(&missing).await.unwrap_err().to_string();
     assert!(error.contains(missing.to_str().unwrap()) && error.contains("no directory"), "{error}");
@@ -185,7 +147,7 @@ async fn errors_name_the_path() {
 
 #[tokio::test]
 async fn a_shutdown_frees_the_path_before_its_calls_finish() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("bench.sock");
     let old = start_server(&path).await;
     let bench = BenchClient::connect(&path).await.unwrap();
@@ -216,7 +178,7 @@ async fn a_shutdown_frees_the_path_before_its_calls_finish() {
 
 #[tokio::test]
 async fn a_server_that_never_serves_removes_its_file() {
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("x.sock");
     let server = Server::builder().bind(&path).await.unwrap();
     assert!(path.exists());
@@ -228,7 +190,7 @@ async fn a_server_that_never_serves_removes_its_file() {
 #[tokio::test]
 async fn serves_on_an_abstract_socket_name() {
     // The path of the directory makes the abstract name unique.
-    let directory = TempDir::new();
+    let directory = TempDir::new().unwrap();
     let address = format!("unix:@{}", directory.path().display());
     let server =
         Server::builder().service(BenchServer::new(BenchHandler::default())).bind(&address).await.unwrap();

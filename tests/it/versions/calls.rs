@@ -12,7 +12,7 @@ use rpcnet::{
     CallInvoker, InProcessChannel, Reason, Request, Response, Status, prelude::*, store::RedbStore,
 };
 use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
-use rpcnet_tests::temp_dir::TempDir;
+use tempfile::TempDir;
 
 use crate::test_server::TestServer;
 

@@ -1,10 +1,6 @@
 //! The transports, and certificates for those that need them.
 
-use std::{
-    fmt, fs,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fmt, fs, path::Path, sync::Arc};
 
 use rpcnet::transport::tls::{Pem, Tls, development::CertificateAuthority};
 use rustls::{
@@ -13,6 +9,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     version::TLS13,
 };
+use tempfile::TempDir;
 
 use crate::BoxError;
 
@@ -34,7 +31,7 @@ impl fmt::Display for Link {
 }
 
 /// A temporary folder with certificates for all processes, deleted on drop.
-pub(crate) struct Certificates(PathBuf);
+pub(crate) struct Certificates(TempDir);
 
 const CHAIN: &str = "chain.pem";
 const KEY: &str = "key.pem";
@@ -42,26 +39,17 @@ const ROOTS: &str = "roots.pem";
 
 impl Certificates {
     pub(crate) fn generate() -> Result<Self, BoxError> {
-        let folder = std::env::temp_dir().join(format!("rpcnet-bench-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
-        let certificates = Self(folder);
+        let certificates = Self(TempDir::new()?);
         let authority = CertificateAuthority::new()?;
         let own = authority.issue(["127.0.0.1"])?;
         for (name, pem) in [(CHAIN, own.chain), (KEY, own.key), (ROOTS, authority.roots())] {
-            fs::write(certificates.0.join(name), pem.to_vec()?)?;
+            fs::write(certificates.folder().join(name), pem.to_vec()?)?;
         }
         Ok(certificates)
     }
 
     pub(crate) fn folder(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Certificates {
-    fn drop(&mut self) {
-        // A leftover folder does no harm.
-        let _ = fs::remove_dir_all(&self.0);
+        self.0.path()
     }
 }
 

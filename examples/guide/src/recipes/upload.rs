@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use tempfile::TempDir;
 use tokio::{
     fs::File,
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -74,29 +75,8 @@ async fn upload_file(images: &ImagesClient, path: &Path) -> rpcnet::Result<Uuid>
 }
 // ANCHOR_END: client
 
-/// A folder for one test. Deleted at its end.
-struct TempFolder(PathBuf);
-
-impl TempFolder {
-    fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("rpcnet-guide-{}", Uuid::new_v4()));
-        std::fs::create_dir(&path).unwrap();
-        Self(path)
-    }
-
-    fn file_count(&self) -> usize {
-        std::fs::read_dir(&self.0).unwrap().count()
-    }
-}
-
-impl Drop for TempFolder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-async fn start_server(folder: &TempFolder) -> rpcnet::Result<ImagesClient> {
-    let service = ImagesServer::new(ImageService { folder: folder.0.clone() });
+async fn start_server(folder: &TempDir) -> rpcnet::Result<ImagesClient> {
+    let service = ImagesServer::new(ImageService { folder: folder.path().to_owned() });
     let server = Server::builder().service(service).bind("127.0.0.1:0").await?;
     let address = server.local_addr();
     tokio::spawn(server.serve());
@@ -105,24 +85,24 @@ async fn start_server(folder: &TempFolder) -> rpcnet::Result<ImagesClient> {
 
 #[tokio::test]
 async fn a_file_that_is_larger_than_a_message_arrives() -> rpcnet::Result<()> {
-    let (source, store) = (TempFolder::new(), TempFolder::new());
+    let (source, store) = (TempDir::new()?, TempDir::new()?);
     let image = vec![7; 20 << 20];
     assert!(image.len() > rpcnet::Limits::default().message_bytes_max as usize);
-    std::fs::write(source.0.join("image"), &image)?;
+    std::fs::write(source.path().join("image"), &image)?;
     let images = start_server(&store).await?;
-    let id = upload_file(&images, &source.0.join("image")).await?;
-    assert!(std::fs::read(store.0.join(id.to_string()))? == image);
+    let id = upload_file(&images, &source.path().join("image")).await?;
+    assert!(std::fs::read(store.path().join(id.to_string()))? == image);
     Ok(())
 }
 
 #[tokio::test]
 async fn an_incomplete_upload_leaves_no_file() -> rpcnet::Result<()> {
-    let store = TempFolder::new();
+    let store = TempDir::new()?;
     let images = start_server(&store).await?;
     let (sender, chunks) = Streaming::channel(4);
     sender.send(Bytes::from_static(b"half of it")).await?;
     drop(sender);
     assert!(images.upload(chunks).await.is_err());
-    assert_eq!(store.file_count(), 0);
+    assert_eq!(std::fs::read_dir(&store)?.count(), 0);
     Ok(())
 }

@@ -152,28 +152,18 @@ fn sorted_entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
 
 #[cfg(test)]
 mod tests {
+    use tempfile::TempDir;
+
     use super::*;
 
-    /// A temporary folder, deleted at the end of the test.
-    struct TempDir(PathBuf);
-
-    impl TempDir {
-        fn new(name: &str, files: &[(&str, &[u8])]) -> Self {
-            let path = std::env::temp_dir().join(format!("rpcnet-corpus-{name}-{}", std::process::id()));
-            fs::create_dir_all(&path).unwrap();
-            for (file, content) in files {
-                let file = path.join(file);
-                fs::create_dir_all(file.parent().unwrap()).unwrap();
-                fs::write(file, content).unwrap();
-            }
-            Self(path)
+    fn folder_with(files: &[(&str, &[u8])]) -> TempDir {
+        let folder = TempDir::new().unwrap();
+        for (name, content) in files {
+            let file = folder.path().join(name);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, content).unwrap();
         }
-    }
-
-    impl Drop for TempDir {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
+        folder
     }
 
     fn chunk_contents(corpus: &Corpus) -> Vec<&[u8]> {
@@ -182,20 +172,17 @@ mod tests {
 
     #[test]
     fn reads_files_in_path_order_and_skips_hidden_files_and_caches() {
-        let folder = TempDir::new(
-            "order",
-            &[
-                ("b/two", b"2"),
-                ("a", b"1"),
-                ("c", b"3"),
-                ("empty", b""),
-                (".git/config", b"hidden"),
-                ("b/.hidden", b"hidden"),
-                ("target/CACHEDIR.TAG", b"Signature"),
-                ("target/release/cluster", b"cached"),
-            ],
-        );
-        let corpus = Corpus::read(&folder.0).unwrap();
+        let folder = folder_with(&[
+            ("b/two", b"2"),
+            ("a", b"1"),
+            ("c", b"3"),
+            ("empty", b""),
+            (".git/config", b"hidden"),
+            ("b/.hidden", b"hidden"),
+            ("target/CACHEDIR.TAG", b"Signature"),
+            ("target/release/cluster", b"cached"),
+        ]);
+        let corpus = Corpus::read(folder.path()).unwrap();
         assert_eq!(chunk_contents(&corpus), [b"1", b"2", b"3"]);
         assert_eq!((corpus.files, corpus.bytes(), corpus.unreadable, corpus.truncated), (3, 3, 0, false));
     }
@@ -203,8 +190,8 @@ mod tests {
     #[test]
     fn splits_a_file_into_chunks() {
         let content: Vec<u8> = (0..CHUNK_BYTES_MAX * 2 + 1).map(|n| (n / 1000) as u8).collect();
-        let folder = TempDir::new("chunks", &[("file", &content)]);
-        let corpus = Corpus::read(&folder.0).unwrap();
+        let folder = folder_with(&[("file", &content)]);
+        let corpus = Corpus::read(folder.path()).unwrap();
         let sizes: Vec<_> = corpus.chunks.iter().map(|chunk| chunk.bytes.len()).collect();
         assert_eq!((sizes, corpus.files), (vec![CHUNK_BYTES_MAX, CHUNK_BYTES_MAX, 1], 1));
         assert_eq!(chunk_contents(&corpus).concat(), content);
@@ -216,27 +203,27 @@ mod tests {
     #[test]
     fn reports_input_beyond_the_size_limit_as_truncated() {
         let content = vec![7; Corpus::BYTES_MAX + 1];
-        let folder = TempDir::new("bound", &[("large", &content), ("more", b"more")]);
-        let corpus = Corpus::read(&folder.0).unwrap();
+        let folder = folder_with(&[("large", &content), ("more", b"more")]);
+        let corpus = Corpus::read(folder.path()).unwrap();
         assert_eq!((corpus.bytes(), corpus.truncated), (Corpus::BYTES_MAX, true));
     }
 
     #[cfg(unix)]
     #[test]
     fn skips_cyclic_links() {
-        let folder = TempDir::new("circle", &[("a", b"1")]);
-        std::os::unix::fs::symlink(&folder.0, folder.0.join("again")).unwrap();
-        assert_eq!(chunk_contents(&Corpus::read(&folder.0).unwrap()), [b"1"]);
+        let folder = folder_with(&[("a", b"1")]);
+        std::os::unix::fs::symlink(folder.path(), folder.path().join("again")).unwrap();
+        assert_eq!(chunk_contents(&Corpus::read(folder.path()).unwrap()), [b"1"]);
     }
 
     #[test]
     fn missing_input_is_an_error_with_the_folder() {
-        let folder = TempDir::new("nothing", &[("empty", b""), (".hidden", b"hidden")]);
-        let missing = folder.0.join("missing");
+        let folder = folder_with(&[("empty", b""), (".hidden", b"hidden")]);
+        let missing = folder.path().join("missing");
         for (path, expected) in [
-            (&missing, "cannot read the input folder"),
-            (&folder.0.join("empty"), "cannot read the input folder"),
-            (&folder.0, "no input in"),
+            (missing.as_path(), "cannot read the input folder"),
+            (&folder.path().join("empty"), "cannot read the input folder"),
+            (folder.path(), "no input in"),
         ] {
             let error = Corpus::read(path).unwrap_err().to_string();
             assert!(error.starts_with(expected) && error.contains(path.to_str().unwrap()), "{error}");

@@ -3,16 +3,23 @@
 use std::fs;
 use std::path::PathBuf;
 
+use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::*;
 use crate::test_support::fixture::{RELEASES, fixture_path};
-use crate::test_support::temp_dir::TempDir;
 use crate::{Generation, StateFileError};
 
-impl TempDir {
+/// A temporary directory for the state file of one node.
+struct StateDir(TempDir);
+
+impl StateDir {
+    fn new() -> Self {
+        Self(TempDir::new().unwrap())
+    }
+
     fn state_file(&self) -> PathBuf {
-        self.0.join("node")
+        self.0.path().join("node")
     }
 
     fn read_generation(&self) -> u64 {
@@ -34,7 +41,7 @@ async fn generation_of(node: &ClusterMembership, id: NodeId) -> Generation {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_node_keeps_its_id_and_increases_its_generation() {
-    let (network, dir) = (MemoryNetwork::new(41), TempDir::new());
+    let (network, dir) = (MemoryNetwork::new(41), StateDir::new());
     let first = node_builder(&network, 1).state_file(dir.state_file()).join().await.unwrap();
     let id = first.local_node_id();
     let generation = generation_of(&first, id).await;
@@ -48,7 +55,7 @@ async fn a_restarted_node_keeps_its_id_and_increases_its_generation() {
 
 #[tokio::test(start_paused = true)]
 async fn the_generation_increases_even_if_the_clock_was_set_back() {
-    let (network, dir) = (MemoryNetwork::new(42), TempDir::new());
+    let (network, dir) = (MemoryNetwork::new(42), StateDir::new());
     let other = node_builder(&network, 1).join().await.unwrap();
     let id = NodeId::new(Uuid::from_u128(7));
     dir.write_state(id, YEAR_2100);
@@ -69,7 +76,7 @@ async fn the_generation_increases_even_if_the_clock_was_set_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_stores_the_higher_generation_that_it_learns_from_the_cluster() {
-    let (network, dir) = (MemoryNetwork::new(43), TempDir::new());
+    let (network, dir) = (MemoryNetwork::new(43), StateDir::new());
     let other = node_builder(&network, 1).join().await.unwrap();
     let id = NodeId::new(Uuid::from_u128(7));
     dir.write_state(id, YEAR_2100);
@@ -95,10 +102,10 @@ async fn a_node_stores_the_higher_generation_that_it_learns_from_the_cluster() {
 
 #[tokio::test(start_paused = true)]
 async fn a_process_with_a_copy_of_a_state_file_joins_only_after_the_first_one_has_ended() {
-    let (network, dir) = (MemoryNetwork::new(46), TempDir::new());
+    let (network, dir) = (MemoryNetwork::new(46), StateDir::new());
     let seed = node_builder(&network, 1).join().await.unwrap();
     dir.write_state(NodeId::new(Uuid::from_u128(7)), YEAR_2100);
-    let copy = dir.0.join("copy");
+    let copy = dir.0.path().join("copy");
     fs::copy(dir.state_file(), &copy).unwrap();
     let first = node_builder(&network, 2).state_file(dir.state_file()).join().await.unwrap();
     first.joined().await;
@@ -123,7 +130,7 @@ async fn a_process_with_a_copy_of_a_state_file_joins_only_after_the_first_one_ha
 
 #[tokio::test(start_paused = true)]
 async fn rejects_an_invalid_state_file_with_its_path_and_does_not_change_it() {
-    let (network, dir) = (MemoryNetwork::new(44), TempDir::new());
+    let (network, dir) = (MemoryNetwork::new(44), StateDir::new());
     fs::write(dir.state_file(), "precious").unwrap();
     let error = node_builder(&network, 1).state_file(dir.state_file()).join().await.unwrap_err();
     assert!(matches!(&error, JoinError::StateFile { cause: StateFileError::NotAStateFile, .. }), "{error}");
@@ -142,11 +149,11 @@ async fn rejects_an_invalid_state_file_with_its_path_and_does_not_change_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_starts_even_if_the_state_file_cannot_be_written() {
-    let (network, dir) = (MemoryNetwork::new(45), TempDir::new());
+    let (network, dir) = (MemoryNetwork::new(45), StateDir::new());
     let id = NodeId::new(Uuid::from_u128(7));
     dir.write_state(id, YEAR_2100);
     // The write fails, because the name of the temporary file is too long.
-    let path = dir.0.join("n".repeat(255));
+    let path = dir.0.path().join("n".repeat(255));
     fs::rename(dir.state_file(), &path).unwrap();
     let node = node_builder(&network, 1).state_file(&path).join().await.unwrap();
     assert_eq!(generation_of(&node, id).await, Generation(YEAR_2100 + 1));
@@ -157,7 +164,7 @@ async fn a_node_starts_even_if_the_state_file_cannot_be_written() {
 #[tokio::test(start_paused = true)]
 async fn continues_the_state_files_of_all_releases_in_their_format() {
     for release in RELEASES {
-        let dir = TempDir::new();
+        let dir = StateDir::new();
         let stored = fs::read_to_string(fixture_path(release).join("node.state")).unwrap();
         let next = stored.replace(&(YEAR_2100 + 1).to_string(), &(YEAR_2100 + 2).to_string());
 
@@ -178,7 +185,7 @@ async fn continues_the_state_files_of_all_releases_in_their_format() {
 
 #[tokio::test(start_paused = true)]
 async fn rejects_a_state_file_of_a_newer_version_and_does_not_change_it() {
-    let dir = TempDir::new();
+    let dir = StateDir::new();
     let extended = format!("rpcnet node\nid {}\ngeneration 5\nversion 2\n", Uuid::from_u128(7));
     let large = [b"rpcnet node\nversion 2\n".as_slice(), &[0xff; 4_096]].concat();
 
@@ -191,6 +198,6 @@ async fn rejects_a_state_file_of_a_newer_version_and_does_not_change_it() {
     }
 }
 
-async fn start_with(dir: &TempDir) -> Result<ClusterMembership, JoinError> {
+async fn start_with(dir: &StateDir) -> Result<ClusterMembership, JoinError> {
     node_builder(&MemoryNetwork::new(47), 1).state_file(dir.state_file()).join().await
 }

@@ -30,8 +30,8 @@ use super::{
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use rpcnet::{Channel, Server};
 ///
-/// # let directory = std::env::temp_dir().join(format!("rpcnet-doc-{}", std::process::id()));
-/// # std::fs::create_dir(&directory)?;
+/// # let temp_dir = tempfile::tempdir()?;
+/// # let directory = temp_dir.path();
 /// let socket = directory.join("echo.sock");
 /// let server = Server::builder().register("echo", |bytes| async move { Ok(bytes) }).bind(&socket).await?;
 /// let address = server.local_addr();    // "unix:" followed by the path
@@ -43,7 +43,6 @@ use super::{
 /// # serving.abort();
 /// # let _ = serving.await;
 /// assert!(!socket.exists(), "the server removes the file when it stops");
-/// # std::fs::remove_dir(&directory)?;
 /// # Ok(()) }
 /// ```
 ///

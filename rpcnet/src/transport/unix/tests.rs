@@ -11,7 +11,7 @@ use std::{
 use tokio::net::UnixSocket;
 
 use super::{Unix, socket_file};
-use crate::transport::{Address, Listener, Transport, conformance::temp_dir::TempDir};
+use crate::transport::{Address, Listener, Transport};
 
 async fn listen(at: impl Into<Address>) -> io::Result<Box<dyn Listener>> {
     Unix.listen(&at.into()).await
@@ -29,7 +29,7 @@ fn create_stale_socket(path: &Path) {
 
 #[tokio::test]
 async fn a_stale_socket_refuses_connections_and_is_replaced() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = directory.path().join("stale.sock");
     create_stale_socket(&path);
     let error = connect(&path).await.expect_err("no server is listening");
@@ -42,7 +42,7 @@ async fn a_stale_socket_refuses_connections_and_is_replaced() {
 
 #[tokio::test]
 async fn listening_fails_if_another_server_uses_the_socket() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = directory.path().join("live.sock");
     let first = listen(&path).await.expect("the path is free");
     let error = listen(&path).await.expect_err("the first server is listening");
@@ -55,7 +55,7 @@ async fn listening_fails_if_another_server_uses_the_socket() {
 
 #[tokio::test]
 async fn a_file_that_is_not_a_socket_is_never_removed() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = directory.path().join("data");
     fs::write(&path, "data").expect("the directory is writable");
     for path in [path.as_path(), directory.path()] {
@@ -74,7 +74,7 @@ async fn a_file_that_is_not_a_socket_is_never_removed() {
 
 #[tokio::test]
 async fn a_listener_does_not_remove_the_socket_file_of_another_listener() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = directory.path().join("replaced.sock");
     let first = listen(&path).await.expect("the path is free");
     fs::remove_file(&path).expect("the file exists");
@@ -87,7 +87,7 @@ async fn a_listener_does_not_remove_the_socket_file_of_another_listener() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn only_one_of_several_starting_servers_takes_over_a_stale_socket() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     for round in 0..5 {
         let path = directory.path().join(format!("{round}.sock"));
         create_stale_socket(&path);
@@ -107,7 +107,7 @@ async fn only_one_of_several_starting_servers_takes_over_a_stale_socket() {
 /// The clock is paused: it advances only when all tasks wait, so the clients have reached the full queue after the sleep.
 #[tokio::test(start_paused = true)]
 async fn clients_wait_while_the_queue_of_the_server_is_full() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = directory.path().join("busy.sock");
     let socket = UnixSocket::new_stream().expect("the system supports Unix domain sockets");
     socket.bind(&path).expect("the path is free");
@@ -142,7 +142,7 @@ async fn errors_for_invalid_socket_names_contain_the_reason() {
 
 #[tokio::test]
 async fn the_error_for_a_missing_directory_contains_its_path() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let missing = directory.path().join("missing");
     let error = listen(missing.join("x.sock")).await.expect_err("the directory does not exist");
     assert_eq!(
@@ -167,7 +167,7 @@ fn permission_errors_contain_the_path() {
 /// The race itself is too rare to test, so this test checks that the servers respect the lock.
 #[tokio::test(start_paused = true)]
 async fn a_server_waits_for_the_lock_on_the_directory() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = directory.path().join("stale.sock");
     create_stale_socket(&path);
     let lock = fs::File::open(directory.path()).expect("the directory exists");
@@ -184,7 +184,7 @@ async fn a_server_waits_for_the_lock_on_the_directory() {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_starts_without_the_lock_if_another_process_keeps_it() {
-    let directory = TempDir::new();
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let lock = fs::File::open(directory.path()).expect("the directory exists");
     lock.lock().expect("the directory is not locked");
     let listener = listen(directory.path().join("x.sock")).await;

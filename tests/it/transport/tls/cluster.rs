@@ -79,13 +79,11 @@ async fn calls_only_a_server_with_the_identity_that_the_worker_announced() {
     assert_eq!(client.knock().await.unwrap(), "spiffe://prod/web");
 }
 
-struct SecurityFiles(std::path::PathBuf);
+struct SecurityFiles(tempfile::TempDir);
 
 impl SecurityFiles {
     fn new(authority: &CertificateAuthority) -> Self {
-        let folder = std::env::temp_dir().join(format!("rpcnet-security-{}", Uuid::new_v4()));
-        std::fs::create_dir(&folder).unwrap();
-        let files = Self(folder);
+        let files = Self(tempfile::tempdir().unwrap());
         let own = authority.issue(["spiffe://prod/x"]).unwrap();
         files.write("tls.crt", &pem_bytes(&own.chain));
         files.write("tls.key", &pem_bytes(&own.key));
@@ -100,17 +98,11 @@ impl SecurityFiles {
     }
 
     fn write(&self, name: &str, bytes: &[u8]) {
-        replace_file(&self.0.join(name), bytes);
+        replace_file(&self.0.path().join(name), bytes);
     }
 
     fn load(&self) -> Result<Security, SecurityError> {
-        Security::from_file(self.0.join("security.toml"))
-    }
-}
-
-impl Drop for SecurityFiles {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        Security::from_file(self.0.path().join("security.toml"))
     }
 }
 
@@ -166,6 +158,6 @@ fn reports_the_location_of_an_error_in_the_security_file() {
         &format!("{tls}[gossip]\nkeys = 'gossip.keys'\n").replace("tls.key", "gossip.keys"),
         &["holds no private key"],
     );
-    std::fs::remove_file(files.0.join("security.toml")).unwrap();
+    std::fs::remove_file(files.0.path().join("security.toml")).unwrap();
     assert!(files.load().map(drop).unwrap_err().to_string().contains("cannot read"));
 }

@@ -6,30 +6,22 @@ use rpcnet::transport::tls::TlsError;
 
 use super::*;
 
-/// A temporary directory, deleted on drop.
-pub(crate) struct CertificateDir(PathBuf);
+/// A temporary directory for the certificates of one process.
+pub(crate) struct CertificateDir(tempfile::TempDir);
 
 impl CertificateDir {
     pub(crate) fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("rpcnet-tls-{}", Uuid::new_v4()));
-        std::fs::create_dir(&path).unwrap();
-        Self(path)
+        Self(tempfile::tempdir().unwrap())
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 
     pub(crate) fn write_certificates(&self, own: &CertifiedKey, roots: &[&Pem]) {
         replace_file(&self.file("tls.crt"), &pem_bytes(&own.chain));
         replace_file(&self.file("tls.key"), &pem_bytes(&own.key));
         replace_file(&self.file("ca.crt"), &roots.iter().copied().flat_map(pem_bytes).collect::<Vec<_>>());
-    }
-}
-
-impl Drop for CertificateDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rpcnet::{CacheLimits, ServerBuilder, WhenFull, prelude::*, store::RedbStore};
 use rpcnet_cluster::testkit::{TestCluster, TestNode};
-use rpcnet_tests::temp_dir::TempDir;
+use tempfile::TempDir;
 
 use crate::{
     execution_recorder::{ExecutionRecorder, ProcessId},

@@ -11,8 +11,8 @@ use rpcnet::{Result, transport::tls::development::CertificateAuthority};
 use rpcnet_tests::{
     process::ChildProcess,
     rolling::{Counts, NodeProcess},
-    temp_dir::TempDir,
 };
+use tempfile::TempDir;
 
 use crate::node::{self, LEADER_REQUEST, NODE_ARG, NODES};
 

@@ -10,7 +10,7 @@ use rpcnet::transport::tls::{
     Pem, Tls, TlsError,
     development::{CertificateAuthority, CertifiedKey},
 };
-use rpcnet_tests::temp_dir::TempDir;
+use tempfile::TempDir;
 
 /// The interval at which server and client check their files.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(20);

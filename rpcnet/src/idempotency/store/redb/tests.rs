@@ -3,9 +3,10 @@
 
 mod full_disk;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition};
+use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::{RedbStore, StoreError};
@@ -26,25 +27,12 @@ use crate::{
     wire::CallHead,
 };
 
-/// A temporary directory that is deleted on drop.
-pub(crate) struct TempDir(pub(crate) PathBuf);
-
-impl TempDir {
-    pub(crate) fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("rpcnet-{}", Uuid::new_v4()));
-        std::fs::create_dir(&path).expect("cannot create a temporary directory");
-        Self(path)
-    }
-
-    fn open_store(&self) -> Result<RedbStore, StoreError> {
-        RedbStore::open(self.0.join("records.redb"), CacheLimits::default())
-    }
+fn temp_dir() -> TempDir {
+    TempDir::new().expect("cannot create a temporary directory")
 }
 
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+fn open_store(folder: &TempDir) -> Result<RedbStore, StoreError> {
+    RedbStore::open(folder.path().join("records.redb"), CacheLimits::default())
 }
 
 fn cache_over(store: &RedbStore) -> Arc<IdempotencyCache> {
@@ -53,9 +41,9 @@ fn cache_over(store: &RedbStore) -> Arc<IdempotencyCache> {
 
 #[tokio::test(start_paused = true)]
 async fn redb_conforms() {
-    let temp_dir = TempDir::new();
+    let folder = temp_dir();
     let open = |limits| {
-        let store = RedbStore::open(temp_dir.0.join(Uuid::new_v4().to_string()), limits);
+        let store = RedbStore::open(folder.path().join(Uuid::new_v4().to_string()), limits);
         cache_over(&store.expect("a new file"))
     };
     check_conformance(&open).await;
@@ -64,12 +52,12 @@ async fn redb_conforms() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_keeps_responses_and_makes_running_requests_unknown() {
-    let temp_dir = TempDir::new();
-    let cache = cache_over(&temp_dir.open_store().expect("a new file"));
+    let folder = temp_dir();
+    let cache = cache_over(&open_store(&folder).expect("a new file"));
     begin_execution(&cache, &keyed_call(1, b"5")).await.finish(Ok(response(3))).await;
     simulate_crash(begin_execution(&cache, &keyed_call(2, b"5")).await);
     drop(cache);
-    let cache = cache_over(&temp_dir.open_store().expect("the same file"));
+    let cache = cache_over(&open_store(&folder).expect("the same file"));
     assert_eq!(replay(&cache, &keyed_call(1, b"5")).await, Ok(response(3)));
     assert_eq!(replay(&cache, &keyed_call(1, b"6")).await, REQUEST_ID_REUSED);
     assert_eq!(replay(&cache, &keyed_call(2, b"5")).await, OUTCOME_UNKNOWN);
@@ -83,22 +71,24 @@ fn simulate_crash(mut running: ExecutionLease) {
 
 #[tokio::test(start_paused = true)]
 async fn retry_of_a_call_that_ran_after_the_backup_is_rejected() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     begin_execution(&cache_over(&store), &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
     tokio::time::advance(Duration::from_secs(5)).await;
     begin_execution(&cache_over(&store), &keyed_call(2, b"")).await.finish(Ok(response(2))).await;
     drop(store);
-    std::fs::copy(temp_dir.0.join("records.redb"), temp_dir.0.join("backup")).expect("cannot copy the file");
-    let store = temp_dir.open_store().expect("the same file");
+    std::fs::copy(folder.path().join("records.redb"), folder.path().join("backup"))
+        .expect("cannot copy the file");
+    let store = open_store(&folder).expect("the same file");
     let first_attempt_at = now();
     begin_execution(&cache_over(&store), &keyed_call(3, b"")).await.finish(Ok(response(3))).await;
     drop(store);
-    std::fs::copy(temp_dir.0.join("backup"), temp_dir.0.join("records.redb")).expect("cannot copy the file");
+    std::fs::copy(folder.path().join("backup"), folder.path().join("records.redb"))
+        .expect("cannot copy the file");
     // Shorter than the store had been open at the backup, so that the retry is not rejected for its age alone.
     tokio::time::advance(Duration::from_secs(1)).await;
 
-    let store = temp_dir.open_store().expect("the restored file");
+    let store = open_store(&folder).expect("the restored file");
     store.mark_restored().expect("the disk is writable");
     let cache = cache_over(&store);
     let retry_since = |time| {
@@ -118,22 +108,22 @@ async fn retry_of_a_call_that_ran_after_the_backup_is_rejected() {
 
 #[tokio::test]
 async fn open_fails_if_the_file_is_damaged_or_in_use() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
-    let error = temp_dir.open_store().expect_err("the file is already open");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
+    let error = open_store(&folder).expect_err("the file is already open");
     assert!(error.to_string().contains("records.redb"), "{error}");
     drop(store);
-    std::fs::write(temp_dir.0.join("records.redb"), vec![7; 10_000]).expect("cannot write the file");
-    let error = temp_dir.open_store().expect_err("not a database");
+    std::fs::write(folder.path().join("records.redb"), vec![7; 10_000]).expect("cannot write the file");
+    let error = open_store(&folder).expect_err("not a database");
     assert!(matches!(error, StoreError::Open { .. }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn error_for_a_full_store_names_the_limits_of_the_store() {
-    let temp_dir = TempDir::new();
+    let folder = temp_dir();
     let mut limits = CacheLimits { entries_max: 2, caller_percent: 50, ..CacheLimits::default() };
     for (file, setting) in [("share", "`caller_percent`"), ("total", "`entries_max`")] {
-        let store = RedbStore::open(temp_dir.0.join(file), limits).expect("a new file");
+        let store = RedbStore::open(folder.path().join(file), limits).expect("a new file");
         let cache = cache_over(&store);
         let mut next_id = 1;
         let error = loop {
@@ -151,8 +141,8 @@ async fn error_for_a_full_store_names_the_limits_of_the_store() {
 
 #[tokio::test(start_paused = true)]
 async fn stats_count_records_and_bytes() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     begin_execution(&cache_over(&store), &keyed_call(1, b"")).await.finish(Ok(response(3))).await;
     let stats = crate::store::RecordStore::stats(&store).expect("the store has statistics");
     assert_eq!((stats.entries, stats.response_bytes), (1, 4), "three bytes and the kind of the response");
@@ -196,29 +186,29 @@ fn payment_response() -> StoredResponse {
 
 #[tokio::test(start_paused = true)]
 async fn record_and_changes_of_a_handler_are_committed_together() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     let rerun = KeyedCall { rerun_on_unknown: true, ..keyed_call(1, b"") };
     let first = begin_execution(&cache_over(&store), &rerun).await;
     pay(&store, &handler_context(&first), false).expect("the record belongs to this execution");
     simulate_crash(first);
     drop(store);
-    let store = temp_dir.open_store().expect("the same file");
+    let store = open_store(&folder).expect("the same file");
     assert_eq!(balance(&store), None, "neither the change nor the record was written");
     let second = begin_execution(&cache_over(&store), &rerun).await;
     assert!(second.is_rerun);
     pay(&store, &handler_context(&second), true).expect("the record belongs to this execution");
     simulate_crash(second);
     drop(store);
-    let store = temp_dir.open_store().expect("the same file");
+    let store = open_store(&folder).expect("the same file");
     assert_eq!(balance(&store), Some(5), "both were written");
     assert_eq!(replay(&cache_over(&store), &rerun).await, Ok(payment_response()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn response_recorded_by_the_handler_is_not_overwritten() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     let cache = cache_over(&store);
     let lease = begin_execution(&cache, &keyed_call(1, b"")).await;
     pay(&store, &handler_context(&lease), true).expect("the record belongs to this execution");
@@ -232,8 +222,8 @@ async fn response_recorded_by_the_handler_is_not_overwritten() {
 
 #[tokio::test(start_paused = true)]
 async fn complete_replaces_an_unknown_outcome() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     let cache = cache_over(&store);
     let rerun = KeyedCall { rerun_on_unknown: true, ..keyed_call(1, b"") };
     let lease = begin_execution(&cache, &rerun).await;
@@ -248,16 +238,16 @@ async fn complete_replaces_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn complete_rejects_the_context_of_another_call_or_store() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     let transaction = store.database().begin_write().expect("a transaction");
     let unkeyed = Context::new(CallHead::plain("Bank/pay"), None, &Default::default());
     let error = store.complete(&unkeyed, &transaction, &5_u64).expect_err("the context has no record");
     assert!(matches!(error, StoreError::ForeignContext), "{error}");
     drop(transaction);
-    let other = TempDir::new();
+    let other = temp_dir();
     let lease =
-        begin_execution(&cache_over(&other.open_store().expect("a new file")), &keyed_call(1, b"")).await;
+        begin_execution(&cache_over(&open_store(&other).expect("a new file")), &keyed_call(1, b"")).await;
     let error = pay(&store, &handler_context(&lease), true).expect_err("the record is in another store");
     assert!(matches!(error, StoreError::ForeignContext), "{error}");
     assert_eq!(balance(&store), None);
@@ -265,8 +255,8 @@ async fn complete_rejects_the_context_of_another_call_or_store() {
 
 #[tokio::test(start_paused = true)]
 async fn complete_fails_if_the_request_was_started_again() {
-    let temp_dir = TempDir::new();
-    let store = temp_dir.open_store().expect("a new file");
+    let folder = temp_dir();
+    let store = open_store(&folder).expect("a new file");
     let rerun = KeyedCall { rerun_on_unknown: true, ..keyed_call(1, b"") };
     let first = begin_execution(&cache_over(&store), &rerun).await;
     let old_context = handler_context(&first);

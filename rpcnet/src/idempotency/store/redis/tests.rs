@@ -3,12 +3,12 @@
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
-    path::PathBuf,
     process::{Child, Command, Stdio},
     sync::{Arc, mpsc},
     time::Duration,
 };
 
+use tempfile::TempDir;
 use uuid::Uuid;
 
 use redis::Script;
@@ -32,23 +32,21 @@ use crate::{
 /// A Redis server on its own Unix socket. It is stopped on drop.
 pub(crate) struct TestRedis {
     process: Child,
-    temp_dir: PathBuf,
+    temp_dir: TempDir,
 }
 
 impl TestRedis {
     /// Starts a server, or returns `None` if `redis-server` is not installed. Panics instead if the variable `CI` is set.
     pub(crate) fn start(options: &[&str]) -> Option<Self> {
-        let temp_dir = std::env::temp_dir().join(format!("rpcnet-{}", Uuid::new_v4()));
-        std::fs::create_dir(&temp_dir).expect("cannot create a temporary directory");
+        let temp_dir = TempDir::new().expect("cannot create a temporary directory");
         let mut command = Command::new("redis-server");
         command
             .args(["--port", "0", "--save", "", "--unixsocket"])
-            .arg(temp_dir.join("socket"))
+            .arg(temp_dir.path().join("socket"))
             .args(options);
         let mut process = match command.stdout(Stdio::piped()).spawn() {
             Ok(process) => process,
             Err(error) => {
-                let _ = std::fs::remove_dir(&temp_dir);
                 report_skip(&error);
                 return None;
             }
@@ -62,7 +60,7 @@ impl TestRedis {
     }
 
     pub(crate) fn url(&self) -> String {
-        format!("redis+unix://{}", self.temp_dir.join("socket").display())
+        format!("redis+unix://{}", self.temp_dir.path().join("socket").display())
     }
 
     /// Connects a store that uses the virtual time of the test.
@@ -92,7 +90,6 @@ impl Drop for TestRedis {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        let _ = std::fs::remove_dir_all(&self.temp_dir);
     }
 }
 

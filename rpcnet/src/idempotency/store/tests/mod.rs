@@ -16,8 +16,7 @@ use self::payments::{
     Caller, Case, Encoding, PaymentsClient, TOKEN, TestServer, call, calls, describe, order, request_id,
 };
 use super::{
-    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture, redb::tests::TempDir,
-    redis::tests::TestRedis,
+    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture, redis::tests::TestRedis,
 };
 use crate::{CacheLimits, Context, Reason, Server, WhenFull, layer::AuthorizeLayer};
 
@@ -32,7 +31,7 @@ fn limits() -> CacheLimits {
 
 /// Runs `check` on redb and on Redis, each with the records of `release`.
 async fn with_each_store(release: &str, limits: CacheLimits, check: impl AsyncFn(Arc<dyn RecordStore>)) {
-    let folder = TempDir::new();
+    let folder = tempfile::tempdir().unwrap();
     check(Arc::new(redb_format::restore(&folder, release, limits))).await;
 
     let Some(redis) = TestRedis::start(&[]) else { return };

@@ -5,8 +5,9 @@ use std::{collections::BTreeSet, fs, sync::Arc};
 use redb::{
     Database, Key, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _, Value,
 };
+use tempfile::TempDir;
 
-use super::{Encoding, TempDir, limits, read_fixture, start_server};
+use super::{Encoding, limits, read_fixture, start_server};
 use crate::{
     CacheLimits,
     store::{RecordStore as _, RedbStore, StoreError},
@@ -22,8 +23,8 @@ fn unpack(release: &str) -> Vec<u8> {
 }
 
 pub(super) fn restore(folder: &TempDir, release: &str, limits: CacheLimits) -> RedbStore {
-    fs::write(folder.0.join(release), unpack(release)).unwrap();
-    RedbStore::open(folder.0.join(release), limits).unwrap()
+    fs::write(folder.path().join(release), unpack(release)).unwrap();
+    RedbStore::open(folder.path().join(release), limits).unwrap()
 }
 
 fn insert(database: &Database, table: TableDefinition<'_, &'static str, u128>, key: &str, value: u128) {
@@ -68,23 +69,23 @@ fn dump(database: &Database) -> [BTreeSet<String>; 9] {
 
 #[tokio::test]
 async fn same_calls_write_the_same_tables_as_92f950c() {
-    let folder = TempDir::new();
+    let folder = TempDir::new().unwrap();
     let secret = restore(&folder, "92f950c", limits()).secret();
-    let database = Arc::new(Database::create(folder.0.join("new")).unwrap());
+    let database = Arc::new(Database::create(folder.path().join("new")).unwrap());
     insert(&database, HEADER, "secret", u128::from_le_bytes(secret));
 
     let store = RedbStore::with_database(Arc::clone(&database), limits()).unwrap();
     start_server(Arc::new(store)).await.record(Encoding::Bincode, &|channel| channel).await;
 
-    fs::write(folder.0.join("released"), unpack("92f950c")).unwrap();
-    assert_eq!(dump(&database), dump(&Database::open(folder.0.join("released")).unwrap()));
+    fs::write(folder.path().join("released"), unpack("92f950c")).unwrap();
+    assert_eq!(dump(&database), dump(&Database::open(folder.path().join("released")).unwrap()));
 }
 
 #[test]
 fn fingerprints_of_records_that_92f950c_has_removed_or_replaced_are_removed() {
-    let folder = TempDir::new();
-    fs::write(folder.0.join("released"), unpack("92f950c")).unwrap();
-    let database = Arc::new(Database::open(folder.0.join("released")).unwrap());
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("released"), unpack("92f950c")).unwrap();
+    let database = Arc::new(Database::open(folder.path().join("released")).unwrap());
 
     let records = rows::<u128, (u8, u128, u64, u64, u64, Vec<u8>)>(&database, "rpcnet.records", |id, row| {
         format!("{id} {}", row.1)
@@ -106,8 +107,8 @@ fn fingerprints_of_records_that_92f950c_has_removed_or_replaced_are_removed() {
 
 #[test]
 fn file_of_a_newer_version_is_refused_and_unchanged() {
-    let folder = TempDir::new();
-    let path = folder.0.join("newer");
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("newer");
     let database = Arc::new(Database::create(&path).unwrap());
     insert(&database, HEADER, "form", 2);
     insert(&database, TableDefinition::new("rpcnet.records"), "another type", 0);
@@ -122,8 +123,8 @@ fn file_of_a_newer_version_is_refused_and_unchanged() {
 
 #[test]
 fn foreign_file_is_refused_and_unchanged() {
-    let folder = TempDir::new();
-    let path = folder.0.join("foreign");
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("foreign");
     let starts_with_zeros = [vec![0; 8192], vec![7; 100]].concat();
     let truncated = unpack("92f950c")[..5000].to_vec();
     for content in [b"x".to_vec(), b"port = 7000\n".repeat(1000), vec![0; 100], starts_with_zeros, truncated]
@@ -134,14 +135,14 @@ fn foreign_file_is_refused_and_unchanged() {
         assert!(fs::read(&path).unwrap() == content, "{} bytes", content.len());
     }
 
-    RedbStore::open(&folder.0, limits()).unwrap_err();
-    assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1);
+    RedbStore::open(folder.path(), limits()).unwrap_err();
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 
 #[test]
 fn tables_of_the_application_are_kept() {
-    let folder = TempDir::new();
-    let path = folder.0.join("ledger");
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("ledger");
     insert(&Database::create(&path).unwrap(), TableDefinition::new("balances"), "ann", 5);
 
     let store = RedbStore::open(&path, limits()).unwrap();

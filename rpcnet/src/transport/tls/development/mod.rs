@@ -58,14 +58,13 @@ impl Tls {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use rpcnet::{Channel, Server, transport::tls::Tls};
     ///
-    /// # let directory = std::env::temp_dir().join(format!("rpcnet-doc-tls-{}", std::process::id()));
+    /// # let directory = tempfile::tempdir()?;
     /// let tls = Tls::development(&directory)?;
     /// let server = Server::builder().register("echo", |bytes| async move { Ok(bytes) }).transport(tls.clone());
     /// let server = server.bind("127.0.0.1:0").await?;
     /// let channel = Channel::builder(server.local_addr()).transport(tls).connect_lazy();
     /// tokio::spawn(server.serve());
     /// assert_eq!(channel.call("echo", "hello").await?, "hello");
-    /// # std::fs::remove_dir_all(&directory)?;
     /// # Ok(()) }
     /// ```
     ///

@@ -18,7 +18,7 @@ mod log;
 mod results;
 mod worker;
 
-use rpcnet_tests::temp_dir::TempDir;
+use tempfile::TempDir;
 
 pub(crate) use self::worker::{WorkerArgs, main as worker};
 use self::{log::ExecutionLog, results::CallerResults};
