@@ -15,6 +15,10 @@ fix:
 test:
     cargo test --workspace
 
+# Compares the Markdown files with the code: includes, links, defaults, errors and metrics.
+docs:
+    cargo test --workspace --test docs
+
 # Tests the HTTP port and deploy/ with real tools, for example `just operations test_curl.py`. Without arguments, runs all files.
 operations *files:
     cargo build --package rpcnet-examples --bin compute --bin cluster
@@ -25,7 +29,7 @@ bless:
     TRYBUILD=overwrite cargo test --package rpcnet-ui-tests
     BLESS=1 cargo test --package rpcnet-macros
     BLESS=1 cargo test --package rpcnet-guide --lib changing
-    BLESS=1 cargo test --package rpcnet-tests --test docs includes
+    BLESS=1 cargo test --workspace --test docs includes
 
 # Builds the book in book/book.
 book:
