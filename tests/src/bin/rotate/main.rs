@@ -22,8 +22,8 @@ struct Args {
     /// The number of new certificate authorities
     #[arg(long, default_value_t = 10)]
     rotations: u64,
-    /// The number of concurrent callers
-    #[arg(long, default_value_t = 8)]
+    /// The number of concurrent callers. At least 2: one keeps its connection, and one reconnects
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(2..))]
     callers: u64,
 }
 
