@@ -48,7 +48,7 @@ impl ConnectionUsage {
 impl Connection {
     /// Lets windows of any initial size grow, so that short tests reach their limits.
     pub(crate) fn let_windows_grow(&mut self) {
-        self.windows_grow = true;
+        self.all_windows_grow = true;
     }
 
     /// Counts the resources in use.
@@ -74,7 +74,7 @@ impl Connection {
             let reserved =
                 self.inbound_calls.memory.streams.as_ref().map_or(0, |memory| memory.window_growth());
             assert_eq!(usage.window_growth, reserved, "growth of the windows");
-            assert!(self.windows_grow || reserved == 0, "a fixed window has grown");
+            assert!(self.windows_grow() || reserved == 0, "a fixed window has grown");
         }
         usage
     }

@@ -71,8 +71,9 @@ pub(crate) struct Connection {
     ping_number: u64,
     pong_number: u64,
     round_trip: RoundTrip,
-    /// The windows of received streams follow the bandwidth-delay product.
-    windows_grow: bool,
+    /// See [`let_windows_grow`](Self::let_windows_grow).
+    #[cfg(any(test, fuzzing))]
+    all_windows_grow: bool,
     outputs: VecDeque<ConnectionOutput>,
     /// Streams whose writers wait until the outbox has room.
     pub(super) parked_writers: Vec<StreamId>,
@@ -132,7 +133,8 @@ impl Connection {
             ping_number: 0,
             pong_number: 0,
             round_trip: RoundTrip::default(),
-            windows_grow: limits.has_growing_windows(),
+            #[cfg(any(test, fuzzing))]
+            all_windows_grow: false,
             outputs: VecDeque::new(),
             parked_writers: Vec::new(),
             writer_turn: 0,

@@ -162,10 +162,23 @@ impl Connection {
         }
     }
 
+    /// Returns whether the windows of received streams follow the bandwidth-delay product.
+    pub(super) fn windows_grow(&self) -> bool {
+        #[cfg(any(test, fuzzing))]
+        if self.all_windows_grow {
+            return true;
+        }
+        self.limits.has_growing_windows()
+    }
+
     /// Adapts the window of the peer's stream to the bandwidth-delay product, after a frame of the stream has arrived.
     pub(super) fn adapt_window(&mut self, now: Instant, id: StreamId) {
+        if !self.windows_grow() {
+            return;
+        }
+
         let streams = call_streams_mut(&mut self.outbound_calls, &mut self.inbound_calls, id);
-        let Some(streams) = streams.filter(|streams| self.windows_grow && streams.receiving.is_open()) else {
+        let Some(streams) = streams.filter(|streams| streams.receiving.is_open()) else {
             return;
         };
 
