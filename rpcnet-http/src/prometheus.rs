@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, convert::Infallible, fmt::Display, sync::LazyLo
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
     ServerLoad,
-    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations},
+    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, json_messages},
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
@@ -51,6 +51,7 @@ pub(crate) async fn render(process: &Process) -> String {
         "durations of calls at the client, with their retries",
         Side::Client,
     );
+    out.json_messages();
     if let Some(server) = process.server.get() {
         out.server(server.load());
     }
@@ -83,6 +84,18 @@ impl Exposition {
             }
             self.sample(format_args!("{name}_sum"), &labels, durations.sum.as_secs_f64());
             self.sample(format_args!("{name}_count"), &labels, count);
+        }
+    }
+
+    fn json_messages(&mut self) {
+        let name = "rpc_json_messages_total";
+        self.describe(name, "counter", "messages that were encoded as JSON instead of bincode");
+        for messages in json_messages() {
+            self.sample(
+                name,
+                &[("rpc_method", messages.method), ("reason", messages.reason)],
+                messages.count,
+            );
         }
     }
 

@@ -101,6 +101,18 @@ fn corrupt(valid: &[u8], rng: &mut fastrand::Rng) -> Vec<u8> {
     bytes
 }
 
+/// Buffers double when they grow, so the peaks are summed over lengths from `len_min` to twice as much.
+fn peak_of_round_trips(codec: Codec, len_min: usize) -> usize {
+    let peak = |len| {
+        let orders: Vec<_> = (0..len).map(|_| nested_order(0)).collect();
+        let before = ALLOCATOR.current_usage();
+        ALLOCATOR.reset_peak_usage();
+        codec.decode::<Vec<Order>>(&codec.encode(&orders).unwrap()).unwrap();
+        ALLOCATOR.peak_usage().saturating_sub(before)
+    };
+    (len_min..2 * len_min).step_by(len_min / 5).map(peak).sum()
+}
+
 #[test]
 fn decoding_allocates_at_most_a_constant_times_the_input() {
     let mut rng = fastrand::Rng::with_seed(7);
@@ -114,6 +126,10 @@ fn decoding_allocates_at_most_a_constant_times_the_input() {
             check_all_types(codec, &[huge_length, &[1; 100]].concat());
             check_all_types(codec, &huge_length.repeat(50));
         }
+        let small = peak_of_round_trips(codec, 20);
+        let large = peak_of_round_trips(codec, 200);
+        assert!(large <= 12 * small, "{codec:?}: ten times the size takes {large} instead of {small} bytes");
+
         let valid = codec.encode(&nested_order(3)).unwrap();
         check_all_types(codec, &valid);
         for _ in 0..5_000 {

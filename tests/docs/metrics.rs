@@ -40,6 +40,27 @@ async fn scrape() -> String {
     response
 }
 
+#[rpcnet::rpc_trait]
+trait Settings {
+    async fn set(&self, value: serde_json::Value) -> rpcnet::Result<()>;
+}
+
+#[tokio::test]
+async fn json_messages_are_exported_with_their_method_and_reason() {
+    let server = Server::builder().bind("127.0.0.1:0").await.unwrap();
+    let client = SettingsClient::new(rpcnet::Channel::builder(server.local_addr()).connect_lazy());
+    tokio::spawn(server.serve());
+
+    // The server lacks the method, but the client has encoded the arguments.
+    client.set(serde_json::Value::Null).await.unwrap_err();
+
+    let response = scrape().await;
+    assert!(
+        response.contains(r#"rpc_json_messages_total{rpc_method="Settings/set",reason="type"} 1"#),
+        "{response}"
+    );
+}
+
 #[tokio::test]
 async fn the_book_lists_all_exported_metrics() {
     let response = scrape().await;

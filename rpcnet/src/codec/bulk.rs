@@ -1,78 +1,44 @@
 //! Decodes `Vec<u8>`, `Vec<f32>` and `Vec<f64>` from bincode in one piece. Element by element, serde takes up to a hundred times as long.
 
-use std::any::TypeId;
-
 use castaway::cast;
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, Visitor};
+use serde::de::Visitor;
 
-use super::bounded::{Bounded, DecodeBudget};
+use super::{CodecError, decoder::Decoder, probe::VisitorType};
 
 /// Decodes a list of any type.
+///
+/// Only serde's own visitor for `Vec<T>` is bypassed. Other visitors that return such a list can check or change its elements.
 #[inline]
-pub(super) fn deserialize_seq<'de, D: Deserializer<'de>, V: Visitor<'de>>(
-    input: D,
+pub(super) fn deserialize_seq<'de, V: Visitor<'de>>(
+    decoder: &mut Decoder<'de>,
     visitor: V,
-    budget: &'de DecodeBudget<'de>,
-) -> Result<V::Value, D::Error> {
+) -> Result<V::Value, CodecError> {
     let (mut list, visitor_id) = (None::<V::Value>, typeid::of::<V>());
     if let Ok(list) = cast!(&mut list, &mut Option<Vec<u8>>)
-        && visitor_id == vec_visitor_id::<u8>()
+        && visitor_id == VisitorType::used_by::<Vec<u8>>().id
     {
-        *list = Some(read_numbers(input, budget, u8::from_le_bytes)?);
+        *list = Some(read_numbers(decoder, u8::from_le_bytes)?);
     } else if let Ok(list) = cast!(&mut list, &mut Option<Vec<f32>>)
-        && visitor_id == vec_visitor_id::<f32>()
+        && visitor_id == VisitorType::used_by::<Vec<f32>>().id
     {
-        *list = Some(read_numbers(input, budget, f32::from_le_bytes)?);
+        *list = Some(read_numbers(decoder, f32::from_le_bytes)?);
     } else if let Ok(list) = cast!(&mut list, &mut Option<Vec<f64>>)
-        && visitor_id == vec_visitor_id::<f64>()
+        && visitor_id == VisitorType::used_by::<Vec<f64>>().id
     {
-        *list = Some(read_numbers(input, budget, f64::from_le_bytes)?);
+        *list = Some(read_numbers(decoder, f64::from_le_bytes)?);
     } else {
-        return input.deserialize_seq(Bounded::collection(visitor, budget));
+        return decoder.read_list(visitor);
     }
     Ok(list.expect("each branch sets the list"))
 }
 
-fn read_numbers<'de, D: Deserializer<'de>, T, const N: usize>(
-    input: D,
-    budget: &DecodeBudget<'de>,
+fn read_numbers<T, const N: usize>(
+    decoder: &mut Decoder<'_>,
     from_bytes: impl Fn([u8; N]) -> T,
-) -> Result<Vec<T>, D::Error> {
-    let bytes = budget.take_list(input, N)?;
-    budget.consume_memory(bytes.len())?;
+) -> Result<Vec<T>, CodecError> {
+    let bytes = decoder.take_list(N)?;
+    decoder.memory.consume(bytes.len())?;
     Ok(bytes.as_chunks().0.iter().map(|number| from_bytes(*number)).collect())
-}
-
-/// Returns the type of serde's private visitor for `Vec<T>`. Other visitors that return such a list can check or change its elements.
-#[inline]
-fn vec_visitor_id<T: DeserializeOwned>() -> TypeId {
-    Vec::<T>::deserialize(VisitorProbe).map_or_else(|VisitorId(id)| id, |_| TypeId::of::<()>())
-}
-
-/// Fails with the type of the visitor that it gets.
-struct VisitorProbe;
-
-#[derive(Debug, thiserror::Error)]
-#[error("{0:?}")]
-struct VisitorId(TypeId);
-
-impl Error for VisitorId {
-    fn custom<T>(_: T) -> Self {
-        Self(TypeId::of::<()>())
-    }
-}
-
-impl<'de> Deserializer<'de> for VisitorProbe {
-    type Error = VisitorId;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, VisitorId> {
-        Err(VisitorId(typeid::of::<V>()))
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq tuple
-        tuple_struct map struct enum identifier ignored_any
-    }
 }
 
 #[cfg(test)]
@@ -80,7 +46,7 @@ mod tests {
     use std::fmt;
 
     use proptest::prelude::*;
-    use serde::de::SeqAccess;
+    use serde::de::{Deserializer, SeqAccess};
 
     use super::*;
     use crate::Codec;

@@ -4,7 +4,7 @@ use std::{cell::Cell, fmt::Display};
 
 use serde::{de, ser};
 
-use super::NESTING_DEPTH_MAX;
+use super::{NESTING_DEPTH_MAX, backtracking};
 
 /// An error that occurred while a value was encoded or decoded.
 ///
@@ -65,6 +65,13 @@ impl CodecError {
         Self(Box::new(Details { message, field }))
     }
 
+    /// Creates an error of a `Deserialize`.
+    #[cold]
+    fn mismatch(message: impl Display, field: Option<FieldError>) -> Self {
+        backtracking::count_failure();
+        Self::with_field(message.to_string(), field)
+    }
+
     pub(super) fn trailing_bytes(bytes: usize) -> Self {
         Self::new(format_args!("unexpected data: {bytes} bytes after the value"))
     }
@@ -91,24 +98,24 @@ impl ser::Error for CodecError {
 
 impl de::Error for CodecError {
     fn custom<T: Display>(message: T) -> Self {
-        Self::new(message)
+        Self::mismatch(message, None)
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self::with_field(format!("missing field `{field}`"), Some(FieldError::Missing(field)))
+        Self::mismatch(format_args!("missing field `{field}`"), Some(FieldError::Missing(field)))
     }
 
     fn invalid_length(len: usize, expected: &dyn de::Expected) -> Self {
         let message = de::value::Error::invalid_length(len, expected);
-        Self::with_field(message.to_string(), Some(FieldError::Length))
+        Self::mismatch(message, Some(FieldError::Length))
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
         let message = de::value::Error::unknown_variant(variant, expected);
-        Self::with_field(message.to_string(), Some(FieldError::UnknownVariant(expected)))
+        Self::mismatch(message, Some(FieldError::UnknownVariant(expected)))
     }
 
     fn duplicate_field(field: &'static str) -> Self {
-        Self::with_field(format!("duplicate field `{field}`"), Some(FieldError::Duplicate(field)))
+        Self::mismatch(format_args!("duplicate field `{field}`"), Some(FieldError::Duplicate(field)))
     }
 }

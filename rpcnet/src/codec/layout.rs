@@ -5,7 +5,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         OnceLock,
-        atomic::{AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -48,7 +48,7 @@ impl MessageType {
             parts,
             with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?),
             encode_again: |layout, message, out| {
-                layout.encode(Codec::Bincode, &layout.decode::<T>(message)?, out)
+                layout.encode_uncounted(Codec::Bincode, &layout.decode::<T>(message)?, out).map(drop)
             },
         }
     }
@@ -73,8 +73,33 @@ pub(crate) struct Layout {
     hides_values: OnceLock<bool>,
     /// The number of messages that [`check_after_failure`](Self::check_after_failure) still decodes.
     checks_left: AtomicU32,
+    /// The number of messages that were encoded as JSON, per [`JsonReason`].
+    json_messages: [AtomicU64; JsonReason::ALL.len()],
     /// The input of the fingerprint: equal for two types only if one can decode the bincode of the other.
     pub(crate) description: String,
+}
+
+/// The reason why a message is not in bincode.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum JsonReason {
+    /// The receiver needs JSON: it has another version of the method, has called in JSON, or is a store.
+    Peer,
+    /// bincode cannot represent the type.
+    Type,
+    /// bincode cannot represent this value.
+    Value,
+}
+
+impl JsonReason {
+    pub(crate) const ALL: [Self; 3] = [Self::Peer, Self::Type, Self::Value];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Peer => "peer",
+            Self::Type => "type",
+            Self::Value => "value",
+        }
+    }
 }
 
 /// The best codec for a type.
@@ -139,6 +164,7 @@ impl Layout {
             has_unordered_parts,
             hides_values: OnceLock::new(),
             checks_left: AtomicU32::new(0),
+            json_messages: Default::default(),
             description,
         }
     }
@@ -151,15 +177,41 @@ impl Layout {
         value: &T,
         out: &mut BytesMut,
     ) -> Result<(), CodecError> {
+        if let Some(reason) = self.encode_uncounted(codec, value, out)? {
+            self.count_json(reason);
+        }
+        Ok(())
+    }
+
+    /// Returns the reason if the message is in JSON.
+    #[inline]
+    fn encode_uncounted<T: Serialize + 'static>(
+        &self,
+        codec: Codec,
+        value: &T,
+        out: &mut BytesMut,
+    ) -> Result<Option<JsonReason>, CodecError> {
         match (codec, &self.support) {
             (Codec::Bincode, Support::Bincode(shapes)) => {
                 match bincode::encode(value, ShapeCheck::Allow(shapes), out) {
-                    Ok(()) => Ok(()),
-                    Err(reason) => self.fall_back_to_json(reason, value, out),
+                    Ok(()) => Ok(None),
+                    Err(reason) => {
+                        self.fall_back_to_json(reason, value, out).map(|()| Some(JsonReason::Value))
+                    }
                 }
             }
-            _ => self.encode_json(value, out),
+            (_, Support::Bincode(_)) => self.encode_json(value, out).map(|()| Some(JsonReason::Peer)),
+            _ => self.encode_json(value, out).map(|()| Some(JsonReason::Type)),
         }
+    }
+
+    fn count_json(&self, reason: JsonReason) {
+        self.json_messages[reason as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Returns the number of messages that were encoded as JSON for this reason.
+    pub(crate) fn json_messages(&self, reason: JsonReason) -> u64 {
+        self.json_messages[reason as usize].load(Relaxed)
     }
 
     #[cold]
@@ -247,6 +299,8 @@ impl Layout {
         }
         let mut out = BytesMut::new();
         (self.message_type.with_value)(self, message, &mut |value| self.encode_json(value, &mut out))?;
+        self.count_json(JsonReason::Peer);
+
         if keep_original {
             out.put_u8(json::ORIGINAL_SEPARATOR);
             out.extend_from_slice(message);

@@ -40,6 +40,7 @@ pub(super) struct Outline {
     open: Vec<(usize, usize)>,
     /// The parent of the next step.
     current: usize,
+    last_entered: usize,
     /// The index into [`Node::totals`].
     side: usize,
     strictness: Strictness,
@@ -49,13 +50,15 @@ struct Node {
     parent: usize,
     step: Step,
     children: BTreeMap<Step, usize>,
+    /// The node that was entered after this one. The elements of a list are alike, so it usually saves the search in `children`.
+    successor: usize,
     /// For the sent and the received value.
     totals: [Total; 2],
 }
 
 impl Node {
     fn new(parent: usize, step: Step) -> Self {
-        Self { parent, step, children: BTreeMap::new(), totals: Default::default() }
+        Self { parent, step, children: BTreeMap::new(), successor: ROOT, totals: Default::default() }
     }
 }
 
@@ -95,6 +98,7 @@ impl Outline {
             nodes: vec![Node::new(ROOT, Step::Content)],
             open: Vec::new(),
             current: ROOT,
+            last_entered: ROOT,
             side: 0,
             strictness,
         }
@@ -113,15 +117,27 @@ impl Outline {
 
     /// Moves to a child of the current node, and counts a value there.
     fn enter(&mut self, step: Step) -> &mut Total {
-        let (parent, next) = (self.current, self.nodes.len());
-        self.current = self.nodes[parent].children.get(&step).copied().unwrap_or(next.min(NODES_MAX));
-        if self.current == next {
-            self.nodes[parent].children.insert(step.clone(), next);
-            self.nodes.push(Node::new(parent, step));
-        }
+        let expected = self.nodes[self.last_entered].successor;
+        let node = &self.nodes[expected];
+        let is_expected = expected != ROOT && node.parent == self.current && node.step == step;
+
+        self.current = if is_expected { expected } else { self.find_or_add_child(step) };
+        self.nodes[self.last_entered].successor = self.current;
+        self.last_entered = self.current;
+
         let total = &mut self.nodes[self.current].totals[self.side];
         total.count += 1;
         total
+    }
+
+    fn find_or_add_child(&mut self, step: Step) -> usize {
+        let (parent, next) = (self.current, self.nodes.len());
+        let child = self.nodes[parent].children.get(&step).copied().unwrap_or(next.min(NODES_MAX));
+        if child == next {
+            self.nodes[parent].children.insert(step.clone(), next);
+            self.nodes.push(Node::new(parent, step));
+        }
+        child
     }
 
     fn open(&mut self, step: Step) {

@@ -435,6 +435,13 @@ proptest! {
     }
 
     #[test]
+    fn json_strings_are_escaped_as_by_serde_json(text in r#"[a-zé !#\]]{0,20}["\\\x00\x1f\x7f]?[a-z"]{0,12}"#) {
+        let message = Codec::Json.encode(&text).unwrap();
+        assert_eq!(message[Codec::JSON_PREFIX.len()..], serde_json::to_vec(&text).unwrap());
+        assert_round_trip(&text);
+    }
+
+    #[test]
     fn random_numbers_and_strings_round_trip(
         float in any::<f64>(), small in any::<f32>(), wide in any::<i128>(), text in any::<String>(),
     ) {

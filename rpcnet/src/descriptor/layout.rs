@@ -2,6 +2,8 @@
 
 use std::{any::TypeId, fmt, sync::OnceLock};
 
+use parking_lot::Mutex;
+
 use super::MethodDescriptor;
 use crate::{
     base::MethodId,
@@ -10,6 +12,9 @@ use crate::{
 
 /// The end of errors that different versions of a method can cause.
 pub(crate) const VERSION_ADVICE: &str = "compare the versions of both ends with `rpcnet schema check`";
+
+/// The layouts of all methods that this process has used.
+static LAYOUTS: Mutex<Vec<&MethodLayout>> = Mutex::new(Vec::new());
 
 /// The types of a method's messages in this program. Generated code creates it when the method is first used.
 ///
@@ -40,6 +45,11 @@ impl MethodLayout {
             | u32::from(descriptor.kind.has_response_stream()) << 1;
         let fingerprint = ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams;
         Self { descriptor, fingerprint, arguments, request_item, ok, err }
+    }
+
+    /// Returns the layouts of all methods that this process has used.
+    pub(crate) fn all() -> Vec<&'static Self> {
+        LAYOUTS.lock().clone()
     }
 
     /// The bits of a fingerprint that contain the directions of the streams. JSON cannot bridge a difference in them.
@@ -110,7 +120,10 @@ impl MethodDescriptor {
         let mut cache = &self.layouts;
         loop {
             let create = || {
-                &*Box::leak(Box::new((types, MethodLayout::new(self, request, response), LayoutCache::new())))
+                let layout = MethodLayout::new(self, request, response);
+                let entry = &*Box::leak(Box::new((types, layout, LayoutCache::new())));
+                LAYOUTS.lock().push(&entry.1);
+                entry
             };
             match cache.0.get_or_init(create) {
                 (id, layout, _) if *id == types => return layout,

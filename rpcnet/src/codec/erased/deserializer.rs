@@ -1,4 +1,4 @@
-//! A deserializer that reads tokens from a [`Source`], within the limits of a [`DecodeBudget`].
+//! A deserializer that reads tokens from a [`Source`], within the limits of a [`MemoryBudget`].
 
 use std::any::TypeId;
 
@@ -8,7 +8,7 @@ use serde::de::{
 };
 
 use super::{AnyVisitor, Scalar};
-use crate::codec::{CodecError, NESTING_DEPTH_MAX, bounded::DecodeBudget};
+use crate::codec::{CodecError, NESTING_DEPTH_MAX, budget::MemoryBudget};
 
 type Result<T> = std::result::Result<T, CodecError>;
 type Names = &'static [&'static str];
@@ -116,10 +116,10 @@ impl Token<'_> {
     }
 }
 
-/// Deserializes a value from a [`Source`]. Counts memory and nesting as [`Bounded`](crate::codec::bounded) does.
+/// Deserializes a value from a [`Source`]. Counts memory and nesting as the [decoder of bincode](crate::codec::decoder) does.
 pub(crate) struct ErasedDeserializer<'s, 'de> {
     source: &'s mut dyn Source<'de>,
-    budget: DecodeBudget<'static>,
+    budget: MemoryBudget,
     /// The number of open containers.
     depth: usize,
     /// The number of open tuple and struct variants. Each is two containers, but one level of nesting.
@@ -134,7 +134,7 @@ pub(crate) struct ErasedDeserializer<'s, 'de> {
 
 impl<'s, 'de> ErasedDeserializer<'s, 'de> {
     pub(crate) fn new(source: &'s mut dyn Source<'de>, message_len: usize) -> Self {
-        let budget = DecodeBudget::for_message_len(message_len);
+        let budget = MemoryBudget::for_message_len(message_len);
         Self {
             source,
             budget,
@@ -149,7 +149,7 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
     /// Reads the first token of a value that takes `size` bytes of memory.
     fn read(&mut self, hint: &Hint, size: usize) -> Result<Token<'de>> {
         self.has_unread_element = false;
-        self.buffer_depth = (*hint == Hint::Any(AnyVisitor::Buffer))
+        self.buffer_depth = matches!(hint, Hint::Any(AnyVisitor::Buffer))
             .then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
         let copies = self.buffer_depth.map_or(0, |start| (self.depth - start) / LEVELS_PER_COPY);
         let token = self.source.read(hint)?;
@@ -157,7 +157,7 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
         if self.depth > NESTING_DEPTH_MAX + self.variant_depth {
             return Err(CodecError::too_deep());
         }
-        self.budget.consume_memory::<CodecError>(size.saturating_sub(self.outer_size) + copies * size)?;
+        self.budget.consume(size.saturating_sub(self.outer_size) + copies * size)?;
         self.outer_size = size;
         Ok(token)
     }
@@ -380,14 +380,16 @@ impl Container<'_, '_, '_> {
         Ok(has_element)
     }
 
+    #[inline]
     fn start_element(&mut self, size: usize) -> Result<()> {
         self.end_element()?;
         (self.deserializer.outer_size, self.deserializer.has_unread_element) = (size, true);
-        self.deserializer.budget.consume_memory(if self.has_own_memory { size } else { 0 })
+        self.deserializer.budget.consume(if self.has_own_memory { size } else { 0 })
     }
 
     /// Makes sure that the source is behind the last element. A `Deserialize` can ignore its input or an error, and the rest
     /// of its value would then be read as the next one.
+    #[inline]
     fn end_element(&mut self) -> Result<()> {
         if self.deserializer.depth != self.depth {
             return Err(CodecError::partly_read());

@@ -6,6 +6,10 @@
 mod deserializer;
 mod serializer;
 
+use std::sync::LazyLock;
+
+use super::probe::VisitorType;
+
 pub(crate) use deserializer::{ErasedDeserializer, Hint, Source, Token};
 pub(crate) use serializer::{ErasedSerialize, Event, Sink};
 
@@ -33,10 +37,24 @@ pub(crate) enum AnyVisitor {
     Unknown,
 }
 
+/// The module of the visitors that fill serde's buffer. It is private, so any version of serde can rename it and its types.
+static BUFFER_MODULE: LazyLock<&str> = LazyLock::new(|| {
+    #[derive(serde::Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Empty,
+    }
+
+    let name = VisitorType::used_by::<Untagged>().name;
+    let path = name.split_once('<').map_or(name, |(path, _)| path);
+    path.rsplit_once("::").map_or(path, |(module, _)| module)
+});
+
 impl AnyVisitor {
     /// The visitors are private, so only the names of their types identify them.
     fn from_name(name: &str) -> Self {
-        if name.contains("ContentVisitor") {
+        // Crates such as serde_with have a copy of serde's visitor.
+        if name.starts_with(*BUFFER_MODULE) || name.contains("ContentVisitor") {
             Self::Buffer
         } else if ["serde_json::", "rust_decimal::"]
             .iter()
@@ -82,5 +100,23 @@ impl Order {
         } else {
             is_in(&SIGNIFICANT).then_some(Self::Significant)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffers_of_serde_are_recognized_under_any_name() {
+        #[derive(serde::Deserialize)]
+        #[serde(tag = "kind")]
+        enum Tagged {
+            Empty,
+        }
+
+        let renamed = VisitorType::used_by::<Tagged>().name.replace("ContentVisitor", "Collector");
+        assert_eq!(AnyVisitor::from_name(&renamed), AnyVisitor::Buffer);
+        assert_eq!(AnyVisitor::from_name("orders::Collector"), AnyVisitor::Unknown);
     }
 }

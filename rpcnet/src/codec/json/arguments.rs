@@ -1,7 +1,9 @@
-//! Converts between the tuple of a method's arguments and a JSON object with their names.
+//! Converts a JSON object with the names of a method's arguments to their tuple.
+
+use serde::de::IgnoredAny;
 
 use super::{
-    cursor::{Cursor, unquote},
+    cursor::{self, Cursor, unquote},
     reader::Reader,
 };
 use crate::codec::CodecError;
@@ -14,29 +16,6 @@ pub(crate) fn tuple_depth(count: usize) -> usize {
     count.saturating_sub(1).max(1).ilog(TUPLE_LEN_MAX) as usize + 1
 }
 
-/// Converts the text of a tuple of arguments to an object.
-pub(super) fn to_object(names: &[&str], tuple: &[u8]) -> Result<Vec<u8>, CodecError> {
-    if names.is_empty() {
-        return Ok(b"{}".to_vec());
-    }
-    let mut values = vec![str::from_utf8(tuple).map_err(CodecError::new)?];
-    for _ in 0..tuple_depth(names.len()) {
-        for tuple in std::mem::take(&mut values) {
-            let mut cursor = Cursor::new(tuple);
-            cursor.expect("[")?;
-            while !cursor.take("]") {
-                values.push(cursor.take_value()?);
-            }
-        }
-    }
-    // The names are identifiers, which need no escapes.
-    let mut parts: Vec<_> =
-        names.iter().zip(values).flat_map(|(name, value)| [",\"", name, "\":", value]).collect();
-    parts.splice(..1, ["{\""]);
-    parts.push("}");
-    Ok(parts.concat().into_bytes())
-}
-
 /// The received arguments, in the order of the method's parameters.
 pub(super) struct Arguments<'a> {
     names: &'a [&'static str],
@@ -46,8 +25,30 @@ pub(super) struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// Reads the arguments by name from an object, or by position from an array.
-    pub(super) fn parse(names: &'a [&'static str], text: &'a str) -> Result<Self, CodecError> {
+    /// Checks the syntax of a text, and reads the arguments by name from an object, or by position from an array.
+    pub(super) fn parse(names: &'a [&'static str], text: &'a [u8]) -> Result<Self, CodecError> {
+        Self::parse_in_order(names, text).map_or_else(|| Self::parse_any(names, cursor::validate(text)?), Ok)
+    }
+
+    /// Reads the object that a client with the same parameters writes. One pass checks the syntax of a value and finds its end.
+    fn parse_in_order(names: &'a [&'static str], text: &'a [u8]) -> Option<Self> {
+        let mut rest = str::from_utf8(text).ok()?;
+        let mut values = Vec::with_capacity(names.len());
+
+        for name in names {
+            let start = if values.is_empty() { "{\"" } else { ",\"" };
+            rest = rest.strip_prefix(start)?.strip_prefix(name)?.strip_prefix("\":")?;
+
+            let mut parser = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+            parser.next()?.ok()?;
+            let (value, after) = rest.split_at_checked(parser.byte_offset())?;
+            values.push(Some(value));
+            rest = after;
+        }
+        (rest == "}" && !names.is_empty()).then_some(Self { names, values, renamed: None })
+    }
+
+    fn parse_any(names: &'a [&'static str], text: &'a str) -> Result<Self, CodecError> {
         let (mut arguments, mut cursor) =
             (Self { names, values: vec![None; names.len()], renamed: None }, Cursor::new(text));
         if cursor.take("{") {
@@ -93,7 +94,7 @@ impl<'a> Arguments<'a> {
 
     /// Returns the text of the tuple. A missing argument is `null`, which an `Option` reads as `None`.
     pub(super) fn to_tuple(&self) -> String {
-        let mut text = String::new();
+        let mut text = String::with_capacity(self.values.iter().flatten().map(|value| value.len() + 2).sum());
         match self.values.len() {
             0 => text.push_str("null"),
             count => write_tuple(&self.values, tuple_depth(count), &mut text),

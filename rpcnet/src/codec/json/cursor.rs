@@ -28,21 +28,25 @@ pub(super) struct Cursor<'t> {
 }
 
 impl<'t> Cursor<'t> {
+    #[inline]
     pub(super) fn new(text: &'t str) -> Self {
         let separators = text.bytes().take_while(|byte| is_separator(*byte)).count();
         Self { rest: &text[separators..] }
     }
 
-    pub(super) fn is_at(&self, token: &str) -> bool {
-        self.rest.starts_with(token)
+    #[inline]
+    pub(super) fn peek(&self) -> Option<u8> {
+        self.rest.bytes().next()
     }
 
     /// Skips `token` if it is next.
+    #[inline]
     pub(super) fn take(&mut self, token: &str) -> bool {
         self.rest.strip_prefix(token).map(|rest| *self = Self::new(rest)).is_some()
     }
 
     /// Skips the start of an object if its first key is `tag`.
+    #[inline]
     pub(super) fn take_tag(&mut self, tag: &str) -> bool {
         let mut ahead = *self;
         let is_tagged = ahead.take("{") && ahead.take(tag);
@@ -54,6 +58,27 @@ impl<'t> Cursor<'t> {
 
     pub(super) fn expect(&mut self, token: &str) -> Result<(), CodecError> {
         if self.take(token) { Ok(()) } else { Err(CodecError::new(format_args!("expected `{token}`"))) }
+    }
+
+    /// Skips the string that is next, and returns its content.
+    #[inline]
+    pub(super) fn take_string(&mut self) -> Result<Cow<'t, str>, CodecError> {
+        let end = 1 + plain_len(&self.rest.as_bytes()[1..]);
+        if self.rest.as_bytes().get(end) != Some(&b'"') {
+            return unquote(self.take_value()?);
+        }
+
+        let content = &self.rest[1..end];
+        *self = Self::new(&self.rest[end + 1..]);
+        Ok(Cow::Borrowed(content))
+    }
+
+    /// Skips the number or keyword that is next, and returns its text.
+    #[inline]
+    pub(super) fn take_literal(&mut self) -> Result<&'t str, CodecError> {
+        let (literal, rest) = self.rest.split_at(literal_len(self.rest.as_bytes()));
+        *self = Self::new(rest);
+        if literal.is_empty() { Err(CodecError::new("expected a value")) } else { Ok(literal) }
     }
 
     /// Skips the next value and returns its text.
@@ -73,9 +98,7 @@ impl<'t> Cursor<'t> {
                 }
                 Some(b']' | b'}') | None => return Err(CodecError::new("expected a value")),
                 Some(_) if depth > 0 => 1,
-                Some(_) => {
-                    rest.iter().take_while(|byte| !is_separator(**byte) && !b"]}".contains(byte)).count()
-                }
+                Some(_) => literal_len(rest),
             };
         }
         let (value, rest) = self.rest.split_at(len);
@@ -88,6 +111,30 @@ fn is_separator(byte: u8) -> bool {
     matches!(byte, b',' | b':' | b' ' | b'\t' | b'\r' | b'\n')
 }
 
+fn literal_len(text: &[u8]) -> usize {
+    text.iter().take_while(|byte| !is_separator(**byte) && !matches!(byte, b']' | b'}')).count()
+}
+
+/// Returns the number of bytes before the first one that a string must escape: a quote, a backslash or a control character.
+#[inline]
+pub(super) fn plain_len(text: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 255;
+
+    // Tests eight bytes at once. The lowest bit of `below` is in the first byte that is less than `limit`.
+    let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES << 7);
+    let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+
+    let (words, tail) = text.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let found = below(word, b' ') | equal(word, b'"') | equal(word, b'\\');
+        if found != 0 {
+            return index * 8 + found.trailing_zeros() as usize / 8;
+        }
+    }
+    words.len() * 8 + tail.iter().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')).count()
+}
+
 /// Returns the length of the string literal at the start of `text`.
 fn string_len(text: &[u8]) -> usize {
     let mut len = 1;
@@ -95,7 +142,7 @@ fn string_len(text: &[u8]) -> usize {
         match text.get(len) {
             Some(b'"') => return len + 1,
             Some(b'\\') => len += 2,
-            Some(_) => len += 1,
+            Some(_) => len += 1 + plain_len(&text[len + 1..]),
             None => return text.len(),
         }
     }

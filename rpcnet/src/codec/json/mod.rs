@@ -8,6 +8,7 @@
 
 mod arguments;
 mod cursor;
+mod number;
 mod reader;
 mod writer;
 
@@ -18,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use self::{arguments::Arguments, cursor::Cursor, reader::Reader, writer::Writer};
 use super::{
-    Codec, CodecError,
+    Codec, CodecError, backtracking,
     erased::{ErasedDeserializer, ErasedSerialize, Event, Sink, Source},
     outline::Outline,
 };
@@ -46,23 +47,20 @@ pub(super) fn encode(
     outline: Option<&mut Outline>,
     out: &mut BytesMut,
 ) -> Result<BTreeSet<&'static str>, CodecError> {
-    let mut writer = Writer::default();
+    let mut writer = Writer::new(names);
     match outline {
         Some(outline) => value.write_to(&mut Tee(&mut writer, outline))?,
         None => value.write_to(&mut writer)?,
     }
-    let (mut text, skipped_fields) = writer.finish();
-    if let Some(names) = names {
-        text = arguments::to_object(names, &text)?;
-    }
+    let (text, skipped_fields) = writer.finish();
     out.extend_from_slice(Codec::JSON_PREFIX);
     out.extend_from_slice(&text);
     Ok(skipped_fields)
 }
 
-struct Tee<'t>(&'t mut Writer, &'t mut Outline);
+struct Tee<'t, 'n>(&'t mut Writer<'n>, &'t mut Outline);
 
-impl Sink for Tee<'_> {
+impl Sink for Tee<'_, '_> {
     fn write(&mut self, event: Event<'_>) {
         self.0.write(event);
         self.1.write(event);
@@ -90,14 +88,16 @@ pub(super) fn decode_with(
 ) -> Result<(), CodecError> {
     // Only arguments can be followed by their original form.
     let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
-    let text = cursor::validate(if names.is_some() { split(message).0 } else { content })?;
-    let arguments = names.map(|names| Arguments::parse(names, text)).transpose()?;
+    let arguments = names.map(|names| Arguments::parse(names, split(message).0)).transpose()?;
     let tuple = arguments.as_ref().map(Arguments::to_tuple);
-    let text = tuple.as_deref().unwrap_or(text);
+    let text = tuple.as_deref().map_or_else(|| cursor::validate(content), Ok)?;
+
     let needs_buffer = text.contains('\\') || text.contains(BYTES_TAG);
     let mut buffer = vec![0; if needs_buffer { text.len() } else { 0 }];
     let mut reader = Reader::new(Cursor::new(text), &mut buffer);
-    let result = deserialize(&mut ErasedDeserializer::new(&mut reader, message.len()));
+    let result = backtracking::limit(message.len(), || {
+        deserialize(&mut ErasedDeserializer::new(&mut reader, message.len()))
+    });
     result.map_err(|error| match &arguments {
         Some(arguments) => arguments.locate_error(&reader, error),
         None => reader.locate_error("", 0, error),
@@ -112,7 +112,7 @@ pub(super) fn source(text: &str) -> impl Source<'_> {
 /// Returns an error if [`decode`] would take an unknown argument for a renamed one.
 pub(super) fn reject_renamed_arguments(message: &[u8], names: &[&'static str]) -> Result<(), CodecError> {
     // `decode` reports all other errors.
-    let arguments = cursor::validate(split(message).0).and_then(|text| Arguments::parse(names, text));
+    let arguments = Arguments::parse(names, split(message).0);
     match arguments.ok().and_then(|arguments| arguments.renamed) {
         Some((unknown, name)) => {
             Err(CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{name}`")))
@@ -124,6 +124,12 @@ pub(super) fn reject_renamed_arguments(message: &[u8], names: &[&'static str]) -
 /// Returns the text of a message, and its original form if it has one.
 pub(super) fn split(message: &[u8]) -> (&[u8], Option<&[u8]>) {
     let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
+
+    // `contains` is many times faster than the search for a position.
+    if !content.contains(&ORIGINAL_SEPARATOR) {
+        return (content, None);
+    }
+
     let mut parts = content.splitn(2, |byte| *byte == ORIGINAL_SEPARATOR);
     (parts.next().unwrap_or_default(), parts.next())
 }

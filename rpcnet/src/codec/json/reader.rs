@@ -7,6 +7,7 @@ use data_encoding::BASE64;
 use super::{
     BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG,
     cursor::{Cursor, unquote},
+    number,
 };
 use crate::codec::{
     CodecError,
@@ -35,7 +36,7 @@ struct Container<'t> {
 }
 
 /// How a container is written.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum Syntax<'t> {
     /// Only its content: a newtype, or most values of `Some`.
     Transparent,
@@ -89,7 +90,8 @@ impl<'t> Reader<'t> {
 
     /// Returns the next value if it is not in the text: an element of bytes, or the content of a unit variant.
     fn implied_value(&self) -> Option<Token<'t>> {
-        let container = self.containers.iter().rfind(|container| container.syntax != Syntax::Transparent)?;
+        let container =
+            self.containers.iter().rfind(|container| !matches!(container.syntax, Syntax::Transparent))?;
         match container.syntax {
             Syntax::Bytes(bytes) => {
                 Some(Token::Unsigned((*bytes.get(container.count.checked_sub(1)?)?).into()))
@@ -142,8 +144,9 @@ impl<'t> Reader<'t> {
         Ok(string)
     }
 
+    #[inline]
     fn read_string(&mut self, hint: &Hint) -> Result<Token<'t>, CodecError> {
-        let string = match unquote(self.cursor.take_value()?)? {
+        let string = match self.cursor.take_string()? {
             Cow::Borrowed(string) => string,
             Cow::Owned(string) => str::from_utf8(self.store(string.as_bytes())?).map_err(CodecError::new)?,
         };
@@ -160,7 +163,7 @@ impl<'t> Reader<'t> {
         };
         match hint {
             Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) if is_integer() => {
-                parse_number(string, hint)
+                number::parse(string, hint)
             }
             Hint::Scalar(Scalar::Bool) => Ok(string.parse().map_or(Token::String(string), Token::Bool)),
             _ => Ok(Token::String(string)),
@@ -186,16 +189,18 @@ impl<'t> Source<'t> for Reader<'t> {
                 self.is_at_key = false;
                 self.cursor.take_value().map(|_| Token::Unit)
             }
-            _ if self.cursor.take("null") => Ok(Token::Unit),
-            _ if self.cursor.take_tag(SOME_TAG) => Ok(self.open(Syntax::TaggedSome, hint)),
-            (Hint::Option, _) => Ok(self.open(Syntax::Transparent, hint)),
-            (Hint::Enum(..), _) if self.cursor.is_at("\"") => Ok(self.open(Syntax::UnitVariant, hint)),
-            _ if self.cursor.is_at("\"") => self.read_string(hint),
-            _ if self.cursor.is_at("{") => self.read_or_skip_object(hint),
-            _ if self.cursor.take("[") => Ok(self.open(Syntax::Array, hint)),
-            _ if self.cursor.take("true") => Ok(Token::Bool(true)),
-            _ if self.cursor.take("false") => Ok(Token::Bool(false)),
-            _ => parse_number(self.cursor.take_value()?, hint),
+            _ => match self.cursor.peek() {
+                Some(b'n') if self.cursor.take("null") => Ok(Token::Unit),
+                Some(b'{') if self.cursor.take_tag(SOME_TAG) => Ok(self.open(Syntax::TaggedSome, hint)),
+                _ if matches!(hint, Hint::Option) => Ok(self.open(Syntax::Transparent, hint)),
+                Some(b'"') if matches!(hint, Hint::Enum(..)) => Ok(self.open(Syntax::UnitVariant, hint)),
+                Some(b'"') => self.read_string(hint),
+                Some(b'{') => self.read_or_skip_object(hint),
+                Some(b'[') if self.cursor.take("[") => Ok(self.open(Syntax::Array, hint)),
+                Some(b't') if self.cursor.take("true") => Ok(Token::Bool(true)),
+                Some(b'f') if self.cursor.take("false") => Ok(Token::Bool(false)),
+                _ => number::parse(self.cursor.take_literal()?, hint),
+            },
         }
     }
 
@@ -242,34 +247,4 @@ impl<'t> Source<'t> for Reader<'t> {
     fn is_human_readable(&self) -> bool {
         true
     }
-}
-
-/// Parses a number. Rejects an integer that a float would round, and an `f64` that an `f32` would round.
-fn parse_number<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
-    let integer = text.parse().map(Token::Unsigned).or_else(|_| text.parse().map(Token::Negative)).ok();
-    let (is_f32, is_f64) = (*hint == Hint::Scalar(Scalar::F32), *hint == Hint::Scalar(Scalar::F64));
-    if let Some(integer) = integer.filter(|_| !is_f32 && !is_f64) {
-        return Ok(integer);
-    }
-    let float: f64 = text.parse().map_err(CodecError::new)?;
-    // Not `float as f32`, which rounds twice.
-    let narrow: f32 = if is_f32 { text.parse().map_err(CodecError::new)? } else { 0.0 };
-    // An `f32` can have two shortest forms: serde_json writes 1793455.25 as 1793455.2, and Rust as 1793455.3.
-    let is_shortest = || {
-        super::writer::widen(narrow) == float
-            || serde_json::to_string(&narrow).is_ok_and(|digits| digits.parse() == Ok(float))
-    };
-    let fits = match (integer, is_f32) {
-        (Some(_), true) => format!("{narrow:.0}") == text,
-        (Some(_), false) => format!("{float:.0}") == text,
-        (None, true) => f64::from(narrow) == float || is_shortest(),
-        (None, false) => true,
-    };
-    if !fits || !float.is_finite() {
-        let name = if is_f32 { "f32" } else { "f64" };
-        return Err(CodecError::new(format_args!(
-            "the number {text:.64} does not fit into an `{name}` without rounding"
-        )));
-    }
-    Ok(Token::Float(if is_f32 { narrow.into() } else { float }))
 }

@@ -5,13 +5,19 @@ use std::collections::BTreeSet;
 use data_encoding::BASE64;
 use serde::Serialize;
 
-use super::{BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG, TAGS};
+use super::{
+    ArgumentNames, BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG, TAGS, cursor::plain_len, number, tuple_depth,
+};
 use crate::codec::erased::{Event, Sink};
 
 /// The sink of a value that is encoded as JSON.
 #[derive(Default)]
-pub(super) struct Writer {
+pub(super) struct Writer<'n> {
     text: Vec<u8>,
+    /// The names of the arguments that are not written yet.
+    names: &'n [&'static str],
+    /// The number of tuples around each argument, or 0 if the value is not a tuple of arguments.
+    tuple_depth: usize,
     containers: Vec<Container>,
     /// The positions in `text` of the keys and values of all open objects.
     positions: Vec<usize>,
@@ -20,6 +26,8 @@ pub(super) struct Writer {
 
 /// An open container.
 enum Container {
+    /// A tuple of arguments. All these tuples together are written as one object.
+    Arguments,
     /// A `Some` whose content is at this position in the text.
     Some {
         start: usize,
@@ -33,12 +41,52 @@ enum Container {
     },
 }
 
-impl Writer {
+impl<'n> Writer<'n> {
+    pub(super) fn new(names: ArgumentNames<'n>) -> Self {
+        Self {
+            names: names.unwrap_or_default(),
+            tuple_depth: names.map_or(0, |names| tuple_depth(names.len())),
+            ..Self::default()
+        }
+    }
+
     /// Returns the text, and the names of the fields that were left out.
-    pub(super) fn finish(self) -> (Vec<u8>, BTreeSet<&'static str>) {
+    pub(super) fn finish(mut self) -> (Vec<u8>, BTreeSet<&'static str>) {
+        if self.tuple_depth > 0 {
+            self.text.extend_from_slice(if self.text.is_empty() { b"{}" } else { b"}" });
+        }
         (self.text, self.skipped_fields)
     }
 
+    /// Handles an event outside of all arguments. A method without arguments has `()` instead of a tuple.
+    fn write_argument_tuple(&mut self, event: Event<'_>) {
+        match event {
+            Event::Tuple => self.containers.push(Container::Arguments),
+            Event::End => self.close(),
+            _ => {}
+        }
+    }
+
+    fn write_argument_name(&mut self) {
+        self.text.push(if self.text.is_empty() { b'{' } else { b',' });
+
+        let name = self.names.split_off_first().expect("each argument has a name");
+        self.write_string(name);
+        self.text.push(b':');
+    }
+
+    #[inline]
+    fn write_string(&mut self, string: &str) {
+        if plain_len(string.as_bytes()) < string.len() {
+            return self.write_scalar(string);
+        }
+
+        self.text.push(b'"');
+        self.text.extend_from_slice(string.as_bytes());
+        self.text.push(b'"');
+    }
+
+    #[inline]
     fn write_separator(&mut self) {
         match self.containers.last_mut() {
             Some(Container::Array { is_empty: is_empty @ true }) => *is_empty = false,
@@ -51,6 +99,7 @@ impl Writer {
                 }
                 self.positions.push(self.text.len());
             }
+            Some(Container::Arguments) => self.write_argument_name(),
             Some(Container::Some { .. }) | None => {}
         }
     }
@@ -84,7 +133,7 @@ impl Writer {
             Some(Container::Some { start }) => self.close_some(start),
             Some(Container::Array { .. }) => self.text.push(b']'),
             Some(Container::Object { first }) => self.close_object(first),
-            None => {}
+            Some(Container::Arguments) | None => {}
         }
     }
 
@@ -101,8 +150,10 @@ impl Writer {
     /// Rewrites the object as a list of pairs if a key is not a string, or could be read as a tag.
     fn close_object(&mut self, first: usize) {
         self.text.push(b'}');
-        let is_plain =
-            |key: &[u8]| key.starts_with(b"\"") && !TAGS.iter().any(|tag| key.starts_with(tag.as_bytes()));
+        let is_plain = |key: &[u8]| {
+            key.starts_with(b"\"")
+                && (key[1] != b'$' || !TAGS.iter().any(|tag| key.starts_with(tag.as_bytes())))
+        };
         if self.positions[first..].iter().step_by(2).all(|key| is_plain(&self.text[*key..])) {
             self.positions.truncate(first);
             return;
@@ -122,23 +173,38 @@ impl Writer {
     }
 }
 
-impl Sink for Writer {
+impl Sink for Writer<'_> {
     fn write(&mut self, event: Event<'_>) {
+        if self.containers.len() < self.tuple_depth {
+            return self.write_argument_tuple(event);
+        }
+
         if !matches!(event, Event::End | Event::TypeName(_) | Event::SkippedField(_)) {
             self.write_separator();
         }
         match event {
             Event::Unit | Event::None => self.write_scalar(()),
             Event::Bool(value) => self.write_scalar(value),
+            Event::Unsigned { bits: ..=64, value } => self.write_scalar(value as u64),
+            Event::Signed { bits: ..=64, value } => self.write_scalar(value as i64),
             Event::Unsigned { value, .. } => self.write_scalar(value),
             Event::Signed { value, .. } => self.write_scalar(value),
-            Event::F32(value) => self.write_float(widen(value)),
+            Event::F32(value) => {
+                if !number::try_write_f32(value, &mut self.text) {
+                    self.write_float(number::widen(value));
+                }
+            }
             Event::F64(value) => self.write_float(value),
             Event::Char(value) => self.write_scalar(value),
-            Event::String(value) => self.write_scalar(value),
-            Event::Field(name) | Event::UnitVariant(_, name) => self.write_scalar(name),
+            Event::String(value) => self.write_string(value),
+            Event::Field(name) | Event::UnitVariant(_, name) => self.write_string(name),
             Event::Bytes(value) => {
-                self.write_tagged(BYTES_TAG, |writer| writer.write_scalar(BASE64.encode(value)));
+                self.write_tagged(BYTES_TAG, |writer| {
+                    let start = writer.text.len() + 1;
+                    let end = start + BASE64.encode_len(value.len());
+                    writer.text.resize(end + 1, b'"');
+                    BASE64.encode_mut(value, &mut writer.text[start..end]);
+                });
             }
             Event::Some => self.containers.push(Container::Some { start: self.text.len() }),
             Event::List | Event::Tuple => {
@@ -159,10 +225,4 @@ impl Sink for Writer {
     fn is_human_readable(&self) -> bool {
         true
     }
-}
-
-/// Returns the `f64` with the same decimal digits: 0.1 and not 0.10000000149. Returns the exact value if that `f64` would be
-/// rounded to another `f32`, as for 7.038531e-26.
-pub(super) fn widen(float: f32) -> f64 {
-    format!("{float:e}").parse().ok().filter(|wide: &f64| *wide as f32 == float).unwrap_or(float.into())
 }

@@ -513,3 +513,83 @@ fn types_that_the_trace_sees_completely_need_no_check() {
     let layout = layout::<Order>();
     assert_eq!((layout.check, layout.skippable_fields), (None, vec!["note"]));
 }
+
+#[test]
+fn json_messages_are_counted_by_reason() {
+    messages! {
+        struct Refund { #[serde(default = "default_42", skip_serializing_if = "is_42")] fee: u8 }
+    }
+    let counts = |layout: &Layout| JsonReason::ALL.map(|reason| layout.json_messages(reason));
+    let refunds = layout::<Refund>();
+    let encode = |codec, fee| {
+        let mut message = BytesMut::new();
+        refunds.encode(codec, &Refund { fee }, &mut message).unwrap();
+        message.freeze()
+    };
+
+    let binary = encode(Bincode, 1);
+    assert_eq!(counts(&refunds), [0, 0, 0]);
+
+    let json = encode(Bincode, 42);
+    refunds.canonical_message(&json).unwrap();
+    assert_eq!(counts(&refunds), [0, 0, 1]);
+
+    encode(Json, 1);
+    refunds.to_json(&binary, false).unwrap();
+    assert_eq!(counts(&refunds), [2, 0, 1]);
+
+    let dynamic = layout::<serde_json::Value>();
+    dynamic.encode(Bincode, &serde_json::Value::Null, &mut BytesMut::new()).unwrap();
+    assert_eq!(counts(&dynamic), [0, 1, 0]);
+}
+
+#[test]
+fn arguments_are_an_object_whose_syntax_is_checked() {
+    type Arguments = (u8, Option<Option<String>>);
+    let layout = Layout::new("Orders/place", MessageType::of::<Arguments>(), Some(vec!["id", "note"]));
+    let decode = |text: &str| layout.decode::<Arguments>(&[Codec::JSON_PREFIX, text.as_bytes()].concat());
+
+    let mut message = BytesMut::new();
+    layout.encode::<Arguments>(Json, &(7, Some(None)), &mut message).unwrap();
+    assert_eq!(&message[Codec::JSON_PREFIX.len()..], br#"{"id":7,"note":{"$some":null}}"#);
+    assert_eq!(layout.decode::<Arguments>(&message), Ok((7, Some(None))));
+    assert_eq!(decode(r#"{"id": 7,"note": null}"#), Ok((7, None)));
+
+    for end in [r#"}"#, r#"null"#, r#"null}}"#, r#"null,}"#, r#"nul}"#, r#""a""b"}"#, r#"null,"id":8}"#] {
+        assert!(decode(&format!(r#"{{"id":7,"note":{end}"#)).is_err(), "{end}");
+    }
+}
+
+#[test]
+fn each_element_is_visited_a_fixed_number_of_times() {
+    thread_local! {
+        static VISITS: Cell<usize> = const { Cell::new(0) };
+    }
+    fn write<S: Serializer>(number: &u8, serializer: S) -> Result<S::Ok, S::Error> {
+        VISITS.set(VISITS.get() + 1);
+        number.serialize(serializer)
+    }
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+        VISITS.set(VISITS.get() + 1);
+        u8::deserialize(deserializer)
+    }
+    fn visits<T: WireValue>(codec: Codec, value: T) -> usize {
+        let (layout, mut message) = (layout::<T>(), BytesMut::new());
+        VISITS.set(0);
+        layout.encode(codec, &value, &mut message).unwrap();
+        layout.decode::<T>(&message).unwrap();
+        VISITS.get()
+    }
+    messages! {
+        struct Count(#[serde(serialize_with = "write", deserialize_with = "read")] u8);
+        #[serde(tag = "kind")] enum Event { Counted { counts: Vec<Count> } }
+    }
+
+    for len in [100, 1_000] {
+        let counts = || Vec::from_iter((0..len).map(|_| Count(1)));
+        assert_eq!(visits(Bincode, counts()), 2 * len);
+        assert_eq!(visits(Json, counts()), 2 * len);
+        // The sender's check reads and writes each element again.
+        assert_eq!(visits(Json, Event::Counted { counts: counts() }), 4 * len);
+    }
+}

@@ -166,3 +166,26 @@ fn copies_of_deeply_nested_buffers_count_as_memory() {
     // This type has no buffer.
     assert!(Codec::Json.decode::<serde_json::Value>(nested(120, 15_000).as_bytes()).is_ok());
 }
+
+/// Both variants decode `inner` before they find out whether they match.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only decoded")]
+enum Filter {
+    Limit { inner: Box<Filter>, limit: u8 },
+    Skip { inner: Box<Filter>, skip: u8 },
+    All(u8),
+}
+
+#[test]
+fn an_untagged_enum_cannot_take_exponential_time() {
+    let nested = |depth| format!("{}0{}", r#"{"inner":"#.repeat(depth), r#","skip":1}"#.repeat(depth));
+
+    let error = Codec::Json.decode::<Filter>(nested(50).as_bytes()).unwrap_err();
+    assert!(error.to_string().contains("attempts to match a variant"), "{error}");
+
+    // The limit applies per message, and grows with its length.
+    assert!(Codec::Json.decode::<Filter>(nested(10).as_bytes()).is_ok());
+    let list = format!("[{}]", vec![nested(2); 5_000].join(","));
+    assert!(Codec::Json.decode::<Vec<Filter>>(list.as_bytes()).is_ok());
+}

@@ -1,0 +1,111 @@
+//! Writes and parses numbers without changing their values.
+
+use crate::codec::{
+    CodecError,
+    erased::{Hint, Scalar, Token},
+};
+
+/// Appends the digits of `widen(float)`, if serde_json writes the same ones for `float` itself. This is several times faster.
+pub(super) fn try_write_f32(float: f32, text: &mut Vec<u8>) -> bool {
+    // In this range, serde_json writes no exponent for either type.
+    if !(1e-4..1e7).contains(&float.abs()) {
+        return false;
+    }
+
+    let start = text.len();
+    serde_json::to_writer(&mut *text, &float).expect("writing a number to a vector does not fail");
+
+    // A value with exactly one more decimal place lies in the middle of two shortest forms, and `widen` can select the other.
+    // A float has as many decimal places as binary places.
+    let places = text[start..].iter().rev().take_while(|byte| **byte != b'.').count();
+    let scaled = f64::from(float.abs()) * f64::from(2_u32 << places);
+    let is_tie = scaled == (scaled as u64 | 1) as f64;
+    if is_tie {
+        text.truncate(start);
+    }
+    !is_tie
+}
+
+/// Returns the `f64` with the same decimal digits: 0.1 and not 0.10000000149. Returns the exact value if that `f64` would be
+/// rounded to another `f32`, as for 7.038531e-26.
+pub(super) fn widen(float: f32) -> f64 {
+    format!("{float:e}").parse().ok().filter(|wide: &f64| *wide as f32 == float).unwrap_or(float.into())
+}
+
+/// Parses a number. Rejects an integer that a float would round, and an `f64` that an `f32` would round.
+#[inline]
+pub(super) fn parse<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
+    let usual = match hint {
+        Hint::Scalar(Scalar::F32) => parse_shortest_f32(text).map(|float| Token::Float(float.into())),
+        Hint::Scalar(Scalar::F64) if text.bytes().any(|byte| byte == b'.') => {
+            text.parse().ok().filter(|float: &f64| float.is_finite()).map(Token::Float)
+        }
+        Hint::Scalar(Scalar::F64) => None,
+        _ => text.parse::<u64>().ok().map(|number| Token::Unsigned(number.into())),
+    };
+    usual.map_or_else(|| parse_any(text, hint), Ok)
+}
+
+/// Returns the `f32` that serde_json writes as `text`.
+fn parse_shortest_f32(text: &str) -> Option<f32> {
+    let float: f32 = text.parse().ok()?;
+
+    let mut digits = [0; 24];
+    let mut unused = &mut digits[..];
+    serde_json::to_writer(&mut unused, &float).ok()?;
+    let unused = unused.len();
+
+    (digits[..digits.len() - unused] == *text.as_bytes()).then_some(float)
+}
+
+fn parse_any<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
+    let integer = text.parse().map(Token::Unsigned).or_else(|_| text.parse().map(Token::Negative)).ok();
+    let (is_f32, is_f64) = (*hint == Hint::Scalar(Scalar::F32), *hint == Hint::Scalar(Scalar::F64));
+    if let Some(integer) = integer.filter(|_| !is_f32 && !is_f64) {
+        return Ok(integer);
+    }
+    let float: f64 = text.parse().map_err(CodecError::new)?;
+    // Not `float as f32`, which rounds twice.
+    let narrow: f32 = if is_f32 { text.parse().map_err(CodecError::new)? } else { 0.0 };
+    // An `f32` can have two shortest forms: serde_json writes 1793455.25 as 1793455.2, and Rust as 1793455.3.
+    let is_shortest = || {
+        widen(narrow) == float
+            || serde_json::to_string(&narrow).is_ok_and(|digits| digits.parse() == Ok(float))
+    };
+    let fits = match (integer, is_f32) {
+        (Some(_), true) => format!("{narrow:.0}") == text,
+        (Some(_), false) => format!("{float:.0}") == text,
+        (None, true) => f64::from(narrow) == float || is_shortest(),
+        (None, false) => true,
+    };
+    if !fits || !float.is_finite() {
+        let name = if is_f32 { "f32" } else { "f64" };
+        return Err(CodecError::new(format_args!(
+            "the number {text:.64} does not fit into an `{name}` without rounding"
+        )));
+    }
+    Ok(Token::Float(if is_f32 { narrow.into() } else { float }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stores contain hashes of JSON messages, so the digits must never change.
+    #[test]
+    fn an_f32_has_the_digits_of_its_widened_value() {
+        let spread = (0..u32::MAX).step_by(40_009).map(f32::from_bits);
+        let powers_of_two = (1..255).map(|exponent| f32::from_bits(exponent << 23));
+        let ties =
+            (0..16).flat_map(|places| (0..500).map(move |n| (n * 33_331 + 1) as f32 / (1 << places) as f32));
+
+        for float in spread.chain(powers_of_two).chain(ties).filter(|float| float.is_finite()) {
+            let expected = serde_json::to_string(&widen(float)).unwrap();
+            let mut text = Vec::new();
+            let is_written = try_write_f32(float, &mut text);
+
+            assert_eq!(str::from_utf8(&text), Ok(if is_written { &*expected } else { "" }));
+            assert_eq!(parse(&expected, &Hint::Scalar(Scalar::F32)), Ok(Token::Float(float.into())));
+        }
+    }
+}
