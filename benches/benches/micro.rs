@@ -1,22 +1,83 @@
 //! Microbenchmarks of the parts of a call. Run with `just micro`, or with `just micro pick` to select benchmarks by name.
 
-use std::{net::SocketAddr, time::Instant};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use divan::{Bencher, black_box, counter::ItemsCount};
 use rpcnet::{
     Codec,
-    internals::{ConnectionPair, KeyedCallCache},
+    internals::{ConnectionPair, KeyedCallCache, RoundTrip},
 };
 use rpcnet_cluster::{
     Key, Keyring, LoadBalancing, NodeId,
     internals::{BenchEncryption, BenchPicker, BenchRetryBudget},
     membership::{Generation, Membership, MembershipConfig, MembershipOutput, NodeIdentity},
 };
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 fn main() {
     divan::main();
+
+    let filters: Vec<_> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
+    if filters.is_empty() || filters.iter().any(|filter| "codec_ratios".contains(filter)) {
+        println!("codec_ratios: encode and decode, best of {RATIO_ROUNDS} rounds");
+        print_codec_ratios("1 000 lines", Vec::from_iter((0..1_000).map(Line::new)));
+        print_codec_ratios("1 536 f32", Vec::from_iter((0..1_536_u16).map(|index| f32::from(index).sin())));
+    }
+}
+
+const RATIO_ROUNDS: usize = 200;
+
+/// A line of an order.
+#[derive(Serialize, Deserialize)]
+struct Line {
+    id: u64,
+    sku: String,
+    description: String,
+    quantity: u32,
+    price: f64,
+    taxable: bool,
+    note: Option<String>,
+}
+
+impl Line {
+    fn new(index: u32) -> Self {
+        Self {
+            id: 7_000_000_000 + u64::from(index),
+            sku: format!("SKU-{index:08}"),
+            description: format!("a description of product {index:05}"),
+            quantity: index % 9 + 1,
+            price: f64::from(index) * 0.25 + 9.99,
+            taxable: index.is_multiple_of(2),
+            note: index.is_multiple_of(4).then(|| "gift wrap".to_owned()),
+        }
+    }
+}
+
+/// Compares each codec with its crate alone. The rounds alternate, so that other load slows both equally.
+fn print_codec_ratios<T: Serialize + DeserializeOwned + Send + 'static>(name: &str, value: T) {
+    let round_trip = RoundTrip::new(value);
+    let measure = |run: fn(&RoundTrip<T>, Codec) -> Option<(T,)>, codec| {
+        let start = Instant::now();
+        black_box(run(black_box(&round_trip), codec)).expect("the value is within the limits");
+        start.elapsed()
+    };
+
+    for (codec, crate_name) in [(Codec::Bincode, "bincode"), (Codec::Json, "serde_json")] {
+        let mut checked = Duration::MAX;
+        let mut alone = Duration::MAX;
+        for _ in 0..RATIO_ROUNDS {
+            checked = checked.min(measure(RoundTrip::with_rpcnet, codec));
+            alone = alone.min(measure(RoundTrip::with_crate, codec));
+        }
+
+        let ratio = checked.div_duration_f64(alone);
+        println!("{name:12} RpcNet {checked:>8.1?}  {crate_name:10} {alone:>8.1?}  ratio {ratio:.2}");
+    }
 }
 
 /// Returns typical arguments of a method.

@@ -1,7 +1,8 @@
-//! Access to the wire protocol and the idempotency cache for the micro-benchmarks. Not part of the public API.
+//! Access to the wire protocol, the codecs and the idempotency cache for the micro-benchmarks. Not part of the public API.
 
 use std::{
     future::Future,
+    hint::black_box,
     pin::pin,
     sync::Arc,
     task::{Context, Poll, Waker},
@@ -13,9 +14,47 @@ use uuid::Uuid;
 
 use crate::{
     CacheLimits, CallOptions, Limits, MethodId, Response, ResponseKind, Status,
+    codec::{Codec, Layout, MessageType, WireValue},
     idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, store::StoredResponse},
     wire::{CallHead, Connection, ConnectionOutput, Role},
 };
+
+/// Encodes and decodes the only argument of a method, with and without the checks of RpcNet.
+#[derive(Debug)]
+pub struct RoundTrip<T> {
+    layout: Layout,
+    arguments: (T,),
+}
+
+impl<T: WireValue> RoundTrip<T> {
+    /// Traces the type of the argument.
+    pub fn new(argument: T) -> Self {
+        let layout = Layout::new("Bench/call", MessageType::of::<(T,)>(), Some(vec!["argument"]));
+        Self { layout, arguments: (argument,) }
+    }
+
+    /// Does the work of a generated client and server.
+    pub fn with_rpcnet(&self, codec: Codec) -> Option<(T,)> {
+        let mut message = BytesMut::new();
+        self.layout.encode(codec, &self.arguments, &mut message).ok()?;
+        self.layout.decode(black_box(&message)).ok()
+    }
+
+    /// Uses only the crate bincode or serde_json.
+    pub fn with_crate(&self, codec: Codec) -> Option<(T,)> {
+        match codec {
+            Codec::Bincode => {
+                let config = bincode::config::standard();
+                let message = bincode::serde::encode_to_vec(&self.arguments, config).ok()?;
+                Some(bincode::serde::decode_from_slice(black_box(&message), config).ok()?.0)
+            }
+            Codec::Json => {
+                let message = serde_json::to_vec(&self.arguments).ok()?;
+                serde_json::from_slice(black_box(&message)).ok()
+            }
+        }
+    }
+}
 
 /// Both ends of a connection without a transport.
 #[derive(Debug)]
