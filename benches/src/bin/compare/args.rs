@@ -4,7 +4,11 @@ use std::{fmt, net::SocketAddr, num::ParseIntError, path::PathBuf, time::Duratio
 
 use clap::{ArgAction, Parser};
 
-use crate::{BoxError, subject::Subject};
+use crate::{
+    BoxError,
+    services::workload::{Framework, Workload},
+    subject::Subject,
+};
 
 /// Benchmarks of RpcNet. Each option can also be written as `name=value`.
 #[derive(Debug, Parser)]
@@ -29,6 +33,21 @@ pub(crate) enum Command {
         certificates: PathBuf,
         address: SocketAddr,
     },
+    /// Run the server of a workload. `compare` starts this process
+    #[command(hide = true)]
+    ServeWorkload {
+        #[arg(value_parser = Workload::from_name)]
+        workload: Workload,
+        framework: Framework,
+    },
+    /// Run the client of a workload. `compare` starts this process
+    #[command(hide = true)]
+    CallWorkload {
+        #[arg(value_parser = Workload::from_name)]
+        workload: Workload,
+        framework: Framework,
+        address: SocketAddr,
+    },
 }
 
 impl Command {
@@ -49,23 +68,48 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 5)]
     pub(crate) rounds: usize,
     /// The duration of one measurement. The warm-up before it takes a quarter of this time
-    #[arg(long = "millis", value_name = "MILLIS", default_value = "500", value_parser = parse_millis)]
+    #[arg(long = "millis", value_name = "MILLIS", default_value = "1000", value_parser = parse_millis)]
     pub(crate) duration: Duration,
-    /// The systems to compare
+    /// The workloads of the main table [default: all, or none with `systems` or `points`]
+    #[arg(long, value_name = "NAMES", action = ArgAction::Set, value_delimiter = ',')]
+    #[arg(value_parser = Workload::from_name)]
+    workloads: Vec<Workload>,
+    /// The systems of the echo table [default: all, or none with only `workloads`]
     #[arg(long = "systems", value_name = "NAMES", action = ArgAction::Set, value_delimiter = ',')]
-    #[arg(default_values_t = Subject::ALL.to_vec(), value_parser = Subject::from_name)]
-    pub(crate) subjects: Vec<Subject>,
-    /// The workloads of the echo systems, as bytes x callers
-    #[arg(long = "points", value_name = "POINTS", action = ArgAction::Set, value_delimiter = ',')]
-    #[arg(default_value = "64x1,64x16,64x64,64x512,1024x16,1024x64,65536x16,65536x64")]
-    #[arg(value_parser = Workload::parse)]
-    pub(crate) workloads: Vec<Workload>,
-    /// A file to write the table to as CSV, in addition to the standard output
+    #[arg(value_parser = Subject::from_name)]
+    subjects: Vec<Subject>,
+    /// The points of the echo table, as bytes x callers [default: 64x1,64x16,64x64,64x512,1024x64,65536x16]
+    #[arg(long, value_name = "POINTS", action = ArgAction::Set, value_delimiter = ',')]
+    #[arg(value_parser = Point::parse)]
+    points: Vec<Point>,
+    /// A file to write the echo table to as CSV, in addition to the standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) table: Option<PathBuf>,
     /// A file for the data of a plot: calls per second by number of callers
     #[arg(long, value_name = "FILE")]
     pub(crate) plot: Option<PathBuf>,
+}
+
+const DEFAULT_POINTS: [(usize, usize); 6] =
+    [(64, 1), (64, 16), (64, 64), (64, 512), (1 << 10, 64), (64 << 10, 16)];
+
+impl Args {
+    pub(crate) fn workloads(&self) -> Vec<Workload> {
+        let selects_echoes = !self.subjects.is_empty() || !self.points.is_empty();
+        if self.workloads.is_empty() && !selects_echoes { Workload::all() } else { self.workloads.clone() }
+    }
+
+    pub(crate) fn subjects(&self) -> &[Subject] {
+        let skips_echoes = !self.workloads.is_empty() && self.points.is_empty();
+        if self.subjects.is_empty() && !skips_echoes { Subject::ALL } else { &self.subjects }
+    }
+
+    pub(crate) fn points(&self) -> Vec<Point> {
+        if self.points.is_empty() {
+            return DEFAULT_POINTS.map(|(bytes, callers)| Point { bytes, callers }).to_vec();
+        }
+        self.points.clone()
+    }
 }
 
 fn parse_millis(text: &str) -> Result<Duration, ParseIntError> {
@@ -74,20 +118,20 @@ fn parse_millis(text: &str) -> Result<Duration, ParseIntError> {
 
 /// The payload size and the number of concurrent callers of a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Workload {
+pub(crate) struct Point {
     /// The size of the argument and of the response.
     pub(crate) bytes: usize,
     pub(crate) callers: usize,
 }
 
-impl Workload {
+impl Point {
     fn parse(text: &str) -> Result<Self, BoxError> {
         let (bytes, callers) = text.split_once('x').ok_or("a point is bytes x callers, such as 64x512")?;
         Ok(Self { bytes: bytes.parse()?, callers: callers.parse()? })
     }
 }
 
-impl fmt::Display for Workload {
+impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} B, {} callers", self.bytes, self.callers)
     }

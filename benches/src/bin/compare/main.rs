@@ -1,13 +1,14 @@
-//! Compares RpcNet with raw TCP and with a bare multiplexer, using echo calls.
+//! Compares RpcNet with tarpc and tonic on the workloads of real services, and with raw TCP and a bare multiplexer on echo calls.
 //!
 //! ```text
-//! cargo run --release -p rpcnet-bench --features compare -- compare [rounds=5] [millis=500] [systems=mux,rpcnet]
-//!     [points=64x512,1024x64] [table=FILE] [plot=FILE]
+//! cargo run --release -p rpcnet-bench --features peers -- compare [rounds=5] [millis=1000] [workloads=waiting,lines20-newer]
+//!     [systems=mux,rpcnet] [points=64x512,1024x64] [table=FILE] [plot=FILE]
 //! ```
 //!
-//! A point is the payload size in bytes and the number of concurrent callers. Each caller makes one call after the other. The server
-//! and the client of each system run in separate processes, with tokio's multi-thread runtime. The systems alternate within each
-//! round, so that other load on the machine affects all of them. Results are medians over the rounds; ratios are calculated per round.
+//! `workloads` selects rows of the main table, `systems` and `points` rows of the echo table. A point is the payload size in bytes
+//! and the number of concurrent callers. Each caller makes one call after the other. The server and the client of each system run in
+//! separate processes, with tokio's multi-thread runtime. The systems alternate within each round, so that other load on the machine
+//! affects all of them. Results are the median and the range over the rounds; ratios are calculated per round.
 
 mod allocations;
 mod args;
@@ -24,6 +25,8 @@ mod process;
 mod raw;
 mod report;
 mod rpc;
+mod services;
+mod spread;
 mod streams;
 mod subject;
 mod workers;
@@ -31,7 +34,7 @@ mod workers;
 use std::{collections::BTreeSet, error::Error};
 
 use self::{
-    args::{Args, Command, Workload},
+    args::{Args, Command, Point},
     net::Certificates,
     process::{ProcessPair, Role},
     report::Report,
@@ -46,31 +49,58 @@ fn main() -> Result<(), BoxError> {
         Command::Workers(args) => workers::run(&args),
         Command::Serve { subject, certificates } => subject.run(Role::Server, &certificates),
         Command::Call { subject, certificates, address } => subject.run(Role::Client(address), &certificates),
+        Command::ServeWorkload { workload, framework } => services::run(workload, framework, Role::Server),
+        Command::CallWorkload { workload, framework, address } => {
+            services::run(workload, framework, Role::Client(address))
+        }
     }
 }
 
 fn compare(args: &Args) -> Result<(), BoxError> {
-    let certificates = Certificates::generate()?;
-    let mut pairs = Vec::new();
-    for subject in &args.subjects {
-        pairs.push((*subject, ProcessPair::start(*subject, certificates.folder())?));
+    println!("{}\n", report::describe_method(args));
+    let mut summary = Vec::new();
+
+    let workloads = args.workloads();
+    if !workloads.is_empty() {
+        let report = services::compare(&workloads, args)?;
+        println!("{report}");
+        summary = report.summary();
     }
+
+    if !args.subjects().is_empty() {
+        let report = compare_echoes(args)?;
+        report.print(args)?;
+        summary.splice(..0, report.summary(allocations::count_allocations()?));
+    }
+
+    println!("summary: {}", summary.join(" "));
+    Ok(())
+}
+
+fn compare_echoes(args: &Args) -> Result<Report, BoxError> {
+    let certificates = Certificates::generate()?;
+    let folder = certificates.folder().to_str().ok_or("the path of the certificates is not valid UTF-8")?;
+    let mut pairs = Vec::new();
+    for subject in args.subjects() {
+        let words = [subject.to_string(), folder.to_owned()];
+        pairs.push((*subject, ProcessPair::start(["serve", "call"], &words, Ok)?));
+    }
+
     let mut report = Report::default();
     for round in 0..args.rounds {
         // The systems alternate for each point, so that compared values are measured shortly after each other.
-        for point in all_workloads(args) {
+        for point in all_points(args) {
             for (subject, pair) in &mut pairs {
-                if subject.workloads(&args.workloads).contains(&point) {
+                if subject.points(&args.points()).contains(&point) {
                     report.add(round, point, *subject, pair.measure(point, args.duration)?);
                 }
             }
         }
     }
-    drop(pairs);
-    report.print(args, allocations::count_allocations()?)
+    Ok(report)
 }
 
-/// Returns the workloads of all systems, without duplicates.
-fn all_workloads(args: &Args) -> BTreeSet<Workload> {
-    args.subjects.iter().flat_map(|subject| subject.workloads(&args.workloads)).collect()
+/// Returns the points of all systems, without duplicates.
+fn all_points(args: &Args) -> BTreeSet<Point> {
+    args.subjects().iter().flat_map(|subject| subject.points(&args.points())).collect()
 }

@@ -3,7 +3,6 @@
 use std::{
     io::{BufRead, BufReader, Lines, StdinLock, Write},
     net::SocketAddr,
-    path::Path,
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
     time::Duration,
 };
@@ -14,9 +13,8 @@ use tokio::runtime::Runtime;
 
 use crate::{
     BoxError,
-    args::Workload,
+    args::Point,
     load::{self, Caller, LoadResult},
-    subject::Subject,
 };
 
 /// A system under test.
@@ -123,8 +121,8 @@ fn resident_bytes() -> Result<u64, BoxError> {
 
 /// The two processes of a system, controlled by the main process.
 pub(crate) struct ProcessPair {
-    server: BenchProcess,
     client: BenchProcess,
+    server: BenchProcess,
     /// The server's resident memory after its start.
     initial_resident_bytes: f64,
 }
@@ -136,22 +134,22 @@ struct ResourceUsage {
 }
 
 impl ProcessPair {
-    pub(crate) fn start(subject: Subject, certificates: &Path) -> Result<Self, BoxError> {
-        let (name, folder) = (
-            subject.to_string(),
-            certificates.to_str().ok_or("the path of the certificates is not valid UTF-8")?,
-        );
-        let mut server = BenchProcess::start(&["serve", &name, folder])?;
-        let address = server.read_line()?;
+    /// Starts the server and the client, each with its subcommand and `words`. `route` gets the address of the server, and
+    /// returns the one for the client.
+    pub(crate) fn start(
+        [serve, call]: [&str; 2],
+        [first, second]: &[String; 2],
+        route: impl FnOnce(SocketAddr) -> std::io::Result<SocketAddr>,
+    ) -> Result<Self, BoxError> {
+        let mut server = BenchProcess::start(&[serve, first, second])?;
+        let address = route(server.read_line()?.parse()?)?;
         let initial_resident_bytes = server.resource_usage()?.resident_bytes;
-        Ok(Self {
-            server,
-            client: BenchProcess::start(&["call", &name, folder, &address])?,
-            initial_resident_bytes,
-        })
+
+        let client = BenchProcess::start(&[call, first, second, &address.to_string()])?;
+        Ok(Self { client, server, initial_resident_bytes })
     }
 
-    pub(crate) fn measure(&mut self, point: Workload, length: Duration) -> Result<Measurement, BoxError> {
+    pub(crate) fn measure(&mut self, point: Point, length: Duration) -> Result<Measurement, BoxError> {
         self.client.send_line(format_args!("{} {} {}", point.bytes, point.callers, length.as_millis()))?;
         self.client.read_line()?;
         let before = self.server.resource_usage()?;

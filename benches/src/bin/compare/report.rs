@@ -1,4 +1,4 @@
-//! The results table and the summary line.
+//! The echo table, and its fields in the summary line.
 
 use std::{
     collections::BTreeMap,
@@ -9,51 +9,52 @@ use std::{
 use crate::{
     BoxError,
     allocations::Allocations,
-    args::{Args, Workload},
+    args::{Args, Point},
     net::Link,
     process::Measurement,
+    spread::Spread,
     subject::Subject,
 };
 
 /// The measurements of all rounds.
 #[derive(Debug, Default)]
-pub(crate) struct Report(BTreeMap<(Workload, Subject), BTreeMap<usize, Measurement>>);
+pub(crate) struct Report(BTreeMap<(Point, Subject), BTreeMap<usize, Measurement>>);
 
-/// A ratio in the summary: its name, the workload, the measured system and the reference system.
-type Ratio = (&'static str, Workload, Subject, Subject);
+/// A ratio in the summary: its name, the point, the measured system and the reference system.
+type Ratio = (&'static str, Point, Subject, Subject);
 
 /// Ratios of calls or items per second. Higher is better.
 const RATIOS: &[Ratio] = &[
-    ("c1_vs_raw", workload(64, 1), RPCNET, Subject::Raw),
-    ("c1_vs_mux", workload(64, 1), RPCNET, MUX),
-    ("c16_vs_mux", workload(64, 16), RPCNET, MUX),
-    ("c64_vs_mux", workload(64, 64), RPCNET, MUX),
-    ("c512_vs_mux", workload(64, 512), RPCNET, MUX),
-    ("tls64_vs_mux", workload(64, 64), Subject::RpcNet(Link::Tls), Subject::Mux(Link::Tls)),
-    ("tls512_vs_mux", workload(64, 512), Subject::RpcNet(Link::Tls), Subject::Mux(Link::Tls)),
-    ("kib1_vs_mux", workload(1 << 10, 64), RPCNET, MUX),
-    ("kib64_vs_mux", workload(64 << 10, 16), Subject::RpcNetBytes, MUX),
-    ("vec64k_vs_mux", workload(64 << 10, 16), Subject::RpcNetVec, MUX),
-    ("kib64_vs_raw", workload(64 << 10, 16), Subject::RpcNetBytes, Subject::Raw),
-    ("stream_vs_raw", workload(64, 1), Subject::Stream, Subject::StreamRaw),
+    ("c1_vs_raw", point(64, 1), RPCNET, Subject::Raw),
+    ("c1_vs_mux", point(64, 1), RPCNET, MUX),
+    ("c16_vs_mux", point(64, 16), RPCNET, MUX),
+    ("c64_vs_mux", point(64, 64), RPCNET, MUX),
+    ("c512_vs_mux", point(64, 512), RPCNET, MUX),
+    ("tls64_vs_mux", point(64, 64), Subject::RpcNet(Link::Tls), Subject::Mux(Link::Tls)),
+    ("tls512_vs_mux", point(64, 512), Subject::RpcNet(Link::Tls), Subject::Mux(Link::Tls)),
+    ("kib1_vs_mux", point(1 << 10, 64), RPCNET, MUX),
+    ("kib64_vs_mux", point(64 << 10, 16), Subject::RpcNetBytes, MUX),
+    ("vec64k_vs_mux", point(64 << 10, 16), Subject::RpcNetVec, MUX),
+    ("kib64_vs_raw", point(64 << 10, 16), Subject::RpcNetBytes, Subject::Raw),
+    ("stream_vs_raw", point(64, 1), Subject::Stream, Subject::StreamRaw),
     #[cfg(feature = "peers")]
-    ("c1_vs_tarpc", workload(64, 1), RPCNET, Subject::Tarpc),
+    ("c1_vs_tarpc", point(64, 1), RPCNET, Subject::Tarpc),
     #[cfg(feature = "peers")]
-    ("c1_vs_tonic", workload(64, 1), RPCNET, Subject::Tonic),
+    ("c1_vs_tonic", point(64, 1), RPCNET, Subject::Tonic),
     #[cfg(feature = "peers")]
-    ("c64_vs_tarpc", workload(64, 64), RPCNET, Subject::Tarpc),
+    ("c64_vs_tarpc", point(64, 64), RPCNET, Subject::Tarpc),
     #[cfg(feature = "peers")]
-    ("c64_vs_tonic", workload(64, 64), RPCNET, Subject::Tonic),
+    ("c64_vs_tonic", point(64, 64), RPCNET, Subject::Tonic),
     #[cfg(feature = "peers")]
-    ("c512_vs_tarpc", workload(64, 512), RPCNET, Subject::Tarpc),
+    ("c512_vs_tarpc", point(64, 512), RPCNET, Subject::Tarpc),
     #[cfg(feature = "peers")]
-    ("c512_vs_tonic", workload(64, 512), RPCNET, Subject::Tonic),
+    ("c512_vs_tonic", point(64, 512), RPCNET, Subject::Tonic),
     #[cfg(feature = "peers")]
-    ("tls64_vs_tarpc", workload(64, 64), Subject::RpcNet(Link::Tls), Subject::Tarpc),
+    ("tls64_vs_tarpc", point(64, 64), Subject::RpcNet(Link::Tls), Subject::Tarpc),
     #[cfg(feature = "peers")]
-    ("kib64_vs_tarpc", workload(64 << 10, 16), RPCNET, Subject::Tarpc),
+    ("kib64_vs_tarpc", point(64 << 10, 16), RPCNET, Subject::Tarpc),
     #[cfg(feature = "peers")]
-    ("stream_vs_tonic", workload(64, 1), Subject::Stream, Subject::StreamTonic),
+    ("stream_vs_tonic", point(64, 1), Subject::Stream, Subject::StreamTonic),
 ];
 
 /// The systems in the plot.
@@ -68,52 +69,59 @@ const PLOTTED: &[(&str, Subject)] = &[
 
 /// Ratios of processor time per call. Lower is better.
 const CPU_RATIOS: &[Ratio] = &[
-    ("dispatch_cpu", workload(64, 64), Subject::Dispatch, Subject::RoundRobin),
-    ("keyed_cpu", workload(64, 64), Subject::Keyed, RPCNET),
-    ("metrics_cpu", workload(64, 64), Subject::RpcNetMetrics, RPCNET),
+    ("dispatch_cpu", point(64, 64), Subject::Dispatch, Subject::RoundRobin),
+    ("keyed_cpu", point(64, 64), Subject::Keyed, RPCNET),
+    ("metrics_cpu", point(64, 64), Subject::RpcNetMetrics, RPCNET),
 ];
 
 /// Ratios of the 99th latency percentile. Lower is better.
 const LATENCY_RATIOS: &[Ratio] =
-    &[("slow1_p99_ratio", workload(64, 1), Subject::OpenLoopSlow, Subject::OpenLoop)];
+    &[("slow1_p99_ratio", point(64, 1), Subject::OpenLoopSlow, Subject::OpenLoop)];
 
 const RPCNET: Subject = Subject::RpcNet(Link::Tcp);
 const MUX: Subject = Subject::Mux(Link::Tcp);
 
-const fn workload(bytes: usize, callers: usize) -> Workload {
-    Workload { bytes, callers }
+const fn point(bytes: usize, callers: usize) -> Point {
+    Point { bytes, callers }
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, round: usize, point: Workload, subject: Subject, measured: Measurement) {
+    pub(crate) fn add(&mut self, round: usize, point: Point, subject: Subject, measured: Measurement) {
         self.0.entry((point, subject)).or_default().insert(round, measured);
     }
 
-    pub(crate) fn print(&self, args: &Args, allocations: Allocations) -> Result<(), BoxError> {
-        println!("{}", self.table(args)?);
+    pub(crate) fn print(&self, args: &Args) -> Result<(), BoxError> {
+        println!("{}", self.table()?);
         if let Some(file) = &args.table {
             fs::write(file, self.csv()?)?;
         }
         if let Some(file) = &args.plot {
             fs::write(file, self.plot()?)?;
         }
+
+        let inverse_cpu_ratio =
+            |system: &Measurement, reference: &Measurement| reference.cpu_per_call / system.cpu_per_call;
+        println!("cpu: {}", self.ratios(RATIOS, inverse_cpu_ratio).join(" "));
+        Ok(())
+    }
+
+    /// Returns the fields of the summary line.
+    pub(crate) fn summary(&self, allocations: Allocations) -> Vec<String> {
         let rate_ratio = |system: &Measurement, reference: &Measurement| {
             system.calls_per_second / reference.calls_per_second
         };
-        let inverse_cpu_ratio =
-            |system: &Measurement, reference: &Measurement| reference.cpu_per_call / system.cpu_per_call;
         let cpu_ratio =
             |system: &Measurement, reference: &Measurement| system.cpu_per_call / reference.cpu_per_call;
         let latency_ratio =
             |system: &Measurement, reference: &Measurement| system.latencies[1] / reference.latencies[1];
-        println!("cpu: {}", self.ratios(RATIOS, inverse_cpu_ratio).join(" "));
+
         let mut summary = self.ratios(RATIOS, rate_ratio);
         summary.extend(self.ratios(LATENCY_RATIOS, latency_ratio));
         summary.extend(self.ratios(CPU_RATIOS, cpu_ratio));
         summary.extend(self.idle_bytes().map(|bytes| format!("idle_conn_bytes={bytes:.0}")));
         let Allocations { client, server } = allocations;
-        println!("summary: {} allocs_client={client:.2} allocs_server={server:.2}", summary.join(" "));
-        Ok(())
+        summary.push(format!("allocs_client={client:.2} allocs_server={server:.2}"));
+        summary
     }
 
     /// Returns the data of the plot: calls of 64 bytes per second, by number of callers.
@@ -132,23 +140,17 @@ impl Report {
     }
 
     /// Returns the results as a Markdown table.
-    fn table(&self, args: &Args) -> Result<String, fmt::Error> {
+    fn table(&self) -> Result<String, fmt::Error> {
         let mut out = String::new();
-        writeln!(
-            out,
-            "{}; {} rounds of {} ms per measurement; client and server in separate processes; tokio's multi-thread \
-             runtime with one worker thread per processor\n",
-            describe_machine(),
-            args.rounds,
-            args.duration.as_millis()
-        )?;
         writeln!(
             out,
             "| bytes, callers | system | thousand calls/s | CPU µs per call | p50 µs | p99 µs | p99.9 µs |"
         )?;
         writeln!(out, "|---|---|---:|---:|---:|---:|---:|")?;
         for ((point, subject), rounds) in &self.0 {
-            let [rate, cpu, p50, p99, p999] = medians(*subject, rounds);
+            let [_, cpu, p50, p99, p999] = medians(*subject, rounds);
+            let items = subject.items_per_call() as f64;
+            let rate = Spread::of(rounds.values().map(|measured| measured.calls_per_second * items / 1e3));
             writeln!(
                 out,
                 "| {point} | {subject} | {rate:.1} | {cpu:.2} | {p50:.0} | {p99:.0} | {p999:.0} |"
@@ -161,7 +163,7 @@ impl Report {
     fn csv(&self) -> Result<String, fmt::Error> {
         let mut out =
             "bytes,callers,system,thousand_calls_per_s,cpu_us_per_call,p50_us,p99_us,p999_us\n".to_owned();
-        for ((Workload { bytes, callers }, subject), rounds) in &self.0 {
+        for ((Point { bytes, callers }, subject), rounds) in &self.0 {
             let [rate, cpu, p50, p99, p999] = medians(*subject, rounds);
             writeln!(out, "{bytes},{callers},{subject},{rate:.1},{cpu:.2},{p50:.0},{p99:.0},{p999:.0}")?;
         }
@@ -198,9 +200,18 @@ fn medians(subject: Subject, rounds: &BTreeMap<usize, Measurement>) -> [f64; 5] 
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<_> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    Spread::of(values).median
+}
+
+/// Describes the machine and the rounds.
+pub(crate) fn describe_method(args: &Args) -> String {
+    format!(
+        "{}; median (range) of {} rounds of {} ms; client and server in separate processes; tokio's multi-thread runtime \
+         with one worker thread per processor",
+        describe_machine(),
+        args.rounds,
+        args.duration.as_millis()
+    )
 }
 
 /// Describes the processor, kernel and RpcNet version.

@@ -6,7 +6,7 @@ use std::{fmt, path::Path};
 use crate::peers;
 use crate::{
     BoxError,
-    args::Workload,
+    args::Point,
     dispatch::{Dispatch, DispatchMode},
     idle::{CONNECTIONS, Idle},
     keyed::Keyed,
@@ -82,16 +82,16 @@ impl Subject {
         Subject::Idle,
     ];
 
-    /// Returns the workloads of this system. Echo systems use `echoes`; the others have a fixed workload.
-    pub(crate) fn workloads(self, echoes: &[Workload]) -> Vec<Workload> {
+    /// Returns the points of this system. Echo systems use `echoes`; the others have a fixed point.
+    pub(crate) fn points(self, echoes: &[Point]) -> Vec<Point> {
         match self {
             Self::RpcNetMetrics | Self::Keyed | Self::RoundRobin | Self::Dispatch => {
-                vec![Workload { bytes: 64, callers: 64 }]
+                vec![Point { bytes: 64, callers: 64 }]
             }
-            Self::OpenLoop | Self::OpenLoopSlow => vec![Workload { bytes: 64, callers: 1 }],
-            Self::RpcNetVec => vec![Workload { bytes: 64 << 10, callers: 16 }],
-            Self::Idle => vec![Workload { bytes: 0, callers: CONNECTIONS }],
-            _ if self.items_per_call() > 1 => vec![Workload { bytes: ITEM_BYTES, callers: 1 }],
+            Self::OpenLoop | Self::OpenLoopSlow => vec![Point { bytes: 64, callers: 1 }],
+            Self::RpcNetVec => vec![Point { bytes: 64 << 10, callers: 16 }],
+            Self::Idle => vec![Point { bytes: 0, callers: CONNECTIONS }],
+            _ if self.items_per_call() > 1 => vec![Point { bytes: ITEM_BYTES, callers: 1 }],
             _ => echoes.to_vec(),
         }
     }

@@ -1,6 +1,6 @@
 //! Measures calls through `ResilientClient` to 1 to 10 000 workers, and over a direct channel.
 //!
-//! Client and servers run in this process. Each worker is a server with its own TCP port. The default workload is 64 callers with
+//! Client and servers run in this process. Each worker is a server with its own TCP port. The default point is 64 callers with
 //! 64 bytes; `points=` with one point sets another.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use rpcnet_cluster::{ResilientClient, WorkerRegistry};
 
 use crate::{
     BoxError,
-    args::{Args, Workload},
+    args::{Args, Point},
     load::{self, Caller},
     process::cpu_nanos,
     rpc::{self, EchoClient, EchoServer},
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &Args) -> Result<(), BoxError> {
 }
 
 async fn measure_rounds(args: &Args) -> Result<Vec<Round>, BoxError> {
-    let workload = if let [only] = args.workloads[..] { only } else { Workload { bytes: 64, callers: 64 } };
+    let point = if let [only] = args.points()[..] { only } else { Point { bytes: 64, callers: 64 } };
     let addresses = start_servers().await?;
     let direct = EchoClient::new(Channel::connect(&addresses[0]).await?);
     let clients = WORKER_COUNTS.map(|count| {
@@ -68,9 +68,9 @@ async fn measure_rounds(args: &Args) -> Result<Vec<Round>, BoxError> {
     });
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
-        let mut round = vec![measure(&direct, workload, args.duration).await?];
+        let mut round = vec![measure(&direct, point, args.duration).await?];
         for client in &clients {
-            round.push(measure(client, workload, args.duration).await?);
+            round.push(measure(client, point, args.duration).await?);
         }
         rounds.push(round);
     }
@@ -92,11 +92,10 @@ async fn start_servers() -> Result<Vec<String>, BoxError> {
 
 async fn measure(
     caller: &(impl Caller + Clone),
-    workload: Workload,
+    point: Point,
     length: Duration,
 ) -> Result<Measurement, BoxError> {
-    let (mut callers, payload) =
-        (vec![caller.clone(); workload.callers], Bytes::from(vec![7; workload.bytes]));
+    let (mut callers, payload) = (vec![caller.clone(); point.callers], Bytes::from(vec![7; point.bytes]));
     load::drive(&mut callers, &payload, length / 4).await?;
     let cpu_before = cpu_nanos();
     let result = load::drive(&mut callers, &payload, length).await?;

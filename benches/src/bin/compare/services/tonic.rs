@@ -1,0 +1,147 @@
+//! The workloads in tonic. The service is hand-written, like the code that tonic's generator produces.
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures::{future::BoxFuture, stream};
+use http::uri::PathAndQuery;
+use tonic::{
+    Request, Response, Status, Streaming,
+    body::Body,
+    client::Grpc as Client,
+    server::{Grpc, NamedService},
+    transport::{
+        Channel, Endpoint,
+        server::{Server, TcpIncoming},
+    },
+};
+use tonic_prost::ProstCodec;
+use tower::{Service, service_fn};
+
+use super::{
+    messages::{self, Backend, Echoed, Line, Message},
+    workload::Pattern,
+};
+use crate::{BoxError, load::Caller, process::System};
+
+const QUERY: &str = "/bench.Shop/Query";
+const LINE: &str = "/bench.Shop/Line";
+const PLAIN: &str = "/bench.Shop/Plain";
+const DOWNLOAD: &str = "/bench.Shop/Download";
+
+#[derive(Clone)]
+struct Shop(Backend);
+
+impl NamedService for Shop {
+    const NAME: &'static str = "bench.Shop";
+}
+
+impl Service<http::Request<Body>> for Shop {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        match request.uri().path() {
+            QUERY => Box::pin(serve_query(self.0.clone(), request)),
+            LINE => Box::pin(serve_echo::<Line>(request)),
+            PLAIN => Box::pin(serve_echo::<Message>(request)),
+            DOWNLOAD => Box::pin(serve_download(request)),
+            _ => Box::pin(async { Ok(Status::unimplemented("unknown method").into_http()) }),
+        }
+    }
+}
+
+type Served = Result<http::Response<Body>, Infallible>;
+
+async fn serve_query(backend: Backend, request: http::Request<Body>) -> Served {
+    let backend = &backend;
+    let handler = service_fn(move |request: Request<Line>| async move {
+        Ok::<_, Status>(Response::new(backend.query(request.into_inner()).await))
+    });
+    Ok(Grpc::new(ProstCodec::<Line, Line>::default()).unary(handler, request).await)
+}
+
+async fn serve_echo<T: prost::Message + Default + 'static>(request: http::Request<Body>) -> Served {
+    let handler =
+        service_fn(|request: Request<T>| async { Ok::<_, Status>(Response::new(request.into_inner())) });
+    Ok(Grpc::new(ProstCodec::<T, T>::default()).unary(handler, request).await)
+}
+
+async fn serve_download(request: http::Request<Body>) -> Served {
+    let handler = service_fn(|_: Request<()>| async {
+        Ok::<_, Status>(Response::new(stream::repeat(Ok::<_, Status>(messages::stream_item()))))
+    });
+    Ok(Grpc::new(ProstCodec::<Bytes, ()>::default()).server_streaming(handler, request).await)
+}
+
+pub(crate) struct Tonic(pub(crate) Pattern);
+
+pub(crate) enum ShopCaller {
+    Line(Client<Channel>, &'static str, Echoed<Line>),
+    Plain(Client<Channel>, Echoed<Message>),
+    Download(Box<Streaming<Bytes>>),
+}
+
+impl System for Tonic {
+    type Caller = ShopCaller;
+
+    async fn serve(&self) -> Result<SocketAddr, BoxError> {
+        let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?.with_nodelay(Some(true));
+        let address = incoming.local_addr()?;
+        tokio::spawn(Server::builder().add_service(Shop(Backend::spawn())).serve_with_incoming(incoming));
+        Ok(address)
+    }
+
+    async fn connect(&self, to: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
+        let endpoint = Endpoint::from_shared(format!("http://{to}"))?.tcp_nodelay(true);
+        let clients = self.0.connect(callers, async || Ok(Client::new(endpoint.connect().await?))).await?;
+
+        let mut callers = Vec::new();
+        for client in clients {
+            callers.push(match self.0 {
+                Pattern::Waiting => ShopCaller::Line(client, QUERY, Echoed::new(Line::new(1))),
+                Pattern::Connections | Pattern::Keyed => {
+                    ShopCaller::Line(client, LINE, Echoed::new(Line::new(1)))
+                }
+                Pattern::Echo(content) => ShopCaller::Plain(client, Echoed::new(Message::new(content))),
+                Pattern::Stream { .. } => ShopCaller::Download(Box::new(download(client).await?)),
+            });
+        }
+        Ok(callers)
+    }
+}
+
+async fn download(mut client: Client<Channel>) -> Result<Streaming<Bytes>, BoxError> {
+    client.ready().await?;
+    let path = PathAndQuery::from_static(DOWNLOAD);
+    Ok(client.server_streaming(Request::new(()), path, ProstCodec::default()).await?.into_inner())
+}
+
+async fn unary<T>(client: &mut Client<Channel>, path: &'static str, message: T) -> Result<T, BoxError>
+where
+    T: prost::Message + Default + 'static,
+{
+    client.ready().await?;
+    let path = PathAndQuery::from_static(path);
+    Ok(client.unary(Request::new(message), path, ProstCodec::default()).await?.into_inner())
+}
+
+impl Caller for ShopCaller {
+    async fn call(&mut self, payload: &Bytes) -> Result<usize, BoxError> {
+        match self {
+            Self::Line(client, path, line) => line.echo(|line| unary(client, path, line)).await?,
+            Self::Plain(client, message) => message.echo(|message| unary(client, PLAIN, message)).await?,
+            Self::Download(items) => drop(items.message().await?.ok_or("the stream ended")?),
+        }
+        Ok(payload.len())
+    }
+}

@@ -1,0 +1,159 @@
+//! The list of workloads, and the frameworks that run each of them.
+
+use std::{fmt, time::Duration};
+
+use super::messages::Content;
+use crate::BoxError;
+
+/// A row of the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Workload {
+    pub(crate) pattern: Pattern,
+    pub(crate) types: Types,
+}
+
+/// The calls of a workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pattern {
+    /// The handler passes a line to another task, and waits for it to come back.
+    Waiting,
+    /// A message is echoed.
+    Echo(Content),
+    /// The server streams items of 64 KiB. Each item counts as a call.
+    Stream { round_trip: Duration },
+    /// A line is echoed, and each caller has its own connection.
+    Connections,
+    /// A line is echoed, with a new request id for each call. The peers have no keyed calls, and make plain ones.
+    Keyed,
+}
+
+/// The types of an echoed message. RpcNet can use bincode only for the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Types {
+    Plain,
+    /// The client has one more field than the server.
+    Newer,
+    /// A field has `skip_serializing_if`.
+    Sparse,
+    /// A field is a small enum with `#[serde(tag)]`.
+    Tagged,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[value(rename_all = "lower")]
+pub(crate) enum Framework {
+    RpcNet,
+    #[cfg(feature = "peers")]
+    Tarpc,
+    #[cfg(feature = "peers")]
+    Tonic,
+}
+
+impl Framework {
+    pub(crate) const PEERS: &[Self] = &[
+        #[cfg(feature = "peers")]
+        Self::Tarpc,
+        #[cfg(feature = "peers")]
+        Self::Tonic,
+    ];
+}
+
+impl Workload {
+    pub(crate) fn all() -> Vec<Self> {
+        let echoes = [Content::Lines(20), Content::Lines(1000), Content::Floats, Content::Blob];
+        let echoes = echoes.map(Pattern::Echo);
+        let streams = [2, 20].map(|millis| Pattern::Stream { round_trip: Duration::from_millis(millis) });
+        let patterns = [&[Pattern::Waiting][..], &echoes, &streams, &[Pattern::Connections, Pattern::Keyed]];
+
+        let plain = patterns.concat().into_iter().map(|pattern| Self { pattern, types: Types::Plain });
+        let others = echoes.into_iter().flat_map(|pattern| {
+            [Types::Newer, Types::Sparse, Types::Tagged].map(|types| Self { pattern, types })
+        });
+        plain.chain(others).collect()
+    }
+
+    pub(crate) fn from_name(name: &str) -> Result<Self, BoxError> {
+        let names = || Self::all().iter().map(Self::to_string).collect::<Vec<_>>().join(", ");
+        let found = Self::all().into_iter().find(|workload| workload.to_string() == name);
+        found.ok_or_else(|| format!("unknown workload {name}; available: {}", names()).into())
+    }
+
+    /// Returns the workload that `peer` runs for comparison, or `None` if it cannot do this work.
+    ///
+    /// tarpc has no streams, and with bincode it supports only plain types. In protobuf, all four types cost the same.
+    pub(crate) fn for_peer(self, peer: Framework) -> Option<Self> {
+        let is_supported = match peer {
+            #[cfg(feature = "peers")]
+            Framework::Tarpc => self.types == Types::Plain && !matches!(self.pattern, Pattern::Stream { .. }),
+            _ => true,
+        };
+        is_supported.then_some(Self { types: Types::Plain, ..self })
+    }
+
+    /// Returns the measurements that the row of this workload needs.
+    pub(crate) fn runs(self) -> impl Iterator<Item = (Self, Framework)> {
+        let peers = Framework::PEERS.iter().filter_map(move |&peer| Some((self.for_peer(peer)?, peer)));
+        peers.chain([(self, Framework::RpcNet)])
+    }
+}
+
+impl Pattern {
+    pub(crate) fn callers(self) -> usize {
+        match self {
+            Self::Stream { .. } => 1,
+            Self::Echo(Content::Blob) => 4,
+            Self::Echo(Content::Lines(1000..)) => 16,
+            Self::Waiting | Self::Echo(_) | Self::Keyed => 64,
+            Self::Connections => 256,
+        }
+    }
+
+    /// Returns a client for each caller. They are clones of one, unless each caller needs its own connection.
+    pub(crate) async fn connect<C: Clone>(
+        self,
+        callers: usize,
+        connect: impl AsyncFn() -> Result<C, BoxError>,
+    ) -> Result<Vec<C>, BoxError> {
+        if self != Self::Connections {
+            return Ok(vec![connect().await?; callers]);
+        }
+
+        let mut clients = Vec::new();
+        for _ in 0..callers {
+            clients.push(connect().await?);
+        }
+        Ok(clients)
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.pattern {
+            Pattern::Waiting => f.write_str("waiting"),
+            Pattern::Echo(Content::Lines(count)) => write!(f, "lines{count}"),
+            Pattern::Echo(Content::Floats) => f.write_str("floats"),
+            Pattern::Echo(Content::Blob) => f.write_str("blob"),
+            Pattern::Stream { round_trip } => write!(f, "stream{}ms", round_trip.as_millis()),
+            Pattern::Connections => f.write_str("connections"),
+            Pattern::Keyed => f.write_str("keyed"),
+        }?;
+        f.write_str(match self.types {
+            Types::Plain => "",
+            Types::Newer => "-newer",
+            Types::Sparse => "-sparse",
+            Types::Tagged => "-tagged",
+        })
+    }
+}
+
+impl fmt::Display for Framework {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::RpcNet => "rpcnet",
+            #[cfg(feature = "peers")]
+            Self::Tarpc => "tarpc",
+            #[cfg(feature = "peers")]
+            Self::Tonic => "tonic",
+        })
+    }
+}
