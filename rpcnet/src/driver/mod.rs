@@ -19,7 +19,10 @@ use std::{
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::time::{Instant, Sleep};
+use tokio::{
+    task::coop,
+    time::{Instant, Sleep},
+};
 use tracing::{debug, trace};
 
 use crate::{
@@ -117,6 +120,17 @@ pub(crate) trait ConnectionHandler: Unpin {
     fn may_block(&mut self) -> bool {
         false
     }
+
+    /// Returns the number of calls whose handlers wait in this task.
+    fn calls_in_this_task(&self) -> usize {
+        0
+    }
+
+    /// Polls the calls that run in this task and were woken.
+    fn resume_calls(&mut self) {}
+
+    /// Arranges that `waker` is woken when [`resume_calls`](Self::resume_calls) has work.
+    fn register_waker(&self, _waker: &Waker) {}
 }
 
 /// The task of a connection.
@@ -127,6 +141,8 @@ pub(crate) struct ConnectionDriver<H: ConnectionHandler> {
     timer: Pin<Box<Sleep>>,
     /// Whether the task has yielded to other tasks since it was woken.
     has_yielded: bool,
+    /// Whether the last poll resumed calls and used up tokio's budget of operations, so that the transport may have got none.
+    is_transport_starved: bool,
     overdue: OverdueTimers,
     /// When the unused memory of the connection is freed. `None` if nothing was sent or received since the last time.
     release_buffers_at: Option<Instant>,
@@ -176,6 +192,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             buffered_io: BufferedIo::new(stream),
             timer,
             has_yielded: false,
+            is_transport_starved: false,
             release_buffers_at: None,
             overdue: OverdueTimers::default(),
         }
@@ -232,15 +249,17 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         }
     }
 
-    /// Yields to other callers once if several calls are in flight. Returns true if the task has to yield.
+    /// Yields once if several calls have their callers or handlers in other tasks. Returns true if the task has to yield.
     ///
     /// The scheduler runs a newly woken task before tasks that were woken earlier. Without yielding, the first of many
-    /// concurrent callers would cause a system call for its request alone.
+    /// callers or handlers would cause a system call for its message alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) -> bool {
         let mut state = self.shared.lock();
         // The task is running, so new messages need not wake it. `register_wakeups` looks for them before it waits again.
         state.driver_waker = None;
-        if self.has_yielded || !state.connection.has_concurrent_calls() {
+        let calls_in_other_tasks =
+            state.connection.calls_in_flight().saturating_sub(self.handler.calls_in_this_task());
+        if self.has_yielded || calls_in_other_tasks <= 1 {
             self.has_yielded = false;
             return false;
         }
@@ -361,6 +380,39 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         state.driver_waker = Some(cx.waker().clone());
         PollState::Sleep
     }
+
+    /// Writes and reads until the transport has no more data, or other tasks should run. Ready when the connection is closed.
+    fn poll_transport(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut received = 0;
+        for _ in 0..READS_PER_POLL {
+            let written = self.write_and_resume(cx);
+            let read = self.read(cx);
+            let drained = read.is_none();
+            // Read the remaining data before a write error is reported: the peer may have sent the reason for closing
+            // the connection.
+            if drained && let Err(error) = written {
+                self.handle_transport_closed(Some(error.to_string()));
+            }
+            if self.shared.lock().connection.is_closed() {
+                // Send the remaining data, such as the hello after a failed handshake, if the socket accepts it
+                // immediately.
+                let _ = self.write(cx);
+                let _ = self.buffered_io.poll_shutdown(cx);
+                return Poll::Ready(());
+            }
+            if drained && matches!(self.register_wakeups(cx), PollState::Sleep) {
+                self.yield_to_reactor(cx);
+                return Poll::Pending;
+            }
+            received += read.unwrap_or(0);
+            if received >= READ_BYTES_PER_POLL {
+                break;
+            }
+        }
+        self.poll_timers_while_reading(received);
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
 }
 
 impl<H: ConnectionHandler> Drop for ConnectionDriver<H> {
@@ -393,34 +445,15 @@ impl<H: ConnectionHandler> Future for ConnectionDriver<H> {
         if this.yield_once(cx) {
             return Poll::Pending;
         }
-        let mut received = 0;
-        for _ in 0..READS_PER_POLL {
-            let written = this.write_and_resume(cx);
-            let read = this.read(cx);
-            let drained = read.is_none();
-            // Read the remaining data before a write error is reported: the peer may have sent the reason for closing
-            // the connection.
-            if drained && let Err(error) = written {
-                this.handle_transport_closed(Some(error.to_string()));
-            }
-            if this.shared.lock().connection.is_closed() {
-                // Send the remaining data, such as the hello after a failed handshake, if the socket accepts it
-                // immediately.
-                let _ = this.write(cx);
-                let _ = this.buffered_io.poll_shutdown(cx);
-                return Poll::Ready(());
-            }
-            if drained && matches!(this.register_wakeups(cx), PollState::Sleep) {
-                this.yield_to_reactor(cx);
-                return Poll::Pending;
-            }
-            received += read.unwrap_or(0);
-            if received >= READ_BYTES_PER_POLL {
-                break;
-            }
+
+        let resumes_calls = !this.is_transport_starved;
+        if resumes_calls {
+            this.handler.resume_calls();
         }
-        this.poll_timers_while_reading(received);
-        cx.waker().wake_by_ref();
-        Poll::Pending
+        let poll = this.poll_transport(cx);
+        this.is_transport_starved = resumes_calls && !coop::has_budget_remaining();
+
+        this.handler.register_waker(cx.waker());
+        poll
     }
 }

@@ -66,6 +66,8 @@ pub(crate) enum StartedCall {
     Pending {
         response: HandlerFuture,
         may_block: bool,
+        /// The method, if the call was polled already because it is usually fast.
+        polled: Option<Arc<Route>>,
     },
 }
 
@@ -73,15 +75,18 @@ impl StartedCall {
     /// Polls a call once if its method is usually fast. This saves a task if the call completes.
     #[inline]
     fn poll_if_cheap(
-        route: &Route,
+        route: &Arc<Route>,
         mut call: impl Future<Output = Result<Response, Status>> + Send + Unpin + 'static,
     ) -> Result<Self, Status> {
-        if route.cost.is_cheap()
+        let is_cheap = route.cost.is_cheap();
+        if is_cheap
             && let Poll::Ready(result) = Pin::new(&mut call).poll(&mut TaskContext::from_waker(Waker::noop()))
         {
             return result.map(Self::Completed);
         }
-        Ok(Self::Pending { response: Box::pin(call), may_block: route.cost.may_block() })
+
+        let polled = is_cheap.then(|| Arc::clone(route));
+        Ok(Self::Pending { response: Box::pin(call), may_block: route.cost.may_block(), polled })
     }
 
     /// Waits for the response.
@@ -210,6 +215,7 @@ impl RequestDispatcher {
             KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
                 response: Box::pin(await_attached(response, convert_with, request.permits.memory)),
                 may_block: false,
+                polled: None,
             }),
             KeyedCallAction::Replay(result) => replay(&result?, convert_with).map(StartedCall::Completed),
             KeyedCallAction::Reject(status) => Err(status),
@@ -219,7 +225,7 @@ impl RequestDispatcher {
     /// Starts a call that continues if the client gives up.
     fn detach(
         &self,
-        route: &Route,
+        route: &Arc<Route>,
         context: Context,
         call: impl Future<Output = Result<Response, Status>> + Send + 'static,
     ) -> Result<StartedCall, Status> {

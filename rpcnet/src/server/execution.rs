@@ -94,7 +94,7 @@ impl Execution {
             unreachable!("an execution is not polled after it has returned")
         };
         let poll = AssertUnwindSafe(|| request.context.enter(|| handler.as_mut().poll(cx)));
-        catch_unwind(poll).map_err(|panic| panicked_status(route, panic))?
+        catch_unwind(poll).map_err(|panic| panicked_status(&route.name, panic))?
     }
 }
 
@@ -146,7 +146,7 @@ impl ResponseItems {
     fn run_in_context<T>(&mut self, run: impl FnOnce(&mut Streaming<Bytes>) -> T) -> Result<T, Status> {
         let Self { route, context, items, .. } = self;
         let run = AssertUnwindSafe(|| context.enter(|| run(items)));
-        catch_unwind(run).map_err(|panic| panicked_status(route, panic))
+        catch_unwind(run).map_err(|panic| panicked_status(&route.name, panic))
     }
 }
 
@@ -187,8 +187,8 @@ fn as_executed(status: Status) -> Status {
     if status.executed() == Executed::No { status.with_executed(Executed::Yes) } else { status }
 }
 
-fn panicked_status(route: &Route, panic: Box<dyn Any + Send>) -> Status {
-    log_panic(&route.name, "handler panicked", panic);
+pub(super) fn panicked_status(method: &str, panic: Box<dyn Any + Send>) -> Status {
+    log_panic(method, "handler panicked", panic);
     let message = "the handler panicked, and changes that it made before remain; see the log of the server";
     Status::new(Reason::Panicked, Executed::Yes, message)
 }

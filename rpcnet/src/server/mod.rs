@@ -21,6 +21,7 @@ mod local_transport;
 pub(crate) mod router;
 pub(crate) mod routes;
 pub(crate) mod settings;
+mod waiting_calls;
 
 #[cfg(test)]
 mod tests;

@@ -143,11 +143,12 @@ impl BufferedIo {
     }
 }
 
-/// Allocates and frees 2 MiB once, without touching them.
+/// Allocates and frees 8 MiB once, without touching them.
 ///
 /// glibc returns free memory to the system as soon as it exceeds twice the largest block that was freed (see `M_MMAP_THRESHOLD` in
 /// `mallopt(3)`). With a lower threshold, each batch of large payloads causes page faults that cost more than their transfer.
+/// This size keeps the memory for a few concurrent messages of 1 MiB.
 fn raise_trim_threshold() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(2 << 20))));
+    ONCE.call_once(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20))));
 }

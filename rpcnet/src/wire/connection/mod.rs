@@ -336,11 +336,6 @@ impl Connection {
         matches!(&self.state, ConnectionState::Open(peer) if !peer.draining)
     }
 
-    /// Returns whether several calls of this end are in flight, so that more requests are likely to follow soon.
-    pub(crate) fn has_concurrent_calls(&self) -> bool {
-        self.outbound_calls.open_count() > 1
-    }
-
     pub(crate) fn role(&self) -> Role {
         self.role
     }
