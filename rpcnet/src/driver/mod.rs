@@ -405,7 +405,9 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
                 return Poll::Pending;
             }
             received += read.unwrap_or(0);
-            if received >= READ_BYTES_PER_POLL {
+            // If the handlers of the first batch only wait for other tasks, their responses can leave before the next batch.
+            let has_waiting_batch = self.handler.has_held_calls() && self.handler.calls_in_this_task() > 0;
+            if received >= READ_BYTES_PER_POLL || has_waiting_batch && !drained {
                 break;
             }
         }
