@@ -36,8 +36,9 @@ impl Response {
     /// Returns the error of the method as text, for the logs of `rpcnet-cluster`. `layout` is that of the request.
     #[doc(hidden)]
     pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
-        let as_json = layout.and_then(|layout| layout.err.to_json(&self.payload, false).ok());
-        let payload = as_json.unwrap_or_else(|| self.payload.clone());
+        let layout = layout.filter(|_| Codec::of_message(&self.payload) != Codec::Json);
+        let as_json = layout.and_then(|layout| layout.err.write_as_json(&self.payload).ok());
+        let payload = as_json.map_or_else(|| self.payload.clone(), Bytes::from);
         Self::new(self.kind, payload).into_result().err().map(|error| error.to_string()).unwrap_or_default()
     }
 

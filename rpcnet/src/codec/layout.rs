@@ -297,8 +297,7 @@ impl Layout {
         if Codec::of_message(message) == Codec::Json {
             return Ok(message.clone());
         }
-        let mut out = BytesMut::new();
-        (self.message_type.with_value)(self, message, &mut |value| self.encode_json(value, &mut out))?;
+        let mut out = self.write_as_json(message)?;
         self.count_json(JsonReason::Peer);
 
         if keep_original {
@@ -306,6 +305,13 @@ impl Layout {
             out.extend_from_slice(message);
         }
         Ok(out.freeze())
+    }
+
+    /// Returns a message as JSON, without counting it as sent.
+    pub(crate) fn write_as_json(&self, message: &[u8]) -> Result<BytesMut, CodecError> {
+        let mut out = BytesMut::new();
+        (self.message_type.with_value)(self, message, &mut |value| self.encode_json(value, &mut out))?;
+        Ok(out)
     }
 
     /// Returns bytes that are equal for all messages with equal values. Returns `None` if the message itself has these bytes, or

@@ -169,6 +169,9 @@ async fn the_worker_is_ejected_with_the_error_of_the_method() {
     let ejected = ledger.workers.worker(1).endpoint().health().ejected_methods(now());
     let [(ejected, _)] = &ejected[..] else { panic!("{ejected:?}") };
     assert_eq!((ejected.error_code, &*ejected.error), ("APP_ERROR", "no database"));
+
+    // The text of the error is not a message to a peer.
+    assert!(rpcnet::metrics::json_messages().iter().all(|sent| sent.method != "Ledger/balance"));
 }
 
 #[tokio::test(start_paused = true)]
