@@ -110,6 +110,21 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     fn renew_interval(&self) -> Option<Duration> {
         None
     }
+
+    /// Checks that the store can record new requests. The server calls it about once per second, also without keyed calls, and
+    /// reports the result in its metrics. The default returns `Ok`: the health then follows the results of the other methods.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a [`claim`](Self::claim) would fail, for example because the database is unreachable or read-only.
+    fn check_health(&self) -> StoreFuture<'_, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Returns the kind of the store for metrics and logs, such as `"redis"`. The default is `"custom"`.
+    fn kind(&self) -> &'static str {
+        "custom"
+    }
 }
 
 /// An `Arc` lets several servers in one process use the same store, if the store supports this.
@@ -141,6 +156,14 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
 
     fn renew_interval(&self) -> Option<Duration> {
         (**self).renew_interval()
+    }
+
+    fn check_health(&self) -> StoreFuture<'_, ()> {
+        (**self).check_health()
+    }
+
+    fn kind(&self) -> &'static str {
+        (**self).kind()
     }
 }
 
