@@ -17,6 +17,7 @@ const CRATE_ROOTS: &[&str] = &[
     "rpcnet-cluster/src/lib.rs",
     "rpcnet-http/src/lib.rs",
     "rpcnet-macros/src/lib.rs",
+    "rpcnet-postgres/src/lib.rs",
 ];
 
 #[test]

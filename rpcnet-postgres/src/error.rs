@@ -1,0 +1,74 @@
+//! Describes the errors of the driver without secrets, addresses or stored values.
+
+use std::{io, time::Duration};
+
+/// An error of PostgreSQL or of the connection to it. Its message is safe to send to the caller of an RPC.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DatabaseError {
+    /// The messages of PostgreSQL can contain user names, addresses and the values of rows, so only the code is shown.
+    #[error("PostgreSQL {} (SQLSTATE {code})", explain_code(.code))]
+    Rejected { code: String },
+    #[error("the connection to PostgreSQL failed: {0}")]
+    Connection(io::ErrorKind),
+    #[error("the TLS handshake with PostgreSQL failed: check `sslmode`, `sslrootcert` and the host name")]
+    Tls,
+    #[error(
+        "the connection settings are invalid: use a URL like postgres://user:password@host:5432/database"
+    )]
+    Settings,
+    #[error("no connection to PostgreSQL became available in time: it is down or overloaded")]
+    NoConnection,
+    #[error("PostgreSQL did not respond within {0:?} (setting: timeout)")]
+    Timeout(Duration),
+    #[error("PostgreSQL sent an unexpected response")]
+    Protocol,
+    #[error(
+        "its {part} have schema version {found}, but this release of RpcNet reads version {supported}: upgrade RpcNet, or use another database"
+    )]
+    NewerSchema { part: &'static str, found: i32, supported: i32 },
+}
+
+impl From<sqlx::Error> for DatabaseError {
+    fn from(error: sqlx::Error) -> Self {
+        match error {
+            sqlx::Error::Database(error) => {
+                let code = error.code().unwrap_or_default().into_owned();
+                tracing::debug!(code, message = ?error.message(), "PostgreSQL rejected a statement");
+                Self::Rejected { code }
+            }
+            // rustls reports a rejected certificate as invalid data.
+            sqlx::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => Self::Tls,
+            sqlx::Error::Io(error) => Self::Connection(error.kind()),
+            sqlx::Error::Tls(_) => Self::Tls,
+            sqlx::Error::Configuration(_) => Self::Settings,
+            sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed => Self::NoConnection,
+            _ => Self::Protocol,
+        }
+    }
+}
+
+/// Continues a sentence that starts with "PostgreSQL". The codes are in appendix A of its manual.
+fn explain_code(code: &str) -> &'static str {
+    match code {
+        "25006" => "is read-only: connect to the primary",
+        "25P02" => "aborted the transaction, because one of its statements had failed",
+        "25P03" => "ended a transaction that was idle for too long",
+        "28000" | "28P01" => "rejected the login: check the user, the password and pg_hba.conf",
+        "3D000" => "has no database of this name",
+        "3F000" | "42P01" | "42883" => {
+            "lacks the tables or functions of the schema `rpcnet`: restart this process to create them"
+        }
+        "40001" => "could not serialize the transaction: retry it",
+        "40P01" => "detected a deadlock: retry the transaction",
+        "42501" => {
+            "denied a permission: let an administrator create the schema `rpcnet` and grant access to it"
+        }
+        "53100" => "has a full disk",
+        "53300" => "has too many connections",
+        "55P03" => "timed out while it waited for a lock",
+        "57014" => "cancelled the statement",
+        "57P01" | "57P02" | "57P03" => "is shutting down or starting",
+        _ if code.starts_with("23") => "found that the transaction violates a constraint",
+        _ => "rejected the statement: its log has the details",
+    }
+}

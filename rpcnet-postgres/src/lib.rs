@@ -1,0 +1,12 @@
+//! PostgreSQL for RpcNet.
+//!
+//! All tables are in the schema `rpcnet`. The crate needs PostgreSQL 13 or later.
+
+mod error;
+mod schema;
+#[cfg(all(unix, feature = "__test_server"))]
+#[doc(hidden)]
+pub mod test_server;
+
+/// The driver, in the version that this crate uses.
+pub use sqlx;

@@ -1,0 +1,107 @@
+//! Creates and upgrades the tables in the schema `rpcnet`.
+
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
+
+use crate::error::DatabaseError;
+
+/// The advisory lock that serializes concurrent upgrades: "rpcnet" in ASCII.
+const UPGRADE_LOCK: i64 = 0x7270_636e_6574;
+
+/// The tables of one part of this crate. Each part has its own version in the table `rpcnet.versions`.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    /// The name of the part, in the plural.
+    pub(crate) part: &'static str,
+    /// The SQL statements of each version, starting with version 1. Never change a released one: append another.
+    pub(crate) steps: &'static [&'static str],
+}
+
+impl Schema {
+    /// Returns one SQL statement that applies the missing steps. It is atomic, and can run repeatedly.
+    pub(crate) fn script(&self) -> String {
+        let part = self.part;
+
+        let mut script = format!(
+            "DO $rpcnet$ BEGIN
+PERFORM pg_advisory_xact_lock({UPGRADE_LOCK});
+IF to_regnamespace('rpcnet') IS NULL THEN CREATE SCHEMA rpcnet; END IF;
+CREATE TABLE IF NOT EXISTS rpcnet.versions (part text, version integer, PRIMARY KEY (part, version));
+"
+        );
+        for (version, step) in (1..).zip(self.steps) {
+            script += &format!(
+                "
+IF NOT EXISTS (SELECT FROM rpcnet.versions WHERE part = '{part}' AND version = {version}) THEN
+{step}
+INSERT INTO rpcnet.versions VALUES ('{part}', {version});
+END IF;
+"
+            );
+        }
+
+        script + "END $rpcnet$;\n"
+    }
+
+    /// Applies the missing steps. If none is missing, the user of the connection needs no right to create tables.
+    pub(crate) async fn install(&self, connection: &mut PgConnection) -> Result<(), DatabaseError> {
+        let supported = self.steps.len() as i32;
+
+        if self.installed_version(connection).await? < supported {
+            // At a stricter level, the script would not see the work of the process for which it has waited.
+            let mut transaction = connection.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+            transaction.execute(AssertSqlSafe(self.script())).await?;
+            transaction.commit().await?;
+        }
+
+        match self.installed_version(connection).await? {
+            found if found > supported => {
+                Err(DatabaseError::NewerSchema { part: self.part, found, supported })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn installed_version(&self, connection: &mut PgConnection) -> Result<i32, DatabaseError> {
+        let exists = sqlx::query_scalar::<_, bool>("SELECT to_regclass('rpcnet.versions') IS NOT NULL");
+        if !exists.fetch_one(&mut *connection).await? {
+            return Ok(0);
+        }
+
+        let version =
+            sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM rpcnet.versions WHERE part = $1");
+        Ok(version.bind(self.part).fetch_one(connection).await?)
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+    use crate::test_server::TestPostgres;
+
+    const CREATE: &str = "CREATE TABLE rpcnet.orders (id bigint);";
+    const FIRST: Schema = Schema { part: "orders", steps: &[CREATE] };
+    const SECOND: Schema =
+        Schema { part: "orders", steps: &[CREATE, "ALTER TABLE rpcnet.orders ADD note text;"] };
+
+    async fn install(schema: &Schema, url: &str) -> Result<(), DatabaseError> {
+        schema.install(&mut PgConnection::connect(url).await?).await
+    }
+
+    #[tokio::test]
+    async fn concurrent_upgrades_apply_each_step_once_and_an_older_release_is_rejected() {
+        let Some(postgres) = TestPostgres::start_with(&["default_transaction_isolation=serializable"]) else {
+            return;
+        };
+        let url = postgres.url();
+
+        for schema in [&FIRST, &SECOND] {
+            tokio::try_join!(install(schema, &url), install(schema, &url), install(schema, &url)).unwrap();
+        }
+        assert_eq!(postgres.sql(&SECOND.script()), "");
+        assert_eq!(postgres.sql("SELECT count(note) FROM rpcnet.orders"), "0");
+
+        let error = install(&FIRST, &url).await.unwrap_err().to_string();
+        assert!(error.contains("schema version 2, but this release of RpcNet reads version 1"), "{error}");
+    }
+}
