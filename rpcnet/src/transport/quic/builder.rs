@@ -11,7 +11,7 @@ use crate::{base::time::timeout_or_never, transport::tls::Tls};
 ///
 /// | setting | default | reason |
 /// |---|---|---|
-/// | [`window`](Self::window) | 2 MiB | enough for 1 Gbit/s with a round trip of 16 ms, or 160 Mbit/s with 100 ms |
+/// | [`window`](Self::window) | 2 MiB, growing to 16 MiB | 16 MiB are enough for 1.3 Gbit/s with a round trip of 100 ms |
 /// | [`idle_timeout`](Self::idle_timeout) | 30 s | 2 × (`keepalive_interval` + `keepalive_timeout`) of [`Limits`](crate::Limits) |
 #[derive(Debug, Clone)]
 #[must_use]
@@ -22,13 +22,18 @@ pub struct QuicBuilder {
 
 impl QuicBuilder {
     pub(super) fn new(tls: Tls) -> Self {
-        Self { tls, settings: QuicSettings { window: 2 << 20, idle_timeout: Duration::from_secs(30) } }
+        let settings =
+            QuicSettings { window: 2 << 20, window_max: 16 << 20, idle_timeout: Duration::from_secs(30) };
+        Self { tls, settings }
     }
 
     /// Sets the maximum number of bytes per connection and direction that are in flight or received and unread. This limits
     /// the memory that a peer can occupy with one connection. The minimum is 64 KiB.
+    ///
+    /// Without this setting, a window grows while it limits a transfer. All windows of a [`Quic`] together grow by at most 128 MiB.
     pub fn window(mut self, bytes: u32) -> Self {
         self.settings.window = bytes.max(64 << 10);
+        self.settings.window_max = self.settings.window;
         self
     }
 
@@ -54,7 +59,8 @@ impl QuicBuilder {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QuicSettings {
-    window: u32,
+    pub(super) window: u32,
+    pub(super) window_max: u32,
     idle_timeout: Duration,
 }
 
@@ -78,9 +84,8 @@ impl QuicSettings {
             .max_concurrent_uni_streams(none)
             .datagram_receive_buffer_size(None)
             .datagram_send_buffer_size(0)
-            // The connection has only one stream, so both windows are equal. By default, quinn does not limit the window of
-            // the connection.
-            .stream_receive_window(window)
+            // Only the window of the connection can change later, so it is the one that limits the single stream.
+            .stream_receive_window(VarInt::from_u32(self.window_max))
             .receive_window(window)
             .send_window(self.window.into())
             .max_idle_timeout(Some(idle_timeout))

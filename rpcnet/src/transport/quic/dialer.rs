@@ -37,7 +37,7 @@ pub(super) async fn connect(
     let (mut send, recv) = connection.open_bi().await.map_err(|error| error::explain(error, to))?;
     send.write_all(&[PREAMBLE]).await?;
     let endpoint = CountedEndpoint { endpoint, users: Arc::default() };
-    let stream = QuicStream::new((send, recv), connection, endpoint, to.clone(), &quic.linger_permits);
+    let stream = QuicStream::new((send, recv), connection, endpoint, to.clone(), quic);
     Ok(Box::new(stream))
 }
 

@@ -250,7 +250,7 @@ async fn handshake_with_timeout(
     match result.unwrap_or_else(|_| Err(handshake_timeout_error(peer, timeout))) {
         Ok(EstablishedConnection { streams, connection, identity }) => {
             let subject = certificate::client_subject(peer_certificates(&connection).as_deref());
-            let stream = QuicStream::new(streams, connection, endpoint, peer.into(), &quic.linger_permits);
+            let stream = QuicStream::new(streams, connection, endpoint, peer.into(), &quic);
             Some(AcceptedConnection { stream: Box::new(stream), peer: peer.into(), identity, subject })
         }
         Err(error) => {

@@ -8,6 +8,7 @@ mod stream;
 #[cfg(all(test, feature = "development"))]
 mod tests;
 mod verify;
+mod window;
 
 use std::{io, sync::Arc};
 
@@ -82,6 +83,8 @@ struct QuicInner {
     open_listeners: watch::Sender<usize>,
     /// One permit for each dropped stream that still delivers data.
     linger_permits: Arc<Semaphore>,
+    /// One permit for each byte by which windows can still grow.
+    window_budget: Arc<Semaphore>,
 }
 
 /// The UDP sockets for outgoing connections, one per IP version. Opened when they are first needed.
@@ -109,6 +112,7 @@ impl Quic {
             client_endpoints: Mutex::default(),
             open_listeners: watch::Sender::new(0),
             linger_permits: Arc::new(Semaphore::new(stream::LINGERING_STREAMS_MAX)),
+            window_budget: Arc::new(Semaphore::new(window::GROWTH_BYTES_MAX)),
         };
         Self { inner: Arc::new(inner), expected_server: None }
     }

@@ -13,9 +13,10 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
     sync::Semaphore,
+    time::Instant,
 };
 
-use super::error::explain;
+use super::{QuicInner, error::explain, window::Window};
 use crate::transport::Address;
 
 /// The first byte of the stream, sent by the client.
@@ -54,6 +55,8 @@ struct QuicStreamParts {
     send: SendStream,
     recv: RecvStream,
     connection: Connection,
+    send_window: Window,
+    receive_window: Window,
     _endpoint: CountedEndpoint,
 }
 
@@ -63,15 +66,42 @@ impl QuicStream {
         connection: Connection,
         endpoint: CountedEndpoint,
         peer: Address,
-        linger_permits: &Arc<Semaphore>,
+        quic: &QuicInner,
     ) -> Self {
-        let parts = QuicStreamParts { send, recv, connection, _endpoint: endpoint };
-        let linger_permits = Arc::clone(linger_permits);
+        let window = || Window::new(quic.settings.window, quic.settings.window_max, &quic.window_budget);
+        let parts = QuicStreamParts {
+            send,
+            recv,
+            connection,
+            send_window: window(),
+            receive_window: window(),
+            _endpoint: endpoint,
+        };
+
+        let linger_permits = Arc::clone(&quic.linger_permits);
         Self { parts: Some(parts), peer, linger_permits, runtime: Handle::current() }
     }
 
     fn parts(&mut self) -> &mut QuicStreamParts {
         self.parts.as_mut().expect("only `drop` takes the parts")
+    }
+}
+
+impl QuicStreamParts {
+    fn record_read(&mut self, bytes: usize) {
+        if self.receive_window.record(bytes)
+            && let Some(size) = self.receive_window.adapt(Instant::now().into_std(), self.connection.rtt())
+        {
+            self.connection.set_receive_window(size.into());
+        }
+    }
+
+    fn record_written(&mut self, bytes: usize) {
+        if self.send_window.record(bytes)
+            && let Some(size) = self.send_window.adapt(Instant::now().into_std(), self.connection.rtt())
+        {
+            self.connection.set_send_window(size.into());
+        }
     }
 }
 
@@ -81,7 +111,10 @@ impl AsyncRead for QuicStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let filled = buffer.filled().len();
         let result = ready!(self.parts().recv.poll_read_buf(cx, buffer));
+        self.parts().record_read(buffer.filled().len() - filled);
+
         Poll::Ready(result.map_err(|error| match error {
             ReadError::ConnectionLost(error) => explain(error, &self.peer),
             error => io::Error::new(io::ErrorKind::ConnectionReset, error),
@@ -92,6 +125,8 @@ impl AsyncRead for QuicStream {
 impl AsyncWrite for QuicStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let result = ready!(Pin::new(&mut self.parts().send).poll_write(cx, bytes));
+        self.parts().record_written(*result.as_ref().unwrap_or(&0));
+
         Poll::Ready(result.map_err(|error| match error {
             WriteError::ConnectionLost(error) => explain(error, &self.peer),
             WriteError::Stopped(_) => {
@@ -141,7 +176,8 @@ pub(super) const CLOSE_NORMAL: VarInt = VarInt::from_u32(0);
 pub(super) const CLOSE_REJECTED: VarInt = VarInt::from_u32(1);
 
 async fn close_with_linger(parts: QuicStreamParts) {
-    let QuicStreamParts { mut send, recv, connection, _endpoint } = parts;
+    // The windows and the endpoint stay in `parts` until the end.
+    let QuicStreamParts { mut send, recv, connection, .. } = parts;
     let _ = send.finish();
     // Asks the peer to stop sending.
     drop(recv);

@@ -305,3 +305,55 @@ async fn accepts_zero_and_the_maximum_of_each_setting() {
         client.await.expect("no panic");
     }
 }
+
+/// Starts a UDP proxy for one client that delays each packet by 50 ms.
+async fn spawn_delaying_proxy(server: SocketAddr) -> SocketAddr {
+    let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a port is free"));
+    let addr = socket.local_addr().expect("the socket is bound");
+    tokio::spawn(async move {
+        let (mut bytes, mut client) = ([0; 2048], server);
+        loop {
+            // A paused clock jumps to the next timer although packets wait in a socket. The timeout keeps these jumps short.
+            let received = tokio::time::timeout(Duration::from_millis(1), socket.recv_from(&mut bytes)).await;
+            let Ok(Ok((length, from))) = received else { continue };
+            if from != server {
+                client = from;
+            }
+
+            let to = if from == server { client } else { server };
+            let (socket, packet) = (Arc::clone(&socket), bytes[..length].to_vec());
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                socket.send_to(&packet, to).await
+            });
+        }
+    });
+    addr
+}
+
+/// Returns the virtual time that 2 MiB need through a window that starts at 64 KiB.
+async fn transfer_time(window_max: u32) -> Duration {
+    let tls = build(mutual_tls());
+    let mut settings = Quic::builder(tls.clone()).window(64 << 10).build().inner.settings;
+    settings.window_max = window_max;
+    let quic = Quic::with_settings(tls, settings);
+
+    let (mut listener, addr) = listen(&quic).await;
+    let proxy = spawn_delaying_proxy(addr).await.into();
+    let (client, mut accepted) = tokio::join!(quic.connect(&proxy), accept(&mut listener));
+    let mut client = client.expect("the certificate is valid");
+
+    let started_at = tokio::time::Instant::now();
+    let (sent, mut received) = (vec![7; 2 << 20], vec![0; 2 << 20]);
+    tokio::try_join!(client.write_all(&sent), accepted.stream.read_exact(&mut received))
+        .expect("the proxy runs");
+    started_at.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn windows_grow_on_a_path_with_latency() {
+    let fixed = transfer_time(64 << 10).await;
+    let growing = transfer_time(512 << 10).await;
+    assert!(fixed > Duration::from_secs(3), "32 windows need as many round trips: {fixed:?}");
+    assert!(growing < fixed * 2 / 3, "{growing:?} with a growing window, {fixed:?} with a fixed one");
+}
