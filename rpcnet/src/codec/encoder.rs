@@ -81,11 +81,15 @@ impl<'e> Encoder<'e> {
         Ok(())
     }
 
+    #[inline]
     fn put_varint(&mut self, value: u64) -> Result {
+        if value <= 250 { self.put(&[value as u8]) } else { self.put_long_varint(value) }
+    }
+
+    fn put_long_varint(&mut self, value: u64) -> Result {
         let [a, b, c, d, e, f, g, h] = value.to_le_bytes();
         match value {
-            0..=250 => self.put(&[a]),
-            251..=0xffff => self.put(&[251, a, b]),
+            0..=0xffff => self.put(&[251, a, b]),
             0x1_0000..=0xffff_ffff => self.put(&[252, a, b, c, d]),
             _ => self.put(&[253, a, b, c, d, e, f, g, h]),
         }
