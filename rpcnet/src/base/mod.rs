@@ -11,8 +11,8 @@ mod response_kind;
 mod status;
 pub(crate) mod time;
 mod trace_context;
+mod write_batch;
 
-pub(crate) use self::not_executed::NotExecutedError;
 pub use self::{
     error::{AppError, CallError, Cause, Result},
     metadata::{InvalidMetadata, Metadata},
@@ -21,3 +21,4 @@ pub use self::{
     status::{Code, Executed, Reason, Status},
     trace_context::{InvalidTrace, TraceContext},
 };
+pub(crate) use self::{not_executed::NotExecutedError, write_batch::WriteBatch};

@@ -42,7 +42,7 @@ impl ScriptedServer {
 
     async fn write(&mut self) {
         let mut bytes = BytesMut::new();
-        while self.connection.poll_transmit(&mut bytes) {
+        while self.connection.poll_transmit_bytes(&mut bytes) {
             self.stream.write_all(&bytes.split()).await.unwrap();
         }
     }

@@ -17,7 +17,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     task::coop,
@@ -26,6 +25,7 @@ use tokio::{
 use tracing::{debug, trace};
 
 use crate::{
+    base::WriteBatch,
     transport::{BoxStream, buffered_io::BufferedIo},
     wire::{CloseReason, Connection, Role},
 };
@@ -75,14 +75,14 @@ impl<S> SharedConnection<S> {
 
     /// Moves the bytes of the next write into `out`, and compresses them after the lock was released.
     #[inline]
-    fn poll_transmit(&self, out: &mut BytesMut) -> bool {
+    fn poll_transmit(&self, out: &mut WriteBatch) -> bool {
         let mut state = self.state.lock();
         let has_data = state.connection.poll_transmit(out);
 
         #[cfg(feature = "lz4")]
         if state.connection.compresses() {
             drop(state);
-            crate::wire::compress_frames(out);
+            crate::wire::compress_frames(out.make_contiguous());
         }
         has_data
     }

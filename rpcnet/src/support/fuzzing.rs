@@ -168,7 +168,7 @@ impl FuzzConnection {
     }
 
     pub fn poll_transmit(&mut self, out: &mut BytesMut) -> bool {
-        let has_data = self.0.poll_transmit(out);
+        let has_data = self.0.poll_transmit_bytes(out);
         #[cfg(feature = "lz4")]
         if self.0.compresses() {
             compress_frames(out);

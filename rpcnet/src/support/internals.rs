@@ -100,7 +100,7 @@ impl ConnectionPair {
 
     /// Transfers all data of the client to the server.
     fn transmit_requests(&mut self, now: Instant) {
-        while self.client.poll_transmit(&mut self.transmit_buffer) {
+        while self.client.poll_transmit_bytes(&mut self.transmit_buffer) {
             self.server.handle_bytes(now, &mut self.transmit_buffer);
         }
     }
@@ -112,7 +112,7 @@ impl ConnectionPair {
                 self.server.send_response(call.id, Ok((ResponseKind::Ok, call.payload)), false);
             }
         }
-        while self.server.poll_transmit(&mut self.transmit_buffer) {
+        while self.server.poll_transmit_bytes(&mut self.transmit_buffer) {
             self.client.handle_bytes(now, &mut self.transmit_buffer);
         }
     }

@@ -1,7 +1,7 @@
 //! Read and write buffers around the byte stream of a connection.
 
 use std::{
-    io,
+    io::{self, IoSlice},
     pin::{Pin, pin},
     sync::Once,
     task::{Context, Poll, ready},
@@ -11,12 +11,13 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::BoxStream;
+use crate::base::WriteBatch;
 
 /// A byte stream with its read buffer and its write buffer.
 pub(crate) struct BufferedIo {
     stream: BoxStream,
     read_buffer: BytesMut,
-    write_buffer: BytesMut,
+    write_buffer: WriteBatch,
     /// The number of bytes of `write_buffer` that the stream has accepted.
     written: usize,
     /// The last write or flush returned `Pending`.
@@ -30,7 +31,7 @@ pub(crate) struct BufferedIo {
 }
 
 /// The initial space for a read: enough for a few calls, and small enough for thousands of idle connections.
-const READ_CAPACITY_MIN: usize = 2 << 10;
+const READ_CAPACITY_MIN: usize = 1 << 10;
 
 /// The maximum space for a read. Filling a larger buffer takes longer than the system call that it saves.
 const READ_CAPACITY_MAX: usize = 256 << 10;
@@ -38,12 +39,15 @@ const READ_CAPACITY_MAX: usize = 256 << 10;
 /// The maximum write buffer that is kept for the next write: twice the size of an ordinary write.
 const WRITE_CAPACITY_MAX: usize = 512 << 10;
 
+/// The maximum number of buffers in a vectored write. They contain at least the 256 KiB of an ordinary write.
+const SLICES_PER_WRITE: usize = 32;
+
 impl BufferedIo {
     pub(crate) fn new(stream: BoxStream) -> Self {
         Self {
             stream,
             read_buffer: BytesMut::new(),
-            write_buffer: BytesMut::new(),
+            write_buffer: WriteBatch::default(),
             written: 0,
             write_blocked: false,
             unflushed: false,
@@ -81,12 +85,11 @@ impl BufferedIo {
     pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
-        mut fill_buffer: impl FnMut(&mut BytesMut) -> bool,
+        mut fill_buffer: impl FnMut(&mut WriteBatch) -> bool,
     ) -> Poll<io::Result<()>> {
         loop {
             while self.written < self.write_buffer.len() {
-                let rest = &self.write_buffer[self.written..];
-                let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(cx, rest)? else {
+                let Poll::Ready(written) = self.poll_write_rest(cx)? else {
                     self.write_blocked = true;
                     return Poll::Pending;
                 };
@@ -97,11 +100,32 @@ impl BufferedIo {
                 self.unflushed = true;
                 self.write_resumed |= std::mem::take(&mut self.write_blocked);
             }
-            self.reset_write_buffer();
+            self.write_buffer.clear(WRITE_CAPACITY_MAX);
+            self.written = 0;
             if !fill_buffer(&mut self.write_buffer) {
                 return self.poll_flush(cx);
             }
         }
+    }
+
+    /// Passes the unwritten bytes to the stream once.
+    fn poll_write_rest(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let stream = Pin::new(&mut self.stream);
+        if let Some(bytes) = self.write_buffer.as_contiguous() {
+            return stream.poll_write(cx, &bytes[self.written..]);
+        }
+        // Such a stream would get a write for each frame header.
+        if !stream.is_write_vectored() {
+            return stream.poll_write(cx, &self.write_buffer.make_contiguous()[self.written..]);
+        }
+
+        let mut slices = [IoSlice::new(&[]); SLICES_PER_WRITE];
+        let mut count = 0;
+        for slice in self.write_buffer.slices_from(self.written).take(SLICES_PER_WRITE) {
+            slices[count] = IoSlice::new(slice);
+            count += 1;
+        }
+        stream.poll_write_vectored(cx, &slices[..count])
     }
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -124,17 +148,8 @@ impl BufferedIo {
         self.read_buffer = BytesMut::from(&self.read_buffer[..]);
         self.read_capacity = READ_CAPACITY_MIN;
         if self.write_buffer.is_empty() {
-            self.write_buffer = BytesMut::new();
+            self.write_buffer = WriteBatch::default();
         }
-    }
-
-    /// Empties the write buffer. Frees its memory after a burst, so that the connection does not keep it.
-    fn reset_write_buffer(&mut self) {
-        if self.write_buffer.capacity() > WRITE_CAPACITY_MAX {
-            self.write_buffer = BytesMut::new();
-        }
-        self.write_buffer.clear();
-        self.written = 0;
     }
 
     /// Closes the write direction, which the peer reads as the end of the stream.
@@ -151,4 +166,70 @@ impl BufferedIo {
 fn raise_trim_threshold() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20))));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use bytes::Bytes;
+    use tokio::io::duplex;
+
+    use super::*;
+
+    /// A writer with only the required methods.
+    struct PlainWriter(tokio::io::DuplexStream);
+
+    impl AsyncWrite for PlainWriter {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            assert_ne!(bytes, b"header", "a header has a write of its own");
+            Pin::new(&mut self.0).poll_write(cx, bytes)
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    /// Writes more large payloads than fit into one vectored write, and checks what `reader` receives.
+    async fn assert_delivers_a_batch(writer: BoxStream, mut reader: BoxStream) {
+        let mut batch = WriteBatch::default();
+        let mut expected = Vec::new();
+        for number in 0..SLICES_PER_WRITE as u8 {
+            let payload = Bytes::from(vec![number; 20_000]);
+            batch.tail().extend_from_slice(b"header");
+            batch.push_slice_of(&payload, &payload);
+            expected.extend([b"header", &payload[..]].concat());
+        }
+
+        let mut io = BufferedIo::new(writer);
+        let mut batch = Some(batch);
+        let write = poll_fn(|cx| io.poll_write(cx, |out| batch.take().map(|batch| *out = batch).is_some()));
+        let mut received = vec![0; expected.len()];
+        tokio::try_join!(write, reader.read_exact(&mut received)).unwrap();
+        assert!(received == expected);
+    }
+
+    #[tokio::test]
+    async fn continues_a_partial_vectored_write() {
+        let (writer, reader) = duplex(7001);
+        assert!(writer.is_write_vectored());
+        assert_delivers_a_batch(Box::new(writer), Box::new(reader)).await;
+    }
+
+    #[tokio::test]
+    async fn copies_the_payloads_for_a_stream_without_vectored_writes() {
+        let (writer, reader) = duplex(7001);
+        let writer = tokio::io::join(tokio::io::empty(), PlainWriter(writer));
+        assert!(!writer.is_write_vectored());
+        assert_delivers_a_batch(Box::new(writer), Box::new(reader)).await;
+    }
 }

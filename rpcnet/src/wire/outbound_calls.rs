@@ -13,6 +13,7 @@ use super::{
     memory::Reservation,
     outbox::OutboxPosition,
     output::{CloseReason, ConnectionOutput},
+    partial_message::PartialMessage,
     stream_id::StreamId,
 };
 use crate::base::{Executed, Reason, ResponseKind, Status};
@@ -62,7 +63,7 @@ struct OpenCall {
     /// The bytes with which the call counts towards the server's `buffered_bytes_max`.
     large_size: usize,
     /// The received part of a response with several frames. Boxed because most responses have a single frame.
-    partial_response: Option<Box<(ReplyHead, Vec<u8>)>>,
+    partial_response: Option<Box<(ReplyHead, PartialMessage)>>,
     /// The response has been received, and its stream follows.
     response_received: bool,
     /// Present if the call has streams.
@@ -404,10 +405,11 @@ impl OpenCall {
         if last && self.partial_response.is_none() {
             return Ok(Some((head, Bytes::copy_from_slice(frame.payload))));
         }
-        let partial = self.partial_response.get_or_insert_with(|| Box::new((head, Vec::new())));
-        partial.1.extend_from_slice(frame.payload);
+        let partial =
+            self.partial_response.get_or_insert_with(|| Box::new((head, PartialMessage::default())));
+        partial.1.push(frame.payload, last);
         let complete = if last { self.partial_response.take() } else { None };
-        Ok(complete.map(|partial| (partial.0, partial.1.into())))
+        Ok(complete.map(|partial| (partial.0, partial.1.finish())))
     }
 }
 

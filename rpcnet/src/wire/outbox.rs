@@ -10,7 +10,7 @@ use super::{
     limits::{FRAME_PAYLOAD_MAX, WRITE_BYTES_TARGET},
     stream_id::StreamId,
 };
-use crate::base::Status;
+use crate::base::{Status, WriteBatch};
 
 /// The frames that wait to be sent.
 ///
@@ -19,7 +19,7 @@ use crate::base::Status;
 /// one frame of the next message after the ready frames, until the write is large enough.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    ready_frames: BytesMut,
+    ready_frames: WriteBatch,
     pending_data: VecDeque<PendingData>,
     /// The total size of the payloads in `pending_data`.
     pending_data_bytes: usize,
@@ -32,6 +32,8 @@ pub(crate) struct Outbox {
     /// The size of the last write, which may be incomplete. The driver takes the next write only after the previous one is
     /// complete.
     last_write_len: usize,
+    /// The total size of the long messages that have left `pending_data`, but that the last write still refers to.
+    written_message_bytes: usize,
 }
 
 /// The unsent rest of a long message.
@@ -39,8 +41,10 @@ pub(crate) struct Outbox {
 struct PendingData {
     stream_id: StreamId,
     remaining: Bytes,
-    /// The size of the whole message, which stays in memory until its last frame is queued.
+    /// The size of the whole message, which stays in memory until its last frame is written.
     message_len: usize,
+    /// The value of `queued_total` after the latest DATA frame of the message.
+    queued_until: u64,
     /// The end of the stream that follows the message. It must be sent after the message.
     trailing_frames: BytesMut,
 }
@@ -147,7 +151,7 @@ impl Outbox {
     /// Lets `write` append bytes to the ready frames, and counts them.
     pub(crate) fn write_with(&mut self, write: impl FnOnce(&mut BytesMut)) {
         let before = self.ready_frames.len();
-        write(&mut self.ready_frames);
+        write(self.ready_frames.tail());
         self.queued_total += (self.ready_frames.len() - before) as u64;
     }
 
@@ -159,6 +163,11 @@ impl Outbox {
         if let Some(pending) = self.pending_data.remove(at) {
             self.pending_data_bytes -= pending.remaining.len();
             self.pending_message_bytes -= pending.message_len;
+
+            let is_in_last_write = pending.queued_until > self.taken_total - self.last_write_len as u64;
+            if is_in_last_write {
+                self.written_message_bytes += pending.message_len;
+            }
         }
         true
     }
@@ -184,7 +193,10 @@ impl Outbox {
 
     /// Returns the number of bytes that stay in memory until the peer reads.
     pub(crate) fn held_len(&self) -> usize {
-        self.ready_frames.len() + self.pending_message_bytes + self.last_write_len
+        self.ready_frames.len()
+            + self.pending_message_bytes
+            + self.last_write_len
+            + self.written_message_bytes
     }
 
     /// Frees the unused memory.
@@ -206,8 +218,10 @@ impl Outbox {
     }
 
     /// Moves the bytes of the next write into `out`, which must be empty. Returns false if there is nothing to send.
-    pub(crate) fn take_next_write(&mut self, out: &mut BytesMut) -> bool {
+    pub(crate) fn take_next_write(&mut self, out: &mut WriteBatch) -> bool {
         debug_assert!(out.is_empty(), "the previous write is complete");
+        self.written_message_bytes = 0;
+
         // At least one frame, because streams can fill every write.
         while let Some(pending) = self.pending_data.pop_front() {
             self.send_next_fragment(pending);
@@ -225,7 +239,14 @@ impl Outbox {
         let (first, rest) = payload.split_at(payload.len().min(FRAME_PAYLOAD_MAX));
         let end = if rest.is_empty() { flags::END } else { 0 };
         let header = FrameHeader { flags: header.flags | end, payload_len: first.len(), ..header };
-        self.write_frame(header, head, first);
+
+        // If the call is cancelled, only the first frame still counts. It must not keep much more in memory.
+        if rest.len() <= first.len() {
+            self.write_shared_frame(header, head, payload, first);
+        } else {
+            self.write_frame(header, head, first);
+        }
+
         if !rest.is_empty() {
             self.pending_data_bytes += rest.len();
             self.pending_message_bytes += payload.len();
@@ -233,6 +254,7 @@ impl Outbox {
                 stream_id: header.stream_id,
                 remaining: payload.slice_ref(rest),
                 message_len: payload.len(),
+                queued_until: 0,
                 trailing_frames: BytesMut::new(),
             });
         }
@@ -247,15 +269,31 @@ impl Outbox {
             payload_len,
             ..FrameHeader::without_body(FrameKind::Data, pending.stream_id)
         };
-        self.write_frame(header, |_| (), &pending.remaining[..payload_len]);
+        self.write_shared_frame(header, |_| (), &pending.remaining, &pending.remaining[..payload_len]);
+        pending.queued_until = self.queued_total;
+
         self.pending_data_bytes -= payload_len;
         pending.remaining.advance(payload_len);
         if pending.remaining.is_empty() {
             self.pending_message_bytes -= pending.message_len;
+            self.written_message_bytes += pending.message_len;
             self.write_with(|out| out.extend_from_slice(&pending.trailing_frames));
         } else {
             self.pending_data.push_back(pending);
         }
+    }
+
+    /// Queues a frame whose payload is `part`, a slice of `message`. Copies only a small one.
+    fn write_shared_frame(
+        &mut self,
+        header: FrameHeader,
+        head: impl FnOnce(&mut BytesMut),
+        message: &Bytes,
+        part: &[u8],
+    ) {
+        self.write_frame(header, head, &[]);
+        self.ready_frames.push_slice_of(message, part);
+        self.queued_total += part.len() as u64;
     }
 
     fn write_frame(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: &[u8]) {

@@ -51,7 +51,7 @@ async fn a_pong_does_not_overtake_the_rejection_of_an_upload() {
     let mut stream = host.connect(&"10.0.0.1:80".into()).await.unwrap();
     let mut exchange = async |client: &mut Connection| {
         let (mut sent, mut received) = (BytesMut::new(), BytesMut::with_capacity(64 << 10));
-        client.poll_transmit(&mut sent);
+        client.poll_transmit_bytes(&mut sent);
         stream.write_all(&sent).await.unwrap();
         stream.read_buf(&mut received).await.unwrap();
         client.handle_bytes(now, &mut received);

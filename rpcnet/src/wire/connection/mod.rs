@@ -11,7 +11,6 @@ mod streams;
 
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
-use bytes::BytesMut;
 use tracing::{debug, trace};
 
 #[cfg(any(test, fuzzing))]
@@ -31,7 +30,7 @@ use super::{
     stream_id::StreamId,
 };
 use crate::base::{
-    Executed, Reason, Status,
+    Executed, Reason, Status, WriteBatch,
     time::{saturating_add, timeout_or_never},
 };
 
@@ -271,13 +270,24 @@ impl Connection {
     }
 
     /// Moves the bytes of the next write into `out`, which must be empty. Returns false if there is nothing to send.
-    pub(crate) fn poll_transmit(&mut self, out: &mut BytesMut) -> bool {
+    pub(crate) fn poll_transmit(&mut self, out: &mut WriteBatch) -> bool {
         if let Some(ping) = self.pending_pong.take() {
             self.outbox.send_control_frame(FrameKind::Pong, ping);
         }
         let has_data = self.outbox.take_next_write(out);
         self.count_unread();
         self.resume_writers();
+        has_data
+    }
+
+    /// Like [`poll_transmit`](Self::poll_transmit), for callers without a transport.
+    #[cfg(any(test, fuzzing, feature = "__internals"))]
+    pub(crate) fn poll_transmit_bytes(&mut self, out: &mut bytes::BytesMut) -> bool {
+        let mut batch = WriteBatch::default();
+        std::mem::swap(batch.tail(), out);
+
+        let has_data = self.poll_transmit(&mut batch);
+        std::mem::swap(batch.make_contiguous(), out);
         has_data
     }
 

@@ -17,6 +17,7 @@ use crate::{
         frame::{Frame, FrameKind, flags},
         memory::Reservation,
         output::CloseReason,
+        partial_message::PartialMessage,
         stream_id::StreamId,
         stream_memory::WindowGrowth,
     },
@@ -44,7 +45,7 @@ pub(crate) struct ReceivingStream {
     /// The credit that the items in the reader's last batch have used.
     last_read_cost: usize,
     /// The received part of an incomplete item. `partial_cost` is the credit that its frames have used.
-    partial_item: Vec<u8>,
+    partial_item: PartialMessage,
     partial_cost: usize,
     ready_batches: VecDeque<ItemBatch>,
     end: Option<Result<(), Status>>,
@@ -122,11 +123,11 @@ impl ReceivingStream {
             return Ok(None);
         }
         self.partial_cost += cost;
-        self.partial_item.extend_from_slice(payload);
+        self.partial_item.push(payload, frame.header.has_flag(flags::END));
         if frame.header.has_flag(flags::END) {
             let (item, cost) =
                 (std::mem::take(&mut self.partial_item), std::mem::take(&mut self.partial_cost));
-            self.batch_with_room(cost, item.len()).push(item.into());
+            self.batch_with_room(cost, item.len()).push(item.finish());
         } else {
             self.release_partial_credit();
         }

@@ -16,6 +16,7 @@ use super::{
     limits::{Limits, too_many_streams},
     memory::{ConnectionMemory, Reservation, SMALL_CALL_BYTES_MAX, call_size},
     output::{CloseReason, IncomingCall},
+    partial_message::PartialMessage,
     stream_id::StreamId,
 };
 use crate::base::{Executed, Reason, Status, time::saturating_add};
@@ -142,7 +143,7 @@ impl InboundCalls {
         if end {
             return Ok(self.start_call(call, limits));
         }
-        self.slots[id.slot()] = InboundSlot::Receiving(Box::new(call), frame.payload.to_vec());
+        self.slots[id.slot()] = InboundSlot::Receiving(Box::new(call), PartialMessage::new(frame.payload));
         self.schedule_stall_check(now);
         Ok(InboundAction::Nothing)
     }
@@ -162,12 +163,12 @@ impl InboundCalls {
                 if let Err(status) = fits.and_then(|()| call.memory.grow(frame.payload.len())) {
                     return Ok(self.reject_call(id, end, status));
                 }
-                arguments.extend_from_slice(frame.payload);
+                arguments.push(frame.payload, end);
                 if end
                     && let InboundSlot::Receiving(call, arguments) =
                         std::mem::replace(&mut self.slots[id.slot()], InboundSlot::Free)
                 {
-                    return Ok(self.start_call(IncomingCall { payload: arguments.into(), ..*call }, limits));
+                    return Ok(self.start_call(IncomingCall { payload: arguments.finish(), ..*call }, limits));
                 }
                 Ok(InboundAction::Nothing)
             }

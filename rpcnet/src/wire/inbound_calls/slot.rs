@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use crate::{
     base::{Executed, Reason, Status},
-    wire::{flow_control::CallStreams, output::IncomingCall, stream_id::StreamId},
+    wire::{
+        flow_control::CallStreams, output::IncomingCall, partial_message::PartialMessage, stream_id::StreamId,
+    },
 };
 
 /// See the diagram of [`InboundCalls`](super::InboundCalls).
@@ -12,7 +14,7 @@ use crate::{
 pub(super) enum InboundSlot {
     Free,
     /// The call and the received part of its arguments. Boxed because most calls have a single frame and are never in this state.
-    Receiving(Box<IncomingCall>, Vec<u8>),
+    Receiving(Box<IncomingCall>, PartialMessage),
     Running(RunningCall),
     Discarding(StreamId),
 }

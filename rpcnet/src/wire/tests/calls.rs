@@ -73,11 +73,11 @@ fn interleaves_a_small_call_with_a_large_one() {
     let mut pair = ConnectionPair::new();
     let large = pair.open_call(vec![1; 8 << 20]);
     let mut sent = BytesMut::new();
-    pair.client.connection.poll_transmit(&mut sent);
+    pair.client.connection.poll_transmit_bytes(&mut sent);
     assert!(sent.len() < 1 << 20, "one write contains only a part of the large call");
     let small = pair.open_call("small");
     pair.server.receive(pair.now, &sent.split());
-    pair.client.connection.poll_transmit(&mut sent);
+    pair.client.connection.poll_transmit_bytes(&mut sent);
     pair.server.receive(pair.now, &sent);
     assert_eq!(pair.server.take_calls().iter().map(|call| call.id).collect::<Vec<_>>(), [small]);
     pair.exchange();
@@ -131,7 +131,7 @@ fn close_discards_unsent_arguments() {
     let mut pair = ConnectionPair::new();
     let id = pair.open_call(vec![0; 8 << 20]);
     let mut sent = BytesMut::new();
-    pair.client.connection.poll_transmit(&mut sent);
+    pair.client.connection.poll_transmit_bytes(&mut sent);
     pair.server.receive(pair.now, &sent);
     pair.client.connection.close_call(id);
     assert!(pair.client.transmit().len() < 100, "only a CANCEL frame");
@@ -226,7 +226,7 @@ fn cancel_stops_a_partially_sent_response() {
     let calls = pair.server.take_calls();
     pair.respond(&calls[0], vec![0; 8 << 20]);
     let mut sent = BytesMut::new();
-    pair.server.connection.poll_transmit(&mut sent);
+    pair.server.connection.poll_transmit_bytes(&mut sent);
     pair.client.connection.close_call(id);
     let cancel = pair.client.transmit();
     pair.server.receive(pair.now, &cancel);

@@ -5,7 +5,14 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::*;
-use crate::wire::flow_control::{ItemQueue, ReadStatus};
+use crate::{
+    base::WriteBatch,
+    wire::{
+        flow_control::{ItemQueue, ReadStatus},
+        head::ReplyHead,
+        outbox::Outbox,
+    },
+};
 
 fn connect(memory: &Arc<ServerMemory>, limits: Limits) -> ConnectionPair {
     let now = Instant::now();
@@ -120,7 +127,7 @@ fn incomplete_arguments_are_rejected_only_when_other_calls_need_their_memory() {
     let [mut stalled, mut other] = [(); 2].map(|()| connect(&memory, Limits::default()));
     stalled.open_call_with_timeout(vec![0; 1 << 20], None);
     let mut first_frames = BytesMut::new();
-    stalled.client.connection.poll_transmit(&mut first_frames);
+    stalled.client.connection.poll_transmit_bytes(&mut first_frames);
     stalled.server.receive(stalled.now, &first_frames);
     stalled.client.transmit();
     stalled.advance_time(Duration::from_secs(65));
@@ -153,6 +160,35 @@ fn unread_responses_of_all_connections_have_a_common_limit() {
     fetch(1 << 20).unwrap();
     second.exchange();
     assert!(second.server.connection.wants_read());
+}
+
+#[test]
+fn a_long_message_counts_until_the_last_write_that_refers_to_it_is_complete() {
+    let message = Bytes::from(vec![0; 4 << 20]);
+    let reply = ReplyHead::split_result(Ok((ResponseKind::Ok, Bytes::new()))).0;
+    let id = StreamId::from_bits(1);
+    let take_write = |outbox: &mut Outbox| outbox.take_next_write(&mut WriteBatch::default());
+
+    let mut outbox = Outbox::default();
+    outbox.send_reply(id, reply, &message, false);
+    while take_write(&mut outbox) {
+        assert!(outbox.held_len() >= message.len());
+    }
+    assert_eq!(outbox.held_len(), 0);
+
+    // Cancelled during a write.
+    outbox.send_reply(id, reply, &message, false);
+    take_write(&mut outbox);
+    outbox.drop_pending_data(id);
+    assert!(outbox.held_len() >= message.len());
+    take_write(&mut outbox);
+    assert_eq!(outbox.held_len(), 0);
+
+    // Cancelled before a write: only a copy of the first frame remains.
+    outbox.send_reply(id, reply, &message, false);
+    outbox.drop_pending_data(id);
+    assert!(outbox.held_len() < 100_000);
+    assert!(message.is_unique());
 }
 
 #[test]

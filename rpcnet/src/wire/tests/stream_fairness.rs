@@ -58,7 +58,7 @@ fn a_stream_continues_between_large_responses() {
         // The outbox holds at most 2 MiB, which is half of `unsent_bytes_max`.
         pair.server.connection.send_response(next, Ok(ok_response(vec![1; 1 << 20])), false);
         while pair.server.connection.outbox.len() > 2 << 20 {
-            pair.server.connection.poll_transmit(&mut out);
+            pair.server.connection.poll_transmit_bytes(&mut out);
             sent_bytes += out.split().len();
             if !items.is_empty() {
                 writes += 1;
@@ -80,7 +80,7 @@ fn a_large_call_continues_while_streams_fill_each_write() {
                 .connection
                 .write_items(*id, &mut ItemQueue::from_iter([Bytes::from(vec![0; 200_000])]));
         }
-        pair.client.connection.poll_transmit(&mut BytesMut::new());
+        pair.client.connection.poll_transmit_bytes(&mut BytesMut::new());
     }
     assert!(!pair.client.connection.outbox.has_pending_data(large));
 }

@@ -337,9 +337,10 @@ fn an_excessive_credit_is_a_protocol_violation() {
     let mut streams = StreamPair::new();
     let mut outbox = crate::wire::outbox::Outbox::default();
     (0..2).for_each(|_| outbox.send_credit(streams.id, u32::MAX));
-    let mut sent = BytesMut::new();
+    let mut sent = crate::base::WriteBatch::default();
     outbox.take_next_write(&mut sent);
-    streams.pair.server.receive(streams.pair.now, &sent);
+    let sent = sent.make_contiguous();
+    streams.pair.server.receive(streams.pair.now, sent);
     assert!(matches!(streams.pair.server.take_close_reason(), Some(CloseReason::ProtocolViolation(_))));
 }
 

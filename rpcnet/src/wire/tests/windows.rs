@@ -393,7 +393,7 @@ fn writers_with_large_items_and_much_credit_take_turns() {
     assert_eq!(client.connection.write_items(small, &mut small_items), WriteStatus::Blocked);
 
     for _ in 0..2 {
-        client.connection.poll_transmit(&mut BytesMut::new());
+        client.connection.poll_transmit_bytes(&mut BytesMut::new());
         for output in client.drain_outputs() {
             let ConnectionOutput::StreamWritable(id) = output else { continue };
             let items = if id == small { &mut small_items } else { &mut ItemQueue::default() };
