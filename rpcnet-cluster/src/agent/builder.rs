@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use rpcnet::private::text::split_list;
 use rpcnet::transport::{Address, Transport, memory::MemoryHost};
 
 use super::{
@@ -121,13 +122,17 @@ impl ClusterMembershipBuilder {
 
     /// Adds the addresses of nodes that may already be running, as `host:port`.
     ///
+    /// Each item can be a [list](Address::parse_list), such as the value of an environment variable, or empty.
+    ///
     /// One responding seed is enough to join. The node keeps trying the others in the background. The list may contain the
     /// node's own address, so all nodes can use the same list. At most 32 addresses are used.
     ///
     /// While a seed responds but cannot be joined, for example because it has another key, the node does not found a new cluster:
     /// it holds no quorum unless it finds a running one.
     pub fn seeds<S: fmt::Display>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
-        self.seeds.extend(seeds.into_iter().map(|seed| seed.to_string()));
+        for list in seeds {
+            self.seeds.extend(split_list(&list.to_string()).map(str::to_owned));
+        }
         self
     }
 

@@ -1,4 +1,4 @@
-//! The values that all other modules use: errors, ids, metadata, the trace context and time. Uses no other module.
+//! The values that all other modules use: errors, ids, metadata, the trace context, time and typed text. Uses no other module.
 
 mod error;
 pub(crate) mod machine_sleep;
@@ -9,6 +9,7 @@ mod not_executed;
 pub(crate) mod otel;
 mod response_kind;
 mod status;
+pub mod text;
 pub(crate) mod time;
 mod trace_context;
 mod write_batch;

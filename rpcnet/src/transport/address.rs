@@ -6,12 +6,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::base::text::{is_blank, split_list, unquote};
+
 /// The address of a server: `host:port`, where the host is a name or an IP address, or `unix:` and the path of a Unix
 /// domain socket.
 ///
 /// A host name is resolved each time a connection is opened. If it has several IP addresses, a client connects to the first
 /// one that responds, and a server listens on the first one that belongs to its host. `unix:@name` is an abstract socket, which has a name but no
 /// file and exists only on Linux. Text that starts with `unix:` is never parsed as a host.
+///
+/// White space and quotes around the text are ignored. A link-local IPv6 address has the number or the name of its interface as its
+/// zone: `[fe80::11%3]:7000` or `[fe80::11%eth0]:7000`.
 ///
 /// ```
 /// use rpcnet::Address;
@@ -33,6 +38,33 @@ enum AddressKind {
 }
 
 impl Address {
+    /// Parses a list of servers, such as the value of an environment variable.
+    ///
+    /// Commas, semicolons and white space separate the addresses. Quotes and empty items are ignored, so the list can be empty.
+    ///
+    /// ```
+    /// use rpcnet::Address;
+    ///
+    /// assert_eq!(Address::parse_list("a:7946, b:7946,\n")?, ["a:7946".into(), "b:7946".into()]);
+    /// assert_eq!(Address::parse_list("")?, []);
+    /// # Ok::<(), std::io::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with the first address that is not [connectable](Self::check_connectable), and its correct form.
+    pub fn parse_list(text: &str) -> io::Result<Vec<Self>> {
+        let parse = |item| {
+            let address = Self::from(item);
+            match address.check_connectable() {
+                Ok(()) => Ok(address),
+                Err(error) => Err(invalid_address_error(format!("invalid address `{address}`: {error}"))),
+            }
+        };
+
+        split_list(text).map(parse).collect()
+    }
+
     /// Returns the IP address and port, or `None` for a host name and for a Unix domain socket.
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         match self.0 {
@@ -52,7 +84,7 @@ impl Address {
     }
 
     /// Returns the host name with its port, or `None` for an IP address and for a Unix domain socket.
-    pub(super) fn host_and_port(&self) -> Option<&str> {
+    pub(crate) fn host_and_port(&self) -> Option<&str> {
         match &self.0 {
             AddressKind::HostPort(name) => Some(name),
             AddressKind::Socket(_) | AddressKind::Unix(_) => None,
@@ -134,19 +166,14 @@ fn is_single_host(addr: SocketAddr) -> bool {
 /// Returns the reason why `text` is not a host name with a port, and a similar address in the correct form.
 fn find_problem(text: &str) -> Option<(&'static str, String)> {
     let with_port = |host: &str| format!("{host}:7000");
-    if text.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        let corrected = text.chars().filter(|c| !c.is_whitespace() && !c.is_control()).collect();
-        let has_line_break = text.contains(['\n', '\r']);
-        return Some((
-            if has_line_break { "it contains a line break" } else { "it contains a space" },
-            corrected,
-        ));
+    if let Some(problem) = find_stray_character(text) {
+        return Some(problem);
     }
     if let Some((_, rest)) = text.split_once("://") {
         let host = rest.split('/').next().unwrap_or_default();
         return Some(("it is a URL", if host.contains(':') { host.to_owned() } else { with_port(host) }));
     }
-    if text.parse::<Ipv6Addr>().is_ok() {
+    if text.parse::<Ipv6Addr>().is_ok() || is_ipv6_with_zone(text) {
         return Some(("it is an IPv6 address without brackets and port", with_port(&format!("[{text}]"))));
     }
     let (host, port) = match text.rsplit_once(':') {
@@ -157,12 +184,48 @@ fn find_problem(text: &str) -> Option<(&'static str, String)> {
     if host.is_empty() {
         return Some(("it has no host", format!("127.0.0.1:{port}")));
     }
-    // A link-local IPv6 address with the name of an interface, such as `fe80::1%eth0`, is resolved like a host name.
-    let is_invalid = |c: char| matches!(c, '/' | '@' | '[' | ']') || c == ':' && !host.contains('%');
-    if host.contains(is_invalid) {
+    // An IPv6 address with the name of an interface is resolved like a host name.
+    let unbracketed = strip_brackets(host);
+    let is_ipv6 =
+        is_ipv6_with_zone(unbracketed) || host != unbracketed && unbracketed.parse::<Ipv6Addr>().is_ok();
+    if !is_ipv6 && host.contains(['/', '@', '[', ']', ':', '=', '$', '{', '"', '\'']) {
         return Some(("its host name is invalid", with_port("orders.internal")));
     }
     port.parse::<u16>().is_err().then(|| ("its port is not a number up to 65535", with_port(host)))
+}
+
+/// Finds a list in the place of one address, and characters that no address contains.
+fn find_stray_character(text: &str) -> Option<(&'static str, String)> {
+    let is_stray = |c: char| is_blank(c) || c.is_control() || matches!(c, ',' | ';');
+    let problem = match text.chars().find(|&c| is_stray(c))? {
+        ',' => "it contains a comma",
+        ';' => "it contains a semicolon",
+        '\n' | '\r' => "it contains a line break",
+        c if c.is_whitespace() => "it contains a space",
+        _ => "it contains an invisible character",
+    };
+
+    let is_valid = |part: &&str| Address::from(*part).check_form().is_ok();
+    let mut addresses = text.split(is_stray).filter(is_valid);
+    if let (Some(first), Some(_)) = (addresses.next(), addresses.next()) {
+        return Some(("it is a list, but only one address is expected", first.to_owned()));
+    }
+
+    let joined = text.replace(is_stray, "");
+    let first_valid = text.split(is_stray).find(is_valid);
+    let example = Some(&*joined).filter(is_valid).or(first_valid).unwrap_or("orders.internal:7000");
+    Some((problem, example.to_owned()))
+}
+
+/// Returns whether `host` is an IPv6 address with a zone, such as `fe80::1%eth0`.
+fn is_ipv6_with_zone(host: &str) -> bool {
+    let is_zone = |zone: &str| !zone.is_empty() && !zone.contains([':', ']']);
+    host.split_once('%').is_some_and(|(ip, zone)| ip.parse::<Ipv6Addr>().is_ok() && is_zone(zone))
+}
+
+/// Removes the brackets around an IPv6 address.
+pub(super) fn strip_brackets(host: &str) -> &str {
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 pub(crate) fn is_abstract_socket(name: &Path) -> bool {
@@ -199,6 +262,7 @@ impl From<SocketAddr> for Address {
 
 impl From<&str> for Address {
     fn from(text: &str) -> Self {
+        let text = unquote(text);
         match text.strip_prefix("unix:") {
             Some(path) => Self(AddressKind::Unix(parse_unix_socket_name(path))),
             None => text
@@ -291,7 +355,16 @@ mod tests {
     fn explains_addresses_that_no_client_can_connect_to() {
         let cases = [
             ("http://orders:7000/x", "it is a URL; use `host:port`, such as `orders:7000`"),
-            ("127.0.0.1:7000\n", "it contains a line break; use `host:port`, such as `127.0.0.1:7000`"),
+            ("127.0.0.1:\n7000", "it contains a line break; use `host:port`, such as `127.0.0.1:7000`"),
+            ("a:1 b:1", "it is a list, but only one address is expected; use `host:port`, such as `a:1`"),
+            ("a:1,b:1", "it is a list, but only one address is expected; use `host:port`, such as `a:1`"),
+            ("a:1,", "it contains a comma; use `host:port`, such as `a:1`"),
+            ("a:1 # first", "it contains a space; use `host:port`, such as `a:1`"),
+            ("a b", "it contains a space; use `host:port`, such as `orders.internal:7000`"),
+            ("${HOST}:7000", "its host name is invalid"),
+            ("[::1]:70000", "its port is not a number up to 65535; use `host:port`, such as `[::1]:7000`"),
+            ("fe80::1%eth0", "use `host:port`, such as `[fe80::1%eth0]:7000`"),
+            ("[fe80::1%eth0]", "use `host:port`, such as `[fe80::1%eth0]:7000`"),
             ("0.0.0.0", "it has no port; use `host:port`, such as `0.0.0.0:7000`"),
             ("[::ffff:127.0.0.1]", "it has no port; use `host:port`, such as `[::ffff:127.0.0.1]:7000`"),
             ("::1", "use `host:port`, such as `[::1]:7000`"),
@@ -311,9 +384,51 @@ mod tests {
             assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         }
         let valid = ["orders:7000", "localhost:1", "[::1]:80", "unix:/run/x.sock", "[::ffff:127.0.0.1]:80"];
-        for text in valid.into_iter().chain(["fe80::1%eth0:7000"]) {
+        for text in valid.into_iter().chain(["fe80::1%eth0:7000", "[fe80::1%eth0]:7000", "[fe80::1%3]:7000"])
+        {
             Address::from(text).check_connectable().expect(text);
         }
+    }
+
+    #[test]
+    fn ignores_white_space_and_quotes_around_an_address() {
+        for clean in ["127.0.0.1:80", "orders:80", "unix:/run/my orders.sock"] {
+            for typed in [format!("{clean}\r\n"), format!("\u{feff} {clean}\u{a0}"), format!("\"{clean}\"")] {
+                assert_eq!(Address::from(&typed).to_string(), clean, "{typed:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn parses_lists_as_people_type_them() {
+        let lists = [
+            "a:1,[::1]:2",
+            "a:1, [::1]:2,",
+            " a:1 [::1]:2",
+            "a:1\r\n[::1]:2\r\n",
+            "'a:1'; \"[::1]:2\"",
+            "\u{feff}a:1,,[::1]:2",
+        ];
+        for text in lists {
+            assert_eq!(Address::parse_list(text).unwrap(), ["a:1".into(), "[::1]:2".into()], "{text:?}");
+        }
+        for text in ["", " \n", ",", "\"\""] {
+            assert_eq!(Address::parse_list(text).unwrap(), [], "{text:?}");
+        }
+
+        let error = Address::parse_list("a:1, b").unwrap_err().to_string();
+        assert_eq!(error, "invalid address `b`: it has no port; use `host:port`, such as `b:7000`");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn resolves_the_name_of_an_interface_to_its_number() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let resolve = |text: &str| runtime.block_on(Address::from(text).resolve());
+
+        assert_eq!(resolve("[fe80::11%lo]:7012").unwrap(), ["[fe80::11%1]:7012".parse().unwrap()]);
+        let error = resolve("[fe80::11%none7]:7012").unwrap_err().to_string();
+        assert!(error.contains("`none7` is not a network interface of this host"), "{error}");
     }
 
     #[test]

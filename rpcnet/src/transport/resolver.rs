@@ -10,7 +10,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Address;
+use super::{Address, address::strip_brackets};
 
 /// The maximum number of lookups that run at the same time, as many as the blocking threads of a tokio runtime. Each one
 /// occupies a thread until the system's resolver returns, which can take half a minute.
@@ -29,7 +29,23 @@ struct Resolver {
 /// The error is stored as kind and text, because an [`io::Error`] cannot be cloned.
 type LookupResult = Result<Vec<SocketAddr>, (io::ErrorKind, String)>;
 
-static SYSTEM_RESOLVER: Resolver = Resolver::new(|name| Ok(name.to_socket_addrs()?.collect()));
+static SYSTEM_RESOLVER: Resolver = Resolver::new(look_up);
+
+/// Resolves `host:port`. The system's resolver also converts the name of an interface in the zone of an IPv6 address.
+fn look_up(name: &str) -> io::Result<Vec<SocketAddr>> {
+    let (host, port) = name.rsplit_once(':').unwrap_or((name, ""));
+    let host = strip_brackets(host);
+
+    match (format!("{host}:{port}").to_socket_addrs(), host.split_once('%')) {
+        (Ok(addrs), _) => Ok(addrs.collect()),
+        (Err(error), None) => Err(error),
+        (Err(_), Some((ip, zone))) => {
+            let message =
+                format!("`{zone}` is not a network interface of this host, or {ip} is not link-local");
+            Err(io::Error::new(io::ErrorKind::NotFound, message))
+        }
+    }
+}
 
 impl Resolver {
     const fn new(look_up: fn(&str) -> io::Result<Vec<SocketAddr>>) -> Self {

@@ -7,7 +7,7 @@ use rpcnet_cluster::ClusterMembership;
 async fn connect_bind_and_seeds_explain_an_invalid_address_in_the_same_way() {
     let cases = [
         ("http://127.0.0.1:7000", "it is a URL; use `host:port`, such as `127.0.0.1:7000`"),
-        ("127.0.0.1:7000\n", "it contains a line break; use `host:port`, such as `127.0.0.1:7000`"),
+        ("127.0.0.1:\u{1b}7000", "an invisible character; use `host:port`, such as `127.0.0.1:7000`"),
         ("0.0.0.0", "it has no port; use `host:port`, such as `0.0.0.0:7000`"),
         ("[::ffff:127.0.0.1]", "it has no port; use `host:port`, such as `[::ffff:127.0.0.1]:7000`"),
     ];

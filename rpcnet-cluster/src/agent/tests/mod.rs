@@ -262,8 +262,22 @@ async fn rejects_a_loopback_rpc_address_if_other_hosts_can_join() {
 }
 
 #[tokio::test]
+async fn joins_through_seed_lists_as_people_type_them() {
+    let first = ClusterMembership::builder().seeds([""]).join().await.expect("an empty variable is no seed");
+    let seed = first.local_addr();
+
+    for list in [format!("{seed}, {seed},"), format!("{seed} {seed}"), format!("\u{feff}{seed}\r\n{seed}\n")]
+    {
+        let node = ClusterMembership::builder().seeds([&list]).join().await.expect(&list);
+        node.joined().await;
+        assert!(node.visible_nodes().iter().any(|node| node.id == first.local_node_id()), "{list:?}");
+        node.leave().await;
+    }
+}
+
+#[tokio::test]
 async fn rejects_seeds_that_are_not_addresses() {
-    for seed in ["localhost", "10.0.0.1", "http://seed:1", "seed:99999", "::1", "", "0.0.0.0:7946"] {
+    for seed in ["localhost", "10.0.0.1", "http://seed:1", "seed:99999", "::1", "0.0.0.0:7946"] {
         let error = ClusterMembership::builder().seeds([seed]).join().await.unwrap_err();
         assert!(matches!(&error, JoinError::InvalidSeed { seed: invalid, .. } if invalid == seed), "{error}");
         assert!(error.to_string().contains("host:port"), "{error}");

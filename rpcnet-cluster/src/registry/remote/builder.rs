@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rpcnet::{
     Address,
+    private::text::split_list,
     transport::{Tcp, Transport},
 };
 
@@ -30,6 +31,7 @@ pub struct RemoteRegistryBuilder {
 
 impl RemoteRegistryBuilder {
     pub(in crate::registry) fn new(addresses: Vec<Address>) -> Self {
+        let addresses = addresses.into_iter().flat_map(split_address_list).collect();
         Self { addresses, transport: Arc::new(Tcp::loopback()), balancer: Balancer::default() }
     }
 
@@ -66,7 +68,24 @@ impl RemoteRegistryBuilder {
     ///
     /// Panics outside of a tokio runtime.
     pub fn build(self) -> WorkerRegistry {
+        if self.addresses.is_empty() {
+            tracing::warn!("the remote registry has no address of a node, so each call will fail");
+        }
+        for address in &self.addresses {
+            if let Err(error) = address.check_connectable() {
+                tracing::warn!(%address, %error, "the remote registry has an invalid address");
+            }
+        }
+
         let source = RemoteSource::start(self.addresses, Arc::clone(&self.transport));
         WorkerRegistry::from_source(source, self.transport, self.balancer)
+    }
+}
+
+/// Returns the addresses in an item that was converted from the text of a list.
+fn split_address_list(item: Address) -> Vec<Address> {
+    match rpcnet::private::unresolved_text(&item) {
+        Some(text) => split_list(text).map(Address::from).collect(),
+        None => vec![item],
     }
 }

@@ -6,7 +6,10 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use rpcnet::transport::{Tcp, Transport};
+use rpcnet::{
+    private::text::split_list,
+    transport::{Tcp, Transport},
+};
 
 use self::static_source::StaticSource;
 use super::WorkerRegistry;
@@ -37,9 +40,9 @@ pub struct StaticRegistryBuilder {
 }
 
 impl StaticRegistryBuilder {
-    pub(super) fn new(names: Vec<String>) -> Self {
+    pub(super) fn new(lists: Vec<String>) -> Self {
         Self {
-            names,
+            names: lists.iter().flat_map(|list| split_list(list)).map(str::to_owned).collect(),
             tags: BTreeMap::new(),
             capacity: None,
             transport: Arc::new(Tcp::loopback()),
@@ -100,6 +103,10 @@ impl StaticRegistryBuilder {
     ///
     /// Panics outside of a tokio runtime.
     pub fn build(self) -> WorkerRegistry {
+        if self.names.is_empty() {
+            tracing::warn!("the static list of workers is empty, so each call will fail");
+        }
+
         let source = StaticSource::new(self.names, self.tags, self.capacity, self.resolver);
         WorkerRegistry::from_source(source, self.transport, self.balancer)
     }

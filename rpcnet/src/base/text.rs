@@ -1,0 +1,102 @@
+//! Reads settings and files as people type them and editors save them.
+//!
+//! The result is the same as for clean input, or an error that names the cause.
+
+use std::{fs, io, path::Path};
+
+/// The byte order mark, which some editors on Windows put at the start of a file.
+pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// Returns whether a character is white space, or an invisible one that comes along with copied text.
+pub fn is_blank(character: char) -> bool {
+    character.is_whitespace() || matches!(character, '\u{feff}' | '\u{200b}')
+}
+
+/// Removes [blank](is_blank) characters from both ends.
+pub fn trim(text: &str) -> &str {
+    text.trim_matches(is_blank)
+}
+
+/// Removes blank characters and quotes from both ends. Files of environment variables often keep the quotes in the value.
+pub fn unquote(text: &str) -> &str {
+    text.trim_matches(|character| {
+        is_blank(character) || matches!(character, '"' | '\'' | '“' | '”' | '‘' | '’')
+    })
+}
+
+/// Returns the items of a list that is separated by commas, semicolons or white space, without quotes and empty items.
+pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |character| is_blank(character) || matches!(character, ',' | ';');
+    text.split(is_separator).map(unquote).filter(|item| !item.is_empty())
+}
+
+/// Returns the content of a file without its byte order mark.
+///
+/// # Errors
+///
+/// Returns an error if the content is UTF-16 or UTF-32.
+pub fn skip_byte_order_mark(bytes: &[u8]) -> io::Result<&[u8]> {
+    // Without a mark, the zero bytes in the first two characters show the encoding, if these are ASCII.
+    let encoding = match bytes {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "UTF-16",
+        [1..=0x7f, 0, 1..=0x7f, 0, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => "UTF-16",
+        _ => return Ok(bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(bytes)),
+    };
+    Err(encoding_error(&format!("the text is encoded as {encoding}")))
+}
+
+/// Returns the text of a file without its byte order mark.
+///
+/// # Errors
+///
+/// Returns an error if the content is not UTF-8. It never contains the content, which can be a secret.
+pub fn decode(bytes: &[u8]) -> io::Result<&str> {
+    let bytes = skip_byte_order_mark(bytes)?;
+
+    str::from_utf8(bytes).map_err(|error| {
+        let line = bytes[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
+        encoding_error(&format!("line {line} is not valid UTF-8"))
+    })
+}
+
+/// Reads a file, and [decodes](decode) it.
+///
+/// # Errors
+///
+/// Returns an error if the file cannot be read or is not UTF-8.
+pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
+    decode(&fs::read(path)?).map(str::to_owned)
+}
+
+fn encoding_error(problem: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{problem}; save it as UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_utf8_with_and_without_a_byte_order_mark() {
+        assert_eq!(decode("\u{feff}zöne".as_bytes()).unwrap(), "zöne");
+        assert_eq!(decode("zöne".as_bytes()).unwrap(), "zöne");
+        assert_eq!(decode(b"").unwrap(), "");
+    }
+
+    #[test]
+    fn names_other_encodings() {
+        let cases: [(&[u8], _); _] = [
+            (b"\xff\xfea\0b\0", "the text is encoded as UTF-16"),
+            (b"\xfe\xff\0a\0b", "the text is encoded as UTF-16"),
+            (b"a\0b\0", "the text is encoded as UTF-16"),
+            (b"\0a\0b", "the text is encoded as UTF-16"),
+            (b"\xff\xfe\0\0a\0\0\0", "the text is encoded as UTF-32"),
+            (b"a\nz\xf6ne\n", "line 2 is not valid UTF-8"),
+        ];
+
+        for (bytes, problem) in cases {
+            assert_eq!(decode(bytes).unwrap_err().to_string(), format!("{problem}; save it as UTF-8"));
+        }
+    }
+}
