@@ -14,6 +14,7 @@ pub mod expansion;
 mod failure;
 mod generated;
 mod keys;
+mod leases;
 mod limits;
 mod methods;
 mod middleware;

@@ -12,12 +12,12 @@ const SLEEP_MIN: Duration = Duration::from_millis(100);
 /// Returns the time of the tokio runtime, which tests can pause, plus the time for which the host has slept.
 ///
 /// On Linux, the clock of the runtime (`CLOCK_MONOTONIC`) stops while the host sleeps.
-pub(super) fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     tokio::time::Instant::now().into_std() + slept()
 }
 
 /// Converts a time of this clock into one for the timers of the runtime.
-pub(super) fn to_timer(at: Instant) -> tokio::time::Instant {
+pub(crate) fn to_timer(at: Instant) -> tokio::time::Instant {
     let slept = Duration::from_millis(SLEPT_MILLIS.load(Ordering::Relaxed));
     at.checked_sub(slept).unwrap_or(at).into()
 }

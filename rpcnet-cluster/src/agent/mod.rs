@@ -10,7 +10,7 @@
 
 mod bound_sockets;
 mod builder;
-mod clock;
+pub(crate) mod clock;
 mod counters;
 mod datagram_port;
 mod drain;

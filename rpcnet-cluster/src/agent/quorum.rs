@@ -68,7 +68,9 @@ impl ClusterMembership {
         })
     }
 
-    /// Returns the leader among the nodes with a tag: the one whose process started first.
+    /// Returns an advisory leader; if two nodes must never act at once, use a [lease](crate::lease) instead.
+    ///
+    /// The leader is the node with the tag whose process started first.
     ///
     /// `tag` is a name with a value, such as `"role=writer"`, or a name alone, such as `"writer"`.
     ///

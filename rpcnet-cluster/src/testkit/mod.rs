@@ -13,6 +13,7 @@
 //! | the packets of a node are delayed | [`TestNode::set_extra_latency`] |
 //! | a network partition starts | [`TestCluster::partition`] |
 //! | a link fails in both directions or in one | [`TestCluster::disconnect`], [`TestCluster::disconnect_one_way`] |
+//! | a node cannot renew its [leases](TestNode::leases) | [`TestNode::disconnect_from_lease_store`] |
 //! | all links work again | [`TestCluster::heal`] |
 //! | datagrams are lost | [`TestCluster::set_loss`] |
 //!
@@ -44,6 +45,7 @@
 //! ```
 
 mod event_recorder;
+mod lease_store;
 mod node;
 mod seeded_runs;
 #[cfg(test)]
@@ -61,9 +63,9 @@ use rpcnet::transport::memory::MemoryNetwork;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use self::node::RunningNode;
 pub use self::node::{TestNode, TestNodeBuilder};
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
+use self::{lease_store::LeaseTable, node::RunningNode};
 use crate::base::NodeId;
 
 #[doc(hidden)]
@@ -107,6 +109,7 @@ pub struct TestCluster {
     network: MemoryNetwork,
     created_at: Instant,
     nodes: Arc<Mutex<ClusterNodes>>,
+    leases: Arc<Mutex<LeaseTable>>,
 }
 
 #[derive(Debug)]
@@ -133,6 +136,7 @@ impl TestCluster {
             network: MemoryNetwork::new(seed),
             created_at: Instant::now(),
             nodes: Arc::new(Mutex::new(nodes)),
+            leases: Arc::default(),
         }
     }
 

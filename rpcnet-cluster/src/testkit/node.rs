@@ -2,6 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 
@@ -11,10 +12,11 @@ use tokio::{sync::oneshot, task::JoinHandle};
 use super::{
     CONVERGENCE_TIMEOUT, GOSSIP_PORT, RPC_PORT, TestCluster,
     event_recorder::{EventRecorder, RecordedEvent},
+    lease_store::{LEASE_STORE_IP, TestLeaseStore},
 };
 use crate::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, Keyring, LoadBalancing, NodeId, QuorumRule,
-    WorkerRegistry,
+    WorkerRegistry, lease::Leases,
 };
 
 /// Settings of a test node, created by [`TestCluster::node`].
@@ -86,6 +88,7 @@ pub struct TestNode {
     membership: ClusterMembership,
     registry: WorkerRegistry,
     event_recorder: EventRecorder,
+    leases: Leases,
 }
 
 impl TestNodeBuilder {
@@ -161,6 +164,12 @@ impl TestNodeBuilder {
             self;
         assert!(!cluster.nodes.lock().running.contains_key(&label), "the node {label} is already running");
         let host = cluster.network.host(ip);
+        let lease_store = TestLeaseStore {
+            table: Arc::clone(&cluster.leases),
+            node_host: host.clone(),
+            store_host: cluster.network.host(LEASE_STORE_IP),
+        };
+        let leases = Leases::new(lease_store).holder(&label);
         let mut builder = membership_builder
             .memory_host(host.clone())
             .start_time(cluster.next_start_time())
@@ -193,7 +202,7 @@ impl TestNodeBuilder {
         let running =
             RunningNode { membership: membership.clone(), server_task, shutdown_signal, server_handle };
         cluster.nodes.lock().running.insert(label.clone(), running);
-        TestNode { cluster, label, ip, membership, registry, event_recorder }
+        TestNode { cluster, label, ip, membership, registry, event_recorder, leases }
     }
 }
 
@@ -216,6 +225,19 @@ impl TestNode {
     /// Returns the node's worker registry.
     pub fn registry(&self) -> WorkerRegistry {
         self.registry.clone()
+    }
+
+    /// Returns the leases of the cluster, as this node reaches them.
+    ///
+    /// The store has a host of its own, which both sides of a partition reach. A killed or paused node cannot renew its leases. Its
+    /// jobs are tasks of your test, so they run until they lose their lease.
+    pub fn leases(&self) -> Leases {
+        self.leases.clone()
+    }
+
+    /// Disconnects the node from the store of its [leases](Self::leases) until [`TestCluster::heal`] is called.
+    pub fn disconnect_from_lease_store(&self) {
+        self.cluster.network.disconnect(self.ip, LEASE_STORE_IP);
     }
 
     /// Returns all cluster events that the node has received since its start.

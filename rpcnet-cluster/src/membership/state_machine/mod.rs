@@ -466,7 +466,9 @@ impl Membership {
         self.quorum().held && self.quorum_expires_at().is_some_and(|at| now <= at)
     }
 
-    /// Returns the oldest visible node with the tag `key` and, if given, this value. Nodes that joined or came back within the
+    /// Returns an advisory leader; if two nodes must never act at once, use a [lease](crate::lease) instead.
+    ///
+    /// The leader is the oldest visible node with the tag `key` and, if given, this value. Nodes that joined or came back within the
     /// last five seconds are not selected.
     ///
     /// Returns `None` if this node does not hold the quorum at the time `now`, or if fewer than two thirds of its monitored
