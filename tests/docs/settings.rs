@@ -14,7 +14,7 @@ use rpcnet_tests::repository::{assert_no_violations, library_sources};
 use crate::markdown::{column, page, pages, section};
 
 /// The types on the page of settings, with their methods that are not settings.
-const TYPES: [(&str, &[&str]); 16] = [
+const TYPES: [(&str, &[&str]); 17] = [
     ("ServerBuilder", &[]),
     ("Limits", &[]),
     ("CacheLimits", &[]),
@@ -30,6 +30,7 @@ const TYPES: [(&str, &[&str]); 16] = [
     ("QuicBuilder", &[]),
     ("ClusterMembershipBuilder", &[]),
     ("MembershipConfig", &["new"]),
+    ("Leases", &["new"]),
     ("HttpServerBuilder", &[]),
 ];
 
@@ -136,6 +137,7 @@ fn the_book_lists_the_defaults_that_are_constants() {
         ("ServerBuilder", "request_bytes_max", &Server::REQUEST_BYTES_MAX_DEFAULT),
         ("ServerBuilder", "shutdown_timeout", &Server::SHUTDOWN_TIMEOUT_DEFAULT),
         ("ChannelBuilder", "connect_timeout", &Channel::CONNECT_TIMEOUT_DEFAULT),
+        ("Leases", "duration", &rpcnet_cluster::lease::Leases::DURATION_DEFAULT),
         ("CallOptions", "timeout", &CallOptions::TIMEOUT_DEFAULT),
         ("ResilientClient", "ready_timeout", &ResilientClient::READY_TIMEOUT_DEFAULT),
         ("CircuitBreakerBuilder", "probe_timeout", &CircuitBreaker::PROBE_TIMEOUT_DEFAULT),

@@ -1,0 +1,130 @@
+//! The rules of the store and of the fence, one at a time.
+
+use std::time::Duration;
+
+use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore, Leases};
+use rpcnet_postgres::{PostgresLeases, fence, test_server::TestPostgres};
+use sqlx::{AssertSqlSafe, Executor, PgPool};
+
+pub(crate) const BEGIN_AT_EACH_LEVEL: [&str; 3] = [
+    "BEGIN ISOLATION LEVEL READ COMMITTED",
+    "BEGIN ISOLATION LEVEL REPEATABLE READ",
+    "BEGIN ISOLATION LEVEL SERIALIZABLE",
+];
+
+const HOUR: Duration = Duration::from_secs(3600);
+const EXPIRE: &str = "UPDATE rpcnet.leases SET expires_at = clock_timestamp()";
+
+async fn start() -> Option<(TestPostgres, PostgresLeases, PgPool)> {
+    let postgres = TestPostgres::start_with(&["default_transaction_isolation=serializable"])?;
+    let store = PostgresLeases::connect(&format!("{}\n", postgres.url())).await.unwrap();
+    let pool = PgPool::connect(&postgres.url()).await.unwrap();
+    Some((postgres, store, pool))
+}
+
+async fn acquire(store: &PostgresLeases, name: &str) -> Option<Box<dyn Grant>> {
+    store.acquire(&LeaseRequest::new(name, name, HOUR)).await.unwrap()
+}
+
+fn fence_sql(grant: &dyn Grant) -> AssertSqlSafe<String> {
+    AssertSqlSafe(format!("SELECT rpcnet.fence('report', {})", grant.token()))
+}
+
+#[tokio::test]
+async fn grants_a_lease_to_one_holder_with_increasing_tokens() {
+    let Some((postgres, store, _)) = start().await else { return };
+    let name = "zöne's \\ report'); --";
+
+    let (a, b, c) = tokio::join!(acquire(&store, name), acquire(&store, name), acquire(&store, name));
+    let mut grants: Vec<_> = [a, b, c].into_iter().flatten().collect();
+    let mut first = grants.pop().unwrap();
+    assert!(grants.is_empty() && first.renew().await.unwrap());
+    assert_eq!(
+        postgres.sql("SELECT name = holder, octet_length(name), duration FROM rpcnet.leases"),
+        "t|22|01:00:00"
+    );
+
+    postgres.sql(EXPIRE);
+    assert!(!first.renew().await.unwrap());
+    let second = acquire(&store, name).await.unwrap();
+    assert!(second.token() > first.token() && !first.renew().await.unwrap());
+
+    first.release().await.unwrap();
+    assert!(acquire(&store, name).await.is_none(), "an old grant cannot release the lease");
+
+    let second_token = second.token();
+    second.release().await.unwrap();
+    let third = acquire(&store, name).await.unwrap();
+    assert!(third.token() > second_token);
+
+    postgres.sql("TRUNCATE rpcnet.leases");
+    assert!(acquire(&store, name).await.unwrap().token() > third.token(), "as after a restored backup");
+}
+
+#[tokio::test]
+async fn a_fenced_transaction_delays_the_next_holder_but_no_renewal() {
+    let Some((postgres, store, pool)) = start().await else { return };
+
+    for begin in BEGIN_AT_EACH_LEVEL {
+        let mut grant = acquire(&store, "report").await.unwrap();
+        let mut transaction = pool.begin_with(begin).await.unwrap();
+        transaction.execute("SELECT 'takes the snapshot'").await.unwrap();
+
+        assert!(grant.renew().await.unwrap());
+        transaction.execute(fence_sql(&*grant)).await.expect(begin);
+        assert!(grant.renew().await.unwrap());
+
+        postgres.sql(EXPIRE);
+        assert!(acquire(&store, "report").await.is_none(), "{begin}");
+        transaction.commit().await.expect(begin);
+    }
+}
+
+#[tokio::test]
+async fn an_old_token_writes_nothing_even_if_the_error_is_ignored() {
+    let Some((postgres, store, pool)) = start().await else { return };
+    postgres.sql("CREATE TABLE reports (id integer)");
+    let leases = Leases::new(store).duration(HOUR);
+
+    for begin in BEGIN_AT_EACH_LEVEL {
+        let old = leases.run_while_held("report", async |lease| lease).await.unwrap();
+        let mut transaction = pool.begin_with(begin).await.unwrap();
+        transaction.execute("INSERT INTO reports VALUES (1)").await.unwrap();
+
+        leases.run_while_held("report", async |_| ()).await.unwrap();
+        fence(&mut transaction, &old).await.expect_err(begin);
+        let _ = transaction.commit().await;
+    }
+
+    assert_eq!(postgres.sql("SELECT count(*) FROM reports"), "0");
+}
+
+#[tokio::test]
+async fn the_fence_limits_the_idle_time_of_its_transaction_only() {
+    let Some((postgres, store, _)) = start().await else { return };
+    let fence = fence_sql(&*acquire(&store, "report").await.unwrap()).0;
+
+    let setting = "idle_in_transaction_session_timeout";
+    for (configured, expected) in [("0", "1h"), ("5min", "5min"), ("1d", "1h")] {
+        let script =
+            format!("SET {setting} = '{configured}'; BEGIN; {fence}; SHOW {setting}; COMMIT; SHOW {setting}");
+        assert_eq!(postgres.sql(&script).trim(), format!("{expected}\n{configured}"));
+    }
+}
+
+#[tokio::test]
+async fn works_with_a_printed_schema_and_a_user_that_cannot_create_tables() {
+    let Some(postgres) = TestPostgres::start() else { return };
+    postgres.sql("CREATE USER shop");
+    let url = postgres.url().replace("postgres@", "shop:secret@");
+
+    let error = PostgresLeases::connect(&url).await.unwrap_err().to_string();
+    assert!(error.contains("denied a permission") && !error.contains("secret"), "{error}");
+
+    postgres.sql(&PostgresLeases::schema_sql());
+    postgres.sql(
+        "GRANT USAGE ON SCHEMA rpcnet TO shop; GRANT SELECT ON rpcnet.versions TO shop; \
+         GRANT SELECT, INSERT, UPDATE ON rpcnet.leases TO shop",
+    );
+    assert!(acquire(&PostgresLeases::connect(&url).await.unwrap(), "report").await.is_some());
+}
