@@ -23,7 +23,7 @@ pub enum LeaseError {
     Invalid {
         /// The name of the lease.
         name: String,
-        /// What is invalid.
+        /// The invalid value, and how to correct it.
         cause: io::Error,
     },
 }
