@@ -3,6 +3,7 @@
 //! A generated client calls its [`Stub`](stub::Stub), which encodes the arguments and passes the request to a
 //! [`CallInvoker`](invoker::CallInvoker). [`Channel`](channel::Channel) is the one that calls a server over the network.
 
+pub(crate) mod any_channel;
 mod capacity;
 pub(crate) mod channel;
 pub(crate) mod connect;
