@@ -17,6 +17,8 @@ pub(crate) struct AccessPolicy {
     pub(crate) has_tls: bool,
     pub(crate) allow_anonymous: bool,
     pub(crate) callers: Option<Vec<IdentityPattern>>,
+    /// The name of a token that allows no calls.
+    pub(crate) read_only_token: Option<&'static str>,
 }
 
 /// An accepted client.
@@ -93,7 +95,9 @@ impl AccessPolicy {
             return reject(Reason::Unauthenticated, message);
         }
         let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
-        let may_call = self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches));
+        let is_read_only = by_token.flatten().is_some_and(|name| Some(name.as_str()) == self.read_only_token);
+        let may_call =
+            !is_read_only && self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches));
         Ok(Caller {
             peer,
             identity: identity.cloned(),

@@ -94,6 +94,13 @@ impl HttpServerBuilder {
         Ok(self)
     }
 
+    /// Rejects the calls of the token with this name, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn read_only_token(mut self, name: &'static str) -> Self {
+        self.access.read_only_token = Some(name);
+        self
+    }
+
     /// Accepts clients without a token or certificate from all hosts. **They can call methods**, even where RPC clients need a
     /// certificate, unless you also set [`allow_calls`](Self::allow_calls).
     pub fn allow_anonymous(mut self) -> Self {

@@ -34,7 +34,9 @@ impl EventLog {
             ClusterEvent::NodeLeft(node) => ("neutral", about(&node, "left")),
             ClusterEvent::NodeSuspected { node, .. } => ("warning", about(&node, "is suspect")),
             ClusterEvent::NodeFailed(node) => ("bad", about(&node, "failed")),
-            ClusterEvent::TagsChanged(node) if node.tags.contains_key(DRAINING_TAG) => {
+            ClusterEvent::TagsChanged(node)
+                if node.tag(DRAINING_TAG).is_some_and(|why| why != "starting") =>
+            {
                 ("neutral", about(&node, "is draining"))
             }
             ClusterEvent::TagsChanged(node) if node.degraded => ("warning", about(&node, "is degraded")),

@@ -2,7 +2,12 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use rpcnet::{Address, schema::Schema, transport::Listener};
+use rpcnet::{
+    Address,
+    private::{OpenPort, PortKind},
+    schema::Schema,
+    transport::Listener,
+};
 use rpcnet_cluster::ResilientClient;
 use tokio::sync::watch;
 
@@ -47,11 +52,15 @@ impl HttpServer {
         let (process, address) = (Arc::new(Process::new(forwarded)), listener.address());
         let (shutdown, signal) = watch::channel(None);
         tracing::info!(%address, "serving HTTP");
-        tokio::spawn(listener::serve(
-            listener,
-            routes::router(&process, access),
-            listener::ShutdownSignal(signal),
-        ));
+
+        let open_port = OpenPort::register(&address, PortKind::Http);
+        let serve =
+            listener::serve(listener, routes::router(&process, access), listener::ShutdownSignal(signal));
+        tokio::spawn(async move {
+            serve.await;
+            drop(open_port);
+        });
+
         Self { process, address, shutdown }
     }
 

@@ -31,7 +31,7 @@ const TYPES: [(&str, &[&str]); 17] = [
     ("ClusterMembershipBuilder", &[]),
     ("MembershipConfig", &["new"]),
     ("Leases", &["new"]),
-    ("HttpServerBuilder", &[]),
+    ("HttpServerBuilder", &["read_only_token"]),
 ];
 
 /// Returns the settings in the table of a type, with their defaults.

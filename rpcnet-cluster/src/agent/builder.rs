@@ -20,6 +20,7 @@ use super::{
     keyring::Keyring,
     reconciler::ReconcileFn,
     seeds::Seeds,
+    self_check,
     socket::{Network, SystemNetwork},
     state_file::{PersistedState, StateFile, StatePersister, warn_write_failed},
 };
@@ -287,6 +288,9 @@ impl ClusterMembershipBuilder {
     /// Returns as soon as the port is bound. The node contacts its seeds in the background, and runs alone until one
     /// responds. Use [`ClusterMembership::joined`] to wait for that.
     ///
+    /// The node logs a warning if clients probably cannot call the server of this process: for example, if it is not advertised,
+    /// or has no suitable certificate.
+    ///
     /// # Errors
     ///
     /// Returns an error if a setting is invalid, the port cannot be bound, or the state file cannot be used. See
@@ -330,13 +334,18 @@ impl ClusterMembershipBuilder {
             self.config.requires_reconciliation(self.reconcile.is_some()),
             fastrand::u64(..),
         );
+        let call_transport = self.call_transport.clone().unwrap_or_else(|| network.call_transport());
+        // Addresses in memory are unrelated to the ports of this process.
+        if self.memory_host.is_none() {
+            self_check::warn_about_server(&membership.local_node(), call_transport.as_ref());
+        }
         let parts = DriverParts {
             datagram_socket: bound.datagram_socket,
             server: bound.server,
             requests: bound.requests,
             encryption,
             gossip_transport,
-            call_transport: self.call_transport.clone().unwrap_or_else(|| network.call_transport()),
+            call_transport,
             counters,
             reconcile: self.reconcile.map(|hook| hook.0),
         };
@@ -392,6 +401,7 @@ impl ClusterMembershipBuilder {
             identity = identity.tag(IDENTITY_TAG, certified.as_str())?;
         }
         for (key, value) in &self.tags {
+            self_check::warn_about_tag(key, value);
             identity = identity.tag(key, value)?;
         }
         if let Some(rpc_addr) = rpc_addr {

@@ -113,6 +113,8 @@ impl ClusterMembership {
     /// Returns an error if the tags would not fit into a datagram, or if the node has left.
     pub async fn set_tag(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), TagError> {
         let (key, value) = (key.into(), value.into());
+        super::self_check::warn_about_tag(&key, &value);
+
         let result = self.send_command(|done| Command::SetTag { key, value, done }).await;
         result.unwrap_or(Err(TagError::NotRunning))
     }

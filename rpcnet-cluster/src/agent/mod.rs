@@ -34,6 +34,8 @@ mod seal;
 #[cfg(feature = "tls")]
 mod security;
 pub(crate) mod seeds;
+mod self_check;
+mod services;
 mod socket;
 mod state_file;
 mod streams;

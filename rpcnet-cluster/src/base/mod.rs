@@ -22,12 +22,12 @@ pub use circuit_state::CircuitState;
 pub use event::ClusterEvent;
 pub use id::{Generation, Incarnation, NodeId};
 pub use node::{MemberView, Node, NodeState};
-pub use tags::{DRAINING_TAG, IDENTITY_TAG};
+pub use tags::{DRAINING_TAG, IDENTITY_TAG, SERVICES_TAG, VERSION_TAG};
 
 pub(crate) use backoff::{Backoff, jittered_backoff};
 pub(crate) use instance::Instance;
 pub(crate) use node::DEPARTED_MEMBERS_MAX;
 pub(crate) use published_view::{PublishedView, Subscription, View};
 pub(crate) use sliding_window::SlidingWindow;
-pub(crate) use tags::NOT_READY_TAG;
+pub(crate) use tags::{NOT_READY_TAG, split_services};
 pub(crate) use time::{DELAY_MAX, add_clamped};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use super::{Generation, Incarnation, NOT_READY_TAG, NodeId};
+use super::{Generation, Incarnation, NOT_READY_TAG, NodeId, SERVICES_TAG, VERSION_TAG, split_services};
 
 /// The maximum number of failed and left members: two fifths of a cluster of 10 000 nodes can fail together. If there are more,
 /// the oldest are replaced by tombstones early.
@@ -55,6 +55,17 @@ impl Node {
     /// Returns why the node [reports itself as not ready](crate::ClusterMembership::set_not_ready), or `None` if it is ready.
     pub fn not_ready_reason(&self) -> Option<&str> {
         self.tag(NOT_READY_TAG)
+    }
+
+    /// Returns the names of the services that the node has [announced](crate::ClusterMembership::announce_services). `None` if
+    /// it has announced nothing: it can then have any service.
+    pub fn services(&self) -> Option<Vec<&str>> {
+        Some(split_services(self.tag(SERVICES_TAG)?).collect())
+    }
+
+    /// Returns the version of RpcNet that the node runs, or `None` if it has not announced it.
+    pub fn rpcnet_version(&self) -> Option<&str> {
+        self.tag(VERSION_TAG)
     }
 }
 

@@ -35,3 +35,15 @@ pub(crate) const NOT_READY_TAG: &str = "rpcnet.not_ready";
 /// let node = ClusterMembership::builder().tag(IDENTITY_TAG, "spiffe://prod/workers/7");
 /// ```
 pub const IDENTITY_TAG: &str = "rpcnet.identity";
+
+/// The tag with the names of a worker's services, separated by commas, such as `Inventory,Orders`. See
+/// [`ClusterMembership::announce_services`](crate::ClusterMembership::announce_services).
+pub const SERVICES_TAG: &str = "rpcnet.services";
+
+/// The tag with the version of RpcNet that a node runs, such as `0.2.0`.
+pub const VERSION_TAG: &str = "rpcnet.version";
+
+/// Splits the value of [`SERVICES_TAG`].
+pub(crate) fn split_services(value: &str) -> impl Iterator<Item = &str> {
+    value.split_terminator(',')
+}

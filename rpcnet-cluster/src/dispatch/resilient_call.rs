@@ -1,10 +1,10 @@
 //! Runs one call of a resilient client: executes the decisions of its retry schedule.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use rpcnet::{
     Code, Executed, Idempotency, Reason, Request, Response, Status,
-    private::{CallSpan, DeadlineOrigin, ReplayableBody},
+    private::{CallSpan, DeadlineOrigin, ReplayableBody, service_of},
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -260,7 +260,8 @@ impl<'a> ResilientCall<'a> {
 
     /// Returns whether nothing that depends on this call argues against the worker.
     fn is_suitable(&self, now: std::time::Instant, worker: &Worker) -> bool {
-        self.may_have_method(worker)
+        worker.may_serve(&self.request.name)
+            && self.may_have_method(worker)
             && self.has_room(worker)
             && worker.endpoint().health().admission(now, Some(self.health_key())) == Admission::Admitted
     }
@@ -317,8 +318,11 @@ impl<'a> ResilientCall<'a> {
         }
         let matching = selection.matching_indexes(now, snapshot);
         let mut workers: Vec<_> = matching.iter().map(worker_at).collect();
+        // The call waits for a worker with its service, as for one that matches the selector.
+        workers.retain(|worker| worker.may_serve(&self.request.name));
+        let has_service = !workers.is_empty();
         workers.retain(|worker| self.may_have_method(worker));
-        if workers.is_empty() && !matching.is_empty() {
+        if workers.is_empty() && has_service {
             return Err(Unavailable::MissingMethod);
         }
         if let Some(pinned) = self.schedule.pinned_to() {
@@ -434,6 +438,7 @@ impl<'a> ResilientCall<'a> {
 
     fn no_workers_message(&self, snapshot: &Snapshot) -> String {
         let problem = match self.shared.selection.selector() {
+            _ if let Some(problem) = self.describe_missing_service(snapshot) => problem,
             Some(selector) => format!("no worker matches `{selector}`"),
             None => "no worker is available".to_owned(),
         };
@@ -446,6 +451,26 @@ impl<'a> ResilientCall<'a> {
             snapshot.nodes.len(),
             snapshot.workers.len()
         )
+    }
+
+    /// Describes the problem if there are matching workers, but all of them have announced other services.
+    fn describe_missing_service(&self, snapshot: &Snapshot) -> Option<String> {
+        /// The list is meant for finding a misspelled name.
+        const LISTED_NAMES_MAX: usize = 16;
+
+        let service = service_of(&self.request.name)?;
+        let matching = || snapshot.workers.iter().filter(|worker| self.shared.selection.matches(worker));
+        if matching().next().is_none() || matching().any(|worker| worker.may_serve(&self.request.name)) {
+            return None;
+        }
+
+        let others: BTreeSet<_> = matching().flat_map(Worker::services).collect();
+        let others: Vec<_> = others.into_iter().take(LISTED_NAMES_MAX).collect();
+        let workers = match self.shared.selection.selector() {
+            Some(selector) => format!("worker that matches `{selector}`"),
+            None => "worker".to_owned(),
+        };
+        Some(format!("no {workers} serves `{service}` (they serve {others:?})"))
     }
 
     /// Describes how long the call waited, and which limit ended the wait.

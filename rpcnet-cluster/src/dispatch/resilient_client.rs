@@ -109,7 +109,8 @@ use crate::{
 ///
 /// The client narrows down the workers in this order. All steps but the first two keep all workers if none would remain.
 ///
-/// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method.
+/// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method. A worker
+///    that has [announced its services](crate::ClusterMembership::announce_services) gets only calls to these.
 /// 2. Workers below [`load_max`](Self::load_max), if it is set. If there are none, the call fails with
 ///    [`Reason::Overloaded`].
 /// 3. Workers that are ready and not ejected.

@@ -39,6 +39,7 @@ mod tests;
 
 pub use crate::base::{
     ClusterEvent, DRAINING_TAG, Generation, IDENTITY_TAG, Incarnation, MemberView, Node, NodeId, NodeState,
+    SERVICES_TAG, VERSION_TAG,
 };
 pub use config::{MembershipConfig, NodeIdentity};
 pub use deprecated::*;

@@ -56,6 +56,11 @@ impl AccessRules {
         self.rules.push(rule);
     }
 
+    /// Returns the patterns of all rules.
+    pub(crate) fn callers(&self) -> impl Iterator<Item = &IdentityPattern> {
+        self.rules.iter().flat_map(|rule| &rule.callers)
+    }
+
     /// Returns the clients that may call `method`: those of the most specific matching rules.
     ///
     /// **Returns `None` if no rule matches. Every client that can connect may then call the method.**
@@ -86,6 +91,28 @@ pub(crate) fn check_access(
     let message =
         format!("{caller} may not call {method}: allow it on the server with `ServerBuilder::allow`");
     Err(Status::new(Reason::PermissionDenied, Executed::No, message))
+}
+
+/// Logs the first rejected call of a method, the tenth, the hundredth and so on. A wrong rule is then visible at the server, and
+/// no client can fill the log.
+pub(crate) fn log_denied_call(
+    allowed: &[IdentityPattern],
+    caller: Option<&Identity>,
+    method: &str,
+    count: u64,
+) {
+    if 10_u64.pow(count.ilog10()) != count {
+        return;
+    }
+
+    let allowed: Vec<_> = allowed.iter().map(IdentityPattern::to_string).collect();
+    tracing::warn!(
+        method,
+        caller = caller.map_or("anonymous", Identity::as_str),
+        ?allowed,
+        count,
+        "an access rule rejected a call; if this caller is legitimate, add its identity to the rule (`allow`)"
+    );
 }
 
 #[cfg(test)]

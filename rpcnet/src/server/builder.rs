@@ -1,6 +1,6 @@
 //! The public API of the server: its builder, and the bound server.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
@@ -14,8 +14,10 @@ use super::{
     drain::{ServerHandle, ShutdownSignal},
     handler::untyped_handler,
     in_process::InProcessChannel,
+    open_ports::{OpenPort, PortKind},
     router::{DuplicateMethod, Router},
     routes::Service,
+    self_check::warn_about_settings,
     settings::ServerSettings,
 };
 #[cfg(feature = "tower")]
@@ -23,7 +25,7 @@ use crate::call::{BoxError, Response};
 use crate::{
     base::AppError,
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
-    transport::{Address, InvalidIdentityPattern, Listener, Transport, system::SystemTransport},
+    transport::{Address, Identity, InvalidIdentityPattern, Listener, Transport, system::SystemTransport},
     wire::Limits,
 };
 
@@ -49,6 +51,9 @@ pub struct Server {
     listener: Box<dyn Listener>,
     pub(crate) address: Address,
     shutdown_signal: ShutdownSignal,
+    /// The identity in the certificate of the server.
+    identity: Option<Identity>,
+    open_port: Option<Arc<OpenPort>>,
 }
 
 /// Settings of a [`Server`].
@@ -171,6 +176,42 @@ impl Server {
         add_access_rule(&mut self.router, methods.to_owned(), AccessRule::new(methods, callers))
     }
 
+    /// Returns the error of [`allow`](Self::allow), without adding the rule. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn check_rule<'a>(
+        &self,
+        methods: &str,
+        callers: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), BindError> {
+        let rule = AccessRule::new(methods, callers);
+        let methods = methods.to_owned();
+        match rule {
+            Ok(rule) => self
+                .router
+                .check_rule(&rule)
+                .map_err(|available| BindError::NoSuchMethod { methods, available }),
+            Err(cause) => Err(BindError::InvalidCaller { methods, cause }),
+        }
+    }
+
+    /// Returns the services in the names of the methods, for `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn service_names(&self) -> BTreeSet<String> {
+        self.router.service_names()
+    }
+
+    /// Returns the identity in the certificate of the server, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
+    /// Returns whether the server has a method besides those of RpcNet, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn has_own_methods(&self) -> bool {
+        self.router.has_own_methods()
+    }
+
     /// Serves until its [`handle`](Self::handle) shuts it down.
     ///
     /// Dropping the future stops the server at once: it closes all connections and aborts the running calls.
@@ -184,7 +225,10 @@ impl Server {
     /// there. Calls that still run after [`shutdown_timeout`](ServerBuilder::shutdown_timeout) are aborted.
     /// [`ServerHandle::drain`] does the same with a timeout of its own, and returns the number of aborted calls.
     pub async fn serve_with_shutdown(self, shutdown: impl Future<Output = ()>) {
-        let Self { router, settings, listener, shutdown_signal, .. } = self;
+        let Self { router, settings, listener, address, shutdown_signal, identity, open_port: _listed } =
+            self;
+        warn_about_settings(&router, &address, identity.as_ref());
+
         AcceptLoop::new(listener, router, settings).run(shutdown_signal, shutdown).await;
     }
 }
@@ -462,7 +506,13 @@ impl ServerBuilder {
         match listener {
             Ok(listener) => {
                 let address = listener.address();
+                let identity = self.transport.identity();
+                let has_services = !router.services.lock().is_empty();
+                let kind = PortKind::Rpc { identity: identity.clone(), has_services };
+
                 Ok(Server {
+                    open_port: OpenPort::register(&address, kind),
+                    identity,
                     router,
                     settings: self.settings,
                     listener,

@@ -130,7 +130,10 @@ impl RequestDispatcher {
         let route = self.router.find(method);
         let mut started = match route {
             None => Err(self.router.unknown_method_error(method, caller, self.has_layers())),
-            Some(route) if let Err(status) = route.check_access(caller) => Err(status),
+            Some(route) if let Err(status) = route.check_access(caller) => {
+                route.record_denied_call(caller);
+                Err(status)
+            }
             #[cfg(feature = "tower")]
             Some(route) if self.has_layers() => {
                 StartedCall::poll_if_cheap(route, LayeredCall::new(ServerRequest::new(self, route, request)))

@@ -18,8 +18,10 @@ pub(crate) mod in_process;
 #[cfg(feature = "tower")]
 pub(crate) mod layers;
 mod local_transport;
+pub(crate) mod open_ports;
 pub(crate) mod router;
 pub(crate) mod routes;
+mod self_check;
 pub(crate) mod settings;
 mod waiting_calls;
 

@@ -84,6 +84,13 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     fn with_expected_server(&self, _identity: Identity) -> Option<Arc<dyn Transport>> {
         None
     }
+
+    /// Returns why a client with this transport would reject a server at `address` that has the same certificate. Not part of
+    /// the API.
+    #[doc(hidden)]
+    fn check_own_certificate(&self, _address: &Address) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// Accepts connections until it is dropped.
@@ -134,6 +141,10 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         (**self).with_expected_server(identity)
+    }
+
+    fn check_own_certificate(&self, address: &Address) -> Result<(), String> {
+        (**self).check_own_certificate(address)
     }
 }
 

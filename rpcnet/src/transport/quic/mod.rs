@@ -158,6 +158,10 @@ impl Transport for Quic {
         self.inner.tls.requires_credentials()
     }
 
+    fn check_own_certificate(&self, address: &Address) -> Result<(), String> {
+        self.inner.tls.check_own_certificate(address)
+    }
+
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
     }

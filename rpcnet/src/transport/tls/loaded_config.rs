@@ -46,8 +46,9 @@ pub(super) struct LoadedConfig {
     /// `None` without roots.
     pub(super) client_config: Option<Arc<ClientConfig>>,
     /// The certificate verifier in `client_config`, which does not expose it.
-    #[cfg(feature = "quic")]
     pub(super) server_verifier: Option<Arc<dyn ServerCertVerifier>>,
+    /// The local certificate and its intermediate certificates. Empty without a certificate.
+    pub(super) chain: Vec<CertificateDer<'static>>,
     /// `None` without a certificate.
     pub(super) server_config: Option<Arc<ServerConfig>>,
     /// The identity of the local certificate.
@@ -103,8 +104,8 @@ impl LoadedConfig {
             client_config: verifier
                 .as_ref()
                 .map(|verifier| build_client_config(local.as_ref(), verifier, provider)),
-            #[cfg(feature = "quic")]
             server_verifier: verifier,
+            chain: local.as_ref().map(|local| local.certified_key.cert.clone()).unwrap_or_default(),
             server_config: local
                 .as_ref()
                 .map(|local| build_server_config(local, roots.as_ref(), settings, provider)),

@@ -20,7 +20,11 @@ mod verify;
 use std::{fmt, io, net::IpAddr, sync::Arc, time::SystemTime};
 
 use parking_lot::{Mutex, RwLock};
-use rustls::{ClientConfig, ServerConfig, crypto::CryptoProvider, pki_types::ServerName};
+use rustls::{
+    ClientConfig, ServerConfig,
+    crypto::CryptoProvider,
+    pki_types::{ServerName, UnixTime},
+};
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_rustls::TlsConnector;
 
@@ -307,6 +311,21 @@ impl Transport for Tls {
 
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
+    }
+
+    fn check_own_certificate(&self, address: &Address) -> Result<(), String> {
+        let loaded = self.inner.loaded_config();
+        let (Some(verifier), [certificate, intermediates @ ..]) =
+            (&loaded.server_verifier, &loaded.chain[..])
+        else {
+            return Ok(());
+        };
+
+        let name = self.inner.server_name(address).map_err(|error| error.to_string())?;
+        match verifier.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error::describe(&error).1),
+        }
     }
 }
 

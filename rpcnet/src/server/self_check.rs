@@ -1,0 +1,42 @@
+//! Warnings about settings with which a server starts, but cannot serve its clients.
+
+use tracing::warn;
+
+use super::router::Router;
+use crate::transport::{Address, Identity};
+
+/// Logs each problem of a server that starts to serve. `identity` is that of its certificate.
+pub(super) fn warn_about_settings(router: &Router, address: &Address, identity: Option<&Identity>) {
+    if !router.has_own_methods() {
+        warn!(%address, "the server has no methods, and rejects all calls; add a service with `service`");
+    }
+
+    for pattern in router.access_rules().callers().map(ToString::to_string) {
+        if let Some(problem) = pattern_problem(&pattern, identity) {
+            warn!(%address, pattern, "{problem}");
+        }
+    }
+}
+
+/// Returns why a pattern of an access rule probably matches no client.
+fn pattern_problem(pattern: &str, identity: Option<&Identity>) -> Option<String> {
+    let identity = identity?;
+    if pattern.contains([' ', '\t', '\n', '\r', ',']) {
+        let problem = "the pattern of an access rule contains white space or a comma, so it matches no certificate; pass each \
+                       identity to `allow` as an item of its own";
+        return Some(problem.to_owned());
+    }
+
+    let (allowed, own) = (trust_domain(pattern)?, trust_domain(identity.as_str())?);
+    (allowed != own).then(|| {
+        format!(
+            "an access rule allows callers from the trust domain `{allowed}`, but this server is in `{own}`; correct the \
+             pattern in `allow`, unless the roots include the authority of that domain"
+        )
+    })
+}
+
+/// Returns the host of a SPIFFE id or pattern.
+fn trust_domain(uri: &str) -> Option<&str> {
+    uri.strip_prefix("spiffe://")?.split('/').next()
+}
