@@ -13,6 +13,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 const CRATE_ROOTS: &[&str] = &[
     "rpcnet/src/lib.rs",
+    "rpcnet-app/src/lib.rs",
     "rpcnet-cli/src/main.rs",
     "rpcnet-cluster/src/lib.rs",
     "rpcnet-http/src/lib.rs",

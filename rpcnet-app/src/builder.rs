@@ -1,0 +1,298 @@
+//! The settings of an app, and the start of its parts.
+
+use std::{ffi::OsString, fmt};
+
+use rpcnet::{Address, Server, ServerBuilder, schema::Schema, transport::Transport};
+use rpcnet_cluster::{
+    Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, ResilientClient, Security,
+    WorkerRegistry,
+    membership::{DRAINING_TAG, VERSION_TAG},
+};
+use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
+
+use crate::{
+    app::{App, Worker},
+    environment::Environment,
+    error::StartError,
+    process, store,
+};
+
+/// The identity of HTTP clients with the token in `RPCNET_MONITORING_TOKEN`.
+const MONITORING: &str = "monitoring";
+
+/// Changes the settings of one of the underlying builders.
+type Configure<B, R = B> = Box<dyn FnOnce(B) -> R + Send>;
+
+/// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), rpcnet_app::StartError> {
+/// use rpcnet_app::{App, cluster::LoadBalancing};
+///
+/// let app = App::from_env()?
+///     .tag("role", "shop")
+///     .balancing(LoadBalancing::LeastConnections)
+///     .with_server(|server| server.concurrent_calls_max(64))
+///     .with_node(|node| node.capacity(64))
+///     .bind()
+///     .await?;
+/// # Ok(()) }
+/// ```
+#[must_use = "nothing starts before `bind` or `join`"]
+pub struct AppBuilder {
+    environment: Environment,
+    security: Option<Security>,
+    balancer: Balancer,
+    server_settings: Vec<Configure<ServerBuilder>>,
+    node_settings: Vec<Configure<ClusterMembershipBuilder>>,
+    http_settings: Vec<Configure<HttpServerBuilder, Result<HttpServerBuilder, HttpError>>>,
+}
+
+impl App {
+    /// Reads the settings from the environment. All variables are optional, and an empty one counts as unset.
+    ///
+    /// | variable | default | sets |
+    /// |---|---|---|
+    /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946` |
+    /// | `RPCNET_SECURITY` | none | the [file](Security) with certificates and gossip keys, for RPC, gossip and HTTP |
+    /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL. It needs a [feature](crate#features) |
+    /// | `RPCNET_GOSSIP_ADDRESS` | `127.0.0.1:0` | the address for gossip |
+    /// | `RPCNET_RPC_ADDRESS` | the host for gossip, port 0 | the address for calls |
+    /// | `RPCNET_HTTP_ADDRESS` | `127.0.0.1:0` | the address for health checks, metrics, the live page and calls with JSON |
+    /// | `RPCNET_REACHABLE_AT` | none | the IP address that other nodes use. Required if gossip binds `0.0.0.0` |
+    /// | `RPCNET_LABEL` | `HOSTNAME`, or the name of the program | the name of the node in logs and tables |
+    /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
+    /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
+    /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
+    /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
+    /// | `RPCNET_ALLOW_PLAINTEXT` | `false` | whether a process without `RPCNET_SECURITY` may use other than loopback addresses |
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a value is invalid, or if the security file cannot be loaded.
+    pub fn from_env() -> Result<AppBuilder, StartError> {
+        Self::from_vars(std::env::vars_os())
+    }
+
+    /// Like [`from_env`](Self::from_env), but reads these names and values instead: for tests, for command-line arguments, or
+    /// for other defaults. If a name is repeated, its last value counts.
+    ///
+    /// ```
+    /// use rpcnet_app::App;
+    ///
+    /// let defaults = [("RPCNET_HTTP_ADDRESS".into(), "127.0.0.1:9090".into())];
+    /// let app = App::from_vars(defaults.into_iter().chain(std::env::vars_os()))?;
+    /// # Ok::<(), rpcnet_app::StartError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`from_env`](Self::from_env).
+    pub fn from_vars(
+        vars: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
+    ) -> Result<AppBuilder, StartError> {
+        let environment =
+            Environment::parse(vars.into_iter().map(|(name, value)| (name.into(), value.into())))?;
+        let security = environment.security_file.as_ref().map(Security::from_file).transpose();
+
+        Ok(AppBuilder {
+            environment,
+            security: security.map_err(StartError::Security)?,
+            balancer: LoadBalancing::default().into(),
+            server_settings: Vec::new(),
+            node_settings: Vec::new(),
+            http_settings: Vec::new(),
+        })
+    }
+}
+
+impl AppBuilder {
+    /// Adds a tag for [selectors](ResilientClient::select), such as `zone` = `eu-1`. Removes white space around both parts.
+    pub fn tag(mut self, key: &str, value: &str) -> Self {
+        self.environment.tags.push((key.trim().to_owned(), value.trim().to_owned()));
+        self
+    }
+
+    /// Sets how [`App::client`] selects workers. Default: [`LoadBalancing::default`].
+    pub fn balancing(mut self, balancing: impl Into<Balancer>) -> Self {
+        self.balancer = balancing.into();
+        self
+    }
+
+    /// Changes the settings of the RPC server, such as its limits and layers.
+    pub fn with_server(
+        mut self,
+        configure: impl FnOnce(ServerBuilder) -> ServerBuilder + Send + 'static,
+    ) -> Self {
+        self.server_settings.push(Box::new(configure));
+        self
+    }
+
+    /// Changes the settings of the cluster node, such as its capacity and quorum. The advertised address is always that of the
+    /// app's server.
+    pub fn with_node(
+        mut self,
+        configure: impl FnOnce(ClusterMembershipBuilder) -> ClusterMembershipBuilder + Send + 'static,
+    ) -> Self {
+        self.node_settings.push(Box::new(configure));
+        self
+    }
+
+    /// Changes the settings of the HTTP port. [`bearer_tokens`](HttpServerBuilder::bearer_tokens) replaces the monitoring token.
+    ///
+    /// The port forwards no calls to other workers unless you set [`forwarded_services`](HttpServerBuilder::forwarded_services).
+    /// **[`App::allow`] does not apply to forwarded calls**: restrict them with [`allow_calls`](HttpServerBuilder::allow_calls).
+    pub fn with_http(
+        mut self,
+        configure: impl FnOnce(HttpServerBuilder) -> Result<HttpServerBuilder, HttpError> + Send + 'static,
+    ) -> Self {
+        self.http_settings.push(Box::new(configure));
+        self
+    }
+
+    /// Returns the certificates and keys from `RPCNET_SECURITY`, for other servers and channels of the program.
+    pub fn security(&self) -> Option<&Security> {
+        self.security.as_ref()
+    }
+
+    /// Starts a worker: opens the store and the ports, and joins the cluster. The app can call other workers at once. It gets no
+    /// calls, and `/readyz` fails, until [`App::run`].
+    ///
+    /// If the program has no `tracing` subscriber, this installs one that prints to the standard error. `RUST_LOG` sets its
+    /// filter; the default is `info`. Install your own subscriber before this call.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a port or the store cannot be opened, or if clients would reject the certificate.
+    pub async fn bind(mut self) -> Result<App, StartError> {
+        self.start_logs();
+        let http = self.bind_http().await?;
+        let server = self.bind_server(&http).await?;
+
+        // Clients of all releases send no calls to a node with this tag.
+        let node = self.node_builder().tag(DRAINING_TAG, "starting").advertise(server.local_addr());
+        let node = node.http(&http).join().await?;
+
+        if let Err(error) = check_certificate(self.security.as_ref(), &node) {
+            node.leave().await;
+            return Err(error);
+        }
+
+        let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);
+        let is_private = is_local && !self.environment.allow_plaintext;
+        let worker = Worker::new(server, &node, is_private, self.environment.drain_timeout);
+        Ok(self.into_app(Some(worker), node, http))
+    }
+
+    /// Starts a process that only calls workers: like [`bind`](Self::bind), but without an RPC server and a store.
+    ///
+    /// The node runs until [`App::run`] ends or it [leaves](ClusterMembership::leave), even if you keep only a client.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a port cannot be opened.
+    pub async fn join(mut self) -> Result<App, StartError> {
+        self.start_logs();
+        let http = self.bind_http().await?;
+        let node = self.node_builder().http(&http).join().await?;
+
+        Ok(self.into_app(None, node, http))
+    }
+
+    fn start_logs(&self) {
+        process::install_default_logs();
+        self.environment.warn_about_unknown_names();
+    }
+
+    async fn bind_http(&mut self) -> Result<HttpServer, StartError> {
+        // A forwarded call has the permissions of this node, and would bypass the access rules of other workers.
+        let mut http = HttpServer::builder().forwarded_services(Schema::default());
+
+        if let Some(security) = &self.security {
+            http = http.tls(security.tls()).read_only_token(MONITORING);
+        } else if self.environment.allow_plaintext {
+            http = http.allow_plaintext();
+        }
+
+        if let Some(token) = &self.environment.monitoring_token {
+            http = http.bearer_tokens([(MONITORING, token.as_str())]).map_err(|error| {
+                StartError::Variable { name: "RPCNET_MONITORING_TOKEN", problem: error.to_string() }
+            })?;
+        }
+
+        let http = self.http_settings.drain(..).try_fold(http, |http, configure| configure(http))?;
+        Ok(http.bind(&self.environment.http_address).await?)
+    }
+
+    async fn bind_server(&mut self, http: &HttpServer) -> Result<Server, StartError> {
+        let mut server = Server::builder().serve_schema();
+
+        if let Some(security) = &self.security {
+            server = server.transport(security.tls());
+        } else if self.environment.allow_plaintext {
+            server = server.allow_plaintext();
+        }
+
+        if let Some(url) = &self.environment.store_url {
+            server = store::add_store(server, url).await?;
+        }
+
+        let server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
+        Ok(server.http(http).bind(&self.environment.rpc_address).await?)
+    }
+
+    fn node_builder(&mut self) -> ClusterMembershipBuilder {
+        let environment = &self.environment;
+        let mut node = ClusterMembership::builder()
+            .bind_addr(&environment.gossip_address)
+            .seeds(&environment.seeds)
+            .label(&environment.label)
+            .tag(VERSION_TAG, env!("CARGO_PKG_VERSION"));
+
+        if let Some(security) = &self.security {
+            node = node.security(security);
+        } else if environment.allow_plaintext {
+            node = node.allow_plaintext();
+        }
+
+        if let Some(ip) = environment.reachable_at {
+            node = node.reachable_at(ip);
+        }
+        if let Some(name) = &environment.cluster_name {
+            node = node.cluster_name(name);
+        }
+        for (key, value) in &environment.tags {
+            node = node.tag(key, value);
+        }
+
+        self.node_settings.drain(..).fold(node, |node, configure| configure(node))
+    }
+
+    fn into_app(self, worker: Option<Worker>, node: ClusterMembership, http: HttpServer) -> App {
+        let client = ResilientClient::new(WorkerRegistry::new(&node, self.balancer));
+        http.set_client(&client);
+
+        App::new(worker, node, http, client)
+    }
+}
+
+impl fmt::Debug for AppBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AppBuilder").field("security", &self.security).finish_non_exhaustive()
+    }
+}
+
+/// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.
+fn check_certificate(security: Option<&Security>, node: &ClusterMembership) -> Result<(), StartError> {
+    let advertised = node.visible_node(node.local_node_id()).and_then(|node| node.rpc_addr);
+    let (Some(security), Some(advertised)) = (security, advertised) else { return Ok(()) };
+
+    security
+        .tls()
+        .check_own_certificate(&advertised.into())
+        .map_err(|cause| StartError::Certificate { cause })
+}
+
+fn is_loopback(address: &Address) -> bool {
+    address.socket_addr().is_some_and(|addr| addr.ip().to_canonical().is_loopback())
+}

@@ -1,0 +1,144 @@
+//! The environment variables of an app.
+
+use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time::Duration};
+
+use crate::{error::StartError, process};
+
+const PREFIX: &str = "RPCNET_";
+
+const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
+
+/// With the notice of 2 s and the time to leave, the shutdown fits into the 30 s that Kubernetes waits by default.
+const DRAIN_SECONDS_DEFAULT: u32 = 20;
+
+/// The values of the variables. It has no `Debug`, because the token and the URL of the store are secrets.
+pub(crate) struct Environment {
+    pub(crate) seeds: Option<String>,
+    pub(crate) security_file: Option<String>,
+    pub(crate) allow_plaintext: bool,
+    pub(crate) cluster_name: Option<String>,
+    pub(crate) gossip_address: String,
+    pub(crate) rpc_address: String,
+    pub(crate) http_address: String,
+    pub(crate) reachable_at: Option<IpAddr>,
+    pub(crate) label: String,
+    pub(crate) tags: Vec<(String, String)>,
+    pub(crate) store_url: Option<String>,
+    pub(crate) monitoring_token: Option<String>,
+    pub(crate) drain_timeout: Duration,
+    /// Variables with the prefix that have no meaning, and are probably misspelled.
+    unknown_names: Vec<String>,
+    known_names: Vec<&'static str>,
+}
+
+impl Environment {
+    /// Parses the variables. The last value of a name counts.
+    pub(crate) fn parse(vars: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, StartError> {
+        let mut vars = Variables::new(vars);
+
+        let gossip_address = vars.text("RPCNET_GOSSIP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned());
+        let (gossip_host, _) = gossip_address.rsplit_once(':').ok_or_else(|| {
+            invalid("RPCNET_GOSSIP_ADDRESS", &gossip_address, "a host and a port, such as `10.0.0.5:7946`")
+        })?;
+        let drain_seconds = vars.parse("RPCNET_DRAIN_SECONDS", "a whole number of seconds, such as `20`")?;
+
+        Ok(Self {
+            seeds: vars.text("RPCNET_SEEDS")?,
+            security_file: vars.text("RPCNET_SECURITY")?,
+            allow_plaintext: vars.flag("RPCNET_ALLOW_PLAINTEXT")?,
+            cluster_name: vars.text("RPCNET_CLUSTER")?,
+            rpc_address: vars.text("RPCNET_RPC_ADDRESS")?.unwrap_or_else(|| format!("{gossip_host}:0")),
+            gossip_address,
+            http_address: vars.text("RPCNET_HTTP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned()),
+            reachable_at: vars
+                .parse("RPCNET_REACHABLE_AT", "an IP address without a port, such as `10.0.0.5`")?,
+            label: vars
+                .text("RPCNET_LABEL")?
+                .unwrap_or_else(|| process::default_label(vars.host_name.take())),
+            tags: vars.tags("RPCNET_TAGS")?,
+            store_url: vars.text("RPCNET_STORE")?,
+            monitoring_token: vars.text("RPCNET_MONITORING_TOKEN")?,
+            drain_timeout: Duration::from_secs(drain_seconds.unwrap_or(DRAIN_SECONDS_DEFAULT).into()),
+            unknown_names: vars.unread.into_keys().filter(|name| !is_from_kubernetes(name)).collect(),
+            known_names: vars.read_names,
+        })
+    }
+
+    pub(crate) fn warn_about_unknown_names(&self) {
+        for name in &self.unknown_names {
+            tracing::warn!(name, known = ?self.known_names, "unknown environment variable; check its spelling");
+        }
+    }
+}
+
+/// Kubernetes sets such variables for a service whose name starts with `rpcnet`.
+fn is_from_kubernetes(name: &str) -> bool {
+    name.contains("_SERVICE_") || name.contains("_PORT")
+}
+
+/// The variables with the prefix.
+struct Variables {
+    unread: BTreeMap<String, OsString>,
+    read_names: Vec<&'static str>,
+    /// The value of `HOSTNAME`, which container runtimes set to the name of the pod or container.
+    host_name: Option<String>,
+}
+
+impl Variables {
+    fn new(vars: impl Iterator<Item = (OsString, OsString)>) -> Self {
+        let vars = vars.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+        let mut unread: BTreeMap<_, _> = vars.collect();
+
+        let host_name = unread.remove("HOSTNAME").and_then(|name| name.into_string().ok());
+        unread.retain(|name, _| name.starts_with(PREFIX));
+        Self { unread, read_names: Vec::new(), host_name: host_name.filter(|name| !name.is_empty()) }
+    }
+
+    /// Returns the value without white space and quotes around it, or `None` if it is unset or empty.
+    fn text(&mut self, name: &'static str) -> Result<Option<String>, StartError> {
+        self.read_names.push(name);
+        let Some(value) = self.unread.remove(name) else { return Ok(None) };
+
+        let not_utf8 = || StartError::Variable { name, problem: "the value is not UTF-8".to_owned() };
+        let value = clean(value.to_str().ok_or_else(not_utf8)?);
+        Ok((!value.is_empty()).then(|| value.to_owned()))
+    }
+
+    fn parse<T: FromStr>(&mut self, name: &'static str, expected: &str) -> Result<Option<T>, StartError> {
+        let parse = |text: String| text.parse().map_err(|_| invalid(name, &text, expected));
+        self.text(name)?.map(parse).transpose()
+    }
+
+    fn flag(&mut self, name: &'static str) -> Result<bool, StartError> {
+        let Some(text) = self.text(name)? else { return Ok(false) };
+        match text.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" | "1" => Ok(true),
+            "false" | "no" | "off" | "0" => Ok(false),
+            _ => Err(invalid(name, &text, "`true` or `false`")),
+        }
+    }
+
+    fn tags(&mut self, name: &'static str) -> Result<Vec<(String, String)>, StartError> {
+        let parse = |item: &str| match item.split_once('=') {
+            Some((key, value)) if !clean(key).is_empty() && !value.contains('=') => {
+                Ok((clean(key).to_owned(), clean(value).to_owned()))
+            }
+            _ => Err(invalid(name, item, "tags with commas between them, such as `role=shop,zone=eu-1`")),
+        };
+
+        let text = self.text(name)?.unwrap_or_default();
+        text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+    }
+}
+
+/// Removes what editors and env files add to a value. Docker, for example, keeps the quotes in an env file.
+fn clean(value: &str) -> &str {
+    let value = value.trim_start_matches('\u{feff}').trim();
+    let unquote =
+        |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
+    ['"', '\''].into_iter().find_map(unquote).unwrap_or(value).trim()
+}
+
+fn invalid(name: &'static str, value: &str, expected: &str) -> StartError {
+    StartError::Variable { name, problem: format!("got `{}`; set it to {expected}", value.escape_debug()) }
+}

@@ -1,0 +1,67 @@
+//! One builder for an [`rpcnet`] worker: its server, its cluster node, its HTTP port, their security, and the graceful shutdown.
+//!
+//! ```no_run
+//! use rpcnet::{AnyChannel, prelude::*};
+//! use rpcnet_app::App;
+//!
+//! #[rpc_trait]
+//! trait Inventory {
+//!     #[rpc(read)]
+//!     async fn count(&self, product: String) -> rpcnet::Result<u32>;
+//! }
+//!
+//! #[rpc_trait]
+//! trait Orders {
+//!     async fn is_available(&self, product: String) -> rpcnet::Result<bool>;
+//! }
+//!
+//! struct Desk {
+//!     inventory: InventoryClient<AnyChannel>,
+//! }
+//!
+//! impl Orders for Desk {
+//!     async fn is_available(&self, product: String) -> rpcnet::Result<bool> {
+//!         Ok(self.inventory.count(product).await? > 0)
+//!     }
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> rpcnet::Result<()> {
+//!     let app = App::from_env()?.bind().await?; // gets no calls yet
+//!     let inventory = InventoryClient::new(app.channel()); // calls the workers that serve `Inventory`
+//!
+//!     app.service(OrdersServer::new(Desk { inventory }))
+//!         .allow("*", ["spiffe://prod/clients/*"]) // for RPC and HTTP
+//!         .run() // serves until SIGTERM or Ctrl-C, then finishes its calls
+//!         .await?;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! Without environment variables, the program runs on the loopback interface, with ports that the system chooses. It logs them.
+//! [`App::from_env`] lists the variables for addresses, seeds, certificates and the store.
+//!
+//! The crate is a layer over the builders of [`rpcnet`], [`rpcnet_cluster`] and [`rpcnet_http`]. [`AppBuilder::with_server`],
+//! [`with_node`](AppBuilder::with_node) and [`with_http`](AppBuilder::with_http) reach all their settings.
+//!
+//! # Features
+//!
+//! | feature | default | adds |
+//! |---|---|---|
+//! | `redis` | no | `RPCNET_STORE=redis://…` |
+//! | `redb` | no | `RPCNET_STORE=redb:PATH` |
+
+mod app;
+mod builder;
+mod environment;
+mod error;
+mod process;
+mod store;
+
+pub use app::App;
+pub use builder::AppBuilder;
+pub use error::StartError;
+/// The crate of [`App::client`] and [`App::node`].
+pub use rpcnet_cluster as cluster;
+/// The crate of [`App::http`].
+pub use rpcnet_http as http;

@@ -1,0 +1,52 @@
+//! Opens the store that `RPCNET_STORE` names.
+
+use rpcnet::ServerBuilder;
+
+use crate::error::StartError;
+
+/// Opens the store at `url`, and passes it to the server. No error contains the URL, which can have a password.
+pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<ServerBuilder, StartError> {
+    let (scheme, _) = url.split_once(':').unwrap_or((url, ""));
+    let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
+
+    match scheme {
+        "memory" => Ok(server),
+        #[cfg(feature = "redis")]
+        _ if is_redis => {
+            let store = rpcnet::store::RedisStore::connect(url, Default::default()).await;
+            Ok(server.store(store.map_err(StartError::Store)?))
+        }
+        #[cfg(not(feature = "redis"))]
+        _ if is_redis => Err(missing_feature("redis")),
+        #[cfg(feature = "redb")]
+        "redb" => Ok(server.store(open_redb(url).await?)),
+        #[cfg(not(feature = "redb"))]
+        "redb" => Err(missing_feature("redb")),
+        _ => Err(invalid("unknown kind of store; use `redis://HOST`, `redb:PATH` or `memory`")),
+    }
+}
+
+#[cfg(feature = "redb")]
+async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
+    let path =
+        url.strip_prefix("redb://").or_else(|| url.strip_prefix("redb:")).unwrap_or_default().to_owned();
+    if path.is_empty() {
+        return Err(invalid("the path is missing; use for example `redb:/var/lib/orders/records.redb`"));
+    }
+
+    // After a crash, opening repairs the file.
+    let open = move || rpcnet::store::RedbStore::open(path, Default::default());
+    let store = tokio::task::spawn_blocking(open).await.expect("opening a store does not panic");
+    store.map_err(StartError::Store)
+}
+
+#[cfg(not(all(feature = "redis", feature = "redb")))]
+fn missing_feature(feature: &str) -> StartError {
+    invalid(&format!(
+        "this program was built without this store; enable the feature `{feature}` of `rpcnet-app`"
+    ))
+}
+
+fn invalid(problem: &str) -> StartError {
+    StartError::Variable { name: "RPCNET_STORE", problem: problem.to_owned() }
+}

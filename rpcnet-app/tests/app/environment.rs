@@ -1,0 +1,113 @@
+//! The environment variables.
+
+use rpcnet_app::App;
+
+use crate::support::*;
+
+async fn start_error(name: &str, value: &str) -> String {
+    let error = match App::from_vars([(name, value)]) {
+        Ok(_) => app(&[(name, value)]).bind().await.unwrap_err(),
+        Err(error) => error,
+    };
+
+    assert_eq!(format!("{error:?}"), error.to_string(), "`main` prints the error with `Debug`");
+    error.to_string()
+}
+
+#[tokio::test]
+async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
+    let cases = [
+        ("RPCNET_SEEDS", "127.0.0.1", "port"),
+        ("RPCNET_SECURITY", "missing.toml", "cannot read missing.toml"),
+        ("RPCNET_STORE", "mysql://db", "use `redis://HOST`"),
+        ("RPCNET_STORE", "redb:", "the path is missing"),
+        ("RPCNET_GOSSIP_ADDRESS", "7946", "a host and a port"),
+        ("RPCNET_RPC_ADDRESS", "127.0.0.1", "port"),
+        ("RPCNET_HTTP_ADDRESS", "127.0.0.1:99999", "port"),
+        ("RPCNET_REACHABLE_AT", "127.0.0.1:7946", "without a port"),
+        ("RPCNET_LABEL", &"x".repeat(65), "65 bytes"),
+        ("RPCNET_TAGS", "role:shop", "got `role:shop`"),
+        ("RPCNET_TAGS", "role=shop zone=eu-1", "commas between them"),
+        ("RPCNET_MONITORING_TOKEN", "two words", "token"),
+        ("RPCNET_DRAIN_SECONDS", "20s", "a whole number"),
+        ("RPCNET_DRAIN_SECONDS", "18446744073709551615", "a whole number"),
+        ("RPCNET_ALLOW_PLAINTEXT", "maybe", "`true` or `false`"),
+    ];
+
+    for (name, value, cause) in cases {
+        assert_contains(start_error(name, value).await, &[name, cause]);
+    }
+}
+
+#[tokio::test]
+async fn an_open_address_without_security_is_an_error_that_names_both_fixes() {
+    for name in ["RPCNET_GOSSIP_ADDRESS", "RPCNET_RPC_ADDRESS"] {
+        assert_contains(start_error(name, "0.0.0.0:0").await, &["RPCNET_SECURITY", "RPCNET_ALLOW_PLAINTEXT"]);
+    }
+}
+
+#[tokio::test]
+async fn errors_and_debug_output_contain_no_secret() {
+    let cases = [
+        ("RPCNET_STORE", "mysql://shop:hunter2@db"),
+        ("RPCNET_STORE", "redis://shop:hunter2@127.0.0.1:99999"),
+        ("RPCNET_MONITORING_TOKEN", "hunter2 !"),
+    ];
+
+    for (name, value) in cases {
+        let text = format!("{} {:?}", start_error(name, value).await, app(&[(name, value)]));
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn white_space_quotes_and_empty_values_have_no_effect() {
+    let vars = [
+        ("RPCNET_LABEL", "replaced"),
+        ("RPCNET_LABEL", "\u{feff}\"shop-1\"\r\n"),
+        ("RPCNET_GOSSIP_ADDRESS", " '127.0.0.1:0' "),
+        ("RPCNET_TAGS", "role=\"shop\",\nzone='eu-1'"),
+        ("RPCNET_SEEDS", " "),
+        ("RPCNET_STORE", "\"\""),
+        ("RPCNET_DRAIN_SECONDS", "5\n"),
+    ];
+    let worker = app(&vars).bind().await.unwrap();
+
+    let node = &worker.node().visible_nodes()[0];
+    assert_eq!(
+        (&*worker.label(), node.tag("role"), node.tag("zone")),
+        ("shop-1", Some("shop"), Some("eu-1"))
+    );
+}
+
+#[tokio::test]
+async fn a_misspelled_variable_is_a_warning() {
+    let warnings = Warnings::capture();
+    let _app =
+        app(&[("RPCNET_SEED", "a:1"), ("RPCNET_SERVICE_HOST", "a"), ("PATH", "/bin")]).join().await.unwrap();
+
+    assert_contains(warnings.text(), &["name=\"RPCNET_SEED\"", "\"RPCNET_SEEDS\""]);
+    assert_eq!(warnings.text().lines().count(), 1);
+}
+
+#[tokio::test]
+async fn only_nodes_with_the_same_cluster_name_join() {
+    let first = app(&[("RPCNET_CLUSTER", "shop")]).join().await.unwrap();
+    let seed = first.node().local_addr().to_string();
+
+    let warnings = Warnings::capture();
+    let stranger = app(&[("RPCNET_SEEDS", &seed)]).join().await.unwrap();
+    let second = app(&[("RPCNET_SEEDS", &seed), ("RPCNET_CLUSTER", "shop")]).join().await.unwrap();
+    wait_until(async || second.node().visible_nodes().len() == 2 && warnings.text().contains("cluster"))
+        .await;
+
+    assert_eq!(stranger.node().visible_nodes().len(), 1);
+}
+
+#[tokio::test]
+async fn the_default_label_is_the_name_of_the_host_or_the_program() {
+    let label = async |vars| app(vars).join().await.unwrap().label();
+
+    assert_eq!(label(&[("HOSTNAME", "shop-7"), ("RPCNET_LABEL", "")]).await, "shop-7");
+    assert!(label(&[("HOSTNAME", "")]).await.starts_with("app-"), "the name of this test program");
+}

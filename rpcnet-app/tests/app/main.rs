@@ -1,0 +1,9 @@
+//! Tests of apps over real sockets on the loopback interface.
+
+#![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
+
+mod environment;
+mod mistakes;
+mod separate_builders;
+mod support;
+mod workers;

@@ -1,0 +1,247 @@
+//! The services, certificates and logs of the tests.
+
+use std::{
+    fs, io,
+    sync::{Arc, Once},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rpcnet::{
+    AnyChannel, DrainReport,
+    prelude::*,
+    transport::{ByteStream, tls::development::CertificateAuthority},
+};
+use rpcnet_app::{App, AppBuilder, StartError};
+use rpcnet_cluster::{ResilientClient, Security};
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+use tempfile::TempDir;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    sync::oneshot,
+    task::JoinHandle,
+};
+use tokio_rustls::TlsConnector;
+use tracing::subscriber::DefaultGuard;
+
+pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
+pub(crate) const CLIENTS: [&str; 1] = ["spiffe://test/clients/*"];
+
+#[rpc_trait]
+pub(crate) trait Inventory {
+    #[rpc(read)]
+    async fn count(&self) -> rpcnet::Result<u32>;
+
+    /// Returns a new id.
+    async fn reserve(&self, request_id: Uuid) -> rpcnet::Result<Uuid>;
+}
+
+pub(crate) struct Stock(pub(crate) u32);
+
+impl Inventory for Stock {
+    async fn count(&self) -> rpcnet::Result<u32> {
+        Ok(self.0)
+    }
+
+    async fn reserve(&self, _: Uuid) -> rpcnet::Result<Uuid> {
+        Ok(Uuid::new_v4())
+    }
+}
+
+#[rpc_trait]
+pub(crate) trait Orders {
+    async fn available(&self) -> rpcnet::Result<u32>;
+}
+
+pub(crate) struct Desk(pub(crate) InventoryClient<AnyChannel>);
+
+impl Orders for Desk {
+    async fn available(&self) -> rpcnet::Result<u32> {
+        Ok(self.0.count().await?)
+    }
+}
+
+pub(crate) fn app(vars: &[(&str, &str)]) -> AppBuilder {
+    discard_other_logs();
+    App::from_vars(vars.iter().copied()).unwrap()
+}
+
+/// Returns a client whose calls wait for workers even on a busy machine.
+pub(crate) fn patient(client: &ResilientClient) -> ResilientClient {
+    let timeout = Duration::from_secs(60);
+    client.ready_timeout(timeout).with(CallOptions::new().timeout(timeout))
+}
+
+pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), poll).await.expect("the condition becomes true");
+}
+
+/// An app that runs in a task.
+pub(crate) struct RunningApp {
+    pub(crate) seed: String,
+    pub(crate) rpc: String,
+    pub(crate) http: String,
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<Result<DrainReport, StartError>>,
+}
+
+impl RunningApp {
+    /// Runs a worker, and waits until it serves.
+    pub(crate) async fn start(app: App) -> Self {
+        let server = app.server().unwrap();
+        let (rpc, handle) = (server.local_addr().to_string(), server.handle());
+        let (seed, http) = (app.node().local_addr().to_string(), app.http().local_addr().to_string());
+
+        let (stop, stopped) = oneshot::channel();
+        let task = tokio::spawn(app.run_until(async { drop(stopped.await) }));
+        wait_until(async || handle.is_serving()).await;
+        Self { seed, rpc, http, stop, task }
+    }
+
+    pub(crate) async fn stop(self) -> DrainReport {
+        self.stop.send(()).unwrap();
+        self.task.await.unwrap().unwrap()
+    }
+}
+
+/// The security files of one cluster.
+pub(crate) struct Secrets {
+    folder: TempDir,
+    authority: CertificateAuthority,
+}
+
+impl Secrets {
+    pub(crate) fn new() -> Self {
+        let (folder, authority) = (tempfile::tempdir().unwrap(), CertificateAuthority::new().unwrap());
+        fs::write(folder.path().join("ca.crt"), authority.roots().to_vec().unwrap()).unwrap();
+        fs::write(folder.path().join("gossip.keys"), "5a1e".repeat(16)).unwrap();
+        Self { folder, authority }
+    }
+
+    /// Returns the path of a new file for `spiffe://test/GROUP/1`.
+    pub(crate) fn file(&self, group: &str) -> String {
+        let [chain, key] = self.issue(group);
+        let path = |extension| self.folder.path().join(format!("{group}.{extension}"));
+        fs::write(path("crt"), chain).unwrap();
+        fs::write(path("key"), key).unwrap();
+
+        let text = format!(
+            "[tls]\ncertificate = '{group}.crt'\nkey = '{group}.key'\nroots = 'ca.crt'\n\
+             servers = ['spiffe://test/workers/*']\n[gossip]\nkeys = 'gossip.keys'\n"
+        );
+        fs::write(path("toml"), text).unwrap();
+        path("toml").to_str().unwrap().to_owned()
+    }
+
+    pub(crate) fn security(&self, group: &str) -> Security {
+        Security::from_file(self.file(group)).unwrap()
+    }
+
+    /// Sends an HTTPS request with the certificate of `group`, or without one.
+    pub(crate) async fn https(
+        &self,
+        address: &str,
+        group: Option<&str>,
+        request: &str,
+        header: &str,
+    ) -> String {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(self.folder.path().join("ca.crt")).unwrap()).unwrap();
+
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+        let config = match group.map(|group| self.issue(group)) {
+            None => config.with_no_client_auth(),
+            Some([chain, key]) => {
+                let chain = vec![CertificateDer::from_pem_slice(&chain).unwrap()];
+                config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&key).unwrap()).unwrap()
+            }
+        };
+
+        let stream = TcpStream::connect(address).await.unwrap();
+        let stream = TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream);
+        exchange(stream.await.unwrap(), request, header).await
+    }
+
+    /// Returns a certificate and its key.
+    fn issue(&self, group: &str) -> [Vec<u8>; 2] {
+        let issued = self.authority.issue([&format!("spiffe://test/{group}/1"), "localhost"]).unwrap();
+        [issued.chain, issued.key].map(|pem| pem.to_vec().unwrap())
+    }
+}
+
+/// Sends a request such as `GET /readyz`, and returns the response from its status on.
+pub(crate) async fn http(address: &str, request: &str) -> String {
+    exchange(TcpStream::connect(address).await.unwrap(), request, "").await
+}
+
+async fn exchange(mut stream: impl ByteStream, request: &str, header: &str) -> String {
+    let body = if request.starts_with("POST") { "[]" } else { "" };
+    let headers =
+        format!("Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    stream
+        .write_all(format!("{request} HTTP/1.0\r\n{header}{headers}\r\n\r\n{body}").as_bytes())
+        .await
+        .unwrap();
+
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response.split_once(' ').unwrap().1.to_owned()
+}
+
+#[track_caller]
+pub(crate) fn assert_contains(text: impl ToString, parts: &[&str]) {
+    let text = text.to_string();
+    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in:\n{text}");
+}
+
+/// The warnings of this thread, which runs all tasks of its test.
+pub(crate) struct Warnings {
+    text: Arc<Mutex<Vec<u8>>>,
+    _guard: DefaultGuard,
+}
+
+impl Warnings {
+    pub(crate) fn capture() -> Self {
+        discard_other_logs();
+
+        let text = Arc::<Mutex<Vec<u8>>>::default();
+        let shared = Arc::clone(&text);
+        let logs = tracing_subscriber::fmt().with_ansi(false).with_max_level(tracing::Level::WARN);
+        let logs = logs.with_writer(move || SharedText(Arc::clone(&shared))).finish();
+        Self { text, _guard: tracing::subscriber::set_default(logs) }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8(self.text.lock().clone()).unwrap()
+    }
+}
+
+/// Without a global subscriber, a thread that has none could disable an event for all tests.
+fn discard_other_logs() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| tracing_subscriber::fmt().with_writer(io::sink).init());
+}
+
+struct SharedText(Arc<Mutex<Vec<u8>>>);
+
+impl io::Write for SharedText {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
