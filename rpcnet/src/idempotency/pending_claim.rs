@@ -1,7 +1,11 @@
 //! Keyed calls whose records are in an external store: the first call looks up the store, and repeats in this process
 //! wait for it.
 
-use std::{collections::hash_map::Entry, sync::Arc, time::Instant};
+use std::{
+    collections::hash_map::Entry,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 
@@ -19,6 +23,12 @@ use crate::{
     descriptor::MethodLayout,
     transport::Identity,
 };
+
+/// The pause before a failed `finish` is repeated.
+const FINISH_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The maximum time before its deadline at which a call stops waiting for a lease. The error must reach the client in time.
+const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(250);
 
 /// A request's claim in the store.
 #[derive(Debug, Clone)]
@@ -60,6 +70,27 @@ impl IdempotencyCache {
             }
         }
     }
+
+    /// Returns a future that completes shortly before `deadline` if the call then waits for the lease of another process. Its
+    /// status names the cause, which the client's own timeout cannot.
+    pub(crate) fn lease_timeout(
+        self: &Arc<Self>,
+        key: RequestKey<'_>,
+        deadline: Instant,
+    ) -> impl Future<Output = Status> + Send + use<> {
+        let (record, id) = (self.secret().record_id(key), key.request_id);
+        let margin = (deadline.saturating_duration_since(now()) / 10).min(DEADLINE_MARGIN_MAX);
+        let cache = Arc::downgrade(self);
+
+        async move {
+            tokio::time::sleep_until((deadline - margin).into()).await;
+
+            if !cache.upgrade().is_some_and(|cache| cache.state.lock().waiting_for_lease.contains(&record)) {
+                std::future::pending::<()>().await;
+            }
+            statuses::lease_timeout(id)
+        }
+    }
 }
 
 impl PendingClaim {
@@ -72,7 +103,7 @@ impl PendingClaim {
         message: &Bytes,
     ) {
         self.claim.former_records =
-            legacy::former_records(self.lease.cache.secret, key, method, connection_identity);
+            legacy::former_records(self.claim.secret, key, method, connection_identity);
 
         let has_same_identity = key.caller == connection_identity;
         self.legacy = Some(LegacyLookup { method, message: message.clone(), has_same_identity });
@@ -93,14 +124,17 @@ impl PendingClaim {
                 Ok(ClaimResult::InFlight { retry_after }) => {
                     // The call is now known to be a retry. It must not run if the store loses the record meanwhile.
                     claim.age_at_arrival.get_or_insert_default();
+                    lease.cache.state.lock().waiting_for_lease.insert(lease.record);
                     tokio::time::sleep(retry_after).await;
                 }
                 Ok(claim_result) => return lease.handle_claim_result(claim_result),
                 Err(error) => {
                     tracing::warn!(%error, "keyed call rejected: cannot look up its record");
+                    lease.cache.store_health.record_failure(&error);
+
                     let may_have_run = claim.first_attempt_age().is_some();
                     let executed = if may_have_run { Executed::Unknown } else { Executed::No };
-                    let status = statuses::records_unavailable(error, executed);
+                    let status = statuses::records_unavailable(&error, executed, lease.cache.is_shared());
                     return lease.finish_without_running(Err(status), true);
                 }
             }
@@ -114,6 +148,7 @@ impl ExecutionLease {
         let id = self.request_id;
         match claim_result {
             ClaimResult::Run { fence, is_rerun } => {
+                self.cache.state.lock().waiting_for_lease.remove(&self.record);
                 self.is_rerun = is_rerun;
                 self.store_lease.iter_mut().for_each(|store_lease| store_lease.fence = Some(fence));
                 KeyedCallAction::Run(self)
@@ -162,16 +197,36 @@ impl ExecutionLease {
     /// Records how the request ended. This is done before the caller gets its response, so that a repeat gets the same
     /// one.
     ///
-    /// If the store fails, the caller still gets its response. A repeat then gets `OutcomeUnknown`, or runs again if
+    /// If the store keeps failing, the caller still gets its response. A repeat then gets `OutcomeUnknown`, or runs again if
     /// the method has `on_unknown = "rerun"`.
     pub(crate) async fn finish(self, result: Result<StoredResponse, &Status>) {
         if let Some(StoreLease { store, fence: Some(fence) }) = &self.store_lease {
-            let recorded = store.finish(self.record, *fence, &self.outcome_for(&result)).await;
+            let recorded = self.record_outcome(&**store, *fence, &self.outcome_for(&result)).await;
             if let Err(error) = recorded {
                 tracing::error!(id = %self.request_id, %error, "cannot record the result of a keyed call: its repeats get `OutcomeUnknown` or run again");
             }
         }
         self.complete(now(), result);
+    }
+
+    /// Writes the outcome to the store, and repeats this for a limited time while the store is unavailable.
+    async fn record_outcome(
+        &self,
+        store: &dyn RecordStore,
+        fence: u64,
+        outcome: &RequestOutcome,
+    ) -> Result<(), StoreError> {
+        let started_at = tokio::time::Instant::now();
+        loop {
+            let result = store.finish(self.record, fence, outcome).await;
+            self.cache.store_health.record_write(&result);
+
+            let is_temporary = matches!(result, Err(StoreError::Unavailable(_) | StoreError::QueueFull(_)));
+            if !is_temporary || started_at.elapsed() >= store.finish_timeout() {
+                return result;
+            }
+            tokio::time::sleep(FINISH_RETRY_DELAY).await;
+        }
     }
 
     /// Renews the claim periodically while the returned future is polled. The future never completes.
@@ -180,11 +235,15 @@ impl ExecutionLease {
             Some((store_lease.store.renew_interval()?, store_lease.fence?, store_lease.store))
         });
         let (record, id) = (self.record, self.request_id);
+        let cache = Arc::clone(&self.cache);
         async move {
             let Some((interval, fence, store)) = claimed else { return std::future::pending().await };
             loop {
                 tokio::time::sleep(interval).await;
-                match store.renew(record, fence).await {
+
+                let renewed = store.renew(record, fence).await;
+                cache.store_health.record_write(&renewed);
+                match renewed {
                     Ok(()) => {}
                     Err(StoreError::Fenced) => {
                         tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{limits::CacheLimits, store::StoreError};
+use super::{limits::CacheLimits, store::StoreError, store_health::CHECK_INTERVAL};
 use crate::base::{Executed, Reason, Status};
 
 pub(super) fn already_completed(id: Uuid) -> Status {
@@ -76,11 +76,33 @@ fn records_full(limit: &str, retry_after: Duration) -> Status {
 }
 
 /// Rejects a call whose record cannot be read. `executed` says whether an earlier attempt may have run.
-pub(super) fn records_unavailable(error: StoreError, executed: Executed) -> Status {
+///
+/// If the store is shared, the status has a delay for this server. A cluster client then sends retries to other workers.
+pub(super) fn records_unavailable(error: &StoreError, executed: Executed, is_shared: bool) -> Status {
+    let cause = match error {
+        // The texts of databases contain addresses, paths and user names.
+        StoreError::Unavailable(_) | StoreError::Open { .. } => {
+            "the request store is unavailable (the log of the server has the cause)".to_owned()
+        }
+        error => error.to_string(),
+    };
     let message = format!(
-        "call rejected: cannot check whether the request ran before: {error}; retry later with the same request id"
+        "call rejected: cannot check whether the request ran before: {cause}; retry later with the same request id"
     );
-    Status::new(Reason::StoreUnavailable, executed, message)
+
+    let status = Status::new(Reason::StoreUnavailable, executed, message);
+    if is_shared { status.with_retry_after(CHECK_INTERVAL) } else { status }
+}
+
+/// Ends a call that has waited for another process until its deadline. By the delay, a cluster client recognizes that this
+/// server was not slow.
+pub(super) fn lease_timeout(id: Uuid) -> Status {
+    let message = format!(
+        "the deadline passed while request {id} waited for the lease of another server, which still runs it or has stopped; retry \
+         with the same request id, and set a timeout that is longer than the method and the `lease` of the store"
+    );
+    Status::new(Reason::DeadlineExceeded, Executed::Unknown, message)
+        .with_retry_after(Duration::from_millis(100))
 }
 
 /// The error for calls that were waiting for another call with the same request id.

@@ -80,12 +80,14 @@ impl AcceptLoop {
         let (mut shutdown, mut drain_requested) =
             (std::pin::pin!(shutdown), std::pin::pin!(signal.drain_requested()));
         self.local_connections = Some(signal.start_serving());
+        let mut monitor_store = std::pin::pin!(self.dispatcher.monitor_store());
         let grace = loop {
             tokio::select! {
                 // A fixed order keeps simulations reproducible: the same seed always gives the same run.
                 biased;
                 () = &mut shutdown => break self.shutdown_timeout,
                 grace = &mut drain_requested => break grace,
+                never = &mut monitor_store => match never {},
                 _ = self.handle_next_event(&signal) => {}
             }
         };

@@ -46,7 +46,7 @@ pub(crate) struct RequestDispatcher {
     pub(crate) limits: Limits,
     pub(crate) compression: bool,
     /// The ids that the server announces on each connection.
-    pub(crate) ids: ServerIds,
+    process_id: Uuid,
     pub(crate) methods: MethodVersions,
     pub(crate) admission: Arc<Admission>,
     /// The tower layers around every method, if the server has any.
@@ -89,6 +89,20 @@ impl StartedCall {
         Ok(Self::Pending { response: Box::pin(call), may_block: route.cost.may_block(), polled })
     }
 
+    /// Ends a pending call with the status of `timeout`, if that completes first.
+    fn fail_at(&mut self, timeout: impl Future<Output = Status> + Send + 'static) {
+        let Self::Pending { response, .. } = self else { return };
+
+        let call = std::mem::replace(response, Box::pin(std::future::pending()));
+        *response = Box::pin(async move {
+            tokio::select! {
+                biased;
+                result = call => result,
+                status = timeout => Err(status),
+            }
+        });
+    }
+
     /// Waits for the response.
     pub(crate) async fn response(self) -> Result<Response, Status> {
         match self {
@@ -103,20 +117,30 @@ impl RequestDispatcher {
         router.resolve_access_rules();
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
         settings.keyed_gauge.set_cache(&cache);
-        let ids = ServerIds { process: Uuid::new_v4(), records: cache.records_id() };
         Arc::new(Self {
             methods: router.method_versions(),
             router,
             cache,
             limits: settings.limits,
             compression: settings.compression,
-            ids,
+            process_id: Uuid::new_v4(),
             admission: settings.admission(),
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
             detached: Mutex::default(),
             has_keyed_calls: OnceLock::new(),
         })
+    }
+
+    /// Returns the ids for the hello of a new connection.
+    pub(crate) fn ids(&self) -> ServerIds {
+        ServerIds { process: self.process_id, records: self.cache.records_id() }
+    }
+
+    /// Checks the health of the store while the future is polled.
+    pub(crate) fn monitor_store(&self) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
+        let cache = Arc::clone(&self.cache);
+        async move { cache.monitor_store().await }
     }
 
     /// Starts a call. Returns an error if it is rejected or fails immediately.
@@ -197,7 +221,10 @@ impl RequestDispatcher {
         // A stored response can be replayed by a server of another version, which could not convert it from bincode.
         request.responds_in_json |= self.cache.has_store();
         let convert_with = route.method.filter(|_| request.responds_in_json);
-        match self.cache.begin(now(), &keyed) {
+        let deadline = context.deadline().filter(|_| self.cache.is_shared());
+        let lease_timeout = deadline.map(|deadline| self.cache.lease_timeout(keyed.key, deadline));
+
+        let mut started = match self.cache.begin(now(), &keyed) {
             // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
             KeyedCallAction::ClaimFromStore(mut claim) => {
                 if let Some(method) = route.method {
@@ -222,7 +249,12 @@ impl RequestDispatcher {
             }),
             KeyedCallAction::Replay(result) => replay(&result?, convert_with).map(StartedCall::Completed),
             KeyedCallAction::Reject(status) => Err(status),
+        }?;
+
+        if let Some(timeout) = lease_timeout {
+            started.fail_at(timeout);
         }
+        Ok(started)
     }
 
     /// Starts a call that continues if the client gives up.

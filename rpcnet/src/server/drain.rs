@@ -15,6 +15,7 @@ use super::{admission::ServerLoad, local_transport::LocalTransport};
 use crate::{
     call::DrainNotice,
     client::channel::Channel,
+    idempotency::KeyedCallMonitor,
     schema::{Schema, ServiceLayout},
     transport::{AcceptedConnection, Identity, Peer},
 };
@@ -54,8 +55,13 @@ impl ShutdownSignal {
         Self(Arc::default())
     }
 
-    pub(super) fn handle(&self, load: ServerLoad, services: Arc<Mutex<Vec<ServiceLayout>>>) -> ServerHandle {
-        ServerHandle { channel: Arc::clone(&self.0), load, services }
+    pub(super) fn handle(
+        &self,
+        load: ServerLoad,
+        keyed_gauge: KeyedCallMonitor,
+        services: Arc<Mutex<Vec<ServiceLayout>>>,
+    ) -> ServerHandle {
+        ServerHandle { channel: Arc::clone(&self.0), load, keyed_gauge, services }
     }
 
     /// Marks the server as serving. Returns the connections that its handles open.
@@ -126,6 +132,7 @@ impl Drop for ShutdownSignal {
 pub struct ServerHandle {
     channel: Arc<DrainChannel>,
     load: ServerLoad,
+    keyed_gauge: KeyedCallMonitor,
     services: Arc<Mutex<Vec<ServiceLayout>>>,
 }
 
@@ -157,6 +164,11 @@ impl ServerHandle {
     /// Returns the current load of the server.
     pub fn load(&self) -> &ServerLoad {
         &self.load
+    }
+
+    /// Returns the handle that reads the records of keyed calls and the health of their store.
+    pub fn keyed_gauge(&self) -> &KeyedCallMonitor {
+        &self.keyed_gauge
     }
 
     /// Returns whether the server accepts calls: [`serve`](crate::Server::serve) runs, and no shutdown was requested.

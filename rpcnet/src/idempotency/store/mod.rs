@@ -38,11 +38,18 @@ pub use self::deprecated::*;
 pub use self::redb::RedbStore;
 #[cfg(feature = "redis")]
 pub use self::redis::{RedisSettings, RedisStore, WhenUnavailable};
-use super::{KeyedCallStats, key::Fingerprints};
+use super::{
+    KeyedCallStats,
+    key::{Fingerprints, HashSecret},
+};
 pub use super::{
     key::{CallerId, Fingerprint, RecordId},
     outcome::{RequestOutcome, StoredResponse},
+    store_health::StoreHealth,
 };
+
+/// Long enough for a restart of a database, and short enough to return the response within the default deadline.
+const FINISH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
 
 /// The future that the methods of a [`RecordStore`] return.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
@@ -65,7 +72,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     /// Returns the secret key for the hashes that identify requests: 128 random bits.
     ///
     /// It must be the same for all servers that share the records, and stay the same as long as the records exist.
-    /// Protect it like the records.
+    /// Protect it like the records. The server reads it for each call.
     fn secret(&self) -> [u8; 16];
 
     /// Looks up a request, and records it as running if it is new.
@@ -83,10 +90,17 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Returns an error if the outcome was not recorded. The caller still gets its response, but a repeat gets
-    /// `OutcomeUnknown`, or runs again if the method allows it.
+    /// Returns an error if the outcome was not recorded. After [`StoreError::Unavailable`] and [`StoreError::QueueFull`], the server
+    /// calls the method again until [`finish_timeout`](Self::finish_timeout) has passed. The caller then still gets its response,
+    /// but a repeat gets `OutcomeUnknown`, or runs again if the method allows it.
     fn finish<'a>(&'a self, record: RecordId, fence: u64, outcome: &'a RequestOutcome)
     -> StoreFuture<'a, ()>;
+
+    /// Returns for how long the server repeats a [`finish`](Self::finish) that has failed. The caller waits meanwhile. The default
+    /// is 3 s.
+    fn finish_timeout(&self) -> Duration {
+        FINISH_TIMEOUT_DEFAULT
+    }
 
     /// Returns the size and age of the records for [`Server::keyed_gauge`](crate::Server::keyed_gauge). The default is
     /// `None`.
@@ -146,6 +160,10 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
         (**self).finish(record, fence, outcome)
     }
 
+    fn finish_timeout(&self) -> Duration {
+        (**self).finish_timeout()
+    }
+
     fn stats(&self) -> Option<KeyedCallStats> {
         (**self).stats()
     }
@@ -189,6 +207,8 @@ pub struct Claim {
     /// The fingerprint of the same arguments in release `2b7d8f3`. It counts as equal to `fingerprint`, and is replaced by it if the
     /// request runs again. If a store ignores it, the caller gets `OutcomeUnknown` instead of a rerun.
     pub former_fingerprint: Option<Fingerprint>,
+    /// The key of the hashes above. It differs from that of the store if the store was created anew in the meantime.
+    pub(super) secret: HashSecret,
     /// For a retry: the time from the first attempt to `received_at`.
     pub(super) age_at_arrival: Option<Duration>,
     pub(super) received_at: Instant,

@@ -1,6 +1,7 @@
 //! Tests of `RedbStore`: conformance, restarts, unusable files, and records that a handler writes in its own
 //! transaction.
 
+mod damaged_files;
 mod full_disk;
 
 use std::{sync::Arc, time::Duration};

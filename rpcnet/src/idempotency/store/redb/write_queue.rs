@@ -84,7 +84,9 @@ impl Writer {
         while let Some(store) = inner.take() {
             let (writes, result_senders): (Vec<_>, Vec<_>) =
                 store.write_queue.take_batch().into_iter().unzip();
-            let results = store.commit(&writes);
+            let results = store.commit(&writes).map_err(StoreError::from);
+            *store.commit_error.lock() = results.as_ref().err().cloned();
+
             if store.write_queue.continue_writing() {
                 inner = Some(store);
             } else {
@@ -101,7 +103,6 @@ impl Writer {
                         .for_each(|(sender, result)| drop(sender.send(result)));
                 }
                 Err(error) => {
-                    let error = StoreError::from(error);
                     result_senders.into_iter().for_each(|sender| drop(sender.send(Err(error.clone()))));
                 }
             }

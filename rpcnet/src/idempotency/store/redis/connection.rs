@@ -1,67 +1,122 @@
-//! The connection to Redis, which is replaced if it breaks or does not respond.
+//! The connection to the primary, which is replaced after each error.
+//!
+//! The errors that a new connection fixes are many: a broken socket, a timeout without an error of the socket, a primary that has
+//! become a replica, a slot that has moved, a login that was revoked. `ConnectionManager` of redis-rs handles only the first.
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use redis::{
-    Client, RedisResult, ScriptInvocation, Value,
-    aio::{ConnectionManager, ConnectionManagerConfig},
-};
+use redis::{ErrorKind, RedisResult, ScriptInvocation, Value, aio::MultiplexedConnection};
+use tokio::{sync::OnceCell, time::Instant};
 
-use super::RedisSettings;
+use super::{RedisSettings, discovery::Discovery, location::Location, script::millis};
 
-/// A connection to Redis.
-///
-/// A `ConnectionManager` reconnects after errors of its socket, but not after timeouts. If a firewall drops the connection,
-/// or the host of Redis fails over, the socket reports no error for many minutes.
+/// The minimum time between two attempts to connect, so that a lasting error does not cause a connection per call.
+const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// A connection to the server that accepts writes.
 pub(super) struct RedisConnection {
-    client: Client,
-    config: ConnectionManagerConfig,
-    /// The address of the `Arc` identifies the connection, so that concurrent timeouts replace it only once.
-    current: Mutex<Arc<ConnectionManager>>,
+    discovery: Arc<Discovery>,
+    replicas: usize,
+    /// The timeout of `WAIT`. It is shorter than that of the response.
+    replica_timeout: Duration,
+    current: Mutex<Arc<Generation>>,
+}
+
+/// One attempt to connect. Concurrent operations share its result, and replace it only once.
+struct Generation {
+    not_before: Instant,
+    connection: OnceCell<RedisResult<MultiplexedConnection>>,
 }
 
 impl RedisConnection {
     /// Creates a connection that is opened by its first command.
-    pub(super) fn new(url: &str, settings: &RedisSettings) -> RedisResult<Self> {
-        let (client, config) = (Client::open(url)?, connection_config(settings));
-        let manager = ConnectionManager::new_lazy_with_config(client.clone(), config.clone())?;
-        Ok(Self { client, config, current: Mutex::new(Arc::new(manager)) })
-    }
-
-    pub(super) fn current(&self) -> ConnectionManager {
-        ConnectionManager::clone(&self.current.lock())
-    }
-
-    /// Runs a script. Repeats it once on a new connection if the current one breaks or does not respond.
-    pub(super) async fn invoke(&self, script: &ScriptInvocation<'_>) -> RedisResult<Vec<Value>> {
-        let used = Arc::clone(&self.current.lock());
-        match script.invoke_async(&mut ConnectionManager::clone(&used)).await {
-            Err(error) if error.is_timeout() => self.replace(&used)?,
-            Err(error) if error.is_connection_dropped() => {}
-            reply => return reply,
+    pub(super) fn new(location: Location, settings: &RedisSettings) -> Self {
+        let first = Generation { not_before: Instant::now(), connection: OnceCell::new() };
+        Self {
+            discovery: Arc::new(Discovery::new(location, settings)),
+            replicas: settings.replicas,
+            replica_timeout: settings.timeout / 2,
+            current: Mutex::new(Arc::new(first)),
         }
-        script.invoke_async(&mut self.current()).await
     }
 
-    fn replace(&self, unresponsive: &Arc<ConnectionManager>) -> RedisResult<()> {
-        let mut current = self.current.lock();
-        if Arc::ptr_eq(&current, unresponsive) {
-            *current =
-                Arc::new(ConnectionManager::new_lazy_with_config(self.client.clone(), self.config.clone())?);
+    pub(super) async fn primary(&self) -> RedisResult<MultiplexedConnection> {
+        self.connect(&self.current()).await
+    }
+
+    /// Runs a script, and waits for the replicas. After an error, repeats this once on a new connection.
+    ///
+    /// Sets `may_have_run` if Redis can have executed the script in an attempt that has failed.
+    pub(super) async fn invoke(
+        &self,
+        script: &ScriptInvocation<'_>,
+        may_have_run: &mut bool,
+    ) -> RedisResult<Vec<Value>> {
+        match self.attempt(script, may_have_run).await {
+            Err(_) => self.attempt(script, may_have_run).await,
+            reply => reply,
+        }
+    }
+
+    async fn attempt(
+        &self,
+        script: &ScriptInvocation<'_>,
+        may_have_run: &mut bool,
+    ) -> RedisResult<Vec<Value>> {
+        let generation = self.current();
+        let mut connection = self.connect(&generation).await.inspect_err(|_| self.replace(&generation))?;
+
+        let reply = script.invoke_async(&mut connection).await.inspect_err(|error| {
+            // An error with a code is a reply of Redis, which refuses a script before its first write.
+            *may_have_run |= error.code().is_none();
+            self.replace(&generation);
+        })?;
+
+        self.wait_for_replicas(&mut connection).await.inspect_err(|_| {
+            *may_have_run = true;
+            self.replace(&generation);
+        })?;
+        Ok(reply)
+    }
+
+    /// Waits until the replicas have all writes of this connection, and all earlier ones. A replay needs this too: its record can
+    /// be so new that a failover would lose it.
+    async fn wait_for_replicas(&self, connection: &mut MultiplexedConnection) -> RedisResult<()> {
+        if self.replicas == 0 {
+            return Ok(());
+        }
+
+        let mut wait = redis::cmd("WAIT");
+        let confirmed: usize =
+            wait.arg(self.replicas).arg(millis(self.replica_timeout)).query_async(connection).await?;
+        if confirmed < self.replicas {
+            let detail = format!("{confirmed} of {} (`RedisSettings::replicas`)", self.replicas);
+            return Err((ErrorKind::Client, "too few replicas have confirmed the operation", detail).into());
         }
         Ok(())
     }
-}
 
-fn connection_config(settings: &RedisSettings) -> ConnectionManagerConfig {
-    /// The number of retries to connect. It is low because a call is waiting, which can be rejected with an error.
-    const RETRIES: usize = 1;
-    let timeout = (!settings.timeout.is_zero()).then_some(settings.timeout);
-    ConnectionManagerConfig::new()
-        .set_number_of_retries(RETRIES)
-        .set_min_delay(Duration::from_millis(20))
-        .set_max_delay(Duration::from_millis(200))
-        .set_connection_timeout(timeout)
-        .set_response_timeout(timeout)
+    fn current(&self) -> Arc<Generation> {
+        Arc::clone(&self.current.lock())
+    }
+
+    async fn connect(&self, generation: &Generation) -> RedisResult<MultiplexedConnection> {
+        let connect = async || {
+            if Instant::now() < generation.not_before {
+                tokio::time::sleep_until(generation.not_before).await;
+            }
+            // Boxed, so that it does not enlarge the future of each call.
+            Box::pin(self.discovery.connect_to_primary()).await
+        };
+        generation.connection.get_or_init(connect).await.clone()
+    }
+
+    fn replace(&self, failed: &Arc<Generation>) {
+        let mut current = self.current.lock();
+        if Arc::ptr_eq(&current, failed) {
+            let not_before = (failed.not_before + CONNECT_INTERVAL_MIN).max(Instant::now());
+            *current = Arc::new(Generation { not_before, connection: OnceCell::new() });
+        }
+    }
 }

@@ -1,49 +1,64 @@
-//! Claims whose response from Redis was lost. Redis may have recorded such a request as running, although no server
-//! runs it.
+//! Releases claims whose reply from Redis was lost. Redis may have recorded such a request as running, although no server runs it.
+//! Its retry would wait for the lease, and then get `OutcomeUnknown`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::RecordId;
+use super::{RecordId, RedisInner, StoreError, reply::check_not_fenced};
 
-/// The tokens of claims whose response was lost. The next claim for the same record reuses the token, so that Redis
-/// grants it immediately. Otherwise it would have to wait until the lease expires.
+/// The maximum number of lost claims. The outcome of further ones becomes unknown.
+const LOST_CLAIMS_MAX: usize = 16_384;
+
+/// The pause between two attempts to release a claim.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The records and tokens of the claims that are not released yet.
 #[derive(Debug, Default)]
-pub(super) struct LostClaims(Mutex<BTreeMap<RecordId, String>>);
+pub(super) struct LostClaims(Mutex<BTreeSet<(RecordId, Uuid)>>);
 
-impl LostClaims {
-    /// The maximum number of tokens. Above it, a new token replaces another one, whose request becomes
-    /// `OutcomeUnknown` when the lease expires.
-    const TOKENS_MAX: usize = 16_384;
-
-    /// Returns the token for a claim. A stored token is returned only once, so that only one of two concurrent claims
-    /// can take over the lost one.
-    pub(super) fn take_or_create_token(&self, record: RecordId) -> String {
-        self.0.lock().remove(&record).unwrap_or_else(|| Uuid::new_v4().simple().to_string())
-    }
-
-    pub(super) fn remember_token(&self, record: RecordId, token: String) {
-        let mut lost = self.0.lock();
-        // The tokens of requests that are never retried would otherwise fill the table permanently.
-        if lost.len() >= Self::TOKENS_MAX {
-            let next = lost.range(record..).chain(&*lost).next().map(|(next, _)| *next);
-            next.map(|next| lost.remove(&next));
+impl RedisInner {
+    /// Starts a task that tries to release a claim, at most until its record would have expired.
+    pub(super) fn release_later(self: &Arc<Self>, record: RecordId, token: Uuid) {
+        let mut lost = self.lost_claims.0.lock();
+        if lost.len() >= LOST_CLAIMS_MAX {
+            tracing::warn!(
+                "more than {LOST_CLAIMS_MAX} claims have no reply from Redis: retries of further ones can get `OutcomeUnknown`"
+            );
+            return;
         }
-        lost.insert(record, token);
+        lost.insert((record, token));
+
+        let (store, started_at) = (Arc::downgrade(self), Instant::now());
+        tokio::spawn(async move {
+            while let Some(store) = store.upgrade() {
+                let is_released = store.release_lost_claims(record).await.is_ok();
+                if is_released
+                    || started_at.elapsed()
+                        > store.settings.limits.window.saturating_add(store.settings.lease)
+                {
+                    store.lost_claims.0.lock().remove(&(record, token));
+                    return;
+                }
+
+                drop(store);
+                tokio::time::sleep(RELEASE_INTERVAL).await;
+            }
+        });
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Releases the lost claims of a record. A new claim does this first, because it can be faster than the task.
+    pub(super) async fn release_lost_claims(&self, record: RecordId) -> Result<(), StoreError> {
+        let lost: Vec<_> =
+            self.lost_claims.0.lock().range((record, Uuid::nil())..=(record, Uuid::max())).copied().collect();
 
-    #[test]
-    fn full_table_accepts_a_new_token() {
-        let (lost, max) = (LostClaims::default(), LostClaims::TOKENS_MAX);
-        (0..=max as u64).for_each(|id| lost.remember_token(RecordId([id, 0]), "lost".to_owned()));
-        assert_eq!(lost.0.lock().len(), max);
-        assert_eq!(lost.take_or_create_token(RecordId([max as u64, 0])), "lost");
+        for (record, token) in lost {
+            let token_text = token.simple().to_string();
+            check_not_fenced(&self.script.invoke("release", Some(record), &[token_text.as_bytes()]).await?)?;
+            self.lost_claims.0.lock().remove(&(record, token));
+        }
+        Ok(())
     }
 }

@@ -1,22 +1,35 @@
 //! Stores the records of keyed calls in Redis, where several servers share them.
 
 mod connection;
+mod discovery;
+mod durability;
+mod location;
 mod lost_claims;
+mod reply;
+mod script;
 mod settings;
 #[cfg(test)]
 pub(super) mod tests;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use redis::{Script, Value, aio::ConnectionManager};
+use parking_lot::Mutex;
+use redis::Value;
 use uuid::Uuid;
 
 pub use self::settings::{RedisSettings, WhenUnavailable};
-use self::{connection::RedisConnection, lost_claims::LostClaims};
+use self::{
+    connection::RedisConnection,
+    durability::LossLog,
+    location::Location,
+    lost_claims::LostClaims,
+    reply::{check_not_fenced, parse_claim_result, reply_number, reply_secret, reply_text},
+    script::{Operation, RecordScript, millis},
+};
 use super::{
     Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture, unknown_version_cause,
 };
-use crate::idempotency::outcome::StoredResponse;
+use crate::idempotency::{KeyedCallStats, key::HashSecret};
 
 /// Stores the records of keyed calls in Redis, where several servers share them.
 ///
@@ -32,30 +45,30 @@ use crate::idempotency::outcome::StoredResponse;
 /// **An expired lease does not stop the first execution.** A method with `on_unknown = "rerun"` can therefore run twice at
 /// the same time.
 ///
-/// Redis can also lose records:
+/// Redis can also lose records. The store detects each event that can cause this, logs it, and rejects the retries of earlier calls
+/// that have no record with `DedupWindowExceeded`, unless the method has `on_unknown = "rerun"`. **A repeat that is not marked as
+/// a retry runs again if its record was lost.**
 ///
 /// | event | consequence |
 /// |---|---|
-/// | Redis is not reachable | new requests are rejected, see [`WhenUnavailable`] |
-/// | Redis loses all data: it is flushed, or restarts without persistence | retries of earlier requests are rejected with `DedupWindowExceeded`, unless the method has `on_unknown = "rerun"`. **A repeat that is not marked as a retry runs again.** If a new server connects before the others have sent a command, they reject all keyed calls until they restart |
-/// | Redis crashes and loses its last writes (`appendfsync everysec`: about one second) | requests of that time can run twice. `appendfsync always` prevents this |
-/// | Redis is restored from a backup | requests that ran after the backup can run twice. [`mark_restored`](Self::mark_restored) prevents this for retries |
-/// | failover to a replica that lacks the last writes | requests of that time can run twice, without an error. Redis confirms a write *before* it copies it: `min-replicas-to-write` makes this less likely, but not impossible |
+/// | Redis is not reachable, or has reached `maxmemory` | new requests are rejected, see [`WhenUnavailable`] |
+/// | Redis is flushed, or restarts | it loses the records that are not on disk. `appendonly yes` and `appendfsync always` prevent this for a restart |
+/// | failover to a replica | it can lack the last records. [`RedisSettings::replicas`] prevents this |
+/// | Redis evicts keys | it loses any records. [`connect`](Self::connect) returns an error if Redis has such a policy |
 /// | the clock of Redis is set back | leases and records last longer by the difference |
 /// | the clock of Redis jumps ahead | leases and records expire too early. A request from before the jump can run twice after its record has expired |
-/// | Redis can evict keys (`maxmemory` is set, and the policy is not `noeviction`) | [`connect`](Self::connect) returns an error |
 ///
 /// If this is not sufficient, store the request id together with the data that the handler changes, in one transaction.
 /// [`RedbStore::complete`] is an example.
 ///
 /// # Cost
 ///
-/// A new request takes two round trips to Redis, and another one per third of a lease while it runs. A repeat takes one. A
-/// record takes about 600 bytes of Redis memory, plus the response.
+/// A new request takes two round trips to Redis, and another one per third of a lease while it runs. A repeat takes one. With
+/// [`RedisSettings::replicas`], each also waits for the replicas. A record takes about 600 bytes of Redis memory, plus the response.
 ///
 /// # Requirements
 ///
-/// Redis 5 or later. Redis Cluster and Sentinel are not supported.
+/// Redis 5 or later: a single server, Sentinel or Redis Cluster. In a cluster, the records of one prefix are on one shard.
 ///
 /// Clones share the connection and the records.
 #[cfg_attr(not(feature = "redb"), doc = "")]
@@ -68,35 +81,44 @@ pub struct RedisStore {
 }
 
 struct RedisInner {
-    connection: RedisConnection,
-    script: Script,
+    script: RecordScript,
     settings: RedisSettings,
-    secret: u128,
     lost_claims: LostClaims,
-    /// Replaces the clock of Redis in tests, which cannot advance it.
-    #[cfg(test)]
-    test_clock_start: Option<tokio::time::Instant>,
+    loss_log: LossLog,
+    /// The numbers of the last health check.
+    stats: Mutex<Option<KeyedCallStats>>,
 }
 
 impl RedisStore {
-    /// Connects to Redis at `redis://user:password@host:6379/0`, or `redis+unix:///run/redis.sock` for a Unix socket.
-    /// Reconnects automatically if the connection breaks later.
+    /// Connects to Redis. Reconnects after errors, and follows failovers.
+    ///
+    /// | Redis | `url` |
+    /// |---|---|
+    /// | one server | `redis://user:password@host:6379/0` |
+    /// | a Unix socket | `redis+unix:///run/redis.sock?user=name&pass=password` |
+    /// | Sentinel | `redis+sentinel://user:password@host1:26379,host2:26379/primary-name/0` |
+    /// | Redis Cluster | `redis://user:password@host1:6379,host2:6379` |
+    ///
+    /// For TLS, write `rediss` instead of `redis`. If the sentinels require a login too, append
+    /// `?sentinel_user=name&sentinel_pass=password`.
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Open`] if the connection or the login fails, if Redis is configured to evict keys, or if the
-    /// keys have a newer format version.
+    /// Returns [`StoreError::Open`] if the URL is invalid, if the connection or the login fails, if Redis is configured to evict
+    /// keys, or if the keys have a newer format version. The error contains no password.
     pub async fn connect(url: &str, settings: RedisSettings) -> Result<Self, StoreError> {
-        let inner = RedisInner::connect(url, settings).await.map_err(|cause| StoreError::Open {
-            // Removes the credentials of the URL.
-            what: url.rsplit('@').next().unwrap_or_default().to_owned(),
-            cause,
-        })?;
+        let location =
+            Location::parse(url).map_err(|cause| StoreError::Open { what: "in Redis".to_owned(), cause })?;
+        let what = location.to_string();
+
+        let inner = RedisInner::connect(location, settings)
+            .await
+            .map_err(|cause| StoreError::Open { what, cause })?;
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Rejects retries of calls that were first sent before now and have no record. **Call this once after you have restored
-    /// Redis from a backup**, before a server uses the store. Also call it after a failover that may have lost writes.
+    /// keys into a running Redis**, before a server uses the store. The store itself detects a restart from a backup.
     ///
     /// The backup lacks the records of the calls that ran after it was made. Without this step, a retry of such a call would run
     /// again. With it, the retry gets [`DedupWindowExceeded`](crate::Reason::DedupWindowExceeded), unless the method has
@@ -107,46 +129,66 @@ impl RedisStore {
     ///
     /// Returns an error if Redis is not available.
     pub async fn mark_restored(&self) -> Result<(), StoreError> {
-        check_not_fenced(&self.inner.invoke("restored", None, &[]).await?)
+        check_not_fenced(&self.inner.script.invoke("restored", None, &[]).await?)
     }
 }
 
 impl RedisInner {
-    async fn connect(url: &str, mut settings: RedisSettings) -> Result<Self, String> {
+    async fn connect(location: Location, mut settings: RedisSettings) -> Result<Self, String> {
         // A lease that expires before it is renewed would let a request run twice.
         settings.lease = settings.lease.max(RedisSettings::LEASE_MIN);
-        let connection = RedisConnection::new(url, &settings).map_err(|error| error.to_string())?;
-        check_no_eviction(&mut connection.current()).await?;
-        let mut inner = Self {
-            connection,
-            script: Script::new(include_str!("records.lua")),
-            settings,
-            secret: 0,
-            lost_claims: LostClaims::default(),
-            #[cfg(test)]
-            test_clock_start: None,
-        };
+
+        let connection = RedisConnection::new(location, &settings);
+        let mut primary = connection.primary().await.map_err(|error| error.to_string())?;
+        durability::check_configuration(&mut primary, &settings).await?;
+
         // Offers a random secret. If the store exists already, the script returns its secret instead.
-        inner.secret = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
-        let reply = inner.invoke("open", None, &[]).await.map_err(|error| error.to_string())?;
+        let offered = Uuid::new_v4().as_u128() ^ Uuid::new_v4().as_u128().rotate_left(64);
+        let inner = Self::new(RecordScript::new(connection, &settings, offered), settings);
+
+        inner.open().await?;
+        inner.index_anonymous_records().await.map_err(|error| error.to_string())?;
+        Ok(inner)
+    }
+
+    fn new(script: RecordScript, settings: RedisSettings) -> Self {
+        Self {
+            script,
+            settings,
+            lost_claims: LostClaims::default(),
+            loss_log: LossLog::default(),
+            stats: Mutex::default(),
+        }
+    }
+
+    async fn open(&self) -> Result<(), String> {
+        let reply = self.script.invoke("open", None, &[]).await.map_err(|error| error.to_string())?;
         if let [Some("unknown_version"), Some(found), Some(supported)] =
             [0, 1, 2].map(|index| reply_text(&reply, index))
         {
             return Err(unknown_version_cause(found, supported));
         }
 
-        let secret = reply_text(&reply, 1).and_then(|secret| u128::from_str_radix(secret, 16).ok());
-        inner.secret = secret
-            .ok_or("the keys with this prefix do not belong to a request store: use another `prefix`")?;
-        inner.index_anonymous_records().await.map_err(|error| error.to_string())?;
-        Ok(inner)
+        let secret = reply_secret(&reply, 1);
+        self.script.set_secret(
+            secret
+                .ok_or("the keys with this prefix do not belong to a request store: use another `prefix`")?,
+        );
+
+        if reply_text(&reply, 2) == Some("0") {
+            tracing::warn!(
+                "Redis does not allow `INFO` in scripts: lost records are not detected, and retries can then run twice"
+            );
+        }
+        self.loss_log.report(&reply, 3);
+        Ok(())
     }
 
     /// Completes an index that release `2b7d8f3` does not write. Works in batches, because a script blocks Redis.
     async fn index_anonymous_records(&self) -> Result<(), StoreError> {
         let mut cursor = 0;
         loop {
-            let reply = self.invoke("index", None, &[cursor.to_string().as_bytes()]).await?;
+            let reply = self.script.invoke("index", None, &[cursor.to_string().as_bytes()]).await?;
             if reply_text(&reply, 0) != Some("indexed") {
                 return Err(StoreError::UnknownFormat);
             }
@@ -158,55 +200,55 @@ impl RedisInner {
         }
     }
 
-    /// Runs the script. The connection can repeat it, so all operations must be safe to run twice.
-    async fn invoke(
+    async fn check_health(&self) -> Result<(), StoreError> {
+        let reply = self.script.invoke("check", None, &[]).await?;
+        if reply_text(&reply, 0) != Some("checked") {
+            return Err(StoreError::UnknownFormat);
+        }
+
+        self.loss_log.report(&reply, 4);
+        *self.stats.lock() = Some(KeyedCallStats {
+            entries: reply_number(&reply, 1)? as usize,
+            response_bytes: reply_number(&reply, 2)? as usize,
+            effective_window: Duration::from_millis(reply_number(&reply, 3)?)
+                .min(self.settings.limits.window),
+        });
+        Ok(())
+    }
+
+    async fn claim(self: &Arc<Self>, claim: &Claim) -> Result<ClaimResult, StoreError> {
+        let token = Uuid::new_v4();
+        let mut may_be_recorded = false;
+        let error = match self.send_claim(claim, token, &mut may_be_recorded).await {
+            Ok(reply) => {
+                let checked = self.check_claim_reply(claim, &reply).await;
+                return checked.inspect_err(|_| self.release_later(claim.record, token));
+            }
+            Err(error) => error,
+        };
+
+        let fallback = self.settings.when_unavailable.fallback_claim(claim, error);
+        if may_be_recorded && !matches!(fallback, Ok(ClaimResult::Run { .. })) {
+            self.release_later(claim.record, token);
+        }
+        fallback
+    }
+
+    /// Sends a claim. Sets `may_be_recorded` if Redis can have executed it despite an error.
+    async fn send_claim(
         &self,
-        operation: &str,
-        record: Option<RecordId>,
-        arguments: &[&[u8]],
+        claim: &Claim,
+        token: Uuid,
+        may_be_recorded: &mut bool,
     ) -> Result<Vec<Value>, StoreError> {
-        let limits = &self.settings.limits;
-        let record = record.map(|record| format!("{:032x}", record.to_bits())).unwrap_or_default();
-        // For `open`, this is the secret that is offered.
-        let secret = format!("{:032x}", self.secret);
-        let mut script = self.script.key(&self.settings.prefix);
-        script.arg(operation).arg(secret).arg(self.now());
-        script.arg(millis(limits.window)).arg(millis(self.settings.lease));
-        script.arg(limits.entries_max).arg(limits.caller_share(limits.entries_max));
-        script.arg(limits.bytes_max).arg(limits.caller_share(limits.bytes_max));
-        script
-            .arg(limits.stored_response_bytes_max())
-            .arg(u8::from(limits.when_full == super::super::WhenFull::BestEffort));
-        script.arg(record);
-        for argument in arguments {
-            script.arg(*argument);
+        self.release_lost_claims(claim.record).await?;
+
+        let secret = self.script.secret();
+        if claim.secret != HashSecret::from_store(secret.to_le_bytes()) {
+            return Err(script::new_secret_error());
         }
-        let reply = self.connection.invoke(&script).await.map_err(StoreError::unavailable)?;
-        match reply_text(&reply, 0) {
-            Some("secret_mismatch") => Err(unavailable_error(
-                "the records in Redis were deleted, and another server has created a new store: restart this process",
-            )),
-            _ => Ok(reply),
-        }
-    }
 
-    /// Returns an empty string: the script uses the clock of Redis.
-    #[cfg(not(test))]
-    fn now(&self) -> String {
-        String::new()
-    }
-
-    #[cfg(test)]
-    fn now(&self) -> String {
-        // In the year 2096, so that the time does not go back after the store was opened by the clock of Redis.
-        const TEST_EPOCH_MILLIS: u128 = 4_000_000_000_000;
-        self.test_clock_start
-            .map(|start| (TEST_EPOCH_MILLIS + start.elapsed().as_millis()).to_string())
-            .unwrap_or_default()
-    }
-
-    async fn claim(&self, claim: &Claim) -> Result<ClaimResult, StoreError> {
-        let token = self.lost_claims.take_or_create_token(claim.record);
+        let token = token.simple().to_string();
         let fingerprint = format!("{:032x}", claim.fingerprint.to_bits());
         let value_fingerprint = format!("{:032x}", claim.value_fingerprint.to_bits());
         let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
@@ -227,18 +269,10 @@ impl RedisInner {
             value_fingerprint.as_bytes(),
         ];
         arguments.extend(former_records.iter().map(String::as_bytes));
-        match self.invoke("claim", Some(claim.record), &arguments).await {
-            Ok(reply) => self.check_claim_reply(claim, &reply).await,
-            Err(error) => {
-                let fallback = self.settings.when_unavailable.fallback_claim(claim, error);
-                if !matches!(fallback, Ok(ClaimResult::Run { .. })) {
-                    // Redis may have recorded the request as running. The next claim uses the same token, and can take
-                    // it over.
-                    self.lost_claims.remember_token(claim.record, token);
-                }
-                fallback
-            }
-        }
+
+        let operation =
+            Operation { name: "claim", secret, record: Some(claim.record), arguments: &arguments };
+        self.script.run(&operation, may_be_recorded).await
     }
 
     /// Returns the age of a retry in milliseconds.
@@ -255,6 +289,10 @@ impl RedisInner {
     /// was in transit.
     async fn check_claim_reply(&self, claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
         let result = parse_claim_result(claim, reply)?;
+        if result == ClaimResult::MaybeForgotten {
+            self.loss_log.report(reply, 1);
+        }
+
         let ClaimResult::Run { fence, is_rerun: false } = result else { return Ok(result) };
         let complete_for = reply_number(reply, 3)?;
         if self.first_attempt_age(claim).is_none_or(|age| age < complete_for) {
@@ -277,6 +315,7 @@ impl RedisInner {
             RequestOutcome::NotExecuted => (b"not_executed", Vec::new()),
         };
         let reply = self
+            .script
             .invoke("finish", Some(record), &[fence.to_string().as_bytes(), outcome_name, &response_bytes])
             .await?;
         check_not_fenced(&reply)
@@ -286,87 +325,14 @@ impl RedisInner {
         if fence == WhenUnavailable::UNRECORDED_FENCE {
             return Ok(());
         }
-        let reply = self.invoke("renew", Some(record), &[fence.to_string().as_bytes()]).await?;
+        let reply = self.script.invoke("renew", Some(record), &[fence.to_string().as_bytes()]).await?;
         check_not_fenced(&reply)
     }
 }
 
-/// Returns an error if Redis can evict keys when its memory is full: it would remove records without notice.
-async fn check_no_eviction(connection: &mut ConnectionManager) -> Result<(), String> {
-    let info: Result<String, _> = redis::cmd("INFO").arg("memory").query_async(connection).await;
-    let info = info.map_err(|error| error.to_string())?;
-    let setting = |name: &str| info.lines().find_map(|line| line.trim().strip_prefix(name));
-    match (setting("maxmemory:"), setting("maxmemory_policy:")) {
-        (Some("0"), _) | (_, Some("noeviction")) => Ok(()),
-        (_, policy) => Err(format!(
-            "it can evict records: `maxmemory-policy` is {}, and must be noeviction",
-            policy.unwrap_or("unknown")
-        )),
-    }
-}
-
-fn parse_claim_result(claim: &Claim, reply: &[Value]) -> Result<ClaimResult, StoreError> {
-    /// The longest time between two polls for a request that is running in another process.
-    const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
-    let number = |index| reply_number(reply, index);
-    Ok(match reply_text(reply, 0).ok_or(StoreError::UnknownFormat)? {
-        "run" => ClaimResult::Run { fence: number(1)?, is_rerun: reply_text(reply, 2) == Some("1") },
-        "in_flight" => {
-            let lease_left = Duration::from_millis(number(1)?.max(1));
-            ClaimResult::InFlight { retry_after: lease_left.min(POLL_INTERVAL_MAX) }
-        }
-        "responded" => {
-            let Some(Value::BulkString(bytes)) = reply.get(1) else { return Err(StoreError::UnknownFormat) };
-            ClaimResult::Responded(StoredResponse::from_bytes(bytes).ok_or(StoreError::UnknownFormat)?)
-        }
-        "former_record" => {
-            let Some(Value::BulkString(bytes)) = reply.get(1) else { return Err(StoreError::UnknownFormat) };
-            let record = *claim.former_records.get(number(2)? as usize).ok_or(StoreError::UnknownFormat)?;
-            ClaimResult::FormerRecord { record, response: StoredResponse::from_bytes(bytes) }
-        }
-        "response_discarded" => ClaimResult::ResponseDiscarded,
-        "outcome_unknown" => ClaimResult::OutcomeUnknown,
-        "arguments_mismatch" => ClaimResult::ArgumentsMismatch,
-        "maybe_forgotten" => ClaimResult::MaybeForgotten,
-        "full" => ClaimResult::Full {
-            retry_after: Duration::from_millis(number(1)?),
-            caller_limit_reached: reply_text(reply, 2) == Some("1"),
-        },
-        _ => return Err(StoreError::UnknownFormat),
-    })
-}
-
-fn check_not_fenced(reply: &[Value]) -> Result<(), StoreError> {
-    match reply_text(reply, 0) {
-        Some("finished" | "renewed") => Ok(()),
-        Some("fenced") => Err(StoreError::Fenced),
-        _ => Err(StoreError::UnknownFormat),
-    }
-}
-
-fn reply_number(reply: &[Value], index: usize) -> Result<u64, StoreError> {
-    reply_text(reply, index).and_then(|text| text.parse::<u64>().ok()).ok_or(StoreError::UnknownFormat)
-}
-
-fn reply_text(reply: &[Value], index: usize) -> Option<&str> {
-    match reply.get(index)? {
-        Value::BulkString(bytes) => std::str::from_utf8(bytes).ok(),
-        _ => None,
-    }
-}
-
-fn unavailable_error(message: &'static str) -> StoreError {
-    StoreError::unavailable(std::io::Error::other(message))
-}
-
-/// Rounds up to milliseconds. The limit of 4,000 years keeps the numbers exact in Lua, which uses floating point.
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).min(1 << 47)
-}
-
 impl RecordStore for RedisStore {
     fn secret(&self) -> [u8; 16] {
-        self.inner.secret.to_le_bytes()
+        self.inner.script.secret().to_le_bytes()
     }
 
     fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
@@ -389,6 +355,22 @@ impl RecordStore for RedisStore {
     /// Returns a third of the lease duration, so that two renewals can fail before the lease expires.
     fn renew_interval(&self) -> Option<Duration> {
         Some(self.inner.settings.lease / 3)
+    }
+
+    fn finish_timeout(&self) -> Duration {
+        self.inner.settings.finish_timeout
+    }
+
+    fn stats(&self) -> Option<KeyedCallStats> {
+        *self.inner.stats.lock()
+    }
+
+    fn check_health(&self) -> StoreFuture<'_, ()> {
+        Box::pin(self.inner.check_health())
+    }
+
+    fn kind(&self) -> &'static str {
+        "redis"
     }
 }
 

@@ -3,25 +3,32 @@
 -- All keys start with the prefix in KEYS[1]:
 --   meta          hash: secret, fence (the last one given out), entries (number of records), bytes (of all responses), clock
 --                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
---                 format; 1 if it is missing)
+--                 format; 1 if it is missing), history and evictions (see `detect_loss`), lost_at and loss (the time and cause
+--                 of the last loss of data)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
---                 arguments; f if it is missing)
+--                 arguments; f if it is missing), w (window)
 --   running       sorted set: running records by the time at which their lease expires
---   ended         sorted set: ended records by end time; ended:<caller> has those of one caller
+--   ended         sorted set: ended records by the end of their window; ended:<caller> has those of one caller. Earlier releases
+--                 write the end time, and delete a record when their window has passed since this score
 --   answers:<caller> sorted set: records of a caller that have a response, by end time
 --   keepers       sorted set: callers by the bytes of their responses
 --   callers       hash: the number of records per caller
+--   released      sorted set: the tokens of claims that their server has given up, by time
 -- All times are in milliseconds.
 local prefix, operation = KEYS[1], ARGV[1]
 local secret, test_time, window, lease = ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
 local entries_max, caller_entries_max = tonumber(ARGV[6]), tonumber(ARGV[7])
 local bytes_max, caller_bytes_max = tonumber(ARGV[8]), tonumber(ARGV[9])
 local response_bytes_max, best_effort = tonumber(ARGV[10]), ARGV[11] == '1'
-local id = ARGV[12]
+local id, replicas = ARGV[12], tonumber(ARGV[#ARGV])
 
 local FORMAT_VERSION = '1'
 local EXPIRED_PER_CLAIM_MAX = 16
+local EXPIRED_PER_CHECK_MAX = 256
+local DEFAULT_WINDOW = 300000
+-- Longer than TCP tries to deliver the last bytes of a closed connection.
+local RELEASED_DURATION = 900000
 local INDEXED_PER_BATCH = 1000
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
 
@@ -41,24 +48,83 @@ local header = redis.call('HMGET', meta, 'secret', 'entries', 'bytes', 'clock', 
 if header[6] and header[6] ~= FORMAT_VERSION then return { 'unknown_version', header[6], FORMAT_VERSION } end
 -- If the clock of Redis is set back, time stands still.
 local now = math.max(time(), tonumber(header[4]) or 0)
-if not header[1] then
-    -- The store is new, or its data was lost. In the second case, requests that started before now may have run. The fences
-    -- start at the time, so that they are greater than all earlier ones: Redis runs fewer than 1000 claims per millisecond.
-    header = { secret, 0, 0, 0, now }
-    redis.call('HSET', meta, 'secret', secret, 'fence', integer(now * 1000), 'entries', 0, 'bytes', 0, 'forgotten', integer(now))
-elseif operation ~= 'open' and header[1] ~= secret then
-    return { 'secret_mismatch' }
+if header[1] and header[1] ~= secret and operation ~= 'open' then return { 'secret_mismatch', header[1] } end
+
+-- Returns an empty text if a service does not allow the command in scripts.
+local function info(section)
+    local text = redis.pcall('INFO', section)
+    return type(text) == 'string' and text or ''
 end
-local entries, bytes, forgotten = tonumber(header[2]), tonumber(header[3]), tonumber(header[5])
-redis.call('HSET', meta, 'clock', integer(now), 'version', FORMAT_VERSION)
+
+-- Without this check, the server would find out only after it has written and waited.
+if replicas > 0 then
+    local _, online = string.gsub(info('replication'), 'state=online', '')
+    if online < replicas then
+        return redis.error_reply('NOREPLICAS ' .. online .. ' replicas are online, but `RedisSettings::replicas` is ' .. replicas)
+    end
+end
+
+-- Above `maxmemory`, Redis refuses a write that needs memory only if it is the first write of a script. The script then starts with
+-- a deletion, and adds no record. It can still replay, finish and expire the existing ones.
+local first_write = redis.pcall('HSET', meta, 'clock', integer(now), 'version', FORMAT_VERSION)
+local is_out_of_memory = type(first_write) == 'table'
+if is_out_of_memory then
+    if not string.find(first_write.err, 'OOM') then return first_write end
+    redis.call('HDEL', meta, 'clock')
+    redis.call('HSET', meta, 'clock', integer(now), 'version', FORMAT_VERSION)
+end
+
+local entries, bytes, forgotten = tonumber(header[2]) or 0, tonumber(header[3]) or 0, tonumber(header[5])
+
+-- Records that requests which started before now may have run, even if they have no record. The fences continue at the time, so
+-- that they are greater than all earlier ones: Redis runs fewer than 1000 claims per millisecond.
+local function forget_earlier_calls()
+    local fence = math.max(tonumber(redis.call('HGET', meta, 'fence')) or 0, now * 1000)
+    forgotten = now
+    redis.call('HSET', meta, 'forgotten', integer(now), 'fence', integer(fence))
+end
+
+local function record_loss(cause)
+    forget_earlier_calls()
+    redis.call('HSET', meta, 'lost_at', integer(now), 'loss', cause)
+end
+
+-- Compares the state of Redis with that at the last check. Redis starts a new replication history at each start and each promotion,
+-- which are the moments at which it can lose its last writes. Returns whether Redis shows its history.
+local function detect_loss()
+    local history = string.match(info('replication'), 'master_replid:(%x+)') or ''
+    local evictions = string.match(info('stats'), 'evicted_keys:(%d+)') or ''
+    local last = redis.call('HMGET', meta, 'history', 'evictions')
+    if last[1] == history and last[2] == evictions then return history ~= '' end
+
+    -- The first server of this release finds no earlier state. Later, the data must be from before its start.
+    if last[1] or (header[1] and operation ~= 'open') then record_loss(last[1] == history and 'eviction' or 'restart') end
+    redis.call('HSET', meta, 'history', history, 'evictions', evictions)
+    return history ~= ''
+end
+
+-- Returns the time and the cause of a loss within the window, or two empty texts.
+local function recent_loss()
+    local loss = redis.call('HMGET', meta, 'lost_at', 'loss')
+    if loss[1] and now - tonumber(loss[1]) < window then return loss[1], loss[2] end
+    return '', ''
+end
+
+if not header[1] then
+    -- The store is new, or Redis has lost it.
+    redis.call('HSET', meta, 'secret', secret, 'entries', 0, 'bytes', 0)
+    if operation == 'open' then forget_earlier_calls() else record_loss('empty') end
+    detect_loss()
+end
 
 local function add_entries(caller, change)
     entries = redis.call('HINCRBY', meta, 'entries', change)
-    if redis.call('HINCRBY', key('callers'), caller, change) == 0 then redis.call('HDEL', key('callers'), caller) end
+    if redis.call('HINCRBY', key('callers'), caller, change) <= 0 then redis.call('HDEL', key('callers'), caller) end
 end
 
 local function add_response_bytes(caller, change)
-    bytes = redis.call('HINCRBY', meta, 'bytes', change)
+    bytes = math.max(bytes + change, 0)
+    redis.call('HSET', meta, 'bytes', integer(bytes))
     if tonumber(redis.call('ZINCRBY', key('keepers'), change, caller)) <= 0 then
         redis.call('ZREM', key('keepers'), caller)
     end
@@ -77,17 +143,36 @@ end
 
 local function delete_record(record)
     local row = redis.call('HMGET', key('r:' .. record), 's', 'c', 'e')
+    if not row[2] then
+        -- Redis has evicted the record. The totals of its caller are corrected when they reach their limits.
+        entries = redis.call('HINCRBY', meta, 'entries', -1)
+        return redis.call('ZREM', key('ended'), record)
+    end
+
     if row[1] == RESPONDED then delete_response(record, row[2], redis.call('HSTRLEN', key('r:' .. record), 'a')) end
     remove_from_ended(record, row[2])
     redis.call('DEL', key('r:' .. record))
     add_entries(row[2], -1)
-    forgotten = math.max(forgotten, tonumber(row[3]))
+    forgotten = math.max(forgotten, tonumber(row[3]) or now)
     redis.call('HSET', meta, 'forgotten', integer(forgotten))
 end
 
+-- Also corrects the totals, which are too high after an eviction. `caller` is nil if no caller has responses.
 local function discard_oldest_response(caller)
-    local record = redis.call('ZRANGE', key('answers:' .. caller), 0, 0)[1]
-    delete_response(record, caller, redis.call('HSTRLEN', key('r:' .. record), 'a'))
+    if not caller then
+        bytes = 0
+        return redis.call('HSET', meta, 'bytes', 0)
+    end
+
+    local answers, total = key('answers:' .. caller), redis.call('ZSCORE', key('keepers'), caller)
+    local record = redis.call('ZRANGE', answers, 0, 0)[1]
+    if not record then return add_response_bytes(caller, -total) end
+
+    -- The size of an evicted response is not known, so it counts with the average.
+    local size = redis.call('HSTRLEN', key('r:' .. record), 'a')
+    if size == 0 then return delete_response(record, caller, math.ceil(total / redis.call('ZCARD', answers))) end
+
+    delete_response(record, caller, size)
     redis.call('HSET', key('r:' .. record), 's', RESPONSE_DISCARDED)
 end
 
@@ -97,6 +182,17 @@ local function enforce_response_limits(caller)
     while bytes > bytes_max do discard_oldest_response(redis.call('ZREVRANGE', key('keepers'), 0, 0)[1]) end
 end
 
+local function set_expiry(record, caller, time)
+    redis.call('ZADD', key('ended'), integer(time), record)
+    redis.call('ZADD', key('ended:' .. caller), integer(time), record)
+end
+
+-- Returns the window of a record from its field `w`. The window of an earlier release is not known: the record stays for the
+-- default window too, unless it may be needed to make room.
+local function window_of(stored)
+    return tonumber(stored) or (entries < caller_entries_max / 2 and math.max(window, DEFAULT_WINDOW) or window)
+end
+
 local function set_ended(record, caller, state, response)
     -- The first byte of a response is its kind.
     if response and #response - 1 > response_bytes_max then
@@ -104,8 +200,7 @@ local function set_ended(record, caller, state, response)
     end
     redis.call('ZREM', key('running'), record)
     redis.call('HSET', key('r:' .. record), 's', state, 'e', integer(now))
-    redis.call('ZADD', key('ended'), integer(now), record)
-    redis.call('ZADD', key('ended:' .. caller), integer(now), record)
+    set_expiry(record, caller, now + window_of(redis.call('HGET', key('r:' .. record), 'w')))
     if response then
         redis.call('HSET', key('r:' .. record), 'a', response)
         redis.call('ZADD', key('answers:' .. caller), integer(now), record)
@@ -114,35 +209,68 @@ local function set_ended(record, caller, state, response)
     end
 end
 
--- Marks requests with an expired lease as unknown, and deletes records after their window. Handles a limited number of each: a
--- claim adds at most one record, so the backlog still shrinks.
-local function expire()
-    for _, record in ipairs(redis.call('ZRANGEBYSCORE', key('running'), '-inf', integer(now), 'LIMIT', 0, EXPIRED_PER_CLAIM_MAX)) do
-        set_ended(record, redis.call('HGET', key('r:' .. record), 'c'), OUTCOME_UNKNOWN)
+-- Returns the members of a sorted set up to a score.
+local function due(set, score, count_max) return redis.call('ZRANGEBYSCORE', key(set), '-inf', integer(score), 'LIMIT', 0, count_max) end
+
+-- Returns the end of the window of an ended record, and its caller.
+local function expiry_of(record)
+    local row = redis.call('HMGET', key('r:' .. record), 'e', 'w', 'c')
+    return row[1] and tonumber(row[1]) + window_of(row[2]) or 0, row[3]
+end
+
+-- Deletes records whose own window has passed, whatever the window of this server is. Returns whether it has deleted any.
+local function expire_records(count_max)
+    local before = entries
+    for _, record in ipairs(due('ended', now, count_max)) do
+        local expiry, caller = expiry_of(record)
+        if expiry <= now then delete_record(record) else set_expiry(record, caller, expiry) end
     end
-    for _, record in ipairs(redis.call('ZRANGEBYSCORE', key('ended'), '-inf', integer(now - window), 'LIMIT', 0, EXPIRED_PER_CLAIM_MAX)) do
-        delete_record(record)
+    return entries < before
+end
+
+-- Marks requests with an expired lease as unknown.
+local function expire_leases()
+    for _, record in ipairs(due('running', now, EXPIRED_PER_CLAIM_MAX)) do
+        local caller = redis.call('HGET', key('r:' .. record), 'c')
+        if caller then
+            set_ended(record, caller, OUTCOME_UNKNOWN)
+        else
+            redis.call('ZREM', key('running'), record)
+            delete_record(record)
+        end
     end
 end
 
 local function evict_oldest(ended_set, caller_limit_reached)
-    local oldest = redis.call('ZRANGE', ended_set, 0, 0, 'WITHSCORES')
-    -- Release 2b7d8f3 removes records without updating `ended:0`.
-    while oldest[1] and not redis.call('ZSCORE', key('ended'), oldest[1]) do
-        redis.call('ZREM', ended_set, oldest[1])
-        oldest = redis.call('ZRANGE', ended_set, 0, 0, 'WITHSCORES')
-    end
-    local time_left = oldest[1] and tonumber(oldest[2]) + window - now or 0
-    if oldest[1] and (best_effort or time_left <= 0) then
-        delete_record(oldest[1])
+    local oldest = redis.call('ZRANGE', ended_set, 0, 0)[1]
+    local time_left = oldest and expiry_of(oldest) - now or 0
+    if oldest and (best_effort or time_left <= 0) then
+        delete_record(oldest)
         return nil
     end
     return { 'full', integer(math.max(time_left, 1)), caller_limit_reached }
 end
 
+-- Returns the number of records of a caller. At the limit, first corrects it: evictions and release 2b7d8f3 remove records without
+-- updating `ended:<caller>`.
+local function count_records(caller)
+    local count, ended_set = tonumber(redis.call('HGET', key('callers'), caller) or 0), key('ended:' .. caller)
+    if count < caller_entries_max then return count end
+
+    local oldest = redis.call('ZRANGE', ended_set, 0, 0)[1]
+    while oldest and not redis.call('HGET', key('r:' .. oldest), 'e') do
+        redis.call('ZREM', ended_set, oldest)
+        oldest = redis.call('ZRANGE', ended_set, 0, 0)[1]
+    end
+
+    local listed = redis.call('ZCARD', ended_set) + redis.call('ZCARD', key('running'))
+    if listed < count then redis.call('HSET', key('callers'), caller, listed) end
+    return math.min(count, listed)
+end
+
 -- Returns nil if there is room for another record.
 local function make_room(caller)
-    if caller_entries_max < entries_max and tonumber(redis.call('HGET', key('callers'), caller) or 0) >= caller_entries_max then
+    if caller_entries_max < entries_max and count_records(caller) >= caller_entries_max then
         return evict_oldest(key('ended:' .. caller), '1')
     end
     if entries >= entries_max then return evict_oldest(key('ended'), '0') end
@@ -159,13 +287,19 @@ end
 
 local function set_running(caller, token, is_rerun)
     local fence = integer(redis.call('HINCRBY', meta, 'fence', 1))
-    redis.call('HSET', key('r:' .. id), 's', RUNNING, 'c', caller, 'n', fence, 't', token, 'g', is_rerun)
+    redis.call('HSET', key('r:' .. id), 's', RUNNING, 'c', caller, 'n', fence, 't', token, 'g', is_rerun, 'w', integer(window))
     redis.call('ZADD', key('running'), integer(now + lease), id)
     return run_reply(fence, is_rerun)
 end
 
 local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token, former_fingerprint, value_fingerprint, former_ids)
-    expire()
+    -- The command was delayed, and its server no longer waits for the reply.
+    if redis.call('ZSCORE', key('released'), token) then return { 'released' } end
+
+    -- A limited number of each is enough: a claim adds at most one record, so the backlog still shrinks.
+    expire_leases()
+    local has_freed_memory = expire_records(EXPIRED_PER_CLAIM_MAX)
+
     local row = redis.call('HMGET', key('r:' .. id), 's', 'f', 'c', 'n', 't', 'g', 'v')
     local state = row[1]
     if state then
@@ -195,8 +329,12 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
         local former = redis.call('HMGET', key('r:' .. former_id), 's', 'a')
         if former[1] then return { 'former_record', former[2] or '', integer(index - 1) } end
     end
+
+    if first_attempt_age ~= '' then detect_loss() end
     local may_have_run = first_attempt_age ~= '' and now - tonumber(first_attempt_age) <= forgotten
-    if may_have_run and not rerun_on_unknown then return { 'maybe_forgotten' } end
+    if may_have_run and not rerun_on_unknown then return { 'maybe_forgotten', recent_loss() } end
+    if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
+
     local full = make_room(caller)
     if full then return full end
     add_entries(caller, 1)
@@ -230,10 +368,40 @@ local function renew(fence)
     return { 'renewed' }
 end
 
--- Records that calls which started before now may have run, even if they have no record.
+-- Undoes a claim whose server has not run the request. The claim itself can still arrive later.
+local function release(token)
+    redis.call('ZADD', key('released'), integer(now), token)
+
+    local row = redis.call('HMGET', key('r:' .. id), 't', 'n', 'g')
+    if row[1] ~= token then return { 'finished' } end
+    return finish(row[2], row[3] == '1' and 'unknown' or 'not_executed')
+end
+
 local function mark_restored()
-    redis.call('HSET', meta, 'forgotten', integer(now))
+    forget_earlier_calls()
     return { 'finished' }
+end
+
+local function open()
+    local shows_history = detect_loss()
+    return { 'opened', redis.call('HGET', meta, 'secret'), shows_history and '1' or '0', recent_loss() }
+end
+
+-- Does the work that needs no call, and returns the state of the store.
+local function check()
+    detect_loss()
+    local has_freed_memory = expire_records(EXPIRED_PER_CHECK_MAX)
+
+    -- The total is wrong if Redis has evicted `meta` or one of the sets.
+    entries = redis.call('ZCARD', key('ended')) + redis.call('ZCARD', key('running'))
+    redis.call('HSET', meta, 'entries', entries)
+
+    for _, token in ipairs(due('released', now - RELEASED_DURATION, EXPIRED_PER_CHECK_MAX)) do
+        redis.call('ZREM', key('released'), token)
+    end
+
+    if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
+    return { 'checked', integer(entries), integer(bytes), integer(now - forgotten), recent_loss() }
 end
 
 -- Adds a batch of the records of callers without an identity to `ended:0`, which release 2b7d8f3 does not write. Returns the
@@ -249,10 +417,14 @@ local function index_anonymous(cursor)
     return { 'indexed', next_cursor }
 end
 
-if operation == 'claim' then return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20) }) end
+if operation == 'claim' then
+    return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 1) })
+end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
 if operation == 'renew' then return renew(ARGV[13]) end
+if operation == 'release' then return release(ARGV[13]) end
+if operation == 'check' then return check() end
 if operation == 'restored' then return mark_restored() end
 if operation == 'index' then return index_anonymous(ARGV[13]) end
-if operation == 'open' then return { 'opened', redis.call('HGET', meta, 'secret') } end
+if operation == 'open' then return open() end
 return { 'unknown_operation' }

@@ -1,25 +1,31 @@
 //! The settings of a `RedisStore`.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
-use super::{Claim, ClaimResult, StoreError};
-use crate::idempotency::CacheLimits;
+use crate::idempotency::{
+    CacheLimits,
+    store::{Claim, ClaimResult, FINISH_TIMEOUT_DEFAULT, StoreError},
+};
 
-/// The settings of a [`RedisStore`](super::RedisStore). All servers that share records must use the same.
+/// The settings of a [`RedisStore`](super::RedisStore). All servers that share records need the same prefix, and should have
+/// the same limits.
 ///
 /// | setting | default | reason |
 /// |---|---|---|
 /// | [`prefix`](Self::prefix) | `{rpcnet}` | separates the records from other keys in the same database |
 /// | [`limits`](Self::limits) | [`CacheLimits::default`] | for all servers together; a million records take 600 MB of Redis memory |
-/// | [`lease`](Self::lease) | 10 s | longer than the usual pauses of a process; after a crash, repeats wait up to this long |
+/// | [`lease`](Self::lease) | 3 s | after a crash, repeats wait up to this long, which must leave time within the default deadline of 10 s |
 /// | [`timeout`](Self::timeout) | 1 s | a call should not wait long for a Redis that does not respond |
+/// | [`finish_timeout`](Self::finish_timeout) | 3 s | enough for a restart of Redis, and the response still arrives within the default deadline |
+/// | [`replicas`](Self::replicas) | 0 | a single Redis has none |
 /// | [`when_unavailable`](Self::when_unavailable) | [`Reject`](WhenUnavailable::Reject) | a request that may have run before must not run again |
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct RedisSettings {
-    /// The prefix of all keys. Use one prefix per group of servers that share records.
+    /// The prefix of all keys. Use one prefix per group of servers that share records. In Redis Cluster, it must contain a
+    /// hash tag, such as `{payments}`.
     pub prefix: String,
-    /// The limits of the records, for all servers together.
+    /// The limits of the records, for all servers together. A record has the `window` of the server that runs its request.
     pub limits: CacheLimits,
     /// The time for which a claim is valid without being renewed. It is renewed three times in this period while the
     /// handler runs. At least 1 s.
@@ -29,6 +35,16 @@ pub struct RedisSettings {
     pub timeout: Duration,
     /// The behavior for keyed calls while Redis is unavailable.
     pub when_unavailable: WhenUnavailable,
+    /// The time for which the server tries to record a response while Redis is unavailable. The caller then gets the response
+    /// without a record, and its repeats get `OutcomeUnknown` or run again.
+    pub finish_timeout: Duration,
+    /// The number of replicas that must confirm each operation. If it covers all replicas that can be promoted, a failover loses
+    /// no record. Redis counts as unavailable while fewer are online.
+    pub replicas: usize,
+    /// For TLS: a PEM file with the certificates that Redis is verified against. The default is those of the system.
+    pub tls_roots: Option<PathBuf>,
+    /// For TLS: the PEM files with the certificate chain and the private key of this client, if Redis requires a certificate.
+    pub tls_certificate_and_key: Option<(PathBuf, PathBuf)>,
 }
 
 impl RedisSettings {
@@ -41,9 +57,13 @@ impl Default for RedisSettings {
         Self {
             prefix: "{rpcnet}".to_owned(),
             limits: CacheLimits::default(),
-            lease: Duration::from_secs(10),
+            lease: Duration::from_secs(3),
             timeout: Duration::from_secs(1),
             when_unavailable: WhenUnavailable::default(),
+            finish_timeout: FINISH_TIMEOUT_DEFAULT,
+            replicas: 0,
+            tls_roots: None,
+            tls_certificate_and_key: None,
         }
     }
 }

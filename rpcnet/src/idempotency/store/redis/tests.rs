@@ -11,9 +11,9 @@ use std::{
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use redis::Script;
-
-use super::{LostClaims, RedisConnection, RedisInner, RedisSettings, RedisStore, WhenUnavailable};
+use super::{
+    Location, RecordScript, RedisConnection, RedisInner, RedisSettings, RedisStore, WhenUnavailable,
+};
 use crate::{
     base::{Executed, Reason},
     call::RetryHistory,
@@ -67,7 +67,7 @@ impl TestRedis {
     pub(crate) async fn connect_store(&self, settings: RedisSettings) -> RedisStore {
         let mut store = RedisStore::connect(&self.url(), settings).await.expect("Redis is available");
         let inner = Arc::get_mut(&mut store.inner).expect("the store has no clones yet");
-        inner.test_clock_start = Some(tokio::time::Instant::now());
+        inner.script.test_clock_start = Some(tokio::time::Instant::now());
         store
     }
 
@@ -97,7 +97,8 @@ impl Drop for TestRedis {
 impl RedisStore {
     /// Replaces the script with that of another release.
     pub(crate) fn with_script(mut self, script: &str) -> Self {
-        Arc::get_mut(&mut self.inner).expect("the store has no clones yet").script = Script::new(script);
+        Arc::get_mut(&mut self.inner).expect("the store has no clones yet").script.code =
+            redis::Script::new(script);
         self
     }
 }
@@ -156,7 +157,7 @@ fn retry_call(age: Duration) -> KeyedCall<'static> {
     KeyedCall { retry: Some(retry), ..keyed_call(1, b"") }
 }
 
-const LEASE: Duration = Duration::from_secs(10);
+const LEASE: Duration = Duration::from_secs(3);
 
 #[tokio::test(start_paused = true)]
 async fn redis_conforms() {
@@ -165,23 +166,29 @@ async fn redis_conforms() {
     let store = redis.connect_store(RedisSettings::default()).await;
     let open = |limits| {
         let prefix = Uuid::new_v4().to_string();
-        let inner = RedisInner {
-            connection: RedisConnection::new(&redis.url(), &store.inner.settings).expect("a valid URL"),
-            script: Script::new(include_str!("records.lua")),
-            settings: RedisSettings { limits, prefix, ..RedisSettings::default() },
-            secret: store.inner.secret,
-            lost_claims: LostClaims::default(),
-            test_clock_start: store.inner.test_clock_start,
-        };
-        cache_over(&RedisStore { inner: Arc::new(inner) })
+        let settings = RedisSettings { limits, prefix, ..RedisSettings::default() };
+        let connection = RedisConnection::new(Location::parse(&redis.url()).expect("a valid URL"), &settings);
+
+        let mut script = RecordScript::new(connection, &settings, store.inner.script.secret());
+        script.test_clock_start = store.inner.script.test_clock_start;
+        cache_over(&RedisStore { inner: Arc::new(RedisInner::new(script, settings)) })
     };
     check_conformance(&open).await;
+}
+
+async fn connection_of(store: &RedisStore) -> ::redis::aio::MultiplexedConnection {
+    store.inner.script.connection.primary().await.expect("Redis is available")
+}
+
+/// Sends a claim whose reply the server does not get.
+async fn send_lost_claim(store: &RedisStore, claim: &Claim, token: Uuid) {
+    store.inner.send_claim(claim, token, &mut false).await.expect("Redis is available");
 }
 
 /// Waits until Redis has processed earlier commands.
 async fn wait_for_pending_commands(store: &RedisStore) {
     for _ in 0..10 {
-        store.inner.invoke("open", None, &[]).await.expect("Redis is available");
+        store.inner.script.invoke("open", None, &[]).await.expect("Redis is available");
     }
 }
 
@@ -266,16 +273,103 @@ async fn renewed_lease_does_not_expire() {
 }
 
 #[tokio::test]
-async fn next_claim_takes_over_a_claim_with_a_lost_response() {
+async fn next_claim_releases_a_claim_with_a_lost_response() {
     let Some(redis) = TestRedis::start(&[]) else { return };
     let store = redis.connect_store(RedisSettings::default()).await;
-    let first = claim_for(&cache_over(&store), &keyed_call(1, b""));
-    store.inner.lost_claims.remember_token(first.record, "lost".to_owned());
-    let lost_claim = claim_execution(&store, &first).await;
-    let result = store.claim(&first).await.expect("Redis is available");
+    let (claim, token) = (claim_for(&cache_over(&store), &keyed_call(1, b"")), Uuid::new_v4());
+
+    send_lost_claim(&store, &claim, token).await;
+    let result = store.claim(&claim).await.expect("Redis is available");
     assert!(matches!(result, ClaimResult::InFlight { .. }), "another claim waits: {result:?}");
-    store.inner.lost_claims.remember_token(first.record, "lost".to_owned());
-    assert_eq!(claim_execution(&store, &first).await, lost_claim);
+
+    store.inner.release_later(claim.record, token);
+    assert!(!claim_execution(&store, &claim).await.1, "the request has not run");
+}
+
+#[tokio::test]
+async fn claim_that_arrives_after_its_release_records_nothing() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let (claim, token) = (claim_for(&cache_over(&store), &keyed_call(1, b"")), Uuid::new_v4());
+
+    store.inner.release_later(claim.record, token);
+    send_lost_claim(&store, &claim, token).await;
+    claim_execution(&store, &claim).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn released_rerun_leaves_the_outcome_unknown() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let (claim, token) = (claim_for(&cache_over(&store), &keyed_call(1, b"")), Uuid::new_v4());
+    claim_execution(&store, &claim).await;
+    tokio::time::advance(LEASE).await;
+
+    send_lost_claim(&store, &Claim { rerun_on_unknown: true, ..claim.clone() }, token).await;
+    store.inner.release_later(claim.record, token);
+    assert_eq!(store.claim(&claim).await.expect("Redis is available"), ClaimResult::OutcomeUnknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_record_stays_for_its_own_window() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let with_window = |seconds| RedisSettings {
+        limits: CacheLimits { window: Duration::from_secs(seconds), ..CacheLimits::default() },
+        ..RedisSettings::default()
+    };
+    let long = cache_over(&redis.connect_store(with_window(3_600)).await);
+    let short = cache_over(&redis.connect_store(with_window(10)).await);
+
+    begin_execution(&long, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    begin_execution(&short, &keyed_call(2, b"")).await.finish(Ok(response(2))).await;
+
+    tokio::time::advance(Duration::from_secs(3_599)).await;
+    assert_eq!(replay(&short, &keyed_call(1, b"")).await, Ok(response(1)));
+    simulate_crash(begin_execution(&long, &keyed_call(2, b"")).await);
+
+    tokio::time::advance(Duration::from_secs(1)).await;
+    simulate_crash(begin_execution(&short, &keyed_call(1, b"")).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_recover_after_any_key_was_evicted() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let limits =
+        CacheLimits { entries_max: 8, bytes_max: 1_000, caller_percent: 50, ..CacheLimits::default() };
+
+    for pattern in ["r:*", "meta", "ended", "ended:0", "running", "answers:0", "keepers", "callers"] {
+        let prefix = Uuid::new_v4().to_string();
+        let store = redis
+            .connect_store(RedisSettings { limits, prefix: prefix.clone(), ..RedisSettings::default() })
+            .await;
+        let (cache, mut connection) = (cache_over(&store), connection_of(&store).await);
+
+        for id in 1..=3 {
+            begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(150))).await;
+        }
+        simulate_crash(begin_execution(&cache, &keyed_call(4, b"")).await);
+
+        let keys: Vec<String> = ::redis::cmd("KEYS")
+            .arg(format!("{prefix}:{pattern}"))
+            .query_async(&mut connection)
+            .await
+            .unwrap();
+        ::redis::cmd("DEL").arg(keys).exec_async(&mut connection).await.unwrap();
+
+        // The first round expires the lease, and the second one its record.
+        for id in [5, 6] {
+            tokio::time::advance(limits.window).await;
+            begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(150))).await;
+        }
+        for id in 7..=9 {
+            tokio::time::advance(Duration::from_millis(1)).await;
+            begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(150))).await;
+            assert_eq!(replay(&cache, &keyed_call(id, b"")).await, Ok(response(150)), "without {pattern}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -304,14 +398,14 @@ async fn unavailable_redis_rejects_requests_unless_configured_otherwise() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn flushed_redis_rejects_retries_and_servers_with_the_old_secret() {
+async fn flushed_redis_rejects_retries_and_claims_with_the_old_secret() {
     let Some(redis) = TestRedis::start(&[]) else { return };
     let _frozen_time = freeze_time();
     let store = redis.connect_store(RedisSettings::default()).await;
     let cache = cache_over(&store);
     begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
     tokio::time::advance(Duration::from_secs(5)).await;
-    let mut connection = store.inner.connection.current();
+    let mut connection = connection_of(&store).await;
     let _: () = ::redis::cmd("FLUSHALL").query_async(&mut connection).await.expect("Redis is available");
     let forgotten = Err((Reason::DedupWindowExceeded, Executed::Unknown));
     assert_eq!(replay(&cache, &retry_call(Duration::from_secs(5))).await, forgotten);
@@ -322,6 +416,8 @@ async fn flushed_redis_rejects_retries_and_servers_with_the_old_secret() {
     drop(begin_execution(&cache_over(&other), &keyed_call(2, b"")).await);
     let unavailable = replay(&cache, &keyed_call(3, b"")).await;
     assert_eq!(unavailable, Err((Reason::StoreUnavailable, Executed::No)), "its record ids differ");
+    assert_eq!(store.secret(), other.secret());
+    simulate_crash(begin_execution(&cache, &keyed_call(3, b"")).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -365,14 +461,14 @@ async fn retry_older_than_the_clock_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn claim_that_is_taken_over_gets_a_full_lease() {
+async fn claim_that_is_repeated_gets_a_full_lease() {
     let Some(redis) = TestRedis::start(&[]) else { return };
     let _frozen_time = freeze_time();
     let store = redis.connect_store(RedisSettings::default()).await;
     let claim = claim_for(&cache_over(&store), &KeyedCall { rerun_on_unknown: true, ..keyed_call(1, b"") });
+    let token = Uuid::new_v4();
     for _ in 0..2 {
-        store.inner.lost_claims.remember_token(claim.record, "lost".to_owned());
-        claim_execution(&store, &claim).await;
+        send_lost_claim(&store, &claim, token).await;
         tokio::time::advance(LEASE - Duration::from_secs(1)).await;
     }
     let result = store.claim(&claim).await.expect("Redis is available");
@@ -416,7 +512,7 @@ async fn repeat_that_waits_for_another_server_does_not_run_if_redis_loses_the_re
     let flush = async {
         wait_for_pending_commands(&store).await;
         ::redis::cmd("FLUSHALL")
-            .exec_async(&mut store.inner.connection.current())
+            .exec_async(&mut connection_of(&store).await)
             .await
             .expect("Redis is available");
         tokio::time::advance(Duration::from_millis(200)).await;
@@ -433,7 +529,7 @@ async fn connection_that_does_not_respond_is_replaced() {
     let claim = claim_for(&cache_over(&store), &keyed_call(1, b""));
     // Redis processes no further commands of a connection while it waits for an element of a list.
     let block = async {
-        ::redis::cmd("BLPOP").arg("empty").arg(0).exec_async(&mut store.inner.connection.current()).await
+        ::redis::cmd("BLPOP").arg("empty").arg(0).exec_async(&mut connection_of(&store).await).await
     };
     let timeout = tokio::time::advance(2 * store.inner.settings.timeout);
     let (blocked, ..) = tokio::join!(block, claim_execution(&store, &claim), timeout);

@@ -57,6 +57,11 @@ pub(super) async fn restore(redis: &TestRedis, release: &str, limits: CacheLimit
 /// Returns the entries of a dump. Times, fences and tokens are replaced by their lengths.
 fn comparable_entries(dump: &str) -> Vec<String> {
     let format = |[kind, key, field, value]: [&str; 4]| {
+        // The score is the end time in 92f950c, and the end of the window now.
+        if key.contains(":ended") {
+            return format!("{kind} {key} {field}");
+        }
+
         let is_time = kind == "zset" && !key.ends_with("keepers");
         match is_time || ["clock", "forgotten", "fence", "e", "n", "t"].contains(&field) {
             true => format!("{kind} {key} {field} ({} digits)", value.len()),
@@ -78,6 +83,8 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
     // Only the orders contain a map.
     assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), 3);
+    let further_fields = [" w ", " history ", " evictions ", " lost_at ", " loss "];
+    written.retain(|entry| !further_fields.iter().any(|field| entry.contains(field)));
     assert_eq!(written, comparable_entries(&read_text("92f950c", "records.redis")));
     assert_eq!(version, ["hash {rpcnet}:meta version 1"]);
 }
@@ -97,6 +104,31 @@ async fn script_of_92f950c_shares_the_keys_with_this_release() {
         }
     }
     assert_eq!((old.executions(), new.executions()), (1, 1));
+}
+
+#[tokio::test]
+async fn short_window_of_one_release_does_not_delete_the_records_of_the_other() {
+    let with_window = |window| settings(CacheLimits { window, ..limits() });
+    let (short, long) = (Duration::from_millis(1), Duration::from_secs(300));
+
+    for (new_window, old_window) in [(short, long), (long, short)] {
+        let Some(redis) = TestRedis::start(&[]) else { return };
+        let new = redis.connect_store(with_window(new_window)).await;
+        let old = redis
+            .connect_store(with_window(old_window))
+            .await
+            .with_script(&read_text("92f950c", "records.lua"));
+        let (with_long, with_short) = if new_window == long { (new, old) } else { (old, new) };
+        let (with_long, with_short) =
+            (start_server(Arc::new(with_long)).await, start_server(Arc::new(with_short)).await);
+
+        let id = Uuid::new_v4();
+        for server in [&with_long, &with_short] {
+            assert_eq!(call(&client(server, Caller::Token), id, Case::Ok).await, recorded_result(Case::Ok));
+            tokio::time::sleep(5 * short).await;
+        }
+        assert_eq!((with_long.executions(), with_short.executions()), (1, 0));
+    }
 }
 
 #[tokio::test]
@@ -173,8 +205,15 @@ async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
     let client = client(&server, Caller::Anonymous);
     client.capture(Uuid::new_v4()).await.unwrap();
 
-    // A claim with a window of 0 removes the record, but not its entry in `ended:0`.
-    run_script_of_2b7d8f3(&redis, &store, "claim", "0", &["record", "7", "fingerprint", "", "0", "token"]);
+    // A claim with a negative window removes the record, but not its entry in `ended:0`.
+    let window = format!("-{}", limits.window.as_millis() + 60_000);
+    run_script_of_2b7d8f3(
+        &redis,
+        &store,
+        "claim",
+        &window,
+        &["record", "7", "fingerprint", "", "0", "token"],
+    );
     for _ in 0..4 {
         client.capture(Uuid::new_v4()).await.unwrap();
     }

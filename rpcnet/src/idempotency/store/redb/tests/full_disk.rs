@@ -15,6 +15,7 @@ use crate::{
     base::{Executed, Reason},
     idempotency::{
         CacheLimits,
+        store::RecordStore as _,
         store::conformance::{OUTCOME_UNKNOWN, begin_execution, keyed_call, replay, response},
     },
 };
@@ -74,6 +75,7 @@ async fn full_disk_rejects_new_requests_until_the_store_is_reopened() {
     assert_eq!(replay(&cache, &keyed_call(3, b"")).await, unavailable);
     lease.finish(Ok(response(3))).await;
     disk.is_full.store(false, Ordering::SeqCst);
+    store.check_health().await.expect_err("the store must be reopened");
     assert_eq!(replay(&cache, &keyed_call(3, b"")).await, unavailable, "the store must be reopened");
     assert_eq!(replay(&cache, &keyed_call(2, b"")).await, unavailable, "its response was not recorded");
     drop((cache, store));

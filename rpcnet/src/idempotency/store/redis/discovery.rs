@@ -1,0 +1,219 @@
+//! Finds the server that accepts the writes of a store, and connects to it.
+//!
+//! All keys of a store are in one slot, so Redis Cluster also needs only one connection. `ClusterConnection` of redis-rs does not
+//! fit: it reconnects on its own, but `WAIT` confirms only the writes of its own connection.
+
+use std::{path::Path, sync::Arc};
+
+use parking_lot::Mutex;
+use redis::{
+    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ErrorKind, InfoDict, RedisError,
+    RedisResult, TlsCertificates, TlsMode, Value,
+    aio::MultiplexedConnection,
+    sentinel::{SentinelClientBuilder, SentinelServerType},
+};
+use tokio::task::JoinSet;
+
+use super::{
+    RedisSettings,
+    location::{Location, SentinelLocation},
+};
+
+pub(super) struct Discovery {
+    location: Location,
+    settings: RedisSettings,
+    /// In a cluster: the primary and the replicas of the slot at the last search. They can replace seeds that have failed.
+    shard: Mutex<Vec<ConnectionAddr>>,
+}
+
+impl Discovery {
+    pub(super) fn new(location: Location, settings: &RedisSettings) -> Self {
+        if location.uses_tls() {
+            // redis-rs uses the provider of the process, and panics if there is none and rustls has both ring and AWS-LC. An
+            // error means that the program has installed one.
+            let _ = crate::transport::tls::provider().install_default();
+        }
+        Self { location, settings: settings.clone(), shard: Mutex::default() }
+    }
+
+    /// Asks all known servers at the same time, so that one that does not respond causes no delay.
+    pub(super) async fn connect_to_primary(self: &Arc<Self>) -> RedisResult<MultiplexedConnection> {
+        let mut addresses: Vec<_> = self.location.seeds.iter().map(|seed| seed.addr().clone()).collect();
+        for address in self.shard.lock().iter() {
+            if !addresses.contains(address) {
+                addresses.push(address.clone());
+            }
+        }
+
+        let mut searches = JoinSet::new();
+        for address in addresses {
+            let discovery = Arc::clone(self);
+            searches.spawn(async move { discovery.search_from(address).await });
+        }
+
+        let mut errors = Vec::new();
+        while let Some(result) = searches.join_next().await {
+            match result {
+                Ok(Ok(connection)) => return Ok(connection),
+                Ok(Err(error)) => errors.push(error),
+                Err(aborted) => errors.push(std::io::Error::other(aborted).into()),
+            }
+        }
+
+        // The error of a server that has responded is more specific than that of an unreachable one.
+        Err(errors.into_iter().min_by_key(RedisError::is_io_error).expect("a location has a seed"))
+    }
+
+    async fn search_from(&self, address: ConnectionAddr) -> RedisResult<MultiplexedConnection> {
+        if let Some(sentinel) = &self.location.sentinel {
+            return self.connect(self.ask_sentinel(address, sentinel).await?).await;
+        }
+
+        let mut connection = self.connect(address.clone()).await?;
+        let info: InfoDict = redis::cmd("INFO").query_async(&mut connection).await?;
+        match info.get::<String>("redis_mode").as_deref() {
+            Some("sentinel") => {
+                Err(configuration_error("the server is a sentinel: use a URL with `redis+sentinel://`"))
+            }
+            _ if info.get("cluster_enabled") == Some(1) => {
+                self.connect(self.ask_cluster_node(&address, &mut connection).await?).await
+            }
+            _ if self.location.seeds.len() > 1 => Err(configuration_error(
+                "the URL has several hosts, but they are not a Redis Cluster: name one server, or use `redis+sentinel://`",
+            )),
+            _ => Ok(connection),
+        }
+    }
+
+    /// Returns the primary that a sentinel names. redis-rs checks that this server has the role.
+    async fn ask_sentinel(
+        &self,
+        address: ConnectionAddr,
+        sentinel: &SentinelLocation,
+    ) -> RedisResult<ConnectionAddr> {
+        let mut builder =
+            SentinelClientBuilder::new([address], &sentinel.primary_name, SentinelServerType::Master)?;
+        let login = self.location.seeds[0].redis_settings();
+
+        if let Some(user) = login.username() {
+            builder = builder.set_client_to_redis_username(user);
+        }
+        if let Some(password) = login.password() {
+            builder = builder.set_client_to_redis_password(password);
+        }
+        if let Some(user) = sentinel.login.username() {
+            builder = builder.set_client_to_sentinel_username(user);
+        }
+        if let Some(password) = sentinel.login.password() {
+            builder = builder.set_client_to_sentinel_password(password);
+        }
+        if let Some(certificates) = self.certificates()? {
+            builder = builder
+                .set_client_to_redis_tls_mode(TlsMode::Secure)
+                .set_client_to_redis_certificates(certificates.clone())
+                .set_client_to_sentinel_certificates(certificates);
+        }
+
+        let primary = builder.build()?.async_get_client().await?;
+        Ok(primary.get_connection_info().addr().clone())
+    }
+
+    /// Returns the primary of the store's slot, as the node at `address` sees it.
+    async fn ask_cluster_node(
+        &self,
+        address: &ConnectionAddr,
+        node: &mut MultiplexedConnection,
+    ) -> RedisResult<ConnectionAddr> {
+        let prefix = &self.settings.prefix;
+        let hash_tag = prefix.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+        if hash_tag.is_none_or(|(tag, _)| tag.is_empty()) {
+            return Err(configuration_error(
+                "in Redis Cluster, `prefix` needs a hash tag: put a name in braces, as in `{rpcnet}`",
+            ));
+        }
+
+        let slot: i64 = redis::cmd("CLUSTER").arg("KEYSLOT").arg(prefix).query_async(node).await?;
+        let ranges: Vec<Vec<Value>> = redis::cmd("CLUSTER").arg("SLOTS").query_async(node).await?;
+        let nodes = ranges.iter().find_map(|range| match &range[..] {
+            [Value::Int(first), Value::Int(last), nodes @ ..] if (*first..=*last).contains(&slot) => {
+                Some(nodes)
+            }
+            _ => None,
+        });
+
+        // The primary is the first node.
+        let shard: Option<Vec<_>> =
+            nodes.and_then(|nodes| nodes.iter().map(|node| node_address(node, address)).collect());
+        let primary = shard.iter().flatten().next().cloned();
+        let primary = primary
+            .ok_or_else(|| configuration_error("no node of the cluster serves the slot of `prefix`"))?;
+
+        *self.shard.lock() = shard.unwrap_or_default();
+        Ok(primary)
+    }
+
+    async fn connect(&self, address: ConnectionAddr) -> RedisResult<MultiplexedConnection> {
+        let info = self.location.seeds[0].clone().set_addr(address);
+        let client = match self.certificates()? {
+            Some(certificates) => Client::build_with_tls(info, certificates)?,
+            None => Client::open(info)?,
+        };
+
+        let timeout = Some(self.settings.timeout).filter(|timeout| !timeout.is_zero());
+        let config =
+            AsyncConnectionConfig::new().set_connection_timeout(timeout).set_response_timeout(timeout);
+        client.get_multiplexed_async_connection_with_config(&config).await
+    }
+
+    /// Reads the files for TLS, so that each new connection uses renewed certificates. Returns `None` without TLS.
+    fn certificates(&self) -> RedisResult<Option<TlsCertificates>> {
+        let RedisSettings { tls_roots, tls_certificate_and_key, .. } = &self.settings;
+        if !self.location.uses_tls() {
+            return match tls_roots.is_some() || tls_certificate_and_key.is_some() {
+                true => Err(configuration_error(
+                    "the settings have files for TLS, but the URL does not start with `rediss`",
+                )),
+                false => Ok(None),
+            };
+        }
+
+        let root_cert = tls_roots.as_deref().map(read_file).transpose()?;
+        let client_tls = match tls_certificate_and_key {
+            Some((certificate, key)) => {
+                Some(ClientTlsConfig { client_cert: read_file(certificate)?, client_key: read_file(key)? })
+            }
+            None => None,
+        };
+        Ok(Some(TlsCertificates { client_tls, root_cert }))
+    }
+}
+
+/// Converts a node in the reply to `CLUSTER SLOTS`. A node without a host is at the host of the node that was asked.
+fn node_address(node: &Value, asked: &ConnectionAddr) -> Option<ConnectionAddr> {
+    let [node_host, Value::Int(node_port), ..] = node.as_sequence()? else { return None };
+
+    let mut address = asked.clone();
+    let (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }) = &mut address else {
+        // A cluster that is reached through a Unix socket has a single node.
+        return Some(address);
+    };
+
+    *port = u16::try_from(*node_port).ok()?;
+    if let Value::BulkString(name) = node_host
+        && !name.is_empty()
+    {
+        *host = String::from_utf8(name.clone()).ok()?;
+    }
+    Some(address)
+}
+
+fn read_file(path: &Path) -> RedisResult<Vec<u8>> {
+    std::fs::read(path).map_err(|error| {
+        (ErrorKind::InvalidClientConfig, "cannot read a file for TLS", format!("{}: {error}", path.display()))
+            .into()
+    })
+}
+
+fn configuration_error(message: &'static str) -> RedisError {
+    (ErrorKind::InvalidClientConfig, message).into()
+}

@@ -1,0 +1,75 @@
+//! Reports the ways in which Redis can lose records: its configuration at the start, and the losses that the script detects.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use redis::{InfoDict, Value, aio::MultiplexedConnection};
+
+use super::{
+    RedisSettings,
+    reply::{reply_number, reply_text},
+};
+
+/// Returns an error if Redis can evict keys. Logs a warning if a crash or a failover can lose records.
+pub(super) async fn check_configuration(
+    primary: &mut MultiplexedConnection,
+    settings: &RedisSettings,
+) -> Result<(), String> {
+    let info: InfoDict = redis::cmd("INFO").query_async(primary).await.map_err(|error| error.to_string())?;
+
+    let policy = info.get::<String>("maxmemory_policy").unwrap_or_else(|| "unknown".to_owned());
+    if info.get("maxmemory") != Some(0_u64) && policy != "noeviction" {
+        return Err(format!("it can evict records: `maxmemory-policy` is {policy}, and must be noeviction"));
+    }
+
+    if info.get("aof_enabled") != Some(1) || has_delayed_fsync(primary).await {
+        tracing::warn!(
+            "a crash of Redis can lose records of keyed calls, and repeats that are not marked as retries then run twice: set \
+             `appendonly yes` and `appendfsync always`"
+        );
+    }
+
+    if settings.replicas == 0 && info.get("connected_slaves") > Some(0) {
+        tracing::warn!(
+            "a failover of Redis can lose records of keyed calls, and repeats that are not marked as retries then run twice: set \
+             `RedisSettings::replicas`"
+        );
+    }
+    Ok(())
+}
+
+/// Returns false if the setting cannot be read: most hosted services and ACLs deny `CONFIG`.
+async fn has_delayed_fsync(primary: &mut MultiplexedConnection) -> bool {
+    let reply = redis::cmd("CONFIG").arg("GET").arg("appendfsync").query_async(primary).await;
+    reply.is_ok_and(|settings: std::collections::HashMap<String, String>| {
+        settings.values().any(|value| value != "always")
+    })
+}
+
+/// Logs each loss of data once.
+#[derive(Debug, Default)]
+pub(super) struct LossLog {
+    /// The time of the last loss that was logged, by the clock of Redis.
+    lost_at: AtomicU64,
+}
+
+impl LossLog {
+    /// Logs the loss whose time and cause are at `index` in a reply, if there is one.
+    pub(super) fn report(&self, reply: &[Value], index: usize) {
+        let Ok(lost_at) = reply_number(reply, index) else { return };
+        if self.lost_at.swap(lost_at, Ordering::Relaxed) == lost_at {
+            return;
+        }
+
+        let cause = match reply_text(reply, index + 1) {
+            Some("eviction") => "Redis has evicted keys: set `maxmemory-policy` to noeviction",
+            Some("empty") => {
+                "Redis has lost the store: it was flushed, has restarted without its data, or has evicted keys"
+            }
+            _ => "Redis has restarted or failed over",
+        };
+        tracing::warn!(
+            cause,
+            "records of keyed calls may be lost: rejecting retries of earlier calls that have no record"
+        );
+    }
+}
