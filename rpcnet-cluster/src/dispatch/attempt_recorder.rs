@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rpcnet::{Code, MethodLayout, MethodName, Reason, Request, Response, ResponseKind, Status};
 
-use super::failure_class::FailureClass;
+use super::failure_class::{FailureClass, has_waited_for_lease};
 use crate::{
     balance::AttemptOutcome,
     endpoint::{Endpoint, InFlightGuard},
@@ -58,6 +58,9 @@ impl AttemptRecorder {
         let key = HealthKey { method: request.method, selection: routing.selection };
         let stage = if request.items.is_some() { Stage::Sending } else { Stage::Waiting };
 
+        // A healthy worker can be silent for seconds: it waits for the lease of the worker that got the first attempt.
+        let may_wait_for_lease = request.prior_attempt.is_some_and(|prior| prior.sent_to_other_target);
+
         let endpoint = permit.endpoint();
         match stage {
             Stage::Sending => endpoint.load().handle_upload_started(now),
@@ -65,7 +68,7 @@ impl AttemptRecorder {
         }
         let ticket = endpoint.update_health(now, (key, &request.name), no_response, |health| {
             let mut ticket = health.started(routing.preference);
-            if stage == Stage::Waiting {
+            if stage == Stage::Waiting && !may_wait_for_lease {
                 health.sent(&mut ticket);
             }
             ticket
@@ -220,6 +223,7 @@ impl Drop for AttemptRecorder {
 
 fn ending_of(status: &Status) -> Ending {
     match (status.reason(), FailureClass::from_status(status)) {
+        _ if has_waited_for_lease(status) => Ending::Unrelated,
         (Reason::DeadlineExceeded, _) => Ending::TimedOut,
         (Reason::ConnectionLost, _) => Ending::ConnectionLost,
         (Reason::Draining, _) => Ending::Unrelated,
@@ -246,7 +250,13 @@ fn is_penalized(status: &Status, stage: Stage) -> bool {
     }
 
     let class = FailureClass::from_status(status);
-    matches!(class, FailureClass::Rejected | FailureClass::Unknown | FailureClass::ServerError)
+    matches!(
+        class,
+        FailureClass::Rejected
+            | FailureClass::StoreUnavailable
+            | FailureClass::Unknown
+            | FailureClass::ServerError
+    )
 }
 
 /// Returns the outcome with which an error costs its worker as much as a successful call.
@@ -293,5 +303,12 @@ mod tests {
             let effect = (ending_of(&status), is_penalized(&status, Stage::Waiting));
             assert_eq!(effect, (ending, has_penalty), "{reason:?}");
         }
+    }
+
+    #[test]
+    fn timeout_that_waited_for_a_lease_has_no_effect_on_health_and_load() {
+        let status =
+            Status::new(Reason::DeadlineExceeded, Unknown, "").with_retry_after(Duration::from_millis(100));
+        assert_eq!((ending_of(&status), is_penalized(&status, Stage::Waiting)), (Ending::Unrelated, false));
     }
 }

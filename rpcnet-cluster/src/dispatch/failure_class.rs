@@ -16,6 +16,7 @@ use rpcnet::{Code, Executed, Idempotency, Reason, Response, Status};
 /// | [`Incompatible`](Self::Incompatible) | the worker cannot decode the arguments | like `Refused`, unless the call is keyed | no |
 /// | [`Refused`](Self::Refused) | access denied, request too large, an error marked as not executed | on workers that were not tried, unless all workers refuse such calls | no |
 /// | [`Rejected`](Self::Rejected) | overloaded, quorum lost | always, on another worker; the same worker only after its `retry_after` | yes |
+/// | [`StoreUnavailable`](Self::StoreUnavailable) | the worker cannot use the store that it shares with other workers | like `Rejected`, also if the call may have run there | yes |
 /// | [`Unknown`](Self::Unknown) | connection lost, attempt timed out | if it is safe: see [`retry_target`] | yes |
 /// | [`ServerError`](Self::ServerError) | the handler panicked | if it is safe: see [`retry_target`] | yes |
 /// | [`ClientError`](Self::ClientError) | response too large, request id reused | never | no |
@@ -33,6 +34,7 @@ pub(crate) enum FailureClass {
     Incompatible,
     Refused,
     Rejected,
+    StoreUnavailable,
     Unknown,
     ServerError,
     ClientError,
@@ -43,6 +45,9 @@ impl FailureClass {
     pub(crate) fn from_status(status: &Status) -> Self {
         match status.reason() {
             _ if Response::from_not_executed(status).is_some() => FailureClass::Refused,
+            _ if has_waited_for_lease(status) => FailureClass::ClientError,
+            // The worker shares its records, so each other worker can tell whether an earlier attempt has run.
+            Reason::StoreUnavailable if status.retry_after().is_some() => FailureClass::StoreUnavailable,
             Reason::ConnectFailed | Reason::ConnectionLost | Reason::DeadlineExceeded => {
                 Self::unknown_if_executed(status, FailureClass::NotSent)
             }
@@ -117,6 +122,11 @@ impl FailureClass {
     }
 }
 
+/// Returns whether a keyed call has timed out while its worker waited for the lease of another one.
+pub(crate) fn has_waited_for_lease(status: &Status) -> bool {
+    status.reason() == Reason::DeadlineExceeded && status.retry_after().is_some()
+}
+
 /// The workers on which a call can be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryTarget {
@@ -142,7 +152,8 @@ pub(crate) fn retry_target(class: FailureClass, idempotency: Idempotency) -> Ret
         | FailureClass::MissingMethod
         | FailureClass::Incompatible
         | FailureClass::Refused
-        | FailureClass::Rejected => RetryTarget::AnyWorker,
+        | FailureClass::Rejected
+        | FailureClass::StoreUnavailable => RetryTarget::AnyWorker,
         FailureClass::Unknown | FailureClass::ServerError if idempotency.is_idempotent() => {
             RetryTarget::AnyWorker
         }

@@ -56,8 +56,12 @@ impl RetrySchedule {
         match retry_target(failure.class, self.idempotency) {
             RetryTarget::Never => return self.stop_retrying(failure.class),
             RetryTarget::SameInstance => self.pinned_to = Some(instance),
-            // A draining process rejects only calls for which it has no result.
-            RetryTarget::AnyWorker if failure.class == FailureClass::Draining => self.pinned_to = None,
+            // A draining process rejects only calls for which it has no result, and a shared store has the results of all.
+            RetryTarget::AnyWorker
+                if matches!(failure.class, FailureClass::Draining | FailureClass::StoreUnavailable) =>
+            {
+                self.pinned_to = None
+            }
             RetryTarget::AnyWorker => {}
         }
         if failure.stream_consumed {
