@@ -64,6 +64,9 @@ async fn snapshot(process: Arc<Process>) -> Value {
         let load = server.load();
         json!({ "running": load.running(), "queued": load.queued(), "connections": load.connections() })
     });
+    let store = process.server.get().and_then(|server| server.keyed_gauge().store_health());
+    let store = store
+        .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| error.to_string()) }));
     let quorum = process.node.get().map(|node| {
         let quorum = *node.quorum().borrow();
         json!({ "held": node.require_quorum().is_ok(), "visible": quorum.visible, "needed": quorum.needed, "total": quorum.total })
@@ -76,6 +79,7 @@ async fn snapshot(process: Arc<Process>) -> Value {
         "name": node.map(|node| display_name(&node.label, node.id)),
         "notReady": not_ready,
         "server": server,
+        "store": store,
         "quorum": quorum,
         "members": table(&members, member_row),
         "workers": table(&workers, worker_row),

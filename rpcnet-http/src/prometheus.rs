@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, convert::Infallible, fmt::Display, sync::LazyLo
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
-    ServerLoad,
+    KeyedCallMonitor, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, json_messages},
 };
 use rpcnet_cluster::{
@@ -54,6 +54,7 @@ pub(crate) async fn render(process: &Process) -> String {
     out.json_messages();
     if let Some(server) = process.server.get() {
         out.server(server.load());
+        out.store(server.keyed_gauge());
     }
     if let Some(node) = process.node.get() {
         out.membership(node, &node.members().await);
@@ -117,6 +118,25 @@ impl Exposition {
             "memory that counts towards request_bytes_max",
             load.request_bytes(),
         );
+    }
+
+    fn store(&mut self, keyed: &KeyedCallMonitor) {
+        let Some(health) = keyed.store_health() else { return };
+        let mut sample = |name, help, value: u64| self.labelled(name, help, "store", [(health.kind, value)]);
+
+        sample(
+            "rpc_store_healthy",
+            "1 if the store of keyed calls works, otherwise 0",
+            health.error.is_none().into(),
+        );
+        sample(
+            "rpc_store_errors_total",
+            "operations of the store that have failed",
+            health.failed_operations,
+        );
+        if let Some(stats) = keyed.stats() {
+            sample("rpc_store_records", "records of keyed calls in the store", stats.entries as u64);
+        }
     }
 
     fn membership(&mut self, node: &ClusterMembership, members: &[MemberView]) {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use rpcnet::{AppError, Server};
+use rpcnet::{
+    AppError, Server,
+    store::{Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture},
+};
 use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry, membership::DRAINING_TAG};
 use rpcnet_http::{HttpExt, HttpServer};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -176,4 +179,48 @@ async fn a_server_stops_only_after_the_tasks_of_its_own_port_have_ended() {
     let server = Server::builder().http(ANY_PORT).bind(ANY_PORT).await.unwrap();
     server.serve_with_shutdown(async {}).await;
     assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
+}
+
+/// A store that cannot reach its database.
+#[derive(Debug)]
+struct UnreachableStore;
+
+impl UnreachableStore {
+    fn fail<T: Send + 'static>() -> StoreFuture<'static, T> {
+        Box::pin(std::future::ready(Err(StoreError::unavailable(std::io::Error::other(
+            "no route to the database",
+        )))))
+    }
+}
+
+impl RecordStore for UnreachableStore {
+    fn secret(&self) -> [u8; 16] {
+        [7; 16]
+    }
+
+    fn claim<'a>(&'a self, _: &'a Claim) -> StoreFuture<'a, ClaimResult> {
+        Self::fail()
+    }
+
+    fn finish<'a>(&'a self, _: RecordId, _: u64, _: &'a RequestOutcome) -> StoreFuture<'a, ()> {
+        Self::fail()
+    }
+
+    fn check_health(&self) -> StoreFuture<'_, ()> {
+        Self::fail()
+    }
+}
+
+#[tokio::test]
+async fn the_metrics_and_the_page_show_an_unusable_store_without_any_call() {
+    let server = Server::builder().store(UnreachableStore);
+    let TestServer { http, .. } = &TestServer::start_with(HttpServer::builder(), server).await;
+
+    let mut lines = BufReader::new(send(http, "GET /events", &[], b"").await).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("no route to the database") {}
+
+    let metrics = get(http, "/metrics").await;
+    metrics
+        .assert(200, r#"rpc_store_healthy{store="custom"} 0"#)
+        .assert(200, r#"rpc_store_errors_total{store="custom"} 0"#);
 }
