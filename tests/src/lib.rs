@@ -3,6 +3,8 @@
 pub mod plot;
 #[cfg(target_os = "linux")]
 pub mod process;
+#[cfg(target_os = "linux")]
+pub mod redis;
 pub mod repository;
 pub mod resilience;
 pub mod rolling;

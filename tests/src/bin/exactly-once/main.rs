@@ -18,7 +18,7 @@
 //! the same connection in random order (`tokio::sync::watch`), and its generator can only be seeded with `--cfg tokio_unstable`.
 //!
 //! With `--store redb` the workers store their records on disk, where they survive crashes.
-//! `--processes --store memory|redb|redis --events 100` runs real processes; see the module `processes`.
+//! `--processes --store KIND --events 100` runs real processes; see the module `processes`.
 
 mod callers;
 mod execution_recorder;
@@ -48,7 +48,7 @@ struct Args {
     /// The number of simulated runs
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Where the workers keep their records. Redis needs --processes
+    /// Where the workers keep their records. A database needs --processes
     #[arg(long, value_enum, default_value_t = StoreKind::Memory)]
     store: StoreKind,
     /// Run real processes
@@ -104,8 +104,11 @@ fn run_with_processes(_: &Args) -> Result<CallTally, String> {
 }
 
 fn run_simulated(args: &Args) -> Result<CallTally, String> {
-    if args.store == StoreKind::Redis {
-        return Err("`--store redis` needs `--processes`, because Redis does not use virtual time".to_owned());
+    if args.store.is_shared() {
+        return Err(format!(
+            "`--store {}` needs `--processes`, because a database does not use virtual time",
+            args.store.name()
+        ));
     }
     // Some handlers panic on purpose. Suppress the messages.
     std::panic::set_hook(Box::new(|_| {}));

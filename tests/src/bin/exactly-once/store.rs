@@ -6,6 +6,8 @@ pub(crate) enum StoreKind {
     Memory,
     Redb,
     Redis,
+    RedisSentinel,
+    RedisCluster,
 }
 
 impl StoreKind {
@@ -14,6 +16,13 @@ impl StoreKind {
             Self::Memory => "memory",
             Self::Redb => "redb",
             Self::Redis => "redis",
+            Self::RedisSentinel => "redis-sentinel",
+            Self::RedisCluster => "redis-cluster",
         }
+    }
+
+    /// Returns whether the records are in a database that all workers use.
+    pub(crate) fn is_shared(self) -> bool {
+        !matches!(self, Self::Memory | Self::Redb)
     }
 }

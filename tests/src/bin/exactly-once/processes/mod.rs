@@ -3,7 +3,8 @@
 //! | store | workers | events |
 //! |---|---|---|
 //! | `redb` | one, because only one process can open the file | it is killed and restarted, many times per second |
-//! | `redis` | two to four in a cluster | they join, drain, restart, are killed, and pause for longer than their leases |
+//! | `redis` | two to four in a cluster | they join, drain, restart, are killed, and pause for longer than their leases. Redis is killed and restarted |
+//! | `redis-sentinel`, `redis-cluster` | the same | the same, and the primary fails over: after a crash, after a pause, and on request |
 //! | `memory` | two to four in a cluster | they join, drain, restart and are killed |
 //!
 //! In a cluster, two clients repeat each other's request ids. With records in memory, such a request can run again after one of
@@ -14,6 +15,7 @@
 
 mod cluster;
 mod crashes;
+mod database;
 mod log;
 mod results;
 mod worker;
@@ -37,7 +39,7 @@ pub(crate) fn run(kind: StoreKind, events: u64, seed: u64) -> Result<CallTally, 
     runtime.block_on(async {
         match kind {
             StoreKind::Redb => crashes::run(kind, folder, events, seed, &results).await,
-            StoreKind::Memory | StoreKind::Redis => cluster::run(kind, folder, events, seed, &results).await,
+            _ => cluster::run(kind, folder, events, seed, &results).await,
         }
     })?;
     Ok(results.final_tally(&ExecutionLog::read(folder)?))

@@ -5,16 +5,15 @@ use std::{
     ffi::OsString,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::Arc,
     time::Duration,
 };
 
-use rpcnet::{Metadata, ServerHandle, prelude::*, store::RecordStore};
+use rpcnet::{Metadata, ServerHandle, prelude::*};
 use rpcnet_cluster::ClusterMembership;
 use rpcnet_tests::process::ChildProcess;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::log::LogWriter;
+use super::{database, log::LogWriter};
 use crate::store::StoreKind;
 
 /// The lease of a running request in Redis. It is short, so that other workers soon take over the requests of a paused worker.
@@ -108,7 +107,7 @@ async fn serve(
 ) -> Result<(), Box<dyn Error>> {
     let service = PaymentsServer::new(LoggingPayments { log: LogWriter::open(folder)?, process });
     let mut server = Server::builder().service(service);
-    if let Some(store) = open_store(kind, folder).await? {
+    if let Some(store) = database::open_store(kind, folder).await? {
         server = server.store(store);
     }
     let Some(seed_node) = seed_node else {
@@ -131,23 +130,4 @@ async fn drain_at_sigterm(node: ClusterMembership, server: &ServerHandle) -> Res
     terminate.recv().await;
     node.drain(server, DRAIN_TIMEOUT).await;
     Ok(())
-}
-
-async fn open_store(
-    kind: StoreKind,
-    folder: &Path,
-) -> Result<Option<Arc<dyn RecordStore>>, rpcnet::store::StoreError> {
-    Ok(match kind {
-        StoreKind::Memory => None,
-        StoreKind::Redb => {
-            let file = folder.join("records.redb");
-            Some(Arc::new(rpcnet::store::RedbStore::open(file, rpcnet::CacheLimits::default())?))
-        }
-        StoreKind::Redis => {
-            let mut settings = rpcnet::store::RedisSettings::default();
-            settings.lease = LEASE_DURATION;
-            let url = format!("redis+unix://{}", folder.join("redis").display());
-            Some(Arc::new(rpcnet::store::RedisStore::connect(&url, settings).await?))
-        }
-    })
 }

@@ -12,6 +12,7 @@ use rpcnet_tests::process::{ChildProcess, Signal};
 use tokio::time::sleep;
 
 use super::super::{
+    database::{self, Database},
     log::LogWriter,
     worker::{self, LEASE_DURATION},
 };
@@ -26,7 +27,7 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time after a change in which the last calls can end that were sent before the clients saw it.
 const LAST_CALLS_DURATION: Duration = Duration::from_millis(100);
 
-/// The worker processes, the nodes of the two clients, and the Redis server, if the workers use one.
+/// The worker processes, the nodes of the two clients, and the database, if the workers use one.
 pub(super) struct ClusterWorkers {
     store_kind: StoreKind,
     folder: PathBuf,
@@ -36,16 +37,12 @@ pub(super) struct ClusterWorkers {
     /// The running workers with their numbers. Each process has another number.
     workers: Vec<(usize, ChildProcess)>,
     next_number: usize,
-    _redis: Option<ChildProcess>,
+    database: Option<Box<dyn Database>>,
 }
 
 impl ClusterWorkers {
     pub(super) async fn start(store_kind: StoreKind, folder: &Path) -> Result<Self, String> {
-        let redis = if store_kind == StoreKind::Redis {
-            Some(ChildProcess::spawn_redis(folder).await?)
-        } else {
-            None
-        };
+        let database = database::start(store_kind, folder)?;
         let first = join_as_client(None).await?;
         let second = join_as_client(Some(first.local_addr().to_string())).await?;
         let client_nodes = [first, second];
@@ -59,7 +56,7 @@ impl ClusterWorkers {
             registries,
             workers: Vec::new(),
             next_number: 0,
-            _redis: redis,
+            database,
         };
         for _ in 0..WORKERS_MIN {
             cluster.add_worker().await?;
@@ -72,15 +69,23 @@ impl ClusterWorkers {
         self.registries.clone()
     }
 
-    /// Changes a random worker, and waits until both clients see the change.
+    /// Disturbs the database or changes a random worker, and waits until both clients see the change.
     pub(super) async fn inject_event(&mut self, rng: &mut Rng) -> Result<(), String> {
         sleep(Duration::from_millis(rng.u64(0..200))).await;
+
+        if let Some(database) = &mut self.database
+            && rng.u32(0..4) == 0
+        {
+            database.disturb(rng)?;
+            return self.wait_until_settled().await;
+        }
+
         let victim = rng.usize(0..self.workers.len());
         match rng.u32(0..5) {
             0 if self.workers.len() < WORKERS_MAX => self.add_worker().await?,
             0 | 1 if self.workers.len() > WORKERS_MIN => self.end_worker(victim, Signal::TERM).await?,
             // A pause that is longer than the leases. With records in memory, it has no effect on them.
-            2 if self.store_kind == StoreKind::Redis => {
+            2 if self.store_kind.is_shared() => {
                 self.workers[victim].1.send_signal(Signal::STOP);
                 sleep(LEASE_DURATION + Duration::from_millis(rng.u64(0..2_000))).await;
                 self.workers[victim].1.send_signal(Signal::CONT);

@@ -1,0 +1,215 @@
+//! TLS, ACLs, Sentinel and Redis Cluster.
+
+use std::{fs, path::Path};
+
+use rpcnet::{
+    Reason,
+    prelude::*,
+    store::{RedisSettings, RedisStore},
+    transport::tls::development::CertificateAuthority,
+};
+use rpcnet_tests::{
+    redis::{RedisNode, ReplicatedRedis, is_installed},
+    repository::read_file,
+};
+
+use crate::payments::{Log, TestServer};
+
+fn with_one_replica() -> RedisSettings {
+    let mut settings = RedisSettings::default();
+    settings.replicas = 1;
+    settings
+}
+
+async fn connect_error(url: &str, settings: RedisSettings) -> String {
+    RedisStore::connect(url, settings).await.unwrap_err().to_string()
+}
+
+/// Returns the ACL of the book as a line of the configuration.
+fn user_of_the_book() -> String {
+    let page = read_file("book/src/service/redis.md");
+    let (_, rest) = page.split_once("ACL SETUSER ").unwrap();
+    format!("user {}", rest.split("```").next().unwrap().replace('\n', " "))
+}
+
+/// Uses the ACL of the book, and checks that failovers lose no record.
+async fn check_failovers(mut redis: ReplicatedRedis, query: &str) {
+    let url = redis.url().replace("://", "://rpcnet:PASSWORD@") + query;
+    let server = TestServer::start_with(&url, with_one_replica()).await;
+
+    let mut payments = vec![server.pay().await];
+    for fail_over in [ReplicatedRedis::crash_primary, |redis: &mut ReplicatedRedis| redis.switch_over()] {
+        tokio::task::block_in_place(|| fail_over(&mut redis));
+        redis.wait_until_stable();
+
+        payments.push(server.pay().await);
+        for payment in &payments {
+            server.assert_replays(payment).await;
+        }
+    }
+    assert!(
+        redis.pair.iter().all(|node| !node.command("ACL LOG").contains("lua")),
+        "the script was denied a command"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_follows_the_failovers_of_sentinel() {
+    if !is_installed() {
+        return;
+    }
+    let redis = ReplicatedRedis::with_sentinels("");
+    for node in &redis.pair {
+        node.run(&user_of_the_book().replacen("user", "ACL SETUSER", 1));
+        node.run("CONFIG REWRITE");
+    }
+    for sentinel in &redis.voters {
+        sentinel.run("ACL SETUSER finder on >other +role +sentinel|masters");
+    }
+
+    let error = connect_error(&redis.voters[0].url(), RedisSettings::default()).await;
+    assert!(error.contains("redis+sentinel://"), "{error}");
+    let error = connect_error(
+        &format!("{}?sentinel_user=finder&sentinel_pass=wrong", redis.url()),
+        with_one_replica(),
+    )
+    .await;
+    assert!(error.contains("auth") && !error.contains("wrong"), "{error}");
+
+    check_failovers(redis, "?sentinel_user=finder&sentinel_pass=other").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_follows_the_failovers_of_a_cluster() {
+    if is_installed() {
+        check_failovers(ReplicatedRedis::cluster(&user_of_the_book()), "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_unavailable_but_complete_while_their_slot_moves() {
+    if !is_installed() {
+        return;
+    }
+    let redis = ReplicatedRedis::cluster("");
+    let server = TestServer::start(&redis.voters[1].url()).await;
+    let payment = server.pay().await;
+
+    let (source, target) = (&redis.pair[redis.wait_until_stable()], &redis.voters[0]);
+    let slot = source.command("CLUSTER KEYSLOT {rpcnet}");
+    let [source_id, target_id] = [source, target].map(|node| node.command("CLUSTER MYID"));
+    target.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"));
+    source.run(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"));
+
+    let (ip, port) = (target.address().ip(), target.address().port());
+    for key in source.command(&format!("CLUSTER GETKEYSINSLOT {slot} 100")).lines() {
+        source.run(&format!("MIGRATE {ip} {port} {key} 0 60000"));
+
+        let error = server.client().pay(payment.id, 0).await.unwrap_err();
+        assert_eq!(error.reason(), Some(Reason::StoreUnavailable), "{error}");
+        assert!(!error.to_string().contains(&ip.to_string()), "{error}");
+    }
+
+    for node in [target, source] {
+        node.run(&format!("CLUSTER SETSLOT {slot} NODE {target_id}"));
+    }
+    server.assert_replays(&payment).await;
+
+    let mut settings = RedisSettings::default();
+    settings.prefix = "payments".to_owned();
+    assert!(connect_error(&redis.url(), settings).await.contains("hash tag"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_runs_without_the_confirmation_of_the_replica() {
+    if !is_installed() {
+        return;
+    }
+    let primary = RedisNode::start("repl-diskless-sync-delay 0");
+    let mut replica =
+        RedisNode::start(&format!("replicaof {} {}", primary.address().ip(), primary.address().port()));
+    let server = TestServer::start_with(&primary.url(), with_one_replica()).await;
+
+    let id = Uuid::new_v4();
+    replica.pause();
+    assert_eq!(server.client().pay(id, 0).await.unwrap_err().reason(), Some(Reason::StoreUnavailable));
+    replica.kill();
+    assert_eq!(server.client().pay(id, 0).await.unwrap_err().reason(), Some(Reason::StoreUnavailable));
+    assert_eq!(server.ledger.executions(id), 0);
+
+    replica.start_again();
+    server.send(id, None).await.unwrap();
+}
+
+/// Writes certificates, and returns the settings for servers that accept only mutual TLS, and for their clients.
+fn mutual_tls(folder: &Path) -> (String, RedisSettings) {
+    let authority = CertificateAuthority::new().unwrap();
+    let addresses: Vec<_> = RedisNode::addresses().map(|ip| ip.to_string()).collect();
+    let issued = authority.issue(addresses.iter().map(String::as_str)).unwrap();
+
+    let [roots, certificate, key] = ["ca.crt", "tls.crt", "tls.key"].map(|name| folder.join(name));
+    fs::write(&roots, authority.roots().to_vec().unwrap()).unwrap();
+    fs::write(&certificate, issued.chain.to_vec().unwrap()).unwrap();
+    fs::write(&key, issued.key.to_vec().unwrap()).unwrap();
+
+    let of_servers = format!(
+        "port 0\ntls-port $PORT\ntls-replication yes\ntls-cluster yes\ntls-ca-cert-file {}\ntls-cert-file {}\ntls-key-file {}",
+        roots.display(),
+        certificate.display(),
+        key.display()
+    );
+    let mut of_clients = RedisSettings::default();
+    of_clients.tls_roots = Some(roots);
+    of_clients.tls_certificate_and_key = Some((certificate, key));
+    (of_servers, of_clients)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tls_works_with_a_server_sentinels_and_a_cluster() {
+    if !is_installed() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (of_servers, settings) = mutual_tls(folder.path());
+    let check = async |url: String| {
+        let server = TestServer::start_with(&url.replacen("redis", "rediss", 1), settings.clone()).await;
+        server.assert_replays(&server.pay().await).await;
+    };
+
+    let single = RedisNode::start(&of_servers);
+    check(single.url()).await;
+    check(ReplicatedRedis::with_sentinels(&of_servers).url()).await;
+    check(ReplicatedRedis::cluster(&of_servers).url()).await;
+
+    let mut with_system_roots = settings.clone();
+    with_system_roots.tls_roots = None;
+    with_system_roots.timeout *= 60;
+    let error = connect_error(&format!("rediss://{}", single.address()), with_system_roots).await;
+    assert!(error.contains("certificate"), "{error}");
+
+    let error = connect_error(&single.url(), settings).await;
+    assert!(error.contains("`rediss`"), "{error}");
+}
+
+#[tokio::test]
+async fn errors_and_logs_contain_no_password() {
+    if !is_installed() {
+        return;
+    }
+    let (log, mut redis) = (Log::capture(), RedisNode::start("requirepass other"));
+    let urls = [
+        format!("redis+unix://{}?pass=secret", redis.socket().display()),
+        format!("redis://:secret@{}", redis.address()),
+        format!("redis+sentinel://:secret@{}/records?sentinel_pass=secret", redis.address()),
+    ];
+
+    // First the login fails, then the connection.
+    for _ in 0..2 {
+        for url in &urls {
+            let error = RedisStore::connect(url, RedisSettings::default()).await.unwrap_err();
+            assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
+        }
+        redis.kill();
+    }
+    assert!(!log.contains("secret"));
+}

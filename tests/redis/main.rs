@@ -1,0 +1,8 @@
+//! `RedisStore` with real servers, as they are deployed and as they fail.
+#![cfg(target_os = "linux")]
+
+mod data_loss;
+mod deployments;
+mod outages;
+mod payments;
+mod workers;
