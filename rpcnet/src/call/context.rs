@@ -289,8 +289,12 @@ impl Context {
     /// ```
     #[must_use = "return the error, so that the call ends"]
     pub fn not_executed<E>(&self, error: E) -> E {
-        self.original().marked_not_executed.store(true, Ordering::Release);
+        self.set_not_executed(true);
         error
+    }
+
+    pub(crate) fn set_not_executed(&self, is_marked: bool) {
+        self.original().marked_not_executed.store(is_marked, Ordering::Release);
     }
 
     pub(crate) fn is_marked_not_executed(&self) -> bool {

@@ -11,15 +11,16 @@ use bytes::Bytes;
 
 use super::{
     cache::{ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, SharedResult},
+    claimed_record::ClaimedRecord,
     key::RequestKey,
     legacy::{self, LegacyLookup},
     outcome::{RequestOutcome, StoredResponse},
-    running_request::StoreRecord,
     statuses,
     store::{Claim, ClaimResult, RecordStore, StoreError},
 };
 use crate::{
     base::{Executed, Status},
+    call::{Context, Response},
     descriptor::MethodLayout,
     transport::Identity,
 };
@@ -34,7 +35,7 @@ const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone)]
 pub(super) struct StoreLease {
     store: Arc<dyn RecordStore>,
-    /// The fence of the claim, or `None` until the store has granted the claim.
+    /// The fence of the claim, or `None` until the store has granted the claim and after the handler has committed the record.
     fence: Option<u64>,
 }
 
@@ -185,13 +186,34 @@ impl ExecutionLease {
     }
 
     /// Returns the record for a handler that completes it itself, or `None` if it is not in a store.
-    pub(super) fn store_record(&self) -> Option<StoreRecord> {
+    pub(super) fn store_record(&self) -> Option<ClaimedRecord> {
         let store_lease = self.store_lease.as_ref()?;
-        Some(StoreRecord {
-            record: self.record,
-            fence: store_lease.fence?,
-            store_secret: store_lease.store.secret(),
-        })
+        Some(ClaimedRecord::new(self.record, store_lease.fence?, store_lease.store.secret()))
+    }
+
+    /// Returns the result of the call, given that of its handler and what the store has reported about its transaction.
+    pub(crate) fn apply_report(
+        &mut self,
+        context: &Context,
+        result: Result<Response, Status>,
+    ) -> Result<Response, Status> {
+        let Some(StoreLease { store, fence }) = &mut self.store_lease else { return result };
+        let claimed = ClaimedRecord::from_context(context, &**store);
+
+        match claimed.ok().and_then(|claimed| claimed.reported_outcome()) {
+            None => result,
+            Some(RequestOutcome::Responded(response)) => {
+                // The claim has ended with the commit.
+                *fence = None;
+                context.set_not_executed(false);
+                Ok(response.to_response())
+            }
+            Some(RequestOutcome::NotExecuted) => {
+                context.set_not_executed(true);
+                result
+            }
+            Some(RequestOutcome::Unknown) => Err(statuses::commit_unresolved(self.request_id)),
+        }
     }
 
     /// Records how the request ended. This is done before the caller gets its response, so that a repeat gets the same

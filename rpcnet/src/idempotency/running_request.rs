@@ -1,6 +1,7 @@
 //! The request of a keyed call while its handler runs, and the repeated calls that wait for its result.
 
 use std::{
+    any::Any,
     pin::Pin,
     sync::{Arc, Weak},
     task::{Context, Poll},
@@ -14,7 +15,9 @@ use tokio::sync::{
 
 use super::{
     cache::{IdempotencyCache, SharedResult},
+    claimed_record::ClaimedRecord,
     key::RecordId,
+    store::{RecordStore, StoreError},
 };
 use crate::call::KeyedExecution;
 
@@ -28,26 +31,21 @@ pub(crate) struct RunningRequest {
     /// Whether the request may have run before.
     pub(crate) is_rerun: bool,
     /// The record in the store, if it is there.
-    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "read by `RedbStore::complete`"))]
-    pub(crate) store_record: Option<StoreRecord>,
+    pub(crate) store_record: Option<ClaimedRecord>,
 }
 
-/// Identifies a record in a store, so that a handler can complete it in its own transaction.
-#[derive(Debug, Clone, Copy)]
-#[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "read by `RedbStore::complete`"))]
-pub(crate) struct StoreRecord {
-    pub(crate) record: RecordId,
-    pub(crate) fence: u64,
-    /// Identifies the store that holds the record.
-    pub(crate) store_secret: [u8; 16],
-}
+impl ClaimedRecord {
+    /// Returns the record of the request that the handler with this context runs.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`.
+    pub fn from_context(context: &crate::Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
+        let request = context.running_request().map(|request| request as &dyn Any);
+        let record =
+            request.and_then(|request| request.downcast_ref::<RunningRequest>()?.store_record.clone());
 
-#[cfg(feature = "redb")]
-impl StoreRecord {
-    /// Returns the record of the request that the handler with this context runs, if it is in a store.
-    pub(super) fn from_context(context: &crate::call::Context) -> Option<Self> {
-        let request: &dyn std::any::Any = context.running_request()?;
-        request.downcast_ref::<RunningRequest>()?.store_record
+        record.filter(|record| record.store_secret == store.secret()).ok_or(StoreError::ForeignContext)
     }
 }
 

@@ -25,6 +25,14 @@ pub(super) fn outcome_unknown(id: Uuid) -> Status {
     Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
 }
 
+/// The error for a call whose transaction may have committed, or which another execution has taken over.
+pub(super) fn commit_unresolved(id: Uuid) -> Status {
+    let message = format!(
+        "it is not known whether request {id} was committed: the store failed, or the lease expired; retry with the same request id"
+    );
+    Status::new(Reason::StoreUnavailable, Executed::Unknown, message)
+}
+
 pub(super) fn dedup_window_exceeded(id: Uuid) -> Status {
     let message = format!(
         "request {id} is a retry without a record on this server: its first attempt may have run in another process, or \

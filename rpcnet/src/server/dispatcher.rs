@@ -416,6 +416,8 @@ async fn run_keyed(
                 result = &mut execution => result,
                 () = lease.renew_periodically() => unreachable!("the renewal never completes"),
             };
+
+            let result = lease.apply_report(&execution.request.context, result);
             if execution.request.context.is_marked_not_executed() {
                 lease.mark_not_executed();
             }

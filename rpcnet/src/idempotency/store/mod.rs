@@ -11,6 +11,7 @@
     feature = "redis",
     doc = "| [`RedisStore`] (feature `redis`) | a crash of the servers, and of Redis as far as its persistence is configured | yes | two round trips |"
 )]
+//! | `PostgresStore` (crate `rpcnet-postgres`) | a crash of the servers and of PostgreSQL | yes | one more commit |
 //!
 //! Records in memory protect the retries of one client while the set of workers is stable. If another client repeats a request id
 //! after a worker has joined, restarted or been ejected, the request can run twice. Use a shared store to prevent this.
@@ -18,8 +19,8 @@
 //! Pass a store to [`ServerBuilder::store`](crate::ServerBuilder::store). Callers get the same responses and errors with every
 //! store. Repeats of a request that is running in the same server wait there, without a query to the store.
 
-#[cfg(test)]
-mod conformance;
+#[cfg(any(test, feature = "conformance"))]
+pub mod conformance;
 mod deprecated;
 #[cfg(feature = "redb")]
 mod redb;
@@ -43,6 +44,7 @@ use super::{
     key::{Fingerprints, HashSecret},
 };
 pub use super::{
+    claimed_record::ClaimedRecord,
     key::{CallerId, Fingerprint, RecordId},
     outcome::{RequestOutcome, StoredResponse},
     store_health::StoreHealth,

@@ -52,6 +52,16 @@ async fn redb_conforms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn redb_passes_the_exported_checks() {
+    let folder = temp_dir();
+    let open = async |window| {
+        let limits = CacheLimits { window, ..CacheLimits::default() };
+        RedbStore::open(folder.path().join(Uuid::new_v4().to_string()), limits).expect("a new file")
+    };
+    crate::store::conformance::check_store(open).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn restart_keeps_responses_and_makes_running_requests_unknown() {
     let folder = temp_dir();
     let cache = cache_over(&open_store(&folder).expect("a new file"));

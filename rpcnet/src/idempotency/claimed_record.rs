@@ -1,0 +1,57 @@
+//! The record of a running request, for a store that completes it in the transaction of the handler.
+
+use std::{fmt, sync::Arc};
+
+use parking_lot::Mutex;
+
+use super::{key::RecordId, outcome::RequestOutcome};
+
+/// The record of the request that a handler runs. A store needs it to write the response in the handler's own transaction.
+///
+/// Get it from [`ClaimedRecord::from_context`]. Clones refer to the same execution.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct ClaimedRecord {
+    /// The id of the record.
+    pub record: RecordId,
+    /// The fence that the store has returned for this execution.
+    pub fence: u64,
+    /// Identifies the store that holds the record.
+    pub(super) store_secret: [u8; 16],
+    reported: Arc<Mutex<Option<RequestOutcome>>>,
+}
+
+impl ClaimedRecord {
+    pub(super) fn new(record: RecordId, fence: u64, store_secret: [u8; 16]) -> Self {
+        Self { record, fence, store_secret, reported: Arc::default() }
+    }
+
+    /// Tells the server how the handler's transaction has ended.
+    ///
+    /// | outcome | meaning | effect when the handler ends |
+    /// |---|---|---|
+    /// | `Responded` | committed, with this response in the record | the caller gets this response, and the server does not call `finish` |
+    /// | `NotExecuted` | rolled back | an error of the handler counts as [not executed](crate::Context::not_executed) |
+    /// | `Unknown` | it may have committed, or another execution has taken over | the caller gets `StoreUnavailable` with an unknown outcome |
+    ///
+    /// `Responded` is final. A later report replaces the other two, so that a handler can retry its transaction.
+    pub fn report(&self, outcome: RequestOutcome) {
+        let mut reported = self.reported.lock();
+        if !matches!(*reported, Some(RequestOutcome::Responded(_))) {
+            *reported = Some(outcome);
+        }
+    }
+
+    pub(crate) fn reported_outcome(&self) -> Option<RequestOutcome> {
+        self.reported.lock().clone()
+    }
+}
+
+impl fmt::Debug for ClaimedRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClaimedRecord")
+            .field("record", &self.record)
+            .field("fence", &self.fence)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,160 @@
+//! Tests of the stores that enforce [`CacheLimits`], including the table in memory. They need virtual time.
+
+use super::*;
+use crate::idempotency::WhenFull;
+
+/// Opens an empty store with these limits, and returns a cache that uses it.
+pub(crate) type OpenCache<'a> = &'a dyn Fn(CacheLimits) -> Arc<IdempotencyCache>;
+
+async fn limits_are_enforced(open_cache: OpenCache<'_>) {
+    let mut limits = CacheLimits::default();
+    (limits.entries_max, limits.bytes_max, limits.response_bytes_max) = (3, 100, 60);
+    limits.caller_percent = 100;
+    let cache = open_cache(limits);
+    let completed = Err((Reason::AlreadyCompleted, Executed::Yes));
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(70))).await;
+    assert_eq!(replay(&cache, &keyed_call(1, b"")).await, completed, "the response was too large");
+    begin_execution(&cache, &keyed_call(2, b"")).await.finish(Ok(response(50))).await;
+    tokio::time::advance(Duration::from_secs(1)).await;
+    begin_execution(&cache, &keyed_call(3, b"")).await.finish(Ok(response(55))).await;
+    assert_eq!(replay(&cache, &keyed_call(2, b"")).await, completed, "the oldest response was discarded");
+    assert_eq!(replay(&cache, &keyed_call(3, b"")).await, Ok(response(55)));
+    let full = Err((Reason::Overloaded, Executed::No));
+    assert_eq!(replay(&cache, &keyed_call(4, b"")).await, full);
+}
+
+async fn each_caller_has_a_share_and_anonymous_callers_have_one_together(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits { entries_max: 8, caller_percent: 25, ..CacheLimits::default() });
+    let (alice, bob) = (Identity::new("alice"), Identity::new("bob"));
+    for caller in [None, Some(&alice), Some(&bob)] {
+        for id in 10..12 {
+            begin_execution(&cache, &call_by(caller, id)).await.finish(Ok(response(1))).await;
+        }
+        let full = Err((Reason::Overloaded, Executed::No));
+        assert_eq!(
+            replay(&cache, &call_by(caller, 12)).await,
+            full,
+            "25% of eight records are used: {caller:?}"
+        );
+    }
+}
+
+async fn retry_after_the_window_is_rejected(open_cache: OpenCache<'_>) {
+    let limits = CacheLimits { window: Duration::from_secs(10), ..CacheLimits::default() };
+    let cache = open_cache(limits);
+    tokio::time::advance(Duration::from_secs(5)).await;
+    let first_attempt_at = now();
+    tokio::time::advance(Duration::from_secs(1)).await;
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    tokio::time::advance(Duration::from_secs(9)).await;
+    assert_eq!(replay(&cache, &keyed_call(1, b"")).await, Ok(response(1)));
+    tokio::time::advance(Duration::from_secs(2)).await;
+    // The next claim removes the expired record.
+    drop(begin_execution(&cache, &keyed_call(2, b"")).await);
+    let forgotten = Err((Reason::DedupWindowExceeded, Executed::Unknown));
+    let retry =
+        Some(RetryHistory { first_attempt_at, may_have_run_elsewhere: false, is_older_than_clock: false });
+    assert_eq!(replay(&cache, &KeyedCall { retry, ..keyed_call(1, b"") }).await, forgotten);
+    let retry = Some(RetryHistory {
+        first_attempt_at: now(),
+        may_have_run_elsewhere: false,
+        is_older_than_clock: false,
+    });
+    drop(begin_execution(&cache, &KeyedCall { retry, ..keyed_call(3, b"") }).await);
+}
+
+async fn waiting_for_the_store_does_not_make_a_retry_look_younger(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits::default());
+    let retry = Some(RetryHistory {
+        first_attempt_at: now(),
+        may_have_run_elsewhere: false,
+        is_older_than_clock: false,
+    });
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    tokio::time::advance(2 * CacheLimits::default().window).await;
+    // The next claim removes the expired record.
+    begin_execution(&cache, &keyed_call(2, b"")).await.finish(Ok(response(1))).await;
+    let mut action = cache.begin(now(), &KeyedCall { retry, ..keyed_call(1, b"") });
+    if let KeyedCallAction::ClaimFromStore(pending_claim) = action {
+        tokio::time::advance(Duration::from_millis(5)).await;
+        action = pending_claim.resolve().await;
+    }
+    assert!(matches!(action, KeyedCallAction::Reject(_)), "{action:?}");
+}
+
+async fn best_effort_removes_the_callers_own_oldest_record(open_cache: OpenCache<'_>) {
+    let limits = CacheLimits { entries_max: 8, when_full: WhenFull::BestEffort, ..CacheLimits::default() };
+    let cache = open_cache(limits);
+    let alice = Identity::new("alice");
+    let call_by_alice = |id| call_by(Some(&alice), id);
+    begin_execution(&cache, &keyed_call(1, b"")).await.finish(Ok(response(1))).await;
+    for id in 10..13 {
+        tokio::time::advance(Duration::from_secs(1)).await;
+        begin_execution(&cache, &call_by_alice(id)).await.finish(Ok(response(1))).await;
+    }
+    assert_eq!(
+        replay(&cache, &keyed_call(1, b"")).await,
+        Ok(response(1)),
+        "the oldest record belongs to another caller"
+    );
+    assert_eq!(replay(&cache, &call_by_alice(11)).await, Ok(response(1)));
+    drop(begin_execution(&cache, &call_by_alice(10)).await);
+}
+
+async fn caller_with_the_most_bytes_loses_responses_first(open_cache: OpenCache<'_>) {
+    let limits =
+        CacheLimits { bytes_max: 100, response_bytes_max: 60, caller_percent: 90, ..CacheLimits::default() };
+    let cache = open_cache(limits);
+    let alice = Identity::new("alice");
+    let call_by_alice = |id| call_by(Some(&alice), id);
+    begin_execution(&cache, &call_by_alice(1)).await.finish(Ok(response(20))).await;
+    for id in 2..5 {
+        tokio::time::advance(Duration::from_secs(1)).await;
+        begin_execution(&cache, &keyed_call(id, b"")).await.finish(Ok(response(30))).await;
+    }
+    let completed = Err((Reason::AlreadyCompleted, Executed::Yes));
+    assert_eq!(
+        replay(&cache, &call_by_alice(1)).await,
+        Ok(response(20)),
+        "the oldest response, but of the caller with fewer bytes"
+    );
+    assert_eq!(replay(&cache, &keyed_call(2, b"")).await, completed);
+    assert_eq!(replay(&cache, &keyed_call(4, b"")).await, Ok(response(30)));
+}
+
+/// For stores that are not shared between processes.
+pub(crate) async fn retry_from_another_process_is_rejected(open_cache: OpenCache<'_>) {
+    let cache = open_cache(CacheLimits::default());
+    let forgotten = Err((Reason::DedupWindowExceeded, Executed::Unknown));
+    let retry = Some(RetryHistory {
+        first_attempt_at: now(),
+        may_have_run_elsewhere: true,
+        is_older_than_clock: false,
+    });
+    assert_eq!(replay(&cache, &KeyedCall { retry, ..keyed_call(3, b"") }).await, forgotten);
+}
+
+/// Runs the tests that apply to every store with [`CacheLimits`].
+pub(crate) async fn check_conformance(open_cache: OpenCache<'_>) {
+    check_records(async || open_cache(CacheLimits::default())).await;
+    limits_are_enforced(open_cache).await;
+    each_caller_has_a_share_and_anonymous_callers_have_one_together(open_cache).await;
+    best_effort_removes_the_callers_own_oldest_record(open_cache).await;
+    caller_with_the_most_bytes_loses_responses_first(open_cache).await;
+    retry_after_the_window_is_rejected(open_cache).await;
+    waiting_for_the_store_does_not_make_a_retry_look_younger(open_cache).await;
+}
+
+mod memory {
+    use super::*;
+
+    fn open_cache(limits: CacheLimits) -> Arc<IdempotencyCache> {
+        IdempotencyCache::new(limits, None, now())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_conforms() {
+        check_conformance(&open_cache).await;
+        retry_from_another_process_is_rejected(&open_cache).await;
+    }
+}
