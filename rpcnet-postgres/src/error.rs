@@ -28,6 +28,22 @@ pub(crate) enum DatabaseError {
     NewerSchema { part: &'static str, found: i32, supported: i32 },
 }
 
+impl DatabaseError {
+    /// Returns the SQLSTATE, if PostgreSQL has sent the error.
+    pub(crate) fn code(&self) -> Option<&str> {
+        match self {
+            Self::Rejected { code } => Some(code),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a new connection can succeed: this one is broken, or leads to a server that is no longer the primary.
+    pub(crate) fn needs_new_connection(&self) -> bool {
+        matches!(self, Self::Connection(_) | Self::Tls | Self::Protocol)
+            || matches!(self.code(), Some("25006" | "57P01" | "57P02" | "57P05"))
+    }
+}
+
 impl From<sqlx::Error> for DatabaseError {
     fn from(error: sqlx::Error) -> Self {
         match error {
@@ -68,6 +84,7 @@ fn explain_code(code: &str) -> &'static str {
         "55P03" => "timed out while it waited for a lock",
         "57014" => "cancelled the statement",
         "57P01" | "57P02" | "57P03" => "is shutting down or starting",
+        "RN001" => "has another request store than at the start: restart this process",
         _ if code.starts_with("23") => "found that the transaction violates a constraint",
         _ => "rejected the statement: its log has the details",
     }

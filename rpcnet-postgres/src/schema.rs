@@ -1,6 +1,6 @@
 //! Creates and upgrades the tables in the schema `rpcnet`.
 
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
 use crate::error::DatabaseError;
 
@@ -62,14 +62,15 @@ END IF;
     }
 
     async fn installed_version(&self, connection: &mut PgConnection) -> Result<i32, DatabaseError> {
-        let exists = sqlx::query_scalar::<_, bool>("SELECT to_regclass('rpcnet.versions') IS NOT NULL");
-        if !exists.fetch_one(&mut *connection).await? {
+        // Without prepared statements, which PgBouncer does not always support.
+        let exists = connection.fetch_one("SELECT to_regclass('rpcnet.versions') IS NOT NULL").await?;
+        if !exists.try_get::<bool, _>(0)? {
             return Ok(0);
         }
 
         let version =
-            sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM rpcnet.versions WHERE part = $1");
-        Ok(version.bind(self.part).fetch_one(connection).await?)
+            format!("SELECT coalesce(max(version), 0) FROM rpcnet.versions WHERE part = '{}'", self.part);
+        Ok(connection.fetch_one(AssertSqlSafe(version)).await?.try_get(0)?)
     }
 }
 

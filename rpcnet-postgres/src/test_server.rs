@@ -3,8 +3,10 @@
 use std::{
     env,
     fs::{self, File},
+    mem,
+    net::TcpListener,
     os::unix::{
-        fs::{MetadataExt, chown},
+        fs::{MetadataExt, PermissionsExt, chown, symlink},
         process::CommandExt,
     },
     path::{Path, PathBuf},
@@ -15,7 +17,7 @@ use std::{
 
 use tempfile::TempDir;
 
-/// The user and group `nobody`. PostgreSQL refuses to run as root.
+/// The id of the unprivileged user and group of Linux. PostgreSQL refuses to run as root.
 const UNPRIVILEGED_ID: u32 = 65534;
 /// Generous, because the machine of a test can be overloaded.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,6 +29,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct TestPostgres {
     programs: PathBuf,
     folder: TempDir,
+    /// Contains the link `primary` to the folder of the server, which a failover changes.
+    address: TempDir,
+    port: u16,
     settings: Vec<String>,
     process: Option<Child>,
 }
@@ -62,7 +67,77 @@ impl TestPostgres {
 
     /// Returns the URL of the database `postgres` for its superuser.
     pub fn url(&self) -> String {
-        format!("postgres://postgres@localhost:5432/postgres?host={}", self.folder.path().display())
+        format!(
+            "postgres://postgres@localhost:{}/postgres?host={}",
+            self.port,
+            self.socket_folder().display()
+        )
+    }
+
+    /// Returns the folder of the Unix socket.
+    pub fn socket_folder(&self) -> PathBuf {
+        self.address.path().join("primary")
+    }
+
+    /// Restarts the server with a port on loopback, which requires TLS and a password. Returns the port.
+    pub fn listen_with_tls(&mut self, certificate_pem: &str, key_pem: &str) -> u16 {
+        self.crash();
+
+        let rules = "local all all trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n";
+        for (name, text) in [("server.crt", certificate_pem), ("server.key", key_pem), ("pg_hba.conf", rules)]
+        {
+            let path = self.folder.path().join("data").join(name);
+            fs::write(&path, text).expect("the folder is writable");
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("the file exists");
+            give_to_server(&path);
+        }
+
+        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+        self.port = free.expect("loopback has a free port").port();
+        self.settings.extend(["ssl=on", "listen_addresses=127.0.0.1"].map(str::to_owned));
+        self.start_again();
+        self.port
+    }
+
+    /// Adds a synchronous standby, crashes the primary, and promotes the standby. The URL stays the same, and leads to the standby
+    /// while that is still read-only.
+    pub fn fail_over(&mut self) {
+        let mut standby = Self::create(self.programs.clone(), self.settings.clone());
+        let mut backup = self.command("pg_basebackup");
+        run(backup
+            .args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "-D"])
+            .arg(standby.folder.path().join("data")));
+        standby.start_again();
+
+        self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'");
+        self.sql("SELECT pg_reload_conf()");
+        let deadline = Instant::now() + START_TIMEOUT;
+        while self.sql("SELECT sync_state FROM pg_stat_replication") != "sync" {
+            assert!(Instant::now() < deadline, "the standby does not follow");
+        }
+
+        // This commit waits until the standby has all earlier ones.
+        thread::sleep(Duration::from_millis(200));
+        self.sql("SELECT pg_logical_emit_message(true, 'test', '')");
+        self.crash();
+
+        mem::swap(&mut self.folder, &mut standby.folder);
+        self.process = standby.process.take();
+        self.link_primary();
+        thread::sleep(Duration::from_millis(200));
+        run(self.command("pg_ctl").arg("promote"));
+    }
+
+    /// Returns a command that runs as the user of the server, in the server's folder.
+    pub fn unprivileged(&self, program: impl AsRef<Path>) -> Command {
+        let folder = self.folder.path();
+
+        let mut command = Command::new(program.as_ref());
+        command.current_dir(folder).stdin(Stdio::null()).env_clear();
+        if owner(folder) == UNPRIVILEGED_ID {
+            command.uid(UNPRIVILEGED_ID).gid(UNPRIVILEGED_ID);
+        }
+        command
     }
 
     /// Runs SQL statements, and returns their rows as lines, with `|` between the columns.
@@ -121,26 +196,30 @@ impl TestPostgres {
     }
 
     fn create(programs: PathBuf, settings: Vec<String>) -> Self {
-        let folder = tempfile::tempdir().expect("the temporary folder is writable");
-        if owner(folder.path()) == 0 {
-            chown(folder.path(), Some(UNPRIVILEGED_ID), Some(UNPRIVILEGED_ID))
-                .expect("root can change the owner");
-        }
+        let [folder, address] =
+            [(); 2].map(|()| tempfile::tempdir().expect("the temporary folder is writable"));
+        give_to_server(folder.path());
+        give_to_server(address.path());
 
-        Self { programs, folder, settings, process: None }
+        let server = Self { programs, folder, address, port: 5432, settings, process: None };
+        server.link_primary();
+        server
+    }
+
+    fn link_primary(&self) {
+        let next = self.address.path().join("next");
+        symlink(self.folder.path(), &next)
+            .and_then(|()| fs::rename(next, self.socket_folder()))
+            .expect("the folder is writable");
     }
 
     /// Returns a program of PostgreSQL that works on this server, whatever the environment of the test contains.
     fn command(&self, program: &str) -> Command {
         let folder = self.folder.path();
 
-        let mut command = Command::new(self.programs.join(program));
-        command.current_dir(folder).stdin(Stdio::null()).env_clear();
+        let mut command = self.unprivileged(self.programs.join(program));
         command.env("PGDATA", folder.join("data")).env("PGHOST", folder).env("PGUSER", "postgres");
-        if owner(folder) == UNPRIVILEGED_ID {
-            command.uid(UNPRIVILEGED_ID).gid(UNPRIVILEGED_ID);
-        }
-
+        command.env("PGPORT", self.port.to_string());
         command
     }
 }
@@ -158,6 +237,12 @@ fn find_programs() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
 
     debian.chain(env::split_paths(&path)).find(|folder| folder.join("postgres").is_file())
+}
+
+fn give_to_server(path: &Path) {
+    if owner(path) == 0 {
+        chown(path, Some(UNPRIVILEGED_ID), Some(UNPRIVILEGED_ID)).expect("root can change the owner");
+    }
 }
 
 fn owner(path: &Path) -> u32 {

@@ -1,0 +1,85 @@
+//! Undoes claims whose result did not arrive. Otherwise their requests would count as started, although nothing ran.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rpcnet::store::RecordId;
+use tokio::time::Instant;
+
+use super::connections::{Connections, uuid};
+use crate::error::DatabaseError;
+
+/// Later ones are not remembered. In an outage, only the first claims have reached the database.
+const LOST_CLAIMS_MAX: usize = 1024;
+/// The time for which a release is repeated, because a delayed claim can arrive after it.
+const RELEASE_PERIOD: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct LostClaims(Mutex<Vec<LostClaim>>);
+
+#[derive(Debug, Clone, Copy)]
+struct LostClaim {
+    record: RecordId,
+    token: i64,
+    lost_at: Instant,
+}
+
+impl LostClaims {
+    /// Creates the token of a claim. The claim counts as lost if the result is dropped without [`SentClaim::confirm`].
+    pub(super) fn track(&self, record: RecordId) -> SentClaim<'_> {
+        // From the operating system, because processes that seed their generator alike must get different tokens.
+        let token = rpcnet::prelude::Uuid::new_v4().as_u64_pair().1.cast_signed() & i64::MAX;
+
+        SentClaim { lost_claims: self, record, token, is_confirmed: false }
+    }
+
+    /// Releases the lost claims of one record, or of all.
+    pub(super) async fn release(
+        &self,
+        connections: &Connections,
+        only: Option<RecordId>,
+    ) -> Result<(), DatabaseError> {
+        let is_selected = |claim: &LostClaim| only.is_none_or(|record| record == claim.record);
+        let claims: Vec<_> = self.0.lock().iter().copied().filter(is_selected).collect();
+        if claims.is_empty() {
+            return Ok(());
+        }
+
+        let started_at = Instant::now();
+        let ids: Vec<_> = claims.iter().map(|claim| uuid(claim.record.to_bits())).collect();
+        let tokens: Vec<_> = claims.iter().map(|claim| claim.token).collect();
+        connections
+            .select(&format!("rpcnet.release(ARRAY[{}]::uuid[], ARRAY{tokens:?}::bigint[])", ids.join(", ")))
+            .await?;
+
+        self.0.lock().retain(|claim| !is_selected(claim) || started_at < claim.lost_at + RELEASE_PERIOD);
+        Ok(())
+    }
+}
+
+/// A claim whose result has not arrived yet.
+pub(super) struct SentClaim<'a> {
+    lost_claims: &'a LostClaims,
+    record: RecordId,
+    pub(super) token: i64,
+    is_confirmed: bool,
+}
+
+impl SentClaim<'_> {
+    pub(super) fn confirm(mut self) {
+        self.is_confirmed = true;
+    }
+}
+
+impl Drop for SentClaim<'_> {
+    fn drop(&mut self) {
+        if self.is_confirmed {
+            return;
+        }
+
+        let mut claims = self.lost_claims.0.lock();
+        if claims.len() < LOST_CLAIMS_MAX {
+            claims.push(LostClaim { record: self.record, token: self.token, lost_at: Instant::now() });
+        }
+    }
+}

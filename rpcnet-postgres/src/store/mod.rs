@@ -1,0 +1,243 @@
+//! Stores the records of keyed calls in PostgreSQL, where several servers share them.
+
+mod commit;
+mod connections;
+mod lost_claims;
+mod records;
+mod settings;
+
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use rpcnet::{
+    Context,
+    store::{
+        Claim, ClaimResult, ClaimedRecord, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture,
+        StoredResponse,
+    },
+};
+use serde::Serialize;
+use sqlx::{PgPool, Postgres, Transaction, postgres::PgConnectOptions};
+
+use self::records::{Records, SCHEMA};
+pub use self::{commit::CommitError, settings::PostgresSettings};
+use crate::error::DatabaseError;
+
+/// The time between two clean-ups.
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stores the records of keyed calls in PostgreSQL, where several servers share them.
+///
+/// If several servers receive the same request, one of them runs it, and the others wait for its response. With
+/// [`commit`](Self::commit), the record and the data of the handler are written in one transaction:
+///
+/// ```no_run
+/// use rpcnet::prelude::*;
+/// use rpcnet_postgres::{PostgresSettings, PostgresStore, sqlx};
+///
+/// #[rpc_trait]
+/// trait Bank {
+///     #[rpc(on_unknown = "rerun")]
+///     async fn pay(&self, ctx: Context, request_id: Uuid, cents: i64) -> rpcnet::Result<i64>;
+/// }
+///
+/// struct BankService {
+///     pool: sqlx::PgPool,
+///     store: PostgresStore,
+/// }
+///
+/// impl Bank for BankService {
+///     async fn pay(&self, ctx: Context, _request_id: Uuid, cents: i64) -> rpcnet::Result<i64> {
+///         let failed = |_| ctx.not_executed(rpcnet::AppError::msg("the ledger is unavailable"));
+///
+///         let mut transaction = self.pool.begin().await.map_err(failed)?;
+///         let insert = sqlx::query_scalar("INSERT INTO ledger (cents) VALUES ($1) RETURNING id").bind(cents);
+///         let id = insert.fetch_one(&mut *transaction).await.map_err(failed)?;
+///
+///         self.store.commit(&ctx, transaction, Ok(id)).await?
+///     }
+/// }
+///
+/// # #[tokio::main] async fn main() -> rpcnet::Result<()> {
+/// let pool = sqlx::PgPool::connect("postgres://bank@localhost/bank").await?;
+/// let store = PostgresStore::with_pool(&pool, PostgresSettings::default()).await?;
+///
+/// let service = BankServer::new(BankService { pool, store: store.clone() });
+/// Server::builder().service(service).store(store).bind("127.0.0.1:7000").await?.serve().await;
+/// # Ok(()) }
+/// ```
+///
+/// # What is not guaranteed
+///
+/// - Effects outside the transaction, such as an email, can happen again in a rerun. An expired lease does not stop the first execution.
+/// - The records are as durable as the database. A failover with asynchronous replication can lose a record together with its
+///   transaction, although the caller has got the response.
+/// - The number of records is limited only by [`PostgresSettings::window`].
+///
+/// # Cost
+///
+/// A new request takes one more commit, or two without [`commit`](Self::commit). A repeat takes one read. A record takes about 270
+/// bytes plus the response. Clones share the connections.
+#[derive(Clone)]
+pub struct PostgresStore {
+    records: Arc<Records>,
+}
+
+impl PostgresStore {
+    /// Connects to `postgres://user:password@host:5432/database`, and creates or upgrades the [schema](Self::schema) if necessary.
+    /// Reconnects automatically.
+    ///
+    /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Open`] if the URL or a setting is invalid, if the connection or the login fails, or if the schema cannot be
+    /// created or has a newer version.
+    pub async fn connect(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
+        // sqlx accepts any scheme.
+        let url = Some(rpcnet::private::text::unquote(url))
+            .filter(|url| url.starts_with("postgres://") || url.starts_with("postgresql://"));
+        let options =
+            url.and_then(|url| url.parse().ok()).ok_or_else(|| open_error(DatabaseError::Settings))?;
+
+        Self::open(&options, settings, None).await
+    }
+
+    /// Connects to the database of `pool`, like [`connect`](Self::connect).
+    ///
+    /// The store opens its own connections with the current options of the pool, so handlers that use up the pool cannot delay the
+    /// renewal of their leases. The callbacks of the pool do not run on these connections.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`connect`](Self::connect).
+    pub async fn with_pool(pool: &PgPool, settings: PostgresSettings) -> Result<Self, StoreError> {
+        Self::open(&pool.connect_options(), settings, Some(pool.clone())).await
+    }
+
+    /// Returns the SQL that creates or upgrades the tables, for your migration tool. It is one statement, and can run repeatedly.
+    ///
+    /// After it has run, the store needs only `USAGE` on the schema `rpcnet`, and `SELECT`, `INSERT`, `UPDATE` and `DELETE` on its tables.
+    pub fn schema() -> String {
+        SCHEMA.script()
+    }
+
+    /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
+    /// the handler, so that `T` and `E` are the types of the method. An `Err` is committed like an `Ok`.
+    ///
+    /// Either the data and the record both exist, and a repeat gets the result, or neither exists. So a method with
+    /// `#[rpc(on_unknown = "rerun")]` changes its data exactly once within [`PostgresSettings::window`], even if servers crash or pause.
+    /// This holds at each isolation level.
+    ///
+    /// If the connection breaks during the commit, the method reads from the record whether it succeeded. It tries this for one `lease`
+    /// plus twice the `timeout`. After a commit, the caller gets this result, whatever the handler returns.
+    ///
+    /// # Errors
+    ///
+    /// See [`CommitError`]. A handler can return each of them with `?`.
+    pub async fn commit<T: Serialize, E: Serialize + 'static>(
+        &self,
+        context: &Context,
+        transaction: Transaction<'static, Postgres>,
+        result: Result<T, E>,
+    ) -> Result<Result<T, E>, CommitError> {
+        let claimed = ClaimedRecord::from_context(context, self)?;
+        let response = StoredResponse::from_result(result.as_ref())?;
+
+        commit::commit(&self.records, &claimed, transaction, response).await?;
+        Ok(result)
+    }
+
+    /// Rejects retries of calls that were first sent before now and have no record, unless their method has `on_unknown = "rerun"`.
+    /// **Call this once after you have restored a backup**, or after a failover that may have lost writes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if PostgreSQL is unavailable.
+    pub async fn mark_restored(&self) -> Result<(), StoreError> {
+        Ok(self.records.mark_restored().await?)
+    }
+
+    async fn open(
+        options: &PgConnectOptions,
+        settings: PostgresSettings,
+        pool: Option<PgPool>,
+    ) -> Result<Self, StoreError> {
+        settings.validate().map_err(open_error)?;
+
+        // Boxed, so that the future of the caller stays small.
+        let records = Arc::new(Box::pin(Records::open(options, settings)).await.map_err(open_error)?);
+        tokio::spawn(maintain(Arc::downgrade(&records), pool));
+        Ok(Self { records })
+    }
+}
+
+/// Cleans up, and follows the options of the user's pool, whose password can rotate. Ends when the store is dropped.
+async fn maintain(records: Weak<Records>, pool: Option<PgPool>) {
+    let mut has_failed = false;
+
+    loop {
+        tokio::time::sleep(CLEAN_UP_INTERVAL).await;
+        let Some(records) = records.upgrade() else { return };
+
+        if let Some(pool) = &pool {
+            records.set_options(&pool.connect_options());
+        }
+
+        let result = records.clean_up().await;
+        if let (Err(error), false) = (&result, has_failed) {
+            tracing::warn!(%error, "cannot remove the expired records of keyed calls");
+        }
+        has_failed = result.is_err();
+    }
+}
+
+/// Names no part of the URL: a typing error can move the password into any of them.
+fn open_error(cause: impl fmt::Display) -> StoreError {
+    StoreError::Open { what: "in PostgreSQL".to_owned(), cause: cause.to_string() }
+}
+
+impl RecordStore for PostgresStore {
+    fn secret(&self) -> [u8; 16] {
+        self.records.secret.to_be_bytes()
+    }
+
+    fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
+        Box::pin(self.records.claim(claim))
+    }
+
+    fn finish<'a>(
+        &'a self,
+        record: RecordId,
+        fence: u64,
+        outcome: &'a RequestOutcome,
+    ) -> StoreFuture<'a, ()> {
+        Box::pin(self.records.finish(record, fence, outcome))
+    }
+
+    fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
+        Box::pin(self.records.renew(record, fence))
+    }
+
+    /// Returns a third of the lease, so that a renewal can fail before the lease expires.
+    fn renew_interval(&self) -> Option<Duration> {
+        Some(self.records.settings.lease / 3)
+    }
+
+    fn check_health(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async { Ok(self.records.check_health().await?) })
+    }
+
+    fn kind(&self) -> &'static str {
+        "postgres"
+    }
+}
+
+impl fmt::Debug for PostgresStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresStore").field("settings", &self.records.settings).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,74 @@
+//! The settings of a `PostgresStore`.
+
+use std::time::Duration;
+
+/// The settings of a [`PostgresStore`](crate::PostgresStore). Servers that share the records can use different ones.
+///
+/// ```
+/// let mut settings = rpcnet_postgres::PostgresSettings::default();
+/// settings.window = std::time::Duration::from_secs(24 * 60 * 60); // callers retry for up to a day
+/// ```
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct PostgresSettings {
+    /// The time for which a record is kept after its request has ended. The default is 1 h, and the maximum is 100 years.
+    pub window: Duration,
+    /// The maximum size of a recorded response. A larger one is sent to the caller, but a repeat gets `AlreadyCompleted`. The default
+    /// is 1 MiB.
+    pub response_bytes_max: usize,
+    /// The time for which a claim is valid without a renewal, between 1 s and 1 h. After a crash of a server, repeats wait up to this
+    /// long. The default is 3 s, so that a call fails over within the default deadline.
+    pub lease: Duration,
+    /// The timeout of each operation, including the wait for a connection, up to 1 h. The default is 2 s.
+    pub timeout: Duration,
+    /// The maximum number of connections for claims, at least 1. The store opens one more to renew leases. The default is 8.
+    pub connections: u32,
+    /// Whether the claims of methods with `on_unknown = "rerun"` wait for the disk. The claims of other methods always do. The default is
+    /// `true`.
+    ///
+    /// `false` saves one of the two flushes of a call. **Use it only if these methods have no effects outside the transaction of
+    /// [`commit`](crate::PostgresStore::commit)**: after a crash of PostgreSQL, a request can run again although
+    /// [`is_rerun`](rpcnet::Context::is_rerun) returns false. It still commits only once.
+    pub flush_claims: bool,
+}
+
+impl Default for PostgresSettings {
+    fn default() -> Self {
+        Self {
+            window: Duration::from_secs(60 * 60),
+            response_bytes_max: 1 << 20,
+            lease: Duration::from_secs(3),
+            timeout: Duration::from_secs(2),
+            connections: 8,
+            flush_claims: true,
+        }
+    }
+}
+
+impl PostgresSettings {
+    /// Returns an error if a value cannot work, or would overflow a type of PostgreSQL.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        let hour = Duration::from_secs(60 * 60);
+        let ranges = [
+            ("window", self.window, Duration::from_millis(1), hour * 24 * 36_525),
+            ("lease", self.lease, Duration::from_secs(1), hour),
+            ("timeout", self.timeout, Duration::from_millis(1), hour),
+        ];
+
+        for (name, value, min, max) in ranges {
+            if !(min..=max).contains(&value) {
+                return Err(format!(
+                    "the setting `{name}` is {value:?}: use a value from {min:?} to {max:?}"
+                ));
+            }
+        }
+        // 262 143 is the largest `max_connections` of PostgreSQL.
+        if !(1..=262_143).contains(&self.connections) {
+            return Err(format!(
+                "the setting `connections` is {}: use a value from 1 to 262143",
+                self.connections
+            ));
+        }
+        Ok(())
+    }
+}

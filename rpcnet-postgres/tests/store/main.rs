@@ -1,0 +1,12 @@
+//! Tests of `PostgresStore` with a real PostgreSQL. They skip without it, unless the variable `CI` is set.
+
+#![cfg(unix)]
+#![expect(clippy::unwrap_used, reason = "a panic reports its location")]
+
+mod bank;
+mod commit;
+mod connect;
+mod format;
+mod outages;
+mod proxy;
+mod records;
