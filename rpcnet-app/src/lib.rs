@@ -48,6 +48,7 @@
 //!
 //! | feature | default | adds |
 //! |---|---|---|
+//! | `postgres` | no | `RPCNET_STORE=postgres://…` |
 //! | `redis` | no | `RPCNET_STORE=redis://…` |
 //! | `redb` | no | `RPCNET_STORE=redb:PATH` |
 

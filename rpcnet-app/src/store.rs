@@ -18,11 +18,20 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
         }
         #[cfg(not(feature = "redis"))]
         _ if is_redis => Err(missing_feature("redis")),
+        #[cfg(feature = "postgres")]
+        "postgres" | "postgresql" => {
+            let store = rpcnet_postgres::PostgresStore::connect(url, Default::default()).await;
+            Ok(server.store(store.map_err(StartError::Store)?))
+        }
+        #[cfg(not(feature = "postgres"))]
+        "postgres" | "postgresql" => Err(missing_feature("postgres")),
         #[cfg(feature = "redb")]
         "redb" => Ok(server.store(open_redb(url).await?)),
         #[cfg(not(feature = "redb"))]
         "redb" => Err(missing_feature("redb")),
-        _ => Err(invalid("unknown kind of store; use `redis://HOST`, `redb:PATH` or `memory`")),
+        _ => Err(invalid(
+            "unknown kind of store; use `redis://HOST`, `postgres://HOST/DATABASE`, `redb:PATH` or `memory`",
+        )),
     }
 }
 
@@ -40,7 +49,7 @@ async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
     store.map_err(StartError::Store)
 }
 
-#[cfg(not(all(feature = "redis", feature = "redb")))]
+#[cfg(not(all(feature = "postgres", feature = "redis", feature = "redb")))]
 fn missing_feature(feature: &str) -> StartError {
     invalid(&format!(
         "this program was built without this store; enable the feature `{feature}` of `rpcnet-app`"

@@ -51,6 +51,7 @@ async fn errors_and_debug_output_contain_no_secret() {
     let cases = [
         ("RPCNET_STORE", "mysql://shop:hunter2@db"),
         ("RPCNET_STORE", "redis://shop:hunter2@127.0.0.1:99999"),
+        ("RPCNET_STORE", "postgres://shop:hunter2@127.0.0.1:99999/shop"),
         ("RPCNET_MONITORING_TOKEN", "hunter2 !"),
     ];
 
