@@ -86,9 +86,25 @@ fn custom_balancing() {
 /// The README replaces the line with an address and an id by `…`, because they differ in each run.
 #[test]
 fn payments() {
-    let output = Command::new(env!("CARGO_BIN_EXE_payments")).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_payments")).env_remove("DATABASE_URL").output().unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
     let readme = expected_output("payments");
     let (start, end) = readme.split_once("…\n").expect("the README omits a line");
     assert!(printed.starts_with(start) && printed.ends_with(end), "{printed}");
+}
+
+#[cfg(unix)]
+#[test]
+fn payments_with_postgres() {
+    let Some(postgres) = rpcnet_postgres::test_server::TestPostgres::start() else { return };
+
+    for _ in 0..2 {
+        let output = Command::new(env!("CARGO_BIN_EXE_payments"))
+            .env("DATABASE_URL", postgres.url())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected_output("payments with PostgreSQL"));
+    }
+    assert_eq!(postgres.sql("SELECT count(*) FROM example_payments"), "6");
 }

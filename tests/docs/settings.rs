@@ -14,11 +14,12 @@ use rpcnet_tests::repository::{assert_no_violations, library_sources};
 use crate::markdown::{column, page, pages, section};
 
 /// The types on the page of settings, with their methods that are not settings.
-const TYPES: [(&str, &[&str]); 17] = [
+const TYPES: [(&str, &[&str]); 18] = [
     ("ServerBuilder", &[]),
     ("Limits", &[]),
     ("CacheLimits", &[]),
     ("RedisSettings", &[]),
+    ("PostgresSettings", &[]),
     ("ChannelBuilder", &[]),
     ("CallOptions", &["new", "or"]),
     ("ResilientClient", &["new", "with_own_budgets"]),
@@ -109,6 +110,7 @@ fn the_book_lists_the_defaults() {
         ("ServerBuilder", format!("{:?}", Server::builder())),
         ("Limits", format!("{:?}", Limits::default())),
         ("CacheLimits", format!("{:?}", CacheLimits::default())),
+        ("PostgresSettings", format!("{:?}", rpcnet_postgres::PostgresSettings::default())),
         ("Resilience", format!("{:?}", Resilience::default())),
         ("Ejection", format!("{:?}", Ejection::default())),
         ("TlsBuilder", format!("{:?}", Tls::builder())),

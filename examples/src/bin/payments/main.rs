@@ -1,6 +1,8 @@
 //! Payments with request ids (idempotency keys): retries, a client that gives up, a reused id, and a restart of the server.
 //!
-//! The program checks each result with an assertion.
+//! The program checks each result with an assertion. If `DATABASE_URL` is set, it uses PostgreSQL instead of memory.
+
+mod postgres;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -147,6 +149,13 @@ impl RunningServer {
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
+    match std::env::var("DATABASE_URL") {
+        Ok(url) if !url.trim().is_empty() => postgres::run(url.trim()).await,
+        _ => run_in_memory().await,
+    }
+}
+
+async fn run_in_memory() -> rpcnet::Result<()> {
     let service = BankService::default();
     let server = RunningServer::start(&service, "127.0.0.1:0").await?;
     let bank = BankClient::connect(&server.addr).await?;
