@@ -83,7 +83,11 @@ fn main() -> ExitCode {
             println!("{}", tally.summary());
             // A process that is killed many times per second interrupts most calls, so the share of unknown outcomes is not
             // limited.
-            let is_successful = if args.processes { tally.is_exactly_once() } else { tally.meets_goals() };
+            let is_successful = match args.store {
+                StoreKind::Postgres => tally.is_exactly_once() && tally.unknown.is_empty(),
+                _ if args.processes => tally.is_exactly_once(),
+                _ => tally.meets_goals(),
+            };
             if is_successful { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {

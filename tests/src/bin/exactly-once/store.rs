@@ -8,6 +8,7 @@ pub(crate) enum StoreKind {
     Redis,
     RedisSentinel,
     RedisCluster,
+    Postgres,
 }
 
 impl StoreKind {
@@ -18,6 +19,7 @@ impl StoreKind {
             Self::Redis => "redis",
             Self::RedisSentinel => "redis-sentinel",
             Self::RedisCluster => "redis-cluster",
+            Self::Postgres => "postgres",
         }
     }
 

@@ -5,13 +5,15 @@
 //! | `redb` | one, because only one process can open the file | it is killed and restarted, many times per second |
 //! | `redis` | two to four in a cluster | they join, drain, restart, are killed, and pause for longer than their leases. Redis is killed and restarted |
 //! | `redis-sentinel`, `redis-cluster` | the same | the same, and the primary fails over: after a crash, after a pause, and on request |
+//! | `postgres` | the same | the same as for `redis`, and a failover to a synchronous standby. Requests use all three isolation levels |
 //! | `memory` | two to four in a cluster | they join, drain, restart and are killed |
 //!
 //! In a cluster, two clients repeat each other's request ids. With records in memory, such a request can run again after one of
 //! these events. The program checks that each duplicate execution has such a cause.
 //!
 //! The program starts itself as the workers. Each worker writes a line to a log before and after each execution. The log is
-//! independent of the store. In the end the reported outcomes are compared with it.
+//! independent of the store. In the end the reported outcomes are compared with it. With PostgreSQL, requests can run again, so the
+//! committed rows of a ledger count instead, and no outcome may stay unknown.
 
 mod cluster;
 mod crashes;

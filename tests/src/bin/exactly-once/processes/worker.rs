@@ -39,8 +39,7 @@ struct LoggingPayments {
 
 impl Payments for LoggingPayments {
     async fn pay(&self, ctx: Context, request_id: Uuid, _cents: u64) -> rpcnet::Result<u64> {
-        let client = ctx.metadata().get(CLIENT_METADATA).map_or(Ok(0), str::parse)?;
-        self.log.record_begin(request_id, self.process, client)?;
+        self.log.record_begin(request_id, self.process, client_of(&ctx)?)?;
         tokio::time::sleep(Duration::from_millis(fastrand::u64(0..6))).await;
         let response = fastrand::u64(..);
         self.log.record_end(request_id, response)?;
@@ -51,6 +50,11 @@ impl Payments for LoggingPayments {
 /// Returns the metadata with which a client identifies itself.
 pub(super) fn client_metadata(client: usize) -> Metadata {
     Metadata::new().with(CLIENT_METADATA, &client.to_string()).expect("a short name and value")
+}
+
+/// Returns the number of the client that has sent a call.
+pub(super) fn client_of(ctx: &Context) -> rpcnet::Result<usize> {
+    Ok(ctx.metadata().get(CLIENT_METADATA).map_or(Ok(0), str::parse)?)
 }
 
 /// Returns the address of a worker outside a cluster.
@@ -106,10 +110,7 @@ async fn serve(
     seed_node: Option<String>,
 ) -> Result<(), Box<dyn Error>> {
     let service = PaymentsServer::new(LoggingPayments { log: LogWriter::open(folder)?, process });
-    let mut server = Server::builder().service(service);
-    if let Some(store) = database::open_store(kind, folder).await? {
-        server = server.store(store);
-    }
+    let server = database::add_store(Server::builder().service(service), kind, folder, process).await?;
     let Some(seed_node) = seed_node else {
         let server = server.bind(socket_address(folder)).await?;
         // The parent process waits for this line.

@@ -4,15 +4,17 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use parking_lot::Mutex;
-use rpcnet::CallOptions;
+use rpcnet::{CallError, CallOptions};
 use rpcnet_cluster::{ResilientClient, WorkerRegistry};
 use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::super::{
+    database::LedgerClient,
     results::{CallerResults, FailedAttempts, SettledOutcome},
     worker::{self, PaymentsClient},
 };
+use crate::store::StoreKind;
 
 /// The number of completed requests that can be repeated. A client recognizes its own retries among its last 65 536 calls.
 const COMPLETED_MAX: usize = 2_000;
@@ -20,21 +22,41 @@ const COMPLETED_MAX: usize = 2_000;
 /// The timeout of a call with its retries. It is longer than the lease of a running request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The client of the service that the workers run.
+#[derive(Clone)]
+enum Client {
+    Payments(PaymentsClient<ResilientClient>),
+    Ledger(LedgerClient<ResilientClient>),
+}
+
+impl Client {
+    async fn pay(&self, id: Uuid, cents: u64) -> Result<u64, CallError> {
+        match self {
+            Self::Payments(client) => client.pay(id, cents).await,
+            Self::Ledger(client) => client.pay(id, cents).await,
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct ClusterCaller {
-    clients: [PaymentsClient<ResilientClient>; 2],
+    clients: [Client; 2],
     /// The last completed requests of all callers, with their responses.
     completed: Arc<Mutex<VecDeque<(Uuid, u64)>>>,
     results: CallerResults,
 }
 
 impl ClusterCaller {
-    pub(super) fn new(registries: [WorkerRegistry; 2], results: &CallerResults) -> Self {
+    pub(super) fn new(kind: StoreKind, registries: [WorkerRegistry; 2], results: &CallerResults) -> Self {
         let mut numbers = 0..;
         let clients = registries.map(|registry| {
             let client = numbers.next().unwrap_or_default();
             let options = CallOptions::new().timeout(CALL_TIMEOUT).metadata(worker::client_metadata(client));
-            PaymentsClient::new(ResilientClient::new(registry)).with(options)
+            let invoker = ResilientClient::new(registry);
+            match kind {
+                StoreKind::Postgres => Client::Ledger(LedgerClient::new(invoker).with(options)),
+                _ => Client::Payments(PaymentsClient::new(invoker).with(options)),
+            }
         });
         Self { clients, completed: Arc::default(), results: results.clone() }
     }

@@ -23,7 +23,7 @@ pub(super) async fn run(
     results: &CallerResults,
 ) -> Result<(), String> {
     let mut workers = ClusterWorkers::start(kind, folder).await?;
-    let caller = ClusterCaller::new(workers.registries(), results);
+    let caller = ClusterCaller::new(kind, workers.registries(), results);
     let mut callers = JoinSet::new();
     for number in 0..CONCURRENT_CALLERS {
         callers.spawn(caller.clone().call_until_stopped(Rng::with_seed(seed << 8 | number)));
@@ -34,5 +34,5 @@ pub(super) async fn run(
     }
     results.stop();
     while callers.join_next().await.is_some() {}
-    Ok(())
+    workers.log_executions()
 }

@@ -69,6 +69,12 @@ impl ClusterWorkers {
         self.registries.clone()
     }
 
+    /// Completes the log of the executions, after the last call.
+    pub(super) fn log_executions(&self) -> Result<(), String> {
+        let Some(database) = &self.database else { return Ok(()) };
+        database.log_executions(&self.log).map_err(|error| error.to_string())
+    }
+
     /// Disturbs the database or changes a random worker, and waits until both clients see the change.
     pub(super) async fn inject_event(&mut self, rng: &mut Rng) -> Result<(), String> {
         sleep(Duration::from_millis(rng.u64(0..200))).await;
