@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, fmt};
 
-use rpcnet::{Address, Server, ServerBuilder, schema::Schema, transport::Transport};
+use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, ResilientClient, Security,
     WorkerRegistry,
@@ -109,7 +109,7 @@ impl App {
 impl AppBuilder {
     /// Adds a tag for [selectors](ResilientClient::select), such as `zone` = `eu-1`. Removes white space around both parts.
     pub fn tag(mut self, key: &str, value: &str) -> Self {
-        self.environment.tags.push((key.trim().to_owned(), value.trim().to_owned()));
+        self.environment.tags.push((trim(key).to_owned(), trim(value).to_owned()));
         self
     }
 

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time::Duration};
 
+use rpcnet::private::text::unquote;
+
 use crate::{error::StartError, process};
 
 const PREFIX: &str = "RPCNET_";
@@ -100,7 +102,7 @@ impl Variables {
         let Some(value) = self.unread.remove(name) else { return Ok(None) };
 
         let not_utf8 = || StartError::Variable { name, problem: "the value is not UTF-8".to_owned() };
-        let value = clean(value.to_str().ok_or_else(not_utf8)?);
+        let value = unquote(value.to_str().ok_or_else(not_utf8)?);
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 
@@ -120,8 +122,8 @@ impl Variables {
 
     fn tags(&mut self, name: &'static str) -> Result<Vec<(String, String)>, StartError> {
         let parse = |item: &str| match item.split_once('=') {
-            Some((key, value)) if !clean(key).is_empty() && !value.contains('=') => {
-                Ok((clean(key).to_owned(), clean(value).to_owned()))
+            Some((key, value)) if !unquote(key).is_empty() && !value.contains('=') => {
+                Ok((unquote(key).to_owned(), unquote(value).to_owned()))
             }
             _ => Err(invalid(name, item, "tags with commas between them, such as `role=shop,zone=eu-1`")),
         };
@@ -129,14 +131,6 @@ impl Variables {
         let text = self.text(name)?.unwrap_or_default();
         text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
     }
-}
-
-/// Removes what editors and env files add to a value. Docker, for example, keeps the quotes in an env file.
-fn clean(value: &str) -> &str {
-    let value = value.trim_start_matches('\u{feff}').trim();
-    let unquote =
-        |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
-    ['"', '\''].into_iter().find_map(unquote).unwrap_or(value).trim()
 }
 
 fn invalid(name: &'static str, value: &str, expected: &str) -> StartError {

@@ -112,3 +112,12 @@ async fn the_default_label_is_the_name_of_the_host_or_the_program() {
     assert_eq!(label(&[("HOSTNAME", "shop-7"), ("RPCNET_LABEL", "")]).await, "shop-7");
     assert!(label(&[("HOSTNAME", "")]).await.starts_with("app-"), "the name of this test program");
 }
+
+#[tokio::test]
+async fn each_seed_of_a_list_is_used() {
+    let (first, second) = (app(&[]).join().await.unwrap(), app(&[]).join().await.unwrap());
+    let seeds = format!("{}, {},\n", first.node().local_addr(), second.node().local_addr());
+
+    let third = app(&[("RPCNET_SEEDS", &seeds)]).join().await.unwrap();
+    wait_until(async || third.node().visible_nodes().len() == 3).await;
+}

@@ -63,7 +63,7 @@ fn warn_about_missing_advertise(node: &Node) {
     }
 }
 
-/// Returns why clients cannot call the advertised address. An address that is no port of this process can lead through a proxy.
+/// Returns why clients cannot call the advertised address. Accepts an address outside of this process, such as a proxy.
 fn port_problem(node: &Node, rpc_addr: SocketAddr) -> Option<String> {
     const FIX: &str =
         "so all calls to this worker fail; use `.advertise(server.local_addr())` with the RPC server";
