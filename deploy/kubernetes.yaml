@@ -15,7 +15,7 @@ spec:
     metadata:
       labels: { app: compute, rpcnet-cluster: compute }
     spec:
-      # `preStop`, plus DRAIN_SECONDS, plus 10 s.
+      # `preStop`, plus RPCNET_DRAIN_SECONDS, plus 10 s.
       terminationGracePeriodSeconds: 35
       automountServiceAccountToken: false
       securityContext:
@@ -38,16 +38,14 @@ spec:
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
-            - name: NODE_LABEL
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: MONITORING_TOKEN
+            - name: RPCNET_MONITORING_TOKEN
               valueFrom: { secretKeyRef: { name: compute, key: monitoring.token } }
-            - { name: RPC_ADDRESS, value: "$(POD_IP):7001" }
-            - { name: GOSSIP_ADDRESS, value: "$(POD_IP):7946" }
-            - { name: HTTP_ADDRESS, value: "0.0.0.0:9090" } # `kubectl port-forward` needs the loopback interface
-            - { name: SEEDS, value: "compute-nodes:7946" }
-            - { name: SECURITY_FILE, value: /run/secrets/compute/security.toml }
-            - { name: DRAIN_SECONDS, value: "20" }
+            - { name: RPCNET_RPC_ADDRESS, value: "$(POD_IP):7001" }
+            - { name: RPCNET_GOSSIP_ADDRESS, value: "$(POD_IP):7946" }
+            - { name: RPCNET_HTTP_ADDRESS, value: "0.0.0.0:9090" } # `kubectl port-forward` needs the loopback interface
+            - { name: RPCNET_SEEDS, value: "compute-nodes:7946" }
+            - { name: RPCNET_SECURITY, value: /run/secrets/compute/security.toml }
+            - { name: RPCNET_DRAIN_SECONDS, value: "20" }
           # ANCHOR_END: env
           ports:
             - { name: rpc, containerPort: 7001 }

@@ -9,7 +9,7 @@ use rpcnet::{CacheLimits, CallOptions, Channel, Limits, Server, transport::tls::
 use rpcnet_cluster::{
     CircuitBreaker, ClusterMembership, Ejection, Resilience, ResilientClient, membership::MembershipConfig,
 };
-use rpcnet_tests::repository::{assert_no_violations, library_sources};
+use rpcnet_tests::repository::{assert_no_violations, library_sources, read_file};
 
 use crate::markdown::{column, page, pages, section};
 
@@ -210,5 +210,19 @@ fn the_book_lists_the_ranges_of_the_membership_settings() {
             None => format!("{}to{max}", min.trim_end_matches('s')),
         };
         assert_eq!(normalize_value(range), expected, "{setting}");
+    }
+}
+
+#[test]
+fn the_book_and_the_api_documentation_list_all_variables_of_an_app() {
+    let code = read_file("rpcnet-app/src/environment.rs");
+    let names =
+        code.split('"').filter(|text| text.strip_prefix("RPCNET_").is_some_and(|name| !name.is_empty()));
+    let expected: BTreeSet<_> = names.collect();
+
+    for text in [page("service/app.md"), read_file("rpcnet-app/src/builder.rs")] {
+        let rows = text.lines().filter_map(|line| line.trim_start_matches([' ', '/']).strip_prefix("| `"));
+        let listed = rows.filter_map(|row| row.split('`').next()).filter(|name| name.starts_with("RPCNET_"));
+        assert_eq!(listed.collect::<BTreeSet<_>>(), expected);
     }
 }

@@ -141,7 +141,7 @@ class Pod:
             threading.Thread(target=self.run_probe, args=probe, daemon=True).start()
 
     def environment(self):
-        values = {}
+        values = {"HOSTNAME": self.name}
         for variable in CONTAINER["env"]:
             match variable:
                 case {"value": text}:

@@ -32,7 +32,7 @@ class Manifest(unittest.TestCase):
             self.assertLessEqual(selector.get("matchLabels", selector).items(), labels.items())
 
     def test_the_grace_period_covers_the_longest_shutdown(self):
-        [drain] = [int(variable["value"]) for variable in CONTAINER["env"] if variable["name"] == "DRAIN_SECONDS"]
+        [drain] = [int(variable["value"]) for variable in CONTAINER["env"] if variable["name"] == "RPCNET_DRAIN_SECONDS"]
         self.assertEqual(POD["terminationGracePeriodSeconds"], CONTAINER["lifecycle"]["preStop"]["sleep"]["seconds"] + drain + 10)
 
     def test_the_image_uses_the_rust_version_of_the_workspace(self):

@@ -52,7 +52,8 @@ pub fn files_with_extensions(extensions: &[&str]) -> Vec<SourceFile> {
 
 /// Returns the Rust files of the libraries, without files that only contain tests.
 pub fn library_sources() -> Vec<SourceFile> {
-    let folders = ["rpcnet/src/", "rpcnet-cluster/src/", "rpcnet-http/src/", "rpcnet-postgres/src/"];
+    let folders =
+        ["rpcnet/src/", "rpcnet-cluster/src/", "rpcnet-http/src/", "rpcnet-postgres/src/", "rpcnet-app/src/"];
 
     let mut files = files_with_extensions(&["rs"]);
     files.retain(|file| !file.is_test() && folders.iter().any(|folder| file.path.starts_with(folder)));

@@ -10,8 +10,8 @@ use rpcnet_cluster::{
 use sums::{ComputeClient, ComputeServer, worker::Worker};
 
 async fn start_worker(cluster: &TestCluster, name: &str) -> TestNode {
-    let node = cluster.node(name).tag("role", "worker");
-    node.serve(|server| server.service(ComputeServer::new(Worker::new(name)))).start().await
+    let service = ComputeServer::new(Worker::new(name));
+    cluster.node(name).serve(|server| server.service(service)).start().await
 }
 
 #[tokio::test(start_paused = true)]
@@ -23,7 +23,7 @@ async fn calls_go_on_when_a_worker_is_killed() {
     let _cyd = start_worker(&cluster, "cyd").await;
     cluster.converged().await;
 
-    let compute = ComputeClient::new(ResilientClient::new(caller.registry()).select("role=worker").unwrap());
+    let compute = ComputeClient::new(ResilientClient::new(caller.registry()));
     let calls: Vec<_> = (1..=9)
         .map(|n| {
             let compute = compute.clone();

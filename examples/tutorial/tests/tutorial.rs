@@ -14,9 +14,8 @@ struct RunningProgram {
 }
 
 impl RunningProgram {
-    fn start(program: &str, args: &[&str]) -> Self {
-        let mut child =
-            Command::new(program).args(args).stdout(Stdio::piped()).spawn().expect("the program starts");
+    fn start(command: &mut Command) -> Self {
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the program starts");
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         Self { child, lines }
     }
@@ -71,7 +70,7 @@ fn assert_output(shown: &str, output: &Output, address: &str) {
 
 #[test]
 fn the_first_programs_print_what_the_book_shows() {
-    let mut server = RunningProgram::start(env!("CARGO_BIN_EXE_server"), &["127.0.0.1:0"]);
+    let mut server = RunningProgram::start(Command::new(env!("CARGO_BIN_EXE_server")).arg("127.0.0.1:0"));
     let address = last_word(&server.next_line());
     let run = |program, address: &str| Command::new(program).arg(address).output().unwrap();
     assert_output("client.txt", &run(env!("CARGO_BIN_EXE_client"), &address), &address);
@@ -83,12 +82,15 @@ fn the_first_programs_print_what_the_book_shows() {
 
 #[test]
 fn calls_go_on_when_a_worker_is_killed() {
-    let worker = |args: &[&str]| RunningProgram::start(env!("CARGO_BIN_EXE_worker"), args);
-    let mut ann = worker(&["ann", "127.0.0.1:0"]);
+    let node = |program: &str, label: &str, seed: &str| {
+        let vars = [("RPCNET_LABEL", label), ("RPCNET_SEEDS", seed), ("RUST_LOG", "off")];
+        RunningProgram::start(Command::new(program).env_clear().envs(vars))
+    };
+    let mut ann = node(env!("CARGO_BIN_EXE_worker"), "ann", "");
     let seed = last_word(&ann.next_line());
-    let mut bob = worker(&["bob", "127.0.0.1:0", &seed]);
-    let _cyd = worker(&["cyd", "127.0.0.1:0", &seed]);
-    let mut calls = RunningProgram::start(env!("CARGO_BIN_EXE_calls"), &[&seed]);
+    let mut bob = node(env!("CARGO_BIN_EXE_worker"), "bob", &seed);
+    let _cyd = node(env!("CARGO_BIN_EXE_worker"), "cyd", &seed);
+    let mut calls = node(env!("CARGO_BIN_EXE_calls"), "caller", &seed);
     calls
         .wait_for_line(|line| ["ann", "bob", "cyd"].iter().all(|name| line.contains(&format!("\"{name}\""))));
     bob.kill();

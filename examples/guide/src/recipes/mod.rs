@@ -2,5 +2,10 @@
 
 mod axum_state;
 mod bearer_token;
+mod blocking;
+mod mocks;
 mod progress;
+mod shop;
+mod single_job;
+mod trait_object;
 mod upload;

@@ -2,24 +2,28 @@
 
 use std::time::Duration;
 
-use rpcnet::prelude::*;
-use rpcnet_cluster::prelude::*;
-use rpcnet_http::HttpExt;
+use rpcnet::{prelude::*, schema::Schema};
+use rpcnet_app::AppBuilder;
+use rpcnet_cluster::ResilientClient;
+use rpcnet_examples::signal::stop_signal;
 use tokio::{task::JoinSet, time::Instant};
 
-use crate::{config::Config, service::ComputeClient};
+use crate::{CALLERS, service::ComputeClient};
 
-pub(crate) async fn run(config: &Config, stop: impl Future<Output = ()>) -> rpcnet::Result<()> {
-    let http = config.bind_http().await?;
-    let node = config.node_builder().http(&http).join().await?;
-    let registry = WorkerRegistry::new(&node, LoadBalancing::default());
-    let client = ResilientClient::new(registry).select("role=compute")?;
-    http.set_client(&client);
+pub(crate) async fn run(settings: AppBuilder) -> rpcnet::Result<()> {
+    let stop = stop_signal()?;
 
-    let compute = ComputeClient::new(client);
+    // The HTTP port of this process forwards calls to the workers.
+    let mut settings = settings.with_http(|http| Ok(http.forwarded_services(Schema::of::<ComputeClient>())));
+    if settings.security().is_some() {
+        settings = settings.with_http(|http| http.allow_calls(CALLERS));
+    }
+
+    let app = settings.join().await?;
+    let compute = ComputeClient::new(app.client());
     let mut jobs = JoinSet::new();
     let start_jobs = async {
-        node.joined().await;
+        app.node().joined().await;
         let mut interval = tokio::time::interval(Duration::from_millis(25));
         for number in 1u64.. {
             interval.tick().await;
@@ -31,10 +35,10 @@ pub(crate) async fn run(config: &Config, stop: impl Future<Output = ()>) -> rpcn
     };
     tokio::select! {
         () = start_jobs => {}
-        () = stop => {}
+        _ = stop => {}
     }
     jobs.join_all().await;
-    node.leave().await;
+    app.node().leave().await;
     Ok(())
 }
 

@@ -1,17 +1,19 @@
 //! The program that the files in `deploy/` run. `compute` starts a worker, and `compute client` sends calls to the workers.
 
 mod client;
-mod config;
+mod environment;
 mod service;
-mod worker;
-
-use std::{io, process::ExitCode};
 
 use clap::{Parser, Subcommand};
-use rpcnet_examples::signal::stop_signal;
-use tracing_subscriber::EnvFilter;
+use rpcnet_app::{App, AppBuilder};
 
-use crate::config::Config;
+use crate::service::{ComputeServer, ComputeService};
+
+/// The identities that may call methods, if there are certificates.
+const CALLERS: [&str; 1] = ["spiffe://prod/clients/*"];
+
+/// A quarter of the memory limit in `deploy/kubernetes.yaml`.
+const REQUEST_BYTES_MAX: usize = 128 << 20;
 
 /// Runs a worker. All settings come from environment variables.
 #[derive(Parser)]
@@ -27,28 +29,29 @@ enum Command {
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
+async fn main() -> rpcnet::Result<()> {
     let args = Args::parse();
+    let settings = App::from_vars(environment::variables())?;
 
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(io::stderr).init();
-    if let Err(error) = run(args).await {
-        eprintln!("error: {error}");
-        return ExitCode::FAILURE;
+    match args.command {
+        None => run_worker(settings).await,
+        Some(Command::Client) => client::run(settings).await,
     }
-    ExitCode::SUCCESS
 }
 
-async fn run(args: Args) -> rpcnet::Result<()> {
-    // The handlers are installed first: the first process of a container ignores signals that have no handler.
-    let signal = stop_signal()?;
-    let stop = async {
-        signal.await;
-    };
+async fn run_worker(settings: AppBuilder) -> rpcnet::Result<()> {
+    let is_secured = settings.security().is_some();
+    let settings = settings.with_server(|server| server.request_bytes_max(REQUEST_BYTES_MAX));
 
-    let config = Config::from_env()?;
-    match args.command {
-        None => worker::run(&config, stop).await,
-        Some(Command::Client) => client::run(&config, stop).await,
+    let mut app = settings.tag("role", "compute").bind().await?.service(ComputeServer::new(ComputeService));
+    if is_secured {
+        app = app.allow("*", CALLERS);
     }
+
+    let rpc = app.server().expect("`bind` starts a server").local_addr();
+    println!("http={} rpc={rpc} gossip={}", app.http().local_addr(), app.node().local_addr());
+
+    let report = app.run().await?;
+    println!("stopped: calls_aborted={}", report.calls_aborted);
+    Ok(())
 }

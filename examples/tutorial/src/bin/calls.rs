@@ -1,18 +1,17 @@
-//! Calls the workers of a cluster continuously, and prints the results: `calls [SEED]...`.
+//! Calls the workers of a cluster continuously, and prints the results.
 
 // ANCHOR: client
 use std::{collections::BTreeMap, time::Duration};
 
-use rpcnet_cluster::{ClusterEvent, ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
+use rpcnet_app::App;
+use rpcnet_cluster::{ClusterEvent, LoadBalancing};
 use sums::ComputeClient;
 use tokio::sync::mpsc;
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
-    let seeds = std::env::args().skip(1);
-    let cluster = ClusterMembership::builder().seeds(seeds).label("caller").join().await?;
-    let registry = WorkerRegistry::new(&cluster, LoadBalancing::LeastConnections);
-    let compute = ComputeClient::new(ResilientClient::new(registry.clone()).select("role=worker")?);
+    let app = App::from_env()?.balancing(LoadBalancing::LeastConnections).join().await?;
+    let compute = ComputeClient::new(app.client());
     // ANCHOR_END: client
 
     // ANCHOR: callers
@@ -25,7 +24,7 @@ async fn main() -> rpcnet::Result<()> {
     // ANCHOR_END: callers
 
     // ANCHOR: loop
-    let mut events = registry.subscribe();
+    let mut events = app.node().subscribe();
     let mut second = tokio::time::interval(Duration::from_secs(1));
     let mut stop = std::pin::pin!(tokio::signal::ctrl_c());
     let (mut answered, mut failed) = (BTreeMap::<String, u32>::new(), 0);
@@ -43,7 +42,7 @@ async fn main() -> rpcnet::Result<()> {
             _ = &mut stop => break,
         }
     }
-    cluster.leave().await;
+    app.node().leave().await;
     Ok(())
 }
 
