@@ -197,10 +197,17 @@ impl Gateway {
             permit.merge(reserve(chunk.len())?);
             message.extend_from_slice(&chunk);
         }
-        match str::from_utf8(&message[Codec::JSON_PREFIX.len()..]) {
-            Err(error) => return Err(invalid_request(format!("the body is not JSON: {error}"))),
-            Ok("") => message.extend_from_slice(b"{}"),
-            Ok(_) => {}
+
+        let start = Codec::JSON_PREFIX.len();
+        let json = rpcnet::private::text::decode(&message[start..]);
+        let json = json
+            .map_err(|error| invalid_request(format!("the body is not JSON: {error}")))?
+            .trim_ascii_start();
+
+        let json_start = message.len() - json.len();
+        message.drain(start..json_start);
+        if message.len() == start {
+            message.extend_from_slice(b"{}");
         }
         Ok((message, permit))
     }

@@ -35,6 +35,16 @@ async fn returns_results_and_errors_of_local_and_forwarded_methods() {
 }
 
 #[tokio::test]
+async fn reads_a_body_as_an_editor_saves_it() {
+    let server = TestServer::start().await;
+    for http in [&server.http, &server.start_gateway(HttpServer::builder()).await] {
+        assert_eq!(call(http, "price", &[], "\u{feff}{\"count\":3}\r\n").await.body, "9");
+        assert_eq!(call(http, "price", &[], "\n").await.body, call(http, "price", &[], "").await.body);
+        call(http, "price", &[], b"\xff\xfe[\x003\0]\0").await.assert(400, "encoded as UTF-16");
+    }
+}
+
+#[tokio::test]
 async fn rejects_invalid_requests_before_the_method_runs() {
     let http = &TestServer::start().await.http;
     for body in [&b"{"[..], b"{}", b"[-1]", b"[3] x", b"[3]\xff1"] {

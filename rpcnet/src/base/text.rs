@@ -2,7 +2,11 @@
 //!
 //! The result is the same as for clean input, or an error that names the cause.
 
-use std::{fs, io, path::Path};
+use std::{
+    fmt::{self, Write},
+    fs, io,
+    path::Path,
+};
 
 /// The byte order mark, which some editors on Windows put at the start of a file.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
@@ -12,6 +16,11 @@ pub fn is_blank(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\u{feff}' | '\u{200b}')
 }
 
+/// Returns whether a character is a straight or a typographic quote.
+pub fn is_quote(character: char) -> bool {
+    matches!(character, '"' | '\'' | '“' | '”' | '‘' | '’')
+}
+
 /// Removes [blank](is_blank) characters from both ends.
 pub fn trim(text: &str) -> &str {
     text.trim_matches(is_blank)
@@ -19,9 +28,7 @@ pub fn trim(text: &str) -> &str {
 
 /// Removes blank characters and quotes from both ends. Files of environment variables often keep the quotes in the value.
 pub fn unquote(text: &str) -> &str {
-    text.trim_matches(|character| {
-        is_blank(character) || matches!(character, '"' | '\'' | '“' | '”' | '‘' | '’')
-    })
+    text.trim_matches(|character| is_blank(character) || is_quote(character))
 }
 
 /// Returns the items of a list that is separated by commas, semicolons or white space, without quotes and empty items.
@@ -66,7 +73,49 @@ pub fn decode(bytes: &[u8]) -> io::Result<&str> {
 ///
 /// Returns an error if the file cannot be read or is not UTF-8.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    decode(&fs::read(path)?).map(str::to_owned)
+    decode(&read_bytes(path.as_ref())?).map(str::to_owned)
+}
+
+/// Reads a file without decoding it.
+///
+/// # Errors
+///
+/// Returns the error of the system, with a hint if the path seems to have stray characters.
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path).map_err(|error| match path.to_str() {
+        Some(text) if error.kind() == io::ErrorKind::NotFound && unquote(text) != text => {
+            io::Error::new(error.kind(), format!("{error}; remove the white space or quotes around {text:?}"))
+        }
+        _ => error,
+    })
+}
+
+/// Logs a warning if a value starts or ends with a blank character.
+///
+/// It is for values that must equal those of other processes. Trimming them would separate this process from the earlier releases.
+pub fn warn_if_padded(setting: &str, value: &str) {
+    if trim(value) != value {
+        tracing::warn!(
+            setting,
+            value,
+            "the value starts or ends with white space, so it differs from the same value without it; remove the white space"
+        );
+    }
+}
+
+/// Formats a value with escapes for the characters that would split a line of a log or control a terminal.
+#[derive(Debug)]
+pub struct Printable<T>(pub T);
+
+impl<T: fmt::Display> fmt::Display for Printable<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.to_string().chars().try_for_each(|character| match character {
+            // The separators of lines and paragraphs, and the overrides of the writing direction.
+            '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => character.escape_unicode().fmt(f),
+            _ if character.is_control() => character.escape_debug().fmt(f),
+            _ => f.write_char(character),
+        })
+    }
 }
 
 fn encoding_error(problem: &str) -> io::Error {
@@ -82,6 +131,12 @@ mod tests {
         assert_eq!(decode("\u{feff}zöne".as_bytes()).unwrap(), "zöne");
         assert_eq!(decode("zöne".as_bytes()).unwrap(), "zöne");
         assert_eq!(decode(b"").unwrap(), "");
+    }
+
+    #[test]
+    fn escapes_only_characters_that_change_the_layout() {
+        let printed = Printable("zöne \"a\\b\"\r\n\u{1b}[2J\u{202e}").to_string();
+        assert_eq!(printed, r#"zöne "a\b"\r\n\u{1b}[2J\u{202e}"#);
     }
 
     #[test]

@@ -135,7 +135,7 @@ impl Request {
     fn convert_to_json(&mut self, layout: &'static MethodLayout) -> Result<(), Status> {
         debug!(
             target: "rpcnet::client::request",
-            method = %self.name,
+            method = &*self.name,
             reason = "the server does not have this version of the method",
             "a call is sent as JSON"
         );

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{AuthorizeLayer, BoxError, ClientRequest, ResponseFuture};
 use crate::{
-    base::{Executed, InvalidMetadata, Metadata, Reason, Status},
+    base::{Executed, InvalidMetadata, Metadata, Reason, Status, text},
     call::{ExecutionTracker, Response},
     transport::Identity,
 };
@@ -79,7 +79,7 @@ pub enum TokenError {
         "invalid bearer token: the character at byte {position} is none of the letters, digits and -._~+/="
     )]
     InvalidCharacter {
-        /// The position of the character in bytes.
+        /// The position of the character in bytes, not counting white space before the token.
         position: usize,
     },
     /// The token is longer than metadata can be.
@@ -87,23 +87,25 @@ pub enum TokenError {
     TooLong(InvalidMetadata),
 }
 
-fn validate_token(token: &str) -> Result<(), TokenError> {
+/// Returns a valid token without the white space around it, such as the last line break of its file.
+fn parse_token(token: &str) -> Result<&str, TokenError> {
+    let token = text::trim(token);
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
     match token.bytes().position(|byte| !is_allowed(byte)) {
         Some(position) => Err(TokenError::InvalidCharacter { position }),
         None if token.is_empty() => Err(TokenError::Empty),
-        None => Ok(()),
+        None => Ok(token),
     }
 }
 
 impl BearerLayer {
-    /// Creates a layer that sends `token`.
+    /// Creates a layer that sends `token`, without the white space around it.
     ///
     /// # Errors
     ///
     /// Returns an error if the token is empty, too long, or contains a character that RFC 6750 does not allow.
     pub fn new(token: &str) -> Result<Self, TokenError> {
-        validate_token(token)?;
+        let token = parse_token(token)?;
         let metadata = Metadata::new().with(AUTHORIZATION_KEY, &format!("{BEARER_SCHEME} {token}"));
         Ok(Self { metadata: Arc::new(metadata.map_err(TokenError::TooLong)?) })
     }
@@ -183,14 +185,14 @@ impl BearerTokens {
     pub fn new<'a>(tokens: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TokenError> {
         let key = Uuid::new_v4().as_u64_pair();
         let accepted = tokens.into_iter().map(|(caller, token)| {
-            validate_token(token).map(|()| (hash_token(key, token), Identity::new(caller)))
+            parse_token(token).map(|token| (hash_token(key, token), Identity::new(caller)))
         });
         Ok(Self { key, accepted: accepted.collect::<Result<_, _>>()? })
     }
 
     /// Returns the caller of an accepted token.
     pub fn caller(&self, token: &str) -> Option<&Identity> {
-        let hash = hash_token(self.key, token);
+        let hash = hash_token(self.key, text::trim(token));
         // Compares with all tokens, so that the time does not depend on which one matches.
         self.accepted
             .iter()
@@ -259,10 +261,19 @@ mod tests {
     #[test]
     fn invalid_token_is_rejected_and_not_part_of_the_error() {
         assert_eq!(BearerLayer::new("").unwrap_err(), TokenError::Empty);
-        let error = AuthorizeLayer::bearer([("shop", "good"), ("billing", "hunter2 ")]).unwrap_err();
+        let error = AuthorizeLayer::bearer([("shop", "good"), ("billing", "hunter2 x")]).unwrap_err();
         assert_eq!(error, TokenError::InvalidCharacter { position: 7 });
         assert!(!error.to_string().contains("hunter"), "{error}");
         assert!(matches!(BearerLayer::new(&"x".repeat(9000)), Err(TokenError::TooLong(_))));
+    }
+
+    #[test]
+    fn a_token_from_a_file_works_like_the_clean_one() {
+        for typed in ["s3cret\n", "\u{feff}s3cret\r\n", " s3cret "] {
+            assert_eq!(bearer_token(&BearerLayer::new(typed).unwrap().metadata).unwrap(), "s3cret");
+            assert!(BearerTokens::new([("shop", typed)]).unwrap().caller("s3cret").is_some());
+        }
+        assert_eq!(BearerLayer::new("\n").unwrap_err(), TokenError::Empty);
     }
 
     #[test]

@@ -113,6 +113,8 @@ impl Schema {
             version: u64,
         }
 
+        let text = crate::base::text::decode(text.as_bytes()).map_err(CodecError::new)?;
+
         // The version is read first, because the rest of a newer file can have any structure.
         if let Ok(Header { version }) = serde_json::from_str(text)
             && version > Self::FORMAT_VERSION

@@ -17,6 +17,7 @@ fn schema_file_is_written_and_read_as_by_92f950c() {
     let schema = catalog::schema();
     assert_eq!(schema.to_json(), RELEASED_SCHEMA);
     assert_eq!(Schema::from_json(RELEASED_SCHEMA).unwrap(), schema);
+    assert_eq!(Schema::from_json(&format!("\u{feff}{RELEASED_SCHEMA}")).unwrap(), schema);
     assert_eq!(Schema::from_json(&RELEASED_SCHEMA.replacen('{', r#"{"version":1,"#, 1)).unwrap(), schema);
 }
 

@@ -100,6 +100,7 @@ impl FromStr for IdentityPattern {
     type Err = InvalidIdentityPattern;
 
     fn from_str(pattern: &str) -> Result<Self, Self::Err> {
+        let pattern = crate::base::text::trim(pattern);
         if pattern == "*" {
             return Ok(Self(PatternKind::Any));
         }
@@ -152,6 +153,8 @@ mod tests {
         assert!(!matches("*.internal", "db.internal.evil"));
         assert!(!matches("*.internal", "spiffe://evil/x.internal"));
         assert!(matches("*", "db"));
+        assert!(matches(" spiffe://prod/a\n", "spiffe://prod/a"));
+        assert!(matches("spiffe://prod/* ", "spiffe://prod/a"));
     }
 
     #[test]

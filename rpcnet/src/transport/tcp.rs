@@ -36,7 +36,7 @@ impl Tcp {
 
     fn check_addr_allowed(self, addr: SocketAddr) -> io::Result<SocketAddr> {
         if self.allow_non_loopback || addr.ip().is_loopback() {
-            return Ok(addr);
+            return check_interface(addr);
         }
         let message = format!(
             "{addr} is not on the loopback interface, and plain TCP is neither encrypted nor authenticated; \
@@ -65,6 +65,20 @@ impl Transport for Tcp {
             let local_addr = listener.local_addr()?;
             Ok(Box::new(TcpSocketListener { listener, local_addr }) as Box<dyn Listener>)
         })
+    }
+}
+
+/// Explains a link-local IPv6 address without an interface, which Linux rejects only as an invalid argument.
+fn check_interface(addr: SocketAddr) -> io::Result<SocketAddr> {
+    match addr {
+        SocketAddr::V6(v6)
+            if cfg!(target_os = "linux") && v6.ip().is_unicast_link_local() && v6.scope_id() == 0 =>
+        {
+            let example = format!("[{}%eth0]:{}", v6.ip(), v6.port());
+            let message = format!("the address is link-local; add its interface, such as `{example}`");
+            Err(io::Error::new(io::ErrorKind::InvalidInput, message))
+        }
+        _ => Ok(addr),
     }
 }
 

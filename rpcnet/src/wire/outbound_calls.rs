@@ -16,7 +16,7 @@ use super::{
     partial_message::PartialMessage,
     stream_id::StreamId,
 };
-use crate::base::{Executed, Reason, ResponseKind, Status};
+use crate::base::{Executed, Reason, ResponseKind, Status, text::Printable};
 
 /// The state of the calls that this end has opened, by slot.
 ///
@@ -247,7 +247,7 @@ impl OutboundCalls {
             None if last => Ok(FrameOutcome::StreamReadable(id)),
             None => Ok(FrameOutcome::Incomplete),
             Some(status) => {
-                trace!(stream = ?id, %status, "inbound stream aborted");
+                trace!(stream = ?id, status = %Printable(&status), "inbound stream aborted");
                 streams.receiving.end(Err(status));
                 self.mark_done(id);
                 Ok(FrameOutcome::StreamAborted(id))

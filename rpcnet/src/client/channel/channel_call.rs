@@ -16,7 +16,7 @@ use super::{
     reconnecting::ReconnectingConnection,
 };
 use crate::{
-    base::{Executed, Reason, Status, machine_sleep},
+    base::{Executed, Reason, Status, machine_sleep, text::Printable},
     call::{CallOptions, PriorAttempt, Request, Response},
     codec::Codec,
     streaming::{Streaming, replay::ReplayableBody},
@@ -155,7 +155,7 @@ impl ChannelCall<'_> {
         self.retry_count += 1;
         self.first_failure.get_or_insert_with(|| status.clone());
 
-        trace!(address = %self.channel.address(), method = %self.request.name, %status, "retrying a call that did not run");
+        trace!(address = %self.channel.address(), method = %Printable(&self.request.name), status = %Printable(&status), "retrying a call that did not run");
         true
     }
 
@@ -339,7 +339,7 @@ impl ChannelCall<'_> {
             // A shared store accepts retries from other processes, but not if they are older than its records.
             retry.first_attempt_age = Duration::MAX;
         }
-        trace!(address = %self.channel.address(), method = %self.request.name, request_id = %id, "retrying keyed call");
+        trace!(address = %self.channel.address(), method = %Printable(&self.request.name), request_id = %id, "retrying keyed call");
         Some(retry)
     }
 

@@ -17,6 +17,7 @@ use super::{
     },
     backoff::ReconnectBackoff,
 };
+use crate::base::text::Printable;
 
 #[derive(Debug)]
 pub(super) struct ReconnectingConnection {
@@ -145,7 +146,7 @@ impl ReconnectingConnection {
         let address = &self.connector.address;
         match result {
             Ok(_) => debug!(%address, "connected"),
-            Err(error) => debug!(%address, %error, ?backoff, "connect failed"),
+            Err(error) => debug!(%address, error = %Printable(&error), ?backoff, "connect failed"),
         }
     }
 

@@ -21,6 +21,7 @@ use super::{
     error,
     stream::{CLOSE_REJECTED, CountedEndpoint, PREAMBLE, QuicStream},
 };
+use crate::base::text::Printable;
 use crate::transport::{
     AcceptedConnection, Address, Identity, Listener, QUEUED_CONNECTIONS_MAX,
     tls::{certificate, handshakes::PendingHandshakes},
@@ -131,7 +132,7 @@ impl QuicAcceptor {
                     ));
                 }
                 Err(error) => {
-                    tracing::error!(%error, addr = %self.local_addr, "UDP socket failed and cannot be reopened: retrying");
+                    tracing::error!(error = %Printable(&error), addr = %self.local_addr, "UDP socket failed and cannot be reopened: retrying");
                 }
             }
         }
@@ -167,7 +168,7 @@ impl QuicAcceptor {
         match crypto_config(&self.quic, &self.local_addr.into()) {
             Ok(crypto) => config.crypto = crypto,
             Err(error) => {
-                tracing::warn!(%peer, %error, "connection rejected: the certificates cannot be used");
+                tracing::warn!(%peer, error = %Printable(&error), "connection rejected: the certificates cannot be used");
                 return incoming.refuse();
             }
         }
@@ -254,7 +255,7 @@ async fn handshake_with_timeout(
             Some(AcceptedConnection { stream: Box::new(stream), peer: peer.into(), identity, subject })
         }
         Err(error) => {
-            tracing::info!(%peer, %error, "QUIC handshake failed");
+            tracing::info!(%peer, error = %Printable(&error), "QUIC handshake failed");
             None
         }
     }

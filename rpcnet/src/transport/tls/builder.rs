@@ -83,7 +83,7 @@ impl TlsBuilder {
     /// Sets the DNS name that a server's certificate must contain, instead of the host in the address. Has no effect
     /// together with [`server_identity`](Self::server_identity).
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
-        self.settings.server_name = Some(name.into());
+        self.settings.server_name = Some(crate::base::text::unquote(&name.into()).to_owned());
         self
     }
 

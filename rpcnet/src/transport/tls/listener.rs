@@ -21,6 +21,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::{TlsInner, certificate, error, handshakes::PendingHandshakes, stream::EncryptedStream};
+use crate::base::text::Printable;
 use crate::transport::{
     AcceptedConnection, Address, BoxStream, Identity, Listener, Peer, QUEUED_CONNECTIONS_MAX,
 };
@@ -114,11 +115,11 @@ async fn handshake_with_timeout(
         Ok(established) => Some(established),
         // Health checks often only open and close the port.
         Err(error) if !has_received.load(Ordering::Relaxed) => {
-            tracing::debug!(%peer, %error, "connection closed before its first byte");
+            tracing::debug!(%peer, error = %Printable(&error), "connection closed before its first byte");
             None
         }
         Err(error) => {
-            tracing::info!(%peer, %error, "TLS handshake failed");
+            tracing::info!(%peer, error = %Printable(&error), "TLS handshake failed");
             None
         }
     }

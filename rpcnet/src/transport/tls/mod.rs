@@ -231,7 +231,9 @@ impl TlsInner {
             (Some(name), _) => name.clone(),
             (None, Some(addr)) => return Ok(ServerName::IpAddress(addr.ip().into())),
             (None, None) => {
-                address.host().ok_or_else(|| error::missing_server_name_error(address))?.to_owned()
+                let host = address.host().ok_or_else(|| error::missing_server_name_error(address))?;
+                // A certificate has an IPv6 address without its brackets and interface.
+                host.split(['%', ']']).next().unwrap_or(host).trim_start_matches('[').to_owned()
             }
         };
         ServerName::try_from(name).map_err(|_| error::missing_server_name_error(address))

@@ -9,6 +9,10 @@ use std::{
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem, pem::PemObject};
 
 use super::error::TlsError;
+use crate::base::text;
+
+const BEGIN_MARKER: &str = "-----BEGIN ";
+const END_MARKER: &str = "-----END ";
 
 /// A source of certificates or of a private key in PEM format: the path of a file, which is reloaded when it changes, or
 /// the PEM text itself.
@@ -50,7 +54,7 @@ impl Pem {
     pub(super) fn read(&self) -> Result<PemText, TlsError> {
         let (origin, bytes) = match &self.0 {
             PemSource::File(path) => {
-                let bytes = std::fs::read(path).map_err(TlsError::read_error(path))?;
+                let bytes = text::read_bytes(path).map_err(TlsError::read_error(path))?;
                 (PemOrigin(Some(path.as_path().into())), bytes.into())
             }
             PemSource::Bytes(bytes) => (PemOrigin(None), Arc::clone(bytes)),
@@ -111,7 +115,8 @@ impl PemText {
     /// Parses all certificates. Returns an error if there is none.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let what = "certificate";
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        let certificates: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(&self.clean_lines(what)?).collect();
         match certificates {
             Ok(certificates) if certificates.is_empty() => {
                 Err(TlsError::NoPemItems { origin: self.origin.clone(), what })
@@ -124,13 +129,102 @@ impl PemText {
     /// Parses the first private key.
     pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let what = "private key";
-        PrivateKeyDer::from_pem_slice(&self.bytes).map_err(|error| match error {
+        let is_encrypted = || String::from_utf8_lossy(&self.bytes).contains("ENCRYPTED");
+
+        PrivateKeyDer::from_pem_slice(&self.clean_lines(what)?).map_err(|error| match error {
+            _ if is_encrypted() => {
+                self.invalid_pem_error(what, "it has a password; remove it with `openssl pkey`")
+            }
             pem::Error::NoItemsFound => TlsError::NoPemItems { origin: self.origin.clone(), what },
             error => self.invalid_pem_error(what, error),
         })
     }
 
+    /// Returns the text with each marker at the start of a line. The parser would silently skip an item that follows a byte order
+    /// mark, an indentation, or the last line of another file.
+    fn clean_lines(&self, what: &'static str) -> Result<Vec<u8>, TlsError> {
+        let bytes =
+            text::skip_byte_order_mark(&self.bytes).map_err(|error| self.invalid_pem_error(what, error))?;
+        if matches!(bytes, [0x30, 0x81..=0x83, ..]) {
+            return Err(
+                self.invalid_pem_error(what, "it is binary (DER or PKCS #12); convert it with `openssl`")
+            );
+        }
+
+        let mut cleaned = String::new();
+        for line in String::from_utf8_lossy(bytes).split(['\n', '\r']).map(text::unquote) {
+            // The parser's error would contain the line, which can be a private key.
+            if line.starts_with(BEGIN_MARKER) && line.contains(END_MARKER) {
+                return Err(self.invalid_pem_error(what, "its line breaks are missing, or written as `\\n`"));
+            }
+
+            match line.find(BEGIN_MARKER).filter(|_| line.starts_with(END_MARKER)) {
+                Some(next_item) => cleaned.extend([&line[..next_item], "\n", &line[next_item..], "\n"]),
+                None => cleaned.extend([line, "\n"]),
+            }
+        }
+        Ok(cleaned.into_bytes())
+    }
+
     pub(super) fn invalid_pem_error(&self, what: &'static str, why: impl fmt::Display) -> TlsError {
         TlsError::InvalidPem { origin: self.origin.clone(), what, why: why.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----";
+    const SECOND: &str = "-----BEGIN CERTIFICATE-----\nBAUG\n-----END CERTIFICATE-----";
+    const KEY: &str = "-----BEGIN PRIVATE KEY-----\nBwgJ\n-----END PRIVATE KEY-----\n";
+
+    fn pem(bytes: impl AsRef<[u8]>) -> PemText {
+        Pem::from_bytes(bytes).read().unwrap()
+    }
+
+    #[test]
+    fn reads_each_certificate_of_a_file_as_editors_and_shells_save_it() {
+        let clean = format!("{FIRST}\n{SECOND}\n");
+        let texts = [
+            format!("\u{feff}{clean}"),
+            format!("\u{feff}{FIRST}\n\u{feff}{SECOND}"),
+            format!("{FIRST}{SECOND}"),
+            format!("{FIRST}\u{feff}{SECOND}"),
+            format!("  {FIRST}\n{SECOND}"),
+            format!("\"{clean}\""),
+            format!("subject=zöne\n{clean}"),
+            clean.replace('\n', "\r\n"),
+            clean.replace('\n', "\r"),
+            clean.replace('\n', " \n\t"),
+        ];
+
+        for text in texts {
+            let certificates = pem(&text).certificates().expect(&text);
+            assert_eq!(certificates, [vec![1, 2, 3].into(), vec![4, 5, 6].into()], "{text:?}");
+        }
+        assert_eq!(pem(format!("\u{feff}{KEY}")).private_key().unwrap().secret_der(), [7, 8, 9]);
+    }
+
+    #[test]
+    fn does_not_trust_a_certificate_that_is_commented_out() {
+        let text = format!("# {}\n{SECOND}", FIRST.replace('\n', "\n# "));
+        assert_eq!(pem(text).certificates().unwrap(), [vec![4, 5, 6].into()]);
+    }
+
+    #[test]
+    fn names_why_a_key_is_unreadable_without_showing_it() {
+        let cases: [(Vec<u8>, _); _] = [
+            (format!("\u{feff}{KEY}").encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+            (KEY.replace('\n', "\\n").into(), "line breaks are missing"),
+            (KEY.replace('\n', " ").into(), "line breaks are missing"),
+            (KEY.replace("PRIVATE", "ENCRYPTED PRIVATE").into(), "it has a password"),
+            (vec![0x30, 0x81, 0x87, 2, 1, 0], "it is binary"),
+        ];
+
+        for (bytes, cause) in cases {
+            let error = pem(bytes).private_key().unwrap_err().to_string();
+            assert!(error.contains(cause) && !error.contains("BwgJ"), "{error}");
+        }
     }
 }

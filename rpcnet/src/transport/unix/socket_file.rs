@@ -49,7 +49,7 @@ impl Drop for SocketFile {
         if file_id(&self.path) == Some(self.id)
             && let Err(error) = fs::remove_file(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove the socket file");
+            tracing::warn!(path = ?self.path, %error, "cannot remove the socket file");
         }
     }
 }
@@ -131,7 +131,7 @@ fn remove_socket_file(path: &Path) -> io::Result<()> {
     });
     match result {
         Ok(()) => {
-            tracing::info!(path = %path.display(), "removed the stale socket file of a server that has ended");
+            tracing::info!(?path, "removed the stale socket file of a server that has ended");
         }
         Err(error) => {
             let message = format!("cannot remove the stale socket file of a server that has ended: {error}");

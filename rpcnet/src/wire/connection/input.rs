@@ -9,7 +9,7 @@ use super::{Connection, ConnectionState, PeerState, Role};
 #[cfg(feature = "lz4")]
 use crate::wire::compression::decompress_frame;
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, Status, text::Printable},
     wire::{
         frame::{Frame, FrameKind, flags},
         hello::{Hello, MethodVersions},
@@ -155,7 +155,7 @@ impl Connection {
             InboundAction::Nothing => {}
             InboundAction::Run(call) => self.outputs.push_back(ConnectionOutput::CallReceived(call)),
             InboundAction::Reject(id, status) => {
-                trace!(call = ?id, %status, "inbound call rejected");
+                trace!(call = ?id, status = %Printable(&status), "inbound call rejected");
                 self.send_error(id, status);
             }
             InboundAction::Cancel(id) => self.outputs.push_back(ConnectionOutput::CallCancelled(id)),
@@ -200,7 +200,7 @@ impl Connection {
                 Status::new(Reason::Draining, Executed::No, message)
             })
         });
-        debug!(?last_accepted, %reason, rejected_calls = rejected.len(), "peer is draining");
+        debug!(?last_accepted, reason = %Printable(&reason), rejected_calls = rejected.len(), "peer is draining");
         rejected.iter().for_each(|call| self.cancel_call(call.id()));
         self.push_ended_calls(rejected);
         self.outputs.push_back(ConnectionOutput::PeerDraining);

@@ -7,7 +7,7 @@ use tracing::trace;
 
 use super::{Connection, Role};
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, Status, text::Printable},
     wire::{
         flow_control::{CallStreams, ItemQueue, ReadStatus},
         frame::{Frame, FrameKind},
@@ -137,7 +137,7 @@ impl Connection {
         }
         streams.sending.close();
         if let Err(status) = &end {
-            trace!(stream = ?id, %status, "outbound stream aborted");
+            trace!(stream = ?id, status = %Printable(&status), "outbound stream aborted");
         }
         self.outbox.send_stream_end(id, end);
         self.inbound_calls.finish_response_stream(id);
@@ -211,7 +211,7 @@ impl Connection {
             FrameKind::Finish => Ok(()),
             _ => {
                 let status = decode_reset_status(frame)?;
-                trace!(stream = ?id, %status, "inbound stream aborted by the peer");
+                trace!(stream = ?id, status = %Printable(&status), "inbound stream aborted by the peer");
                 Err(status)
             }
         };

@@ -19,7 +19,7 @@ use super::{
     partial_message::PartialMessage,
     stream_id::StreamId,
 };
-use crate::base::{Executed, Reason, Status, time::saturating_add};
+use crate::base::{Executed, Reason, Status, text::Printable, time::saturating_add};
 
 /// The state of the calls that the peer has opened, by slot.
 ///
@@ -204,7 +204,7 @@ impl InboundCalls {
         let Some(streams) = self.streams_mut(id) else { return Ok(InboundAction::Nothing) };
         Ok(match streams.receiving.handle_item_frame(frame, limits.message_bytes_max)? {
             Some(status) => {
-                trace!(stream = ?id, %status, "inbound stream aborted");
+                trace!(stream = ?id, status = %Printable(&status), "inbound stream aborted");
                 streams.receiving.end(Err(status));
                 InboundAction::StopReading(id)
             }
