@@ -203,9 +203,16 @@ pub(crate) fn record_circuit_change(label: &str, addr: SocketAddr, to: CircuitSt
         CircuitState::Open => "open",
         CircuitState::HalfOpen => "half_open",
     };
-    let name = if label.is_empty() { addr.to_string() } else { label.to_owned() };
+    let name = if label.is_empty() { addr.to_string() } else { protect_backslashes(label) };
     counter!(CIRCUIT_CHANGES, "worker" => worker_label(&mut WORKER_LABELS.lock(), name), "to" => to)
         .increment(1);
+}
+
+/// Doubles the backslashes of a label value that `metrics-exporter-prometheus` would change. The exporter takes a backslash before a
+/// quote or a backslash for an escape, and moves one that is before a line break. It reads each pair as one backslash.
+fn protect_backslashes(value: &str) -> String {
+    let is_misread = ["\\\n", "\\\"", "\\\\"].iter().any(|pair| value.contains(pair));
+    if is_misread { value.replace('\\', "\\\\") } else { value.to_owned() }
 }
 
 /// Returns the label value for a worker: its name, or `others` if too many names are in use.

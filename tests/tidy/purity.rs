@@ -19,7 +19,7 @@ const PURE_PATHS: [&str; 27] = [
     "rpcnet-cluster/src/registry/remote/delta_applier.rs",
     "rpcnet-cluster/src/registry/failed_workers.rs",
     "rpcnet-cluster/src/registry/state.rs",
-    "rpcnet-cluster/src/registry/selector",
+    "rpcnet-cluster/src/base/selector",
     "rpcnet-cluster/src/base/backoff.rs",
     "rpcnet-cluster/src/base/sliding_window.rs",
     "rpcnet-cluster/src/circuit_breaker/state_machine.rs",

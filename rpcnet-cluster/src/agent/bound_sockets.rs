@@ -52,11 +52,17 @@ impl BoundSockets {
             other => bind_error(addr, io::Error::other(other)),
         })?;
         let port = server.local_addr().socket_addr().map_or(addr.port(), |addr| addr.port());
-        let addr = SocketAddr::new(addr.ip(), port);
+        let addr = with_port(addr, port);
         let datagram_socket =
             network.bind_datagram_socket(addr).await.map_err(|cause| bind_error(addr, cause))?;
         Ok(Self { addr, datagram_socket, server, requests })
     }
+}
+
+/// Replaces the port, and keeps the interface of a link-local address.
+fn with_port(mut addr: SocketAddr, port: u16) -> SocketAddr {
+    addr.set_port(port);
+    addr
 }
 
 fn bind_error(addr: SocketAddr, cause: io::Error) -> JoinError {
@@ -68,7 +74,7 @@ fn bind_error(addr: SocketAddr, cause: io::Error) -> JoinError {
 
 /// Returns the first address that belongs to this host, or the first one if none does.
 pub(super) fn select_local_addr(addrs: &[SocketAddr]) -> Option<SocketAddr> {
-    let is_local = |addr: &&SocketAddr| std::net::UdpSocket::bind((addr.ip(), 0)).is_ok();
+    let is_local = |addr: &&SocketAddr| std::net::UdpSocket::bind(with_port(**addr, 0)).is_ok();
     addrs.iter().find(is_local).or(addrs.first()).copied()
 }
 

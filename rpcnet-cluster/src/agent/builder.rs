@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rpcnet::private::text::split_list;
+use rpcnet::private::text::{split_list, warn_if_padded};
 use rpcnet::transport::{Address, Transport, memory::MemoryHost};
 
 use super::{
@@ -25,7 +25,7 @@ use super::{
     state_file::{PersistedState, StateFile, StatePersister, warn_write_failed},
 };
 use crate::{
-    base::{IDENTITY_TAG, NodeId},
+    base::{IDENTITY_TAG, Interface, NodeId},
     membership::{Membership, MembershipConfig, NodeIdentity, TagError, is_loopback},
     metrics,
     partition::QuorumRule,
@@ -305,9 +305,8 @@ impl ClusterMembershipBuilder {
             let invalid = |cause| JoinError::InvalidSeed { seed: seed.clone(), cause };
             Address::from(seed).check_connectable().map_err(invalid)?;
         }
-        if let Some(address) = self.rpc_addr.as_ref().filter(|address| address.socket_addr().is_none()) {
-            return Err(JoinError::InvalidRpcAddr { address: address.clone() });
-        }
+        let rpc_addr = self.rpc_addr.as_ref().map(rpc_socket_addr).transpose()?;
+        self.warn_about_padded_names();
         let network: Arc<dyn Network> = match &self.memory_host {
             Some(host) => Arc::new(host.clone()),
             None => Arc::new(SystemNetwork { allow_plaintext: self.allow_plaintext }),
@@ -323,7 +322,7 @@ impl ClusterMembershipBuilder {
             .wrap_transport(network.stream_transport(is_encrypted), count_stream_decode_errors(&counters));
         let bound = BoundSockets::bind(network.as_ref(), &gossip_transport, bind).await?;
         let addr = self.advertised_addr(bound.addr)?;
-        let rpc_addr = self.advertised_rpc_addr(addr)?;
+        let rpc_addr = rpc_addr.map(|rpc_addr| advertised_rpc_addr(rpc_addr, addr)).transpose()?;
         // The state file is updated only after the port is bound. Otherwise a second process with the same settings would
         // increase the generation of the running node before it fails.
         let now = self.start_time.unwrap_or_else(SystemTime::now);
@@ -352,7 +351,19 @@ impl ClusterMembershipBuilder {
         if self.rpc_addr.is_some() {
             rpcnet::private::announce_cluster_worker();
         }
-        Ok(Driver::start(addr, membership, parts, Seeds::new(self.seeds), state_persister))
+        let local_addr = Interface::of(bind).add_to(addr);
+        if Interface::is_missing_in(local_addr) {
+            tracing::warn!(%addr, "this node is link-local, but has no interface; bind an address such as `[fe80::11%eth0]:7946`");
+        }
+        Ok(Driver::start(local_addr, membership, parts, Seeds::new(self.seeds), state_persister))
+    }
+
+    fn warn_about_padded_names(&self) {
+        warn_if_padded("cluster_name", self.config.cluster_name());
+        if let QuorumRule::Tagged { key, value } = &self.config.quorum {
+            warn_if_padded("quorum", key);
+            warn_if_padded("quorum", value);
+        }
     }
 
     async fn resolve_bind_addr(&self) -> Result<SocketAddr, JoinError> {
@@ -371,20 +382,6 @@ impl ClusterMembershipBuilder {
             return Err(JoinError::WildcardAddr { addr: bound });
         }
         Ok(SocketAddr::new(ip, bound.port()))
-    }
-
-    /// Returns the RPC address that other nodes use. `gossip_addr` is the advertised gossip address.
-    fn advertised_rpc_addr(&self, gossip_addr: SocketAddr) -> Result<Option<SocketAddr>, JoinError> {
-        let Some(mut rpc_addr) = self.rpc_addr.as_ref().and_then(Address::socket_addr) else {
-            return Ok(None);
-        };
-        if rpc_addr.ip().to_canonical().is_unspecified() {
-            rpc_addr.set_ip(gossip_addr.ip());
-        }
-        if is_loopback(rpc_addr) && !is_loopback(gossip_addr) {
-            return Err(JoinError::LoopbackRpcAddr { rpc_addr, gossip_addr });
-        }
-        Ok(Some(rpc_addr))
     }
 
     fn identity(
@@ -409,6 +406,30 @@ impl ClusterMembershipBuilder {
         }
         Ok(identity)
     }
+}
+
+/// Returns the IP address and port of an advertised address, without an interface, which has no meaning on other hosts.
+fn rpc_socket_addr(address: &Address) -> Result<SocketAddr, JoinError> {
+    let without_interface = || {
+        let text = address.to_string();
+        let (ip, rest) = text.split_once('%')?;
+        format!("{ip}]{}", rest.split_once(']')?.1).parse().ok()
+    };
+
+    without_interface()
+        .or(address.socket_addr())
+        .ok_or_else(|| JoinError::InvalidRpcAddr { address: address.clone() })
+}
+
+/// Returns the RPC address that other nodes use. `gossip_addr` is the advertised gossip address.
+fn advertised_rpc_addr(mut rpc_addr: SocketAddr, gossip_addr: SocketAddr) -> Result<SocketAddr, JoinError> {
+    if rpc_addr.ip().to_canonical().is_unspecified() {
+        rpc_addr.set_ip(gossip_addr.ip());
+    }
+    if is_loopback(rpc_addr) && !is_loopback(gossip_addr) {
+        return Err(JoinError::LoopbackRpcAddr { rpc_addr, gossip_addr });
+    }
+    Ok(rpc_addr)
 }
 
 fn count_stream_decode_errors(counters: &Arc<AtomicCounters>) -> DecodeErrorCallback {

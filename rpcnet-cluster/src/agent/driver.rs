@@ -16,11 +16,12 @@ use super::{
     clock::{self, now},
     counters::AtomicCounters,
     datagram_port::{DatagramPort, PortInput},
-    event_log::{LeaderLog, SeedFailure, log_event, log_readiness, log_replaced, log_seed_failure},
+    event_log::{SeedFailure, log_event, log_readiness, log_replaced, log_seed_failure},
     gossip_encryption::GossipEncryption,
     gossip_transport::GossipTransport,
     handle::{Command, Inner},
     join_progress::JoinProgress,
+    leader_query::{LeaderLog, LeaderQuery},
     readiness::announce_readiness,
     reconciler::{ReconcileFn, Reconciler},
     resolver::{BoundedResolver, ResolveResult, SystemResolver},
@@ -31,7 +32,7 @@ use super::{
     view_publisher::ViewPublisher,
 };
 use crate::{
-    base::ClusterEvent,
+    base::{ClusterEvent, Interface, Node},
     membership::{Membership, MembershipOutput, StreamFailure, StreamRequestId},
     metrics::HealthyNodes,
 };
@@ -67,6 +68,7 @@ pub(super) struct Driver {
     datagram_port: DatagramPort,
     requests: mpsc::Receiver<StreamRequest>,
     gossip_transport: GossipTransport,
+    interface: Interface,
     /// Outgoing requests, seed lookups, state file writes and reconciliations. They are cancelled when the driver ends.
     tasks: JoinSet<TaskResult>,
     timer: Pin<Box<Sleep>>,
@@ -113,6 +115,7 @@ impl Driver {
         state_persister: Option<StatePersister>,
     ) -> ClusterMembership {
         let id = membership.local_id();
+        let interface = Interface::of(addr);
         tracing::debug!(%id, %addr, seeds = ?seeds.addrs(), "node started");
 
         let (commands, command_receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
@@ -131,10 +134,11 @@ impl Driver {
             datagram_port: DatagramPort::new(parts.datagram_socket, parts.encryption, Arc::clone(&counters)),
             requests: parts.requests,
             gossip_transport: parts.gossip_transport,
+            interface,
             tasks: JoinSet::new(),
             timer: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)),
             inputs_since_timer: 0,
-            seeds,
+            seeds: seeds.without_interface(interface),
             resolver: BoundedResolver::new(Arc::new(SystemResolver)),
             state_persister,
             healthy_nodes: HealthyNodes::default(),
@@ -150,7 +154,7 @@ impl Driver {
 
         // The view must contain this node before the caller gets the handle.
         driver.membership.join(now(), &driver.seeds.addrs());
-        driver.seeds.mark_own(addr);
+        driver.seeds.mark_own(interface.remove_from(addr));
         driver.mark_joined_if_only_seed();
         driver.process_outputs();
         tokio::spawn(driver.run());
@@ -229,6 +233,7 @@ impl Driver {
     fn handle_port_input(&mut self, input: PortInput) {
         match input {
             PortInput::Datagram { from, bytes } => {
+                let from = self.interface.remove_from(from);
                 if let Err(error) = self.membership.handle_datagram(now(), from, &bytes) {
                     self.datagram_port.record_dropped(from, error.into());
                 }
@@ -275,6 +280,14 @@ impl Driver {
         }
     }
 
+    fn find_leader(&mut self, query: &LeaderQuery) -> Option<Node> {
+        let leader = self.membership.leader_among(now(), |tags| query.matches(tags));
+
+        let nodes = || self.membership.holds_quorum(now()).then(|| self.publisher.view());
+        self.leader_log.record(query, leader.as_ref().map(|node| node.id), nodes);
+        leader
+    }
+
     fn handle_command(&mut self, command: Command) {
         // Sending a response fails if the caller has dropped its future.
         match command {
@@ -287,10 +300,8 @@ impl Driver {
             Command::Members { response } => {
                 let _ = response.send(self.membership.members(now()).collect());
             }
-            Command::Leader { key, value, response } => {
-                let leader = self.membership.leader(now(), &key, value.as_deref());
-                self.leader_log.record(key, value, leader.as_ref().map(|node| node.id));
-                let _ = response.send(leader);
+            Command::Leader { query, response } => {
+                let _ = response.send(self.find_leader(&query));
             }
             Command::CanReach { node, response } => {
                 let _ = response.send(self.membership.can_reach(node));
@@ -336,8 +347,11 @@ impl Driver {
 
     fn handle_output(&mut self, output: MembershipOutput) {
         match output {
-            MembershipOutput::SendDatagram { to, bytes } => self.datagram_port.send(to, bytes),
+            MembershipOutput::SendDatagram { to, bytes } => {
+                self.datagram_port.send(self.interface.add_to(to), bytes)
+            }
             MembershipOutput::SendRequest { id, to, bytes, timeout } => {
+                let to = self.interface.add_to(to);
                 let is_join = self.membership.is_join_request(id);
                 let request =
                     streams::send_request(self.gossip_transport.clone(), to, bytes, timeout, is_join);

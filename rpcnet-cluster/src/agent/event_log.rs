@@ -1,10 +1,10 @@
 //! Logs changes of the cluster and failed joins for operators.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use super::rejection_log::RejectionLog;
 use crate::{
-    base::{ClusterEvent, Node, NodeId},
+    base::{ClusterEvent, Node},
     membership::StreamFailure,
 };
 
@@ -123,29 +123,4 @@ pub(super) fn log_replaced(local: &Node, other_addr: SocketAddr) {
 /// Returns the node's label, or `None` if it is empty: `tracing` omits fields that are `None`.
 fn node_label(node: &Node) -> Option<&str> {
     Some(&*node.label).filter(|label| !label.is_empty())
-}
-
-/// Logs changes of the leaders that the program requests.
-///
-/// A leader is computed when the program requests it, so a change is logged at the next request.
-#[derive(Debug, Default)]
-pub(super) struct LeaderLog(BTreeMap<(String, Option<String>), Option<NodeId>>);
-
-impl LeaderLog {
-    /// The maximum number of remembered tags. A program normally uses a few.
-    const TAGS_MAX: usize = 64;
-
-    /// Logs `leader` if it differs from the last leader for this tag.
-    pub(super) fn record(&mut self, key: String, value: Option<String>, leader: Option<NodeId>) {
-        let tag = (key, value);
-        let previous = self.0.get(&tag).copied().flatten();
-        if previous == leader {
-            return;
-        }
-        tracing::debug!(tag = ?tag, ?previous, ?leader, "leader changed");
-        if self.0.len() >= Self::TAGS_MAX && !self.0.contains_key(&tag) {
-            self.0.clear();
-        }
-        self.0.insert(tag, leader);
-    }
 }

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::{
     ClusterMembershipBuilder, Counters, MembershipEvents,
     counters::{AtomicCounters, increment},
+    leader_query::LeaderQuery,
     view_publisher::ViewPublisher,
 };
 use crate::{
@@ -59,7 +60,7 @@ pub(super) enum Command {
     SetTag { key: String, value: String, done: oneshot::Sender<Result<(), TagError>> },
     RemoveTag { key: String, done: oneshot::Sender<bool> },
     Members { response: oneshot::Sender<Vec<MemberView>> },
-    Leader { key: String, value: Option<String>, response: oneshot::Sender<Option<Node>> },
+    Leader { query: LeaderQuery, response: oneshot::Sender<Option<Node>> },
     CanReach { node: NodeId, response: oneshot::Sender<bool> },
     Resync,
     ReportFailure { node: NodeId },

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard};
+use rpcnet::private::text;
 use zeroize::Zeroizing;
 
 use super::seal::{Key, KeyError, KeyId, KeySet};
@@ -60,7 +61,8 @@ impl Keyring {
     /// Returns [`KeyError::InvalidFile`] if the file cannot be read or does not contain one to eight valid keys.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, KeyError> {
         let failed = |cause| KeyError::InvalidFile { path: path.as_ref().to_owned(), cause };
-        let text = Zeroizing::new(std::fs::read_to_string(&path).map_err(failed)?);
+        let bytes = Zeroizing::new(text::read_bytes(path.as_ref()).map_err(failed)?);
+        let text = text::decode(&bytes).map_err(failed)?;
         text.parse().map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidData, error)))
     }
 
@@ -127,8 +129,8 @@ impl FromStr for Keyring {
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
         let mut key_set: Option<KeySet> = None;
-        for (index, line) in text.lines().enumerate() {
-            let key = line.split('#').next().unwrap_or_default().trim();
+        for (index, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
+            let key = text::unquote(line.split('#').next().unwrap_or_default());
             if key.is_empty() {
                 continue;
             }

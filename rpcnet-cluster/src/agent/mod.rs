@@ -25,6 +25,7 @@ mod icmp_errors;
 mod join_error;
 mod join_progress;
 mod keyring;
+mod leader_query;
 mod quorum;
 mod readiness;
 mod reconciler;

@@ -6,7 +6,7 @@ use rpcnet::layer::AuthorizeLayer;
 use rpcnet::{Code, Executed, Idempotency, Status};
 use tokio::sync::watch;
 
-use super::{ClusterMembership, clock::now, handle::Command};
+use super::{ClusterMembership, clock::now, handle::Command, leader_query::LeaderQuery};
 use crate::{
     base::{Node, NodeId},
     partition::Quorum,
@@ -70,22 +70,20 @@ impl ClusterMembership {
 
     /// Returns an advisory leader; if two nodes must never act at once, use a [lease](crate::lease) instead.
     ///
-    /// The leader is the node with the tag whose process started first.
-    ///
-    /// `tag` is a name with a value, such as `"role=writer"`, or a name alone, such as `"writer"`.
+    /// The leader is the matching node whose process started first. `selector` is a [`Selector`](crate::Selector) such as
+    /// `"role=writer, zone=eu-1"`, or one tag with any characters. If no node matches, the node logs a warning with the cause.
     ///
     /// A node that joins or comes back never replaces a working leader, even if its clock is wrong. It can be selected after
     /// five seconds.
     ///
-    /// Returns `None` if no node has the tag, if this node's side does not hold the quorum, or if fewer than two thirds of
+    /// Returns `None` if no node matches, if this node's side does not hold the quorum, or if fewer than two thirds of
     /// the nodes that this node monitors see the same members. Also returns `None` after this node has left.
     ///
     /// The leader is advisory and not a lock: for several seconds after a partition starts, two nodes can get different
     /// leaders. The answer can also be outdated when you use it. Call this method again before each write.
-    pub async fn leader(&self, tag: &str) -> Option<Node> {
-        let (key, value) = tag.split_once('=').map_or((tag, None), |(key, value)| (key, Some(value)));
-        let (key, value) = (key.trim().to_owned(), value.map(|value| value.trim().to_owned()));
-        self.send_command(|response| Command::Leader { key, value, response }).await.flatten()
+    pub async fn leader(&self, selector: &str) -> Option<Node> {
+        let query = LeaderQuery::new(selector);
+        self.send_command(|response| Command::Leader { query, response }).await.flatten()
     }
 
     /// Returns whether `node` is a member and, as far as known, responds to this node.

@@ -181,7 +181,7 @@ impl Security {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
         let read = |cause| SecurityError::Read { path: path.to_owned(), cause };
-        let text = std::fs::read_to_string(path).map_err(read)?;
+        let text = rpcnet::private::text::read(path).map_err(read)?;
         let file = SecurityFile::parse(path, &text)?;
         let resolve = |relative: &Path| path.parent().unwrap_or(Path::new("")).join(relative);
         let mut tls = Tls::builder()

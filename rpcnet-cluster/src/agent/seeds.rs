@@ -9,6 +9,7 @@ use rpcnet::Address;
 use tokio::time::Instant;
 
 use super::resolver::ResolveResult;
+use crate::base::Interface;
 
 /// The interval at which host names are resolved. After an outage in which all hosts were replaced, the node finds the
 /// cluster again by its host names.
@@ -32,6 +33,8 @@ pub(crate) struct Seeds {
     host_names: BTreeMap<String, HostName>,
     /// Seed addresses that belong to this node.
     own_addrs: BTreeSet<SocketAddr>,
+    /// The interface that is removed from the addresses.
+    interface: Interface,
 }
 
 /// The addresses of a host name, and the schedule of its lookups.
@@ -61,7 +64,14 @@ impl Seeds {
             }
         }
 
-        Self { literal_addrs, host_names, own_addrs: BTreeSet::new() }
+        Self { literal_addrs, host_names, own_addrs: BTreeSet::new(), interface: Interface::default() }
+    }
+
+    /// Removes the node's interface from the addresses, so that they equal those of the members.
+    pub(crate) fn without_interface(self, interface: Interface) -> Self {
+        let literal_addrs =
+            self.literal_addrs.into_iter().map(|(addr, text)| (interface.remove_from(addr), text));
+        Self { literal_addrs: literal_addrs.collect(), interface, ..self }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -130,7 +140,7 @@ impl Seeds {
         match result.and_then(connectable_addrs) {
             Ok(addrs) => {
                 tracing::trace!(name, ?addrs, "seed resolved");
-                host.addrs = addrs;
+                host.addrs = addrs.into_iter().map(|addr| self.interface.remove_from(addr)).collect();
                 host.failures = 0;
             }
             Err(error) => {

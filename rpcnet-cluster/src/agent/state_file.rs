@@ -102,7 +102,7 @@ impl PersistedState {
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, StateFileError> {
         let text = String::from_utf8_lossy(bytes);
-        let mut lines = text.lines();
+        let mut lines = text.lines().map(rpcnet::private::text::trim);
         if lines.next() != Some(FILE_HEADER) {
             return Err(StateFileError::NotAStateFile);
         }
@@ -252,7 +252,7 @@ impl StatePersister {
 /// about one second after a restart to learn its last generation from the other nodes.
 pub(super) fn warn_write_failed(file: &StateFile, error: &io::Error) {
     tracing::warn!(
-        path = %file.path().display(),
+        path = ?file.path(),
         %error,
         "cannot write the state file; the node keeps running, and its next start uses the old state"
     );

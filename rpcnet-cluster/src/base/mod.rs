@@ -3,6 +3,8 @@
 //! | modules | content |
 //! |---|---|
 //! | `id`, `instance`, `node`, `tags` | a node, its processes, and the tags that have a meaning for RpcNet |
+//! | `selector` | conditions on tags |
+//! | `interface` | the interface of link-local addresses |
 //! | `event`, `published_view` | the changes of a cluster, and subscriptions to them |
 //! | `circuit_state` | the state of a circuit breaker or an ejected worker |
 //! | `backoff`, `sliding_window`, `time` | growing delays, expiring counts, and times that cannot overflow |
@@ -12,8 +14,10 @@ mod circuit_state;
 mod event;
 mod id;
 mod instance;
+mod interface;
 mod node;
 mod published_view;
+mod selector;
 mod sliding_window;
 mod tags;
 mod time;
@@ -22,10 +26,12 @@ pub use circuit_state::CircuitState;
 pub use event::ClusterEvent;
 pub use id::{Generation, Incarnation, NodeId};
 pub use node::{MemberView, Node, NodeState};
+pub use selector::{Selector, SelectorError};
 pub use tags::{DRAINING_TAG, IDENTITY_TAG, SERVICES_TAG, VERSION_TAG};
 
 pub(crate) use backoff::{Backoff, jittered_backoff};
 pub(crate) use instance::Instance;
+pub(crate) use interface::Interface;
 pub(crate) use node::DEPARTED_MEMBERS_MAX;
 pub(crate) use published_view::{PublishedView, Subscription, View};
 pub(crate) use sliding_window::SlidingWindow;

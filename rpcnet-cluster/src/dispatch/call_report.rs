@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use rpcnet::{Request, Status};
+use rpcnet::{Request, Status, private::text::Printable};
 use tokio::time::Instant;
 
 use crate::{base::NodeId, endpoint::Endpoint};
@@ -117,7 +117,7 @@ impl fmt::Display for CallReport {
                 AttemptEnd::Failed(_) => "failed",
                 AttemptEnd::LostRace => "was cancelled",
             };
-            write!(f, "{} at {}{hedge} {end} after {elapsed:?}, ", attempt.label, attempt.addr)?;
+            write!(f, "{} at {}{hedge} {end} after {elapsed:?}, ", Printable(&attempt.label), attempt.addr)?;
         }
         write!(f, "{:?} in total, {:?} waiting", self.elapsed, self.wait_time)
     }

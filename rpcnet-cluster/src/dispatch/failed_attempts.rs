@@ -2,7 +2,7 @@
 
 use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use rpcnet::{Executed, Reason, Status};
+use rpcnet::{Executed, Reason, Status, private::text::Printable};
 
 use super::{failure_class::FailureClass, retry::GiveUpReason};
 use crate::{base::NodeId, endpoint::Endpoint};
@@ -137,7 +137,7 @@ impl FailedAttempts {
 
 impl FailedAttempt {
     fn display_name(&self) -> String {
-        if self.label.is_empty() { format!("{:?}", self.worker) } else { self.label.to_string() }
+        if self.label.is_empty() { format!("{:?}", self.worker) } else { Printable(&self.label).to_string() }
     }
 }
 

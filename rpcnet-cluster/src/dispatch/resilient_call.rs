@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use rpcnet::{
     Code, Executed, Idempotency, Reason, Request, Response, Status,
-    private::{CallSpan, DeadlineOrigin, ReplayableBody, service_of},
+    private::{CallSpan, DeadlineOrigin, ReplayableBody, service_of, text::Printable},
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -437,15 +437,18 @@ impl<'a> ResilientCall<'a> {
     }
 
     fn no_workers_message(&self, snapshot: &Snapshot) -> String {
-        let problem = match self.shared.selection.selector() {
+        let selector = self.shared.selection.selector();
+        let mismatch =
+            selector.map(|selector| selector.explain_mismatch(snapshot.worker_tags())).unwrap_or_default();
+        let problem = match selector {
             _ if let Some(problem) = self.describe_missing_service(snapshot) => problem,
-            Some(selector) => format!("no worker matches `{selector}`"),
+            Some(selector) => format!("no worker matches `{}`", Printable(selector)),
             None => "no worker is available".to_owned(),
         };
         let draining = snapshot.workers.iter().filter(|worker| worker.is_draining()).count();
         let draining = if draining > 0 { format!(" ({draining} draining)") } else { String::new() };
         format!(
-            "{}: {problem}, after waiting for {}; nodes known to the registry: {}, workers: {}{draining}",
+            "{}: {problem}, after waiting for {}; nodes known to the registry: {}, workers: {}{draining}{mismatch}",
             self.request.name,
             self.describe_wait(),
             snapshot.nodes.len(),

@@ -196,7 +196,15 @@ impl ResilientClient {
     ///
     /// Returns an error with the position of the first syntax error if the selector is invalid.
     pub fn select(&self, selector: &str) -> Result<Self, SelectorError> {
-        Ok(self.with_shared(Some(selector.parse()?), self.shared.settings))
+        let parsed: Selector = selector.parse()?;
+        if parsed.negates_quoted_word() {
+            tracing::warn!(
+                selector,
+                "the selector may exclude no worker: quotes are part of the word; remove them"
+            );
+        }
+
+        Ok(self.with_shared(Some(parsed), self.shared.settings))
     }
 
     /// Sets how long a call waits while there is no worker or none can be reached, within the deadline of the call. Default:

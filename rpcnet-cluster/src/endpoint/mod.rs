@@ -32,7 +32,7 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, RequestIdTracker, Status,
-    transport::Transport,
+    private::text::Printable, transport::Transport,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -404,7 +404,7 @@ impl Endpoint {
                 }
             }
             Err(error) => {
-                tracing::debug!(worker = %self, %error, "cannot connect to a worker");
+                tracing::debug!(worker = %self, error = %Printable(&error), "cannot connect to a worker");
                 state.last_error = Some(error.to_string().into());
                 self.update_reachability(&mut state, |reachability| {
                     reachability.handle_connect_failed(now(), fastrand::f64());
@@ -493,7 +493,7 @@ impl fmt::Display for Endpoint {
         if self.label.is_empty() {
             write!(f, "{:?} at {}", self.instance.id, self.addr)
         } else {
-            write!(f, "{} at {}", self.label, self.addr)
+            write!(f, "{} at {}", Printable(&self.label), self.addr)
         }
     }
 }

@@ -9,7 +9,6 @@ mod failed_workers;
 mod handle;
 mod remote;
 mod select_error;
-mod selector;
 mod source;
 mod state;
 mod static_list;
@@ -20,12 +19,12 @@ pub(crate) mod testing;
 mod tests;
 mod worker;
 
+pub use crate::base::{Selector, SelectorError};
 pub use dashboard::{Health, HealthDashboard, WorkerHealth, health_dashboard};
 pub use events::RegistryEvents;
 pub use handle::WorkerRegistry;
 pub use remote::RemoteRegistryBuilder;
 pub use select_error::SelectError;
-pub use selector::{Selector, SelectorError};
 pub use static_list::StaticRegistryBuilder;
 pub use worker::Worker;
 

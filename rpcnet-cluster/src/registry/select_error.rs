@@ -1,6 +1,8 @@
 //! The error of a registry that cannot select a worker.
 
-use super::selector::{Selector, SelectorError};
+use rpcnet::private::text::Printable;
+
+use crate::base::{Selector, SelectorError};
 
 /// The error of [`WorkerRegistry::select_worker`](super::WorkerRegistry::select_worker).
 ///
@@ -20,8 +22,8 @@ pub enum SelectError {
     /// The selector is invalid.
     #[error(transparent)]
     InvalidSelector(#[from] SelectorError),
-    /// No worker matches at the moment.
-    #[error("no worker matches{}; workers in the registry: {workers}", QuotedSelector(selector.as_ref()))]
+    /// No worker matches at the moment. The message lists the tags of the workers.
+    #[error("no worker matches{}; workers in the registry: {workers}{}", QuotedSelector(selector.as_ref()), selector.as_ref().map_or("", Selector::mismatch))]
     NoWorkers {
         /// The selector; `None` for any worker.
         selector: Option<Selector>,
@@ -35,7 +37,7 @@ struct QuotedSelector<'a>(Option<&'a Selector>);
 impl std::fmt::Display for QuotedSelector<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
-            Some(selector) => write!(f, " `{selector}`"),
+            Some(selector) => write!(f, " `{}`", Printable(selector)),
             None => Ok(()),
         }
     }

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{
     agent::{ClusterMembership, MembershipEvents},
-    base::{ClusterEvent, NodeId},
+    base::{ClusterEvent, Interface, NodeId},
 };
 
 /// A source of cluster events, which also accepts failure reports.
@@ -92,7 +92,11 @@ impl MembershipSource {
 
 impl EventSource for MembershipSource {
     async fn recv(&mut self) -> Option<SourceEvent> {
-        self.events.recv().await
+        let mut event = self.events.recv().await;
+        if let Some(SourceEvent::Cluster(event)) = &mut event {
+            Interface::of(self.cluster.local_addr()).add_to_event(event);
+        }
+        event
     }
 
     fn report_failure(&mut self, node: NodeId) {

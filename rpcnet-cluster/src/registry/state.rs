@@ -46,6 +46,12 @@ pub(crate) struct Snapshot {
     pub(super) stale_since: Option<Instant>,
 }
 
+impl Snapshot {
+    pub(crate) fn worker_tags(&self) -> impl Iterator<Item = &BTreeMap<String, String>> + Clone {
+        self.workers.iter().map(|worker| &*worker.tags)
+    }
+}
+
 impl RegistryState {
     /// Creates an empty state.
     pub(crate) fn new(endpoint_factory: EndpointFactory, preferred_zone: PreferredZone) -> Self {

@@ -46,6 +46,7 @@ fn seed_from_env() -> Option<u64> {
     let value = std::env::var(SEED_VARIABLE).ok()?;
     Some(
         value
+            .trim()
             .parse()
             .unwrap_or_else(|_| panic!("invalid seed {value:?} in {SEED_VARIABLE}: use a whole number")),
     )

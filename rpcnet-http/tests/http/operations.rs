@@ -224,3 +224,19 @@ async fn the_metrics_and_the_page_show_an_unusable_store_without_any_call() {
         .assert(200, r#"rpc_store_healthy{store="custom"} 0"#)
         .assert(200, r#"rpc_store_errors_total{store="custom"} 0"#);
 }
+
+#[tokio::test]
+async fn the_label_of_an_ejected_worker_is_escaped_in_the_metrics() {
+    let server = TestServer::start().await;
+    // The port is reserved, but refuses connections.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+
+    let node = rpcnet_cluster::ClusterMembership::builder().label("a\\\nb\\\"c\\\\d");
+    let node = node.advertise(socket.local_addr().unwrap()).join().await.unwrap();
+    let registry = rpcnet_cluster::WorkerRegistry::new(&node, rpcnet_cluster::Balancer::default());
+    let client = rpcnet_cluster::ResilientClient::new(registry).ready_timeout(Duration::from_millis(200));
+    client.call("price", vec![]).await.unwrap_err();
+
+    get(&server.http, "/metrics").await.assert(200, r#"circuit_changes_total{worker="a\\\nb\\\"c\\\\d","#);
+}

@@ -4,8 +4,11 @@ mod attacks;
 mod gossip_transport;
 mod incompatible_seeds;
 mod keys;
+#[cfg(target_os = "linux")]
+mod link_local;
 mod readiness;
 mod state_file;
+mod typed_input;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -199,7 +199,7 @@ async fn without_workers_a_call_fails_after_the_ready_timeout_and_names_the_sele
     assert_eq!(
         error.to_string(),
         "unavailable: whoami: no worker matches `role=renderer`, after waiting for 700ms (`ready_timeout`); \
-         nodes known to the registry: 2, workers: 2"
+         nodes known to the registry: 2, workers: 2; their tags: role=worker"
     );
 }
 

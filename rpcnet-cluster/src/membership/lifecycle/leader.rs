@@ -8,23 +8,21 @@
 //!   partition, so that the leader of the other side stays.
 //! * The other nodes do not select a node in its first five seconds, in which it publishes this correction.
 
+use std::collections::BTreeMap;
+
 use tracing::debug;
 
 use crate::base::{Node, NodeId};
 use crate::membership::table::{MemberRecord, MemberTable};
 
-/// Returns the oldest visible node with the tag `key` and, if given, this value. Skips the nodes that are `is_recent`.
-pub(crate) fn oldest_with_tag(
+/// Returns the oldest visible node whose tags match. Skips the nodes that are `is_recent`.
+pub(crate) fn oldest_matching(
     table: &MemberTable,
-    key: &str,
-    value: Option<&str>,
+    matches: impl Fn(&BTreeMap<String, String>) -> bool,
     is_recent: impl Fn(NodeId) -> bool,
 ) -> Option<Node> {
-    let has_tag = |record: &MemberRecord| {
-        record.tags.map.get(key).is_some_and(|tag| value.is_none_or(|expected| tag == expected))
-    };
-
-    let candidates = table.visible_records().filter(|record| has_tag(record) && !is_recent(record.id));
+    let candidates =
+        table.visible_records().filter(|record| matches(&record.tags.map) && !is_recent(record.id));
     candidates.min_by_key(|record| (record.started_at(), record.id)).map(MemberRecord::to_node)
 }
 

@@ -149,7 +149,9 @@ fn a_node_that_becomes_the_youngest_does_not_lead() {
     for number in 0..=1 {
         table.change(number, |record| assert_eq!(record.tags.set("role", "director"), Ok(true)));
     }
-    let leader = |table: &TestTable| leader::oldest_with_tag(table, "role", None, |_| false).unwrap().id;
+    let leader = |table: &TestTable| {
+        leader::oldest_matching(table, |tags| tags.contains_key("role"), |_| false).unwrap().id
+    };
     assert_eq!(leader(&table), id(0));
 
     let youngest = leader::as_youngest(&table).unwrap();

@@ -2,6 +2,7 @@
 
 mod routing;
 
+use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -474,11 +475,20 @@ impl Membership {
     /// Returns `None` if this node does not hold the quorum at the time `now`, or if fewer than two thirds of its monitored
     /// peers see the same members.
     pub fn leader(&self, now: Instant, key: &str, value: Option<&str>) -> Option<Node> {
+        self.leader_among(now, |tags| tags.get(key).is_some_and(|tag| value.is_none_or(|value| tag == value)))
+    }
+
+    /// Returns the [leader](Self::leader) among the nodes whose tags match.
+    pub(crate) fn leader_among(
+        &self,
+        now: Instant,
+        matches: impl Fn(&BTreeMap<String, String>) -> bool,
+    ) -> Option<Node> {
         let peers = self.detector.prober().visible_peers(&self.table);
         if !self.holds_quorum(now) || !self.partitions.is_view_agreed(&peers) {
             return None;
         }
-        leader::oldest_with_tag(&self.table, key, value, |id| self.partitions.is_recent(id))
+        leader::oldest_matching(&self.table, matches, |id| self.partitions.is_recent(id))
     }
 
     /// Returns how many records of new members were rejected because the table is full (32 768 members).

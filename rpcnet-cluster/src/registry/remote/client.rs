@@ -14,7 +14,7 @@ use super::{
     delta_applier::DeltaApplier,
     protocol::{FeedUpdate, RegistryFeedClient},
 };
-use crate::base::{Backoff, ClusterEvent, NodeId};
+use crate::base::{Backoff, ClusterEvent, Interface, NodeId};
 
 /// The maximum number of events that wait for the registry. When it is reached, the client stops reading from the stream.
 const EVENTS_BUFFERED_MAX: usize = 1_024;
@@ -55,6 +55,7 @@ impl RemoteSource {
             applier: DeltaApplier::default(),
             events: sender,
             is_fresh: false,
+            interface: Interface::default(),
             worker_failed: Arc::clone(&worker_failed),
         };
         tokio::spawn(follower.run(addresses));
@@ -80,6 +81,8 @@ struct Follower {
     events: mpsc::Sender<SourceEvent>,
     /// Whether the sent events have marked the list as up to date.
     is_fresh: bool,
+    /// The interface on which the followed node is reached, and therefore its link-local workers.
+    interface: Interface,
     worker_failed: Arc<Notify>,
 }
 
@@ -124,6 +127,8 @@ impl Follower {
     /// Follows one node until the stream ends. Returns the reason.
     async fn follow_node(&mut self, address: &Address) -> String {
         self.applier.handle_reconnected();
+        self.interface = interface_of(address).await;
+
         let channel = Channel::builder(address).transport(Arc::clone(&self.transport)).connect_lazy();
         let feed = RegistryFeedClient::new(channel);
         let mut stream = match timeout(SNAPSHOT_TIMEOUT, self.receive_snapshot(&feed)).await {
@@ -166,7 +171,8 @@ impl Follower {
             }
         };
 
-        for event in events {
+        for mut event in events {
+            self.interface.add_to_event(&mut event);
             self.send(SourceEvent::Cluster(event)).await?;
         }
         Ok(())
@@ -183,4 +189,13 @@ impl Follower {
     async fn send(&self, event: SourceEvent) -> Result<(), String> {
         self.events.send(event).await.map_err(|_| REGISTRY_DROPPED.to_owned())
     }
+}
+
+/// Returns the interface in an address. Resolving the name of an interface needs no DNS.
+async fn interface_of(address: &Address) -> Interface {
+    let addr = match address.host() {
+        Some(host) if host.contains('%') => address.resolve().await.ok().map(|addrs| addrs[0]),
+        _ => address.socket_addr(),
+    };
+    addr.map(Interface::of).unwrap_or_default()
 }

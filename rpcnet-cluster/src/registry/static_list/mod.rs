@@ -7,7 +7,7 @@ mod tests;
 use std::{collections::BTreeMap, sync::Arc};
 
 use rpcnet::{
-    private::text::split_list,
+    private::text::{split_list, warn_if_padded},
     transport::{Tcp, Transport},
 };
 
@@ -53,7 +53,12 @@ impl StaticRegistryBuilder {
 
     /// Adds a tag to all workers, for selectors such as `role=worker`.
     pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.tags.insert(key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
+        warn_if_padded("tag", &key);
+        warn_if_padded("tag", &value);
+
+        self.tags.insert(key, value);
         self
     }
 
