@@ -348,7 +348,7 @@ impl Driver {
     fn handle_output(&mut self, output: MembershipOutput) {
         match output {
             MembershipOutput::SendDatagram { to, bytes } => {
-                self.datagram_port.send(self.interface.add_to(to), bytes)
+                self.datagram_port.send(self.interface.add_to(to), bytes);
             }
             MembershipOutput::SendRequest { id, to, bytes, timeout } => {
                 let to = self.interface.add_to(to);

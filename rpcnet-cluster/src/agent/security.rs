@@ -8,6 +8,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rpcnet::private::text::{self, is_blank, is_quote};
 use rpcnet::transport::{
     InvalidIdentityPattern,
     tls::{Tls, TlsError},
@@ -143,7 +144,7 @@ impl SecurityFile {
     fn parse(path: &Path, text: &str) -> Result<Self, SecurityError> {
         let syntax = |error: toml::de::Error| SecurityError::Syntax {
             path: path.to_owned(),
-            cause: error.to_string(),
+            cause: error.to_string() + lookalike_hint(text, &error),
         };
 
         // The version is checked first, because a newer file can have other settings.
@@ -152,7 +153,37 @@ impl SecurityFile {
             return Err(SecurityError::NewerVersion { path: path.to_owned(), version });
         }
 
-        toml::from_str(text).map_err(syntax)
+        let file: Self = toml::from_str(text).map_err(syntax)?;
+        match file.empty_path() {
+            Some(setting) => {
+                let cause = format!("`{setting}` is empty; set it to the path of a file");
+                Err(SecurityError::Syntax { path: path.to_owned(), cause })
+            }
+            None => Ok(file),
+        }
+    }
+
+    /// Returns the name of a setting whose path is empty.
+    fn empty_path(&self) -> Option<&'static str> {
+        let TlsSection { certificate, key, roots, .. } = &self.tls;
+        let paths =
+            [("certificate", certificate), ("key", key), ("roots", roots), ("keys", &self.gossip.keys)];
+
+        paths.into_iter().find(|(_, path)| path.as_os_str().is_empty()).map(|(setting, _)| setting)
+    }
+}
+
+/// Returns a hint if the line of an error looks correct, because a character resembles a space or a quote.
+fn lookalike_hint(text: &str, error: &toml::de::Error) -> &'static str {
+    let Some((before, after)) = error.span().and_then(|span| text.split_at_checked(span.start)) else {
+        return "";
+    };
+    let mut line = before.rsplit('\n').take(1).chain(after.lines().take(1)).flat_map(str::chars);
+
+    if line.any(|character| !character.is_ascii() && (is_blank(character) || is_quote(character))) {
+        "the line has a no-break space, an invisible character or a typographic quote; type it again"
+    } else {
+        ""
     }
 }
 
@@ -181,7 +212,7 @@ impl Security {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
         let read = |cause| SecurityError::Read { path: path.to_owned(), cause };
-        let text = rpcnet::private::text::read(path).map_err(read)?;
+        let text = text::read(path).map_err(read)?;
         let file = SecurityFile::parse(path, &text)?;
         let resolve = |relative: &Path| path.parent().unwrap_or(Path::new("")).join(relative);
         let mut tls = Tls::builder()

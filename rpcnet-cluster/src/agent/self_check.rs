@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use rpcnet::{
     Address, Identity,
-    private::{OpenPort, PortKind},
+    private::{OpenPort, PortKind, text::trim},
     transport::Transport,
 };
 use tracing::warn;
@@ -15,7 +15,7 @@ use crate::base::{IDENTITY_TAG, Node};
 
 /// Logs a warning if selectors would not match the tag as it seems to be written.
 pub(super) fn warn_about_tag(key: &str, value: &str) {
-    if key != key.trim() || value != value.trim() {
+    if key != trim(key) || value != trim(value) {
         warn!(
             key,
             value,

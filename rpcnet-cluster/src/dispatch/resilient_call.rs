@@ -470,7 +470,7 @@ impl<'a> ResilientCall<'a> {
         let others: BTreeSet<_> = matching().flat_map(Worker::services).collect();
         let others: Vec<_> = others.into_iter().take(LISTED_NAMES_MAX).collect();
         let workers = match self.shared.selection.selector() {
-            Some(selector) => format!("worker that matches `{selector}`"),
+            Some(selector) => format!("worker that matches `{}`", Printable(selector)),
             None => "worker".to_owned(),
         };
         Some(format!("no {workers} serves `{service}` (they serve {others:?})"))

@@ -12,7 +12,8 @@ mod error;
 mod held;
 mod renewal;
 mod store;
-#[cfg(all(test, feature = "testkit"))]
+#[cfg(test)]
+#[cfg(feature = "testkit")]
 mod tests;
 
 use std::{

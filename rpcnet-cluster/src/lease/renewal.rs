@@ -90,7 +90,7 @@ impl Renewal {
         match schedule.with_timeout(grant.release()).await {
             Ok(()) => tracing::debug!(lease = &*name, "lease released"),
             Err(error) => {
-                tracing::info!(lease = &*name, %error, "cannot release the lease; it expires instead")
+                tracing::info!(lease = &*name, %error, "cannot release the lease; it expires instead");
             }
         }
         failure

@@ -111,17 +111,6 @@ fn reads_key_files_as_editors_save_them() {
     assert!(error.contains("white space or quotes"), "{error}");
 }
 
-#[test]
-#[cfg(feature = "tls")]
-fn names_the_encoding_of_a_security_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("security.toml");
-    std::fs::write(&path, b"\xff\xfe[\0t\0l\0s\0]\0").unwrap();
-
-    let error = crate::Security::from_file(&path).unwrap_err().to_string();
-    assert!(error.contains("security.toml") && error.contains("UTF-16"), "{error}");
-}
-
 #[tokio::test]
 async fn reads_a_state_file_with_a_byte_order_mark() {
     let folder = tempfile::tempdir().unwrap();

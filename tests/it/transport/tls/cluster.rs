@@ -161,3 +161,23 @@ fn reports_the_location_of_an_error_in_the_security_file() {
     std::fs::remove_file(files.0.path().join("security.toml")).unwrap();
     assert!(files.load().map(drop).unwrap_err().to_string().contains("cannot read"));
 }
+
+#[test]
+fn names_the_cause_of_a_security_file_that_looks_correct() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("security.toml");
+
+    let clean = "[tls]\ncertificate = 'a'\nkey = 'b'\nroots = 'c'\n[gossip]\nkeys = 'd'\n";
+    let cases: [(Vec<u8>, _); _] = [
+        (format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect(), "encoded as UTF-16"),
+        (clean.replace("key = ", "key =\u{a0}").into(), "a no-break space"),
+        (clean.replace("'b'", "“b”").into(), "a typographic quote"),
+        (format!("\u{feff}{}", clean.replace("'d'", "''")).into(), "`keys` is empty"),
+    ];
+
+    for (bytes, cause) in cases {
+        std::fs::write(&path, bytes).unwrap();
+        let error = rpcnet_cluster::Security::from_file(&path).unwrap_err().to_string();
+        assert!(error.contains("security.toml") && error.contains(cause), "{error}");
+    }
+}
