@@ -58,8 +58,9 @@ end
 
 -- Without this check, the server would find out only after it has written and waited.
 if replicas > 0 then
-    local _, online = string.gsub(info('replication'), 'state=online', '')
-    if online < replicas then
+    local replication = info('replication')
+    local _, online = string.gsub(replication, 'state=online', '')
+    if replication ~= '' and online < replicas then
         return redis.error_reply('NOREPLICAS ' .. online .. ' replicas are online, but `RedisSettings::replicas` is ' .. replicas)
     end
 end
