@@ -25,6 +25,8 @@ fn main() {
     let filters: Vec<_> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
     if filters.is_empty() || filters.iter().any(|filter| "codec_ratios".contains(filter)) {
         println!("codec_ratios: encode and decode, best of {RATIO_ROUNDS} rounds");
+        // Ten times the size should take at most twelve times as long.
+        print_codec_ratios("100 lines", Vec::from_iter((0..100).map(Line::new)));
         print_codec_ratios("1 000 lines", Vec::from_iter((0..1_000).map(Line::new)));
         print_codec_ratios("1 536 f32", Vec::from_iter((0..1_536_u16).map(|index| f32::from(index).sin())));
     }
@@ -67,7 +69,9 @@ fn print_codec_ratios<T: Serialize + DeserializeOwned + Send + 'static>(name: &s
         start.elapsed()
     };
 
-    for (codec, crate_name) in [(Codec::Bincode, "bincode"), (Codec::Json, "serde_json")] {
+    for (codec, crate_name) in
+        [(Codec::Bincode, "bincode"), (Codec::Json, "serde_json"), (Codec::Named, "serde_json")]
+    {
         let mut checked = Duration::MAX;
         let mut alone = Duration::MAX;
         for _ in 0..RATIO_ROUNDS {
@@ -76,7 +80,8 @@ fn print_codec_ratios<T: Serialize + DeserializeOwned + Send + 'static>(name: &s
         }
 
         let ratio = checked.div_duration_f64(alone);
-        println!("{name:12} RpcNet {checked:>8.1?}  {crate_name:10} {alone:>8.1?}  ratio {ratio:.2}");
+        let codec = format!("{codec:?}");
+        println!("{name:12} {codec:8} {checked:>8.1?}  {crate_name:10} {alone:>8.1?}  ratio {ratio:.2}");
     }
 }
 

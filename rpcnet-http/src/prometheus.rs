@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, convert::Infallible, fmt::Display, sync::LazyLo
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
     KeyedCallMonitor, ServerLoad,
-    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, json_messages},
+    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
@@ -51,7 +51,7 @@ pub(crate) async fn render(process: &Process) -> String {
         "durations of calls at the client, with their retries",
         Side::Client,
     );
-    out.json_messages();
+    out.fallback_messages();
     if let Some(server) = process.server.get() {
         out.server(server.load());
         out.store(server.keyed_gauge());
@@ -88,13 +88,13 @@ impl Exposition {
         }
     }
 
-    fn json_messages(&mut self) {
-        let name = "rpc_json_messages_total";
-        self.describe(name, "counter", "messages that were encoded as JSON instead of bincode");
-        for messages in json_messages() {
+    fn fallback_messages(&mut self) {
+        let name = "rpc_fallback_messages_total";
+        self.describe(name, "counter", "messages that were encoded in another codec than bincode");
+        for messages in fallback_messages() {
             self.sample(
                 name,
-                &[("rpc_method", messages.method), ("reason", messages.reason)],
+                &[("rpc_method", messages.method), ("codec", messages.codec), ("reason", messages.reason)],
                 messages.count,
             );
         }

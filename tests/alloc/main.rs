@@ -94,10 +94,14 @@ fn corrupt(valid: &[u8], rng: &mut fastrand::Rng) -> Vec<u8> {
     let mut bytes = valid.to_vec();
     for _ in 0..rng.usize(1..8) {
         let index = rng.usize(..bytes.len());
-        // In bincode, 251 to 254 introduce integers of 2 to 16 bytes.
-        bytes[index] = *rng.choice([0xfb, 0xfc, 0xfd, 0xfe, 0xff, 0x80, b'[', b'"', b'9'].iter()).unwrap();
+        // In bincode, 251 to 254 introduce integers of 2 to 16 bytes. In the named codec, 11 and 14 start lists.
+        bytes[index] =
+            *rng.choice([0xfb, 0xfc, 0xfd, 0xfe, 0xff, 0x80, 11, 14, b'[', b'"', b'9'].iter()).unwrap();
     }
-    bytes.truncate(rng.usize(1..=bytes.len()));
+    // The named codec rejects each truncated message before it reads the value.
+    if rng.bool() {
+        bytes.truncate(rng.usize(1..=bytes.len()));
+    }
     bytes
 }
 
@@ -116,7 +120,7 @@ fn peak_of_round_trips(codec: Codec, len_min: usize) -> usize {
 #[test]
 fn decoding_allocates_at_most_a_constant_times_the_input() {
     let mut rng = fastrand::Rng::with_seed(7);
-    let codecs = [Codec::Bincode, Codec::Json];
+    let codecs = [Codec::Bincode, Codec::Json, Codec::Named];
     for codec in codecs {
         // The length 2⁶², alone and followed by other bytes.
         for huge_length in

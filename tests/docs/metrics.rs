@@ -46,7 +46,7 @@ trait Settings {
 }
 
 #[tokio::test]
-async fn json_messages_are_exported_with_their_method_and_reason() {
+async fn fallback_messages_are_exported_with_their_method_codec_and_reason() {
     let server = Server::builder().bind("127.0.0.1:0").await.unwrap();
     let client = SettingsClient::new(rpcnet::Channel::builder(server.local_addr()).connect_lazy());
     tokio::spawn(server.serve());
@@ -56,7 +56,9 @@ async fn json_messages_are_exported_with_their_method_and_reason() {
 
     let response = scrape().await;
     assert!(
-        response.contains(r#"rpc_json_messages_total{rpc_method="Settings/set",reason="type"} 1"#),
+        response.contains(
+            r#"rpc_fallback_messages_total{rpc_method="Settings/set",codec="named",reason="type"} 1"#
+        ),
         "{response}"
     );
 }

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Executed, Reason, Request, RequestIdTracker, Response, Status,
-    metrics::CallTimer, private::Destination,
+    metrics::CallTimer,
+    private::{Codecs, Destination, MethodLayout},
 };
 use tokio::time::Instant;
 
@@ -455,6 +456,10 @@ impl CallInvoker for ResilientClient {
 
     fn default_options(&self) -> CallOptions {
         self.options.clone()
+    }
+
+    fn codecs(&self, _: Option<&MethodLayout>) -> Codecs {
+        self.options.codecs()
     }
 
     fn destination(&self) -> Destination {

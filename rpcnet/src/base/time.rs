@@ -14,3 +14,8 @@ pub(crate) fn saturating_add(now: Instant, after: Duration) -> Instant {
 pub(crate) fn timeout_or_never(timeout: Duration) -> Duration {
     if timeout.is_zero() { DURATION_MAX } else { timeout.min(DURATION_MAX) }
 }
+
+/// Returns the time of the system, even if that of tokio is paused. For measuring computations.
+pub(crate) fn real_now() -> Instant {
+    Instant::now()
+}

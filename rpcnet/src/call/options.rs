@@ -8,6 +8,7 @@ use std::{
 use super::{Context, DeadlineOrigin};
 use crate::{
     base::{Metadata, Status, TraceContext, time::saturating_add},
+    codec::Codecs,
     descriptor::Idempotency,
 };
 
@@ -26,6 +27,7 @@ use crate::{
 #[non_exhaustive]
 pub struct CallOptions {
     timeout: Option<Duration>,
+    named_codec: Option<bool>,
     /// Rarely used options, behind a pointer because options are copied with every call. `None` if none of them is set.
     extra: Option<Arc<ExtraOptions>>,
 }
@@ -131,6 +133,32 @@ impl CallOptions {
         self
     }
 
+    /// Sets whether a generated client and its server use [`Codec::Named`](crate::Codec::Named) instead of JSON, where they cannot
+    /// use bincode.
+    ///
+    /// By default they do, unless the call passes a [`CallInvoker`](crate::CallInvoker) or a client's layer from another crate.
+    /// These can read the messages, and may expect only bincode and JSON. If they do not, turn this on for the generated client.
+    #[must_use]
+    pub fn named_codec(mut self, enabled: bool) -> Self {
+        self.named_codec = Some(enabled);
+        self
+    }
+
+    pub(crate) fn get_named_codec(&self) -> Option<bool> {
+        self.named_codec
+    }
+
+    pub(crate) fn set_named_codec(&mut self, enabled: bool) {
+        self.named_codec = Some(enabled);
+    }
+
+    /// Returns the codecs of a call with these options to an unknown server. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn codecs(&self) -> Codecs {
+        Codecs { bincode: true, named: self.named_codec != Some(false) }
+    }
+
     /// Returns these options, with unset ones taken from `base`.
     #[must_use]
     #[inline]
@@ -139,7 +167,11 @@ impl CallOptions {
             (Some(own), Some(base)) if !Arc::ptr_eq(&own, base) => Some(Arc::new(own.or(base))),
             (own, base) => own.or_else(|| base.clone()),
         };
-        Self { timeout: self.timeout.or(base.timeout), extra }
+        Self {
+            timeout: self.timeout.or(base.timeout),
+            named_codec: self.named_codec.or(base.named_codec),
+            extra,
+        }
     }
 
     /// Returns the deadline of a call that starts now, or `None` if neither a timeout is set nor a deadline inherited.

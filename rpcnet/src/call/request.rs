@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
     base::{Executed, MethodId, Reason, Status},
+    codec::{Codec, CodecError, Codecs, named_to_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
     wire::{CallHead, MethodVersions},
@@ -29,9 +30,9 @@ pub struct Request {
     /// Whether the call can be retried if it is not known whether it ran.
     pub idempotency: Idempotency,
     /// The [fingerprint](MethodLayout::fingerprint) of the client's version of the method. A server with another version
-    /// accepts the call only in JSON. 0 if the types are not known, in which case nothing is compared.
+    /// rejects the call in bincode. 0 if the types are not known, in which case nothing is compared.
     pub fingerprint: u32,
-    /// The types with which a channel converts the call to JSON for a server with another version. With `None`, the call is sent
+    /// The types with which a channel converts the call from bincode for a server with another version. With `None`, the call is sent
     /// as it is.
     pub layout: Option<&'static MethodLayout>,
     /// The request id (idempotency key) of a keyed call.
@@ -122,35 +123,68 @@ impl Request {
         }
     }
 
-    /// Converts the call to JSON unless the server has the same version of the method.
+    /// Converts the messages that the server cannot read.
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
+        if self.accepts_named() && !server.accepts_named {
+            self.convert_from_named()?;
+        }
+
         match self.layout {
-            Some(layout) if !server.contains(self.method, self.fingerprint) => self.convert_to_json(layout),
+            Some(layout) if !server.contains(self.method, self.fingerprint) => {
+                self.convert_from_bincode(layout)
+            }
             _ => Ok(()),
         }
     }
 
+    /// Returns whether the messages of the call can be in the named codec.
+    #[inline]
+    fn accepts_named(&self) -> bool {
+        self.fingerprint != 0 && self.options.get_named_codec() == Some(true)
+    }
+
     #[cold]
-    fn convert_to_json(&mut self, layout: &'static MethodLayout) -> Result<(), Status> {
+    fn convert_from_named(&mut self) -> Result<(), Status> {
+        let convert = |message: &Bytes| match Codec::of_message(message) {
+            Codec::Named => named_to_json(message),
+            _ => Ok(message.clone()),
+        };
+
+        self.options.set_named_codec(false);
+        self.convert(convert, convert)
+    }
+
+    fn convert_from_bincode(&mut self, layout: &'static MethodLayout) -> Result<(), Status> {
         debug!(
             target: "rpcnet::client::request",
             method = &*self.name,
             reason = "the server does not have this version of the method",
-            "a call is sent as JSON"
+            "a call is not sent in bincode"
         );
+        let codecs = Codecs { bincode: false, named: self.accepts_named() };
+        let is_keyed = self.request_id.is_some();
+
+        self.layout = None;
+        self.convert(
+            |payload| layout.arguments.convert(payload, codecs, is_keyed),
+            move |item| layout.request_item.convert(item, codecs, false),
+        )
+    }
+
+    fn convert(
+        &mut self,
+        convert_payload: impl FnOnce(&Bytes) -> Result<Bytes, CodecError>,
+        convert_item: impl Fn(&Bytes) -> Result<Bytes, CodecError> + Send + Sync + Unpin + 'static,
+    ) -> Result<(), Status> {
         let unencodable = |executed, error| {
-            let message =
-                format!("cannot convert a value to JSON for a server with another version: {error}");
+            let message = format!("cannot convert a value for a server with another version: {error}");
             Status::new(Reason::Unencodable, executed, message)
         };
-        let payload = layout.arguments.to_json(&self.payload, self.request_id.is_some());
-        self.payload = payload.map_err(|error| unencodable(Executed::No, error))?;
-        let convert = move |item| {
-            layout.request_item.to_json(&item, false).map_err(|error| unencodable(Executed::Yes, error))
-        };
-        self.items = self.items.take().map(|items| items.try_map(convert));
-        self.layout = None;
+        self.payload = convert_payload(&self.payload).map_err(|error| unencodable(Executed::No, error))?;
+
+        let convert_item = move |item| convert_item(&item).map_err(|error| unencodable(Executed::Yes, error));
+        self.items = self.items.take().map(|items| items.try_map(convert_item));
         Ok(())
     }
 
@@ -167,6 +201,7 @@ impl Request {
             metadata: self.options.shared_metadata().filter(|metadata| !metadata.is_empty()),
             streaming: self.streaming,
             items_follow: self.items.is_some(),
+            accepts_named: self.accepts_named(),
         }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     base::{AppError, CallError, NotExecutedError, ResponseKind, Status},
-    codec::Codec,
+    codec::{Codec, named_to_json},
     descriptor::MethodLayout,
     streaming::Streaming,
 };
@@ -54,6 +54,9 @@ impl Response {
             ResponseKind::AppError => Err(CallError::App(
                 Codec::of_message(&self.payload).decode(&self.payload).unwrap_or_else(AppError::from),
             )),
+            ResponseKind::TypedError if let Ok(json) = named_to_json(&self.payload) => {
+                Self::new(self.kind, json).into_result()
+            }
             ResponseKind::TypedError if let Some(json) = self.payload.strip_prefix(Codec::JSON_PREFIX) => {
                 Err(CallError::App(AppError::msg(String::from_utf8_lossy(json))))
             }

@@ -6,6 +6,8 @@ use super::invoker::CallInvoker;
 use crate::{
     base::Status,
     call::{CallOptions, Request, Response},
+    codec::Codecs,
+    descriptor::MethodLayout,
     telemetry::span::Destination,
     transport::BoxFuture,
 };
@@ -61,6 +63,10 @@ impl CallInvoker for AnyChannel {
         self.0.inner_options()
     }
 
+    fn codecs(&self, method: Option<&MethodLayout>) -> Codecs {
+        self.0.inner_codecs(method)
+    }
+
     fn destination(&self) -> Destination {
         self.0.inner_destination()
     }
@@ -76,6 +82,7 @@ impl fmt::Debug for AnyChannel {
 trait DynInvoker: Send + Sync {
     fn invoke_boxed(&self, request: Request) -> BoxFuture<'_, Result<Response, Status>>;
     fn inner_options(&self) -> CallOptions;
+    fn inner_codecs(&self, method: Option<&MethodLayout>) -> Codecs;
     fn inner_destination(&self) -> Destination;
     fn inner_type(&self) -> &'static str;
 }
@@ -87,6 +94,10 @@ impl<C: CallInvoker> DynInvoker for C {
 
     fn inner_options(&self) -> CallOptions {
         self.default_options()
+    }
+
+    fn inner_codecs(&self, method: Option<&MethodLayout>) -> Codecs {
+        self.codecs(method)
     }
 
     fn inner_destination(&self) -> Destination {

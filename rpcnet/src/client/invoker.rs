@@ -3,6 +3,8 @@
 use crate::{
     base::Status,
     call::{CallOptions, Request, Response},
+    codec::Codecs,
+    descriptor::MethodLayout,
     telemetry::span::Destination,
 };
 
@@ -48,6 +50,12 @@ pub trait CallInvoker: Clone + Send + Sync + 'static {
     /// Returns the options that apply where a call sets none. Layers need them to compute the deadline of a call.
     fn default_options(&self) -> CallOptions {
         CallOptions::new()
+    }
+
+    /// Returns the codecs in which a generated client encodes its next call of a method, or any call. Not part of the API.
+    #[doc(hidden)]
+    fn codecs(&self, _method: Option<&MethodLayout>) -> Codecs {
+        Codecs::WITHOUT_NAMED
     }
 
     /// Returns where the calls go, for the spans of `TraceLayer`. Not part of the API.

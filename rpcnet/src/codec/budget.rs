@@ -34,8 +34,13 @@ pub(super) struct MemoryBudget {
 
 impl MemoryBudget {
     #[inline]
+    pub(super) fn bytes_for(message_len: usize) -> usize {
+        message_len.saturating_mul(MEMORY_PER_BYTE).saturating_add(MEMORY_MIN)
+    }
+
+    #[inline]
     pub(super) fn for_message_len(message_len: usize) -> Self {
-        let total = message_len.saturating_mul(MEMORY_PER_BYTE).saturating_add(MEMORY_MIN);
+        let total = Self::bytes_for(message_len);
         Self { total, left: total }
     }
 

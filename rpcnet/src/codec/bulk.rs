@@ -1,44 +1,155 @@
-//! Decodes `Vec<u8>`, `Vec<f32>` and `Vec<f64>` from bincode in one piece. Element by element, serde takes up to a hundred times as long.
+//! Encodes and decodes `Vec<u8>`, `Vec<f32>` and `Vec<f64>` in one piece. Element by element, serde takes up to a hundred times as
+//! long.
 
+use std::any::TypeId;
+
+use bytes::BytesMut;
 use castaway::cast;
 use serde::de::Visitor;
 
-use super::{CodecError, decoder::Decoder, probe::VisitorType};
+use super::{CodecError, probe::VisitorType};
 
-/// Decodes a list of any type.
+/// The type of the elements of a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NumberType {
+    U8,
+    F32,
+    F64,
+}
+
+impl NumberType {
+    #[inline]
+    pub(super) fn size(self) -> usize {
+        match self {
+            Self::U8 => 1,
+            Self::F32 => 4,
+            Self::F64 => 8,
+        }
+    }
+}
+
+/// A list that is encoded.
+#[derive(Clone, Copy)]
+pub(crate) enum Numbers<'v> {
+    U8(&'v [u8]),
+    F32(&'v [f32]),
+    F64(&'v [f64]),
+}
+
+impl<'v> Numbers<'v> {
+    /// Returns the numbers if `value` is one of the three lists.
+    #[inline]
+    pub(super) fn of<T: ?Sized>(value: &'v T) -> Option<Self> {
+        if let Ok(list) = cast!(value, &Vec<u8>) {
+            Some(Self::U8(list))
+        } else if let Ok(list) = cast!(value, &Vec<f32>) {
+            Some(Self::F32(list))
+        } else if let Ok(list) = cast!(value, &Vec<f64>) {
+            Some(Self::F64(list))
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn len(self) -> usize {
+        match self {
+            Self::U8(list) => list.len(),
+            Self::F32(list) => list.len(),
+            Self::F64(list) => list.len(),
+        }
+    }
+
+    pub(super) fn byte_len(self) -> usize {
+        match self {
+            Self::U8(list) => size_of_val(list),
+            Self::F32(list) => size_of_val(list),
+            Self::F64(list) => size_of_val(list),
+        }
+    }
+
+    /// Appends the numbers in little-endian order.
+    pub(super) fn append_to(self, out: &mut BytesMut) {
+        match self {
+            Self::U8(list) => out.extend_from_slice(list),
+            Self::F32(list) => append_floats(list, f32::to_le_bytes, out),
+            Self::F64(list) => append_floats(list, f64::to_le_bytes, out),
+        }
+    }
+}
+
+/// The numbers of a list that serde passes one by one: an element of another list, or a list of another type than `Vec`.
+pub(super) enum CollectedNumbers {
+    U8(Vec<u8>),
+    F32(Vec<f32>),
+    F64(Vec<f64>),
+}
+
+impl CollectedNumbers {
+    /// Returns an empty list if `element` is a reference to one of the three types of numbers.
+    pub(super) fn for_element(element: TypeId) -> Option<Self> {
+        match element {
+            _ if element == TypeId::of::<&u8>() => Some(Self::U8(Vec::new())),
+            _ if element == TypeId::of::<&f32>() => Some(Self::F32(Vec::new())),
+            _ if element == TypeId::of::<&f64>() => Some(Self::F64(Vec::new())),
+            _ => None,
+        }
+    }
+
+    pub(super) fn as_numbers(&self) -> Numbers<'_> {
+        match self {
+            Self::U8(list) => Numbers::U8(list),
+            Self::F32(list) => Numbers::F32(list),
+            Self::F64(list) => Numbers::F64(list),
+        }
+    }
+}
+
+fn append_floats<F: Copy, const N: usize>(floats: &[F], to_bytes: impl Fn(F) -> [u8; N], out: &mut BytesMut) {
+    let start = out.len();
+    out.resize(start + N * floats.len(), 0);
+
+    let (slots, _) = out[start..].as_chunks_mut();
+    slots.iter_mut().zip(floats).for_each(|(slot, float)| *slot = to_bytes(*float));
+}
+
+/// A decoder that can read a list of numbers in one piece.
+pub(super) trait NumberSource {
+    /// Skips the next value and returns its bytes, if it is such a list. Counts their memory.
+    fn take_numbers(&mut self, number_type: NumberType) -> Result<Option<&[u8]>, CodecError>;
+}
+
+/// Returns the value that `V` would create, or `None` if the list must be read element by element.
 ///
 /// Only serde's own visitor for `Vec<T>` is bypassed. Other visitors that return such a list can check or change its elements.
 #[inline]
-pub(super) fn deserialize_seq<'de, V: Visitor<'de>>(
-    decoder: &mut Decoder<'de>,
-    visitor: V,
-) -> Result<V::Value, CodecError> {
-    let (mut list, visitor_id) = (None::<V::Value>, typeid::of::<V>());
+pub(super) fn read_list<'de, V: Visitor<'de>>(
+    source: &mut dyn NumberSource,
+) -> Result<Option<V::Value>, CodecError> {
+    let mut list = None::<V::Value>;
+    let visitor_id = typeid::of::<V>();
+
     if let Ok(list) = cast!(&mut list, &mut Option<Vec<u8>>)
         && visitor_id == VisitorType::used_by::<Vec<u8>>().id
     {
-        *list = Some(read_numbers(decoder, u8::from_le_bytes)?);
+        *list = source.take_numbers(NumberType::U8)?.map(<[u8]>::to_vec);
     } else if let Ok(list) = cast!(&mut list, &mut Option<Vec<f32>>)
         && visitor_id == VisitorType::used_by::<Vec<f32>>().id
     {
-        *list = Some(read_numbers(decoder, f32::from_le_bytes)?);
+        *list = source.take_numbers(NumberType::F32)?.map(read_f32);
     } else if let Ok(list) = cast!(&mut list, &mut Option<Vec<f64>>)
         && visitor_id == VisitorType::used_by::<Vec<f64>>().id
     {
-        *list = Some(read_numbers(decoder, f64::from_le_bytes)?);
-    } else {
-        return decoder.read_list(visitor);
+        *list = source.take_numbers(NumberType::F64)?.map(read_f64);
     }
-    Ok(list.expect("each branch sets the list"))
+    Ok(list)
 }
 
-fn read_numbers<T, const N: usize>(
-    decoder: &mut Decoder<'_>,
-    from_bytes: impl Fn([u8; N]) -> T,
-) -> Result<Vec<T>, CodecError> {
-    let bytes = decoder.take_list(N)?;
-    decoder.memory.consume(bytes.len())?;
-    Ok(bytes.as_chunks().0.iter().map(|number| from_bytes(*number)).collect())
+fn read_f32(bytes: &[u8]) -> Vec<f32> {
+    bytes.as_chunks().0.iter().map(|number| f32::from_le_bytes(*number)).collect()
+}
+
+fn read_f64(bytes: &[u8]) -> Vec<f64> {
+    bytes.as_chunks().0.iter().map(|number| f64::from_le_bytes(*number)).collect()
 }
 
 #[cfg(test)]
@@ -98,6 +209,11 @@ mod tests {
         #[derive(serde::Deserialize)]
         struct Digits(#[serde(deserialize_with = "skip_zeros")] Vec<u8>);
 
-        assert_eq!(Codec::Bincode.decode::<Digits>(&[3, 1, 0, 2]).unwrap().0, [1, 2]);
+        for codec in [Codec::Bincode, Codec::Named] {
+            assert_eq!(
+                codec.decode::<Digits>(&codec.encode(&(vec![1_u8, 0, 2])).unwrap()).unwrap().0,
+                [1, 2]
+            );
+        }
     }
 }

@@ -15,7 +15,11 @@ use serde::de::{
     value::U32Deserializer,
 };
 
-use super::{CodecError, NESTING_DEPTH_MAX, budget::MemoryBudget, bulk};
+use super::{
+    CodecError, NESTING_DEPTH_MAX,
+    budget::MemoryBudget,
+    bulk::{self, NumberSource, NumberType},
+};
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
 type Name = &'static str;
@@ -27,7 +31,7 @@ const ELEMENTS_MIN: usize = 1024;
 pub(super) struct Decoder<'de> {
     unread: &'de [u8],
     message_len: usize,
-    pub(super) memory: MemoryBudget,
+    memory: MemoryBudget,
     elements_left: usize,
     depth_left: usize,
     /// The size of the value that contains the next one. If the next one is larger, it is behind a pointer.
@@ -63,7 +67,7 @@ impl<'de> Decoder<'de> {
 
     /// Reads the length of a list, and returns the bytes of its elements.
     #[inline]
-    pub(super) fn take_list(&mut self, element_bytes: usize) -> Result<&'de [u8]> {
+    fn take_list(&mut self, element_bytes: usize) -> Result<&'de [u8]> {
         let length = self.take_unsigned::<usize>()?.saturating_mul(element_bytes);
         self.unread.split_off(..length).ok_or_else(|| unexpected_end(length - self.unread.len()))
     }
@@ -144,7 +148,7 @@ impl<'de> Decoder<'de> {
     }
 
     /// Reads a list element by element.
-    pub(super) fn read_list<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+    fn read_list<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
         let mut elements = Elements::<true> { left: self.take_unsigned()?, decoder: self };
         let result = visitor.visit_seq(&mut elements);
 
@@ -159,6 +163,14 @@ impl<'de> Decoder<'de> {
         // After an error in the last key, its value is unread.
         self.has_unread_elements |= entries.left > 0 || result.is_err();
         result
+    }
+}
+
+impl NumberSource for Decoder<'_> {
+    fn take_numbers(&mut self, number_type: NumberType) -> Result<Option<&[u8]>> {
+        let bytes = self.take_list(number_type.size())?;
+        self.memory.consume(bytes.len())?;
+        Ok(Some(bytes))
     }
 }
 
@@ -270,7 +282,10 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.with_nesting(|decoder| bulk::deserialize_seq(decoder, visitor))
+        self.with_nesting(|decoder| match bulk::read_list::<V>(decoder)? {
+            Some(list) => Ok(list),
+            None => decoder.read_list(visitor),
+        })
     }
 
     #[inline]

@@ -5,10 +5,9 @@
 //! This encoder writes the same bytes as that one, and also detects a wrong length of a sequence or map.
 
 use bytes::BytesMut;
-use castaway::cast;
 use serde::ser::{self, Serialize, Serializer};
 
-use super::{CodecError, NESTING_DEPTH_MAX, erased::ErasedSerialize, json};
+use super::{CodecError, NESTING_DEPTH_MAX, bulk::Numbers, erased::ErasedSerialize, json};
 use crate::base::MethodId;
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
@@ -135,32 +134,16 @@ impl<'e> Encoder<'e> {
         // `const`, so that the casts are not compiled for types that cannot be lists.
         if const { !std::mem::needs_drop::<T>() } {
             value.serialize(self)
-        } else if let Ok(bytes) = cast!(value, &Vec<u8>) {
-            self.open()?.serialize_bytes(bytes)?;
-            self.close(Kind::List)
-        } else if let Ok(floats) = cast!(value, &Vec<f32>) {
-            self.put_floats(floats, f32::to_le_bytes)
-        } else if let Ok(floats) = cast!(value, &Vec<f64>) {
-            self.put_floats(floats, f64::to_le_bytes)
+        } else if let Some(numbers) = Numbers::of(value) {
+            self.put_numbers(numbers)
         } else {
             value.serialize(self)
         }
     }
 
-    fn put_floats<F: Copy, const N: usize>(
-        &mut self,
-        floats: &[F],
-        to_bytes: impl Fn(F) -> [u8; N],
-    ) -> Result {
-        self.open()?.put_varint(floats.len() as u64)?;
-        let start = self.out.len();
-        self.out.resize(start + N * floats.len(), 0);
-        self.out[start..]
-            .as_chunks_mut()
-            .0
-            .iter_mut()
-            .zip(floats)
-            .for_each(|(bytes, float)| *bytes = to_bytes(*float));
+    fn put_numbers(&mut self, numbers: Numbers<'_>) -> Result {
+        self.open()?.put_varint(numbers.len() as u64)?;
+        numbers.append_to(self.out);
         self.close(Kind::List)
     }
 

@@ -1,6 +1,9 @@
-//! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise JSON.
+//! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise one with names.
+
+mod fallback;
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
@@ -9,25 +12,60 @@ use std::{
     },
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 use tracing::debug;
 
+pub(crate) use self::fallback::FallbackReason;
 use super::{
     Codec, CodecError, bincode,
     canonical::CanonicalWriter,
     encoder::{Shape, ShapeCheck},
     erased::ErasedSerialize,
-    json,
-    outline::{Outline, Strictness},
-    reflect::{Trace, Traceable},
+    json, named,
+    outline::Strictness,
+    reflect::{Ambiguity, Trace, Traceable},
 };
+
+/// The codecs that the receiver of a message accepts besides JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Codecs {
+    pub(crate) bincode: bool,
+    pub(crate) named: bool,
+}
+
+impl Codecs {
+    pub(crate) const ALL: Self = Self { bincode: true, named: true };
+    pub(crate) const WITHOUT_NAMED: Self = Self { bincode: true, named: false };
+    pub(crate) const ONLY_JSON: Self = Self { bincode: false, named: false };
+
+    pub(crate) fn contains(self, codec: Codec) -> bool {
+        match codec {
+            Codec::Bincode => self.bincode,
+            Codec::Json => true,
+            Codec::Named => self.named,
+        }
+    }
+
+    /// Returns the codec of the messages that cannot be in bincode.
+    pub(crate) fn fallback(self) -> Codec {
+        if self.named { Codec::Named } else { Codec::Json }
+    }
+}
+
+/// One codec, and JSON.
+impl From<Codec> for Codecs {
+    fn from(codec: Codec) -> Self {
+        Self { bincode: codec == Codec::Bincode, named: codec == Codec::Named }
+    }
+}
 
 /// The type of a message, for code that is not generic.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MessageType {
     /// The type itself, or the elements of a tuple of arguments.
     pub(crate) parts: &'static [Traceable],
+    is_tuple: bool,
     /// Decodes a message and passes its value to a function.
     pub(super) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
     /// Decodes a message, and encodes its value as a generated client does.
@@ -38,7 +76,7 @@ pub(super) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result
 
 impl MessageType {
     pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
-        Self::with_parts::<T>(const { &[Traceable::of::<T>()] })
+        Self { is_tuple: false, ..Self::with_parts::<T>(const { &[Traceable::of::<T>()] }) }
     }
 
     pub(crate) const fn with_parts<T: Serialize + DeserializeOwned + 'static>(
@@ -46,9 +84,14 @@ impl MessageType {
     ) -> Self {
         Self {
             parts,
+            is_tuple: true,
             with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?),
             encode_again: |layout, message, out| {
-                layout.encode_uncounted(Codec::Bincode, &layout.decode::<T>(message)?, out).map(drop)
+                let value = layout.decode::<T>(message)?;
+                match layout.encode_bincode(&value, out) {
+                    Ok(()) => Ok(()),
+                    Err(_) => layout.encode_with_names(Codec::Json, true, &value, out),
+                }
             },
         }
     }
@@ -62,9 +105,10 @@ pub(crate) struct Layout {
     method: &'static str,
     argument_names: Option<Vec<&'static str>>,
     support: Support,
-    /// Present if the sender decodes each of its JSON messages to check it, for example because the sample values do not
+    /// Present if the sender decodes each of its messages with names to check it, for example because the sample values do not
     /// reach all parts of the type.
     check: Option<Strictness>,
+    ambiguity: Ambiguity,
     /// The sorted names of the fields that a message can leave out without a check, because the trace has checked their defaults.
     skippable_fields: Vec<&'static str>,
     /// Whether the type contains a map or a set.
@@ -73,33 +117,10 @@ pub(crate) struct Layout {
     hides_values: OnceLock<bool>,
     /// The number of messages that [`check_after_failure`](Self::check_after_failure) still decodes.
     checks_left: AtomicU32,
-    /// The number of messages that were encoded as JSON, per [`JsonReason`].
-    json_messages: [AtomicU64; JsonReason::ALL.len()],
+    /// The number of messages that were encoded in JSON and in the named codec, per [`FallbackReason`].
+    fallback_messages: [[AtomicU64; FallbackReason::ALL.len()]; 2],
     /// The input of the fingerprint: equal for two types only if one can decode the bincode of the other.
     pub(crate) description: String,
-}
-
-/// The reason why a message is not in bincode.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum JsonReason {
-    /// The receiver needs JSON: it has another version of the method, has called in JSON, or is a store.
-    Peer,
-    /// bincode cannot represent the type.
-    Type,
-    /// bincode cannot represent this value.
-    Value,
-}
-
-impl JsonReason {
-    pub(crate) const ALL: [Self; 3] = [Self::Peer, Self::Type, Self::Value];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Peer => "peer",
-            Self::Type => "type",
-            Self::Value => "value",
-        }
-    }
 }
 
 /// The best codec for a type.
@@ -107,8 +128,9 @@ impl JsonReason {
 enum Support {
     /// bincode for values with these sorted shapes.
     Bincode(Vec<Shape>),
-    Json,
-    /// Both codecs would change a value.
+    /// The codecs with names.
+    Names,
+    /// All codecs would change a value.
     None(CodecError),
 }
 
@@ -126,13 +148,17 @@ impl Layout {
         let (mut shapes, mut needs_json, mut rejection) = (Vec::new(), false, None);
         let (mut check, mut is_skippable) = (None, BTreeMap::new());
         let mut has_unordered_parts = false;
+        let mut ambiguity = Ambiguity::default();
+        let mut ambiguous_parts = Vec::new();
+
         for part in message_type.parts {
             let trace = Trace::binary(*part);
             if let Some(reason) = &trace.json_reason {
-                debug!(method, r#type = (part.name)(), reason, "a type is always sent as JSON");
+                debug!(method, r#type = (part.name)(), reason, "a type is never sent in bincode");
                 needs_json = true;
             }
             description += &format!(":{}", trace.graph.describe());
+            ambiguous_parts.push(ambiguity.add_type(&trace.graph));
             rejection = rejection.or(trace.rejection);
             shapes.extend(trace.shapes);
             check = check.max(trace.check);
@@ -141,12 +167,16 @@ impl Layout {
                 *is_skippable.entry(name).or_insert(true) &= is_omitted;
             }
         }
+
+        if message_type.is_tuple {
+            ambiguity.add_tuple(&ambiguous_parts);
+        }
         shapes.sort_unstable();
         shapes.dedup();
         shapes.shrink_to_fit();
         let support = match rejection {
             Some(reason) => Support::None(CodecError::new(reason)),
-            None if needs_json => Support::Json,
+            None if needs_json => Support::Names,
             None => Support::Bincode(shapes),
         };
         if !matches!(support, Support::Bincode(_)) {
@@ -160,125 +190,64 @@ impl Layout {
             argument_names,
             support,
             check,
+            ambiguity,
             skippable_fields,
             has_unordered_parts,
             hides_values: OnceLock::new(),
             checks_left: AtomicU32::new(0),
-            json_messages: Default::default(),
+            fallback_messages: Default::default(),
             description,
         }
     }
 
-    /// Appends a message to `out`, in bincode only if `codec` and the value allow it. Leaves `out` unchanged if this fails.
+    /// Appends a message to `out`, in the best of `codecs` that can represent the value. Leaves `out` unchanged if this fails.
     #[inline]
     pub(crate) fn encode<T: Serialize + 'static>(
         &self,
-        codec: Codec,
+        codecs: impl Into<Codecs>,
         value: &T,
         out: &mut BytesMut,
     ) -> Result<(), CodecError> {
-        if let Some(reason) = self.encode_uncounted(codec, value, out)? {
-            self.count_json(reason);
-        }
-        Ok(())
+        let codecs = codecs.into();
+        let result = match self.support {
+            Support::Bincode(_) if !codecs.bincode => Err(FallbackReason::Peer),
+            _ => self.encode_bincode(value, out),
+        };
+        result.or_else(|reason| self.encode_fallback(codecs, reason, value, out))
     }
 
-    /// Returns the reason if the message is in JSON.
     #[inline]
-    fn encode_uncounted<T: Serialize + 'static>(
+    fn encode_bincode<T: Serialize + 'static>(
         &self,
-        codec: Codec,
         value: &T,
         out: &mut BytesMut,
-    ) -> Result<Option<JsonReason>, CodecError> {
-        match (codec, &self.support) {
-            (Codec::Bincode, Support::Bincode(shapes)) => {
-                match bincode::encode(value, ShapeCheck::Allow(shapes), out) {
-                    Ok(()) => Ok(None),
-                    Err(reason) => {
-                        self.fall_back_to_json(reason, value, out).map(|()| Some(JsonReason::Value))
-                    }
-                }
-            }
-            (_, Support::Bincode(_)) => self.encode_json(value, out).map(|()| Some(JsonReason::Peer)),
-            _ => self.encode_json(value, out).map(|()| Some(JsonReason::Type)),
-        }
-    }
-
-    fn count_json(&self, reason: JsonReason) {
-        self.json_messages[reason as usize].fetch_add(1, Relaxed);
-    }
-
-    /// Returns the number of messages that were encoded as JSON for this reason.
-    pub(crate) fn json_messages(&self, reason: JsonReason) -> u64 {
-        self.json_messages[reason as usize].load(Relaxed)
+    ) -> Result<(), FallbackReason> {
+        let Support::Bincode(shapes) = &self.support else { return Err(FallbackReason::Type) };
+        bincode::encode(value, ShapeCheck::Allow(shapes), out).map_err(|error| self.log_fallback(&error))
     }
 
     #[cold]
-    fn fall_back_to_json(
-        &self,
-        reason: CodecError,
-        value: &dyn ErasedSerialize,
-        out: &mut BytesMut,
-    ) -> Result<(), CodecError> {
-        debug!(method = self.method, %reason, "a value is sent as JSON");
-        // No sample was written like this value.
-        self.encode_checked(value, Strictness::Types, out)
+    fn log_fallback(&self, reason: &CodecError) -> FallbackReason {
+        debug!(method = self.method, %reason, "a value is not sent in bincode");
+        FallbackReason::Value
     }
 
-    pub(super) fn encode_json(
-        &self,
-        value: &dyn ErasedSerialize,
-        out: &mut BytesMut,
-    ) -> Result<(), CodecError> {
-        if let Support::None(error) = &self.support {
-            return Err(error.clone());
-        }
-        if let Some(strictness) = self.check {
-            return self.encode_checked(value, strictness, out);
-        }
-        let start = out.len();
-        let skipped_fields = json::encode(value, self.argument_names.as_deref(), None, out)?;
-        if skipped_fields.iter().all(|name| self.skippable_fields.binary_search(name).is_ok()) {
-            return Ok(());
-        }
-        out.truncate(start);
-        self.encode_checked(value, Strictness::Types, out)
-    }
-
-    /// Appends a JSON message to `out`, or returns an error if this version of the type decodes a different value from it.
-    fn encode_checked(
-        &self,
-        value: &dyn ErasedSerialize,
-        strictness: Strictness,
-        out: &mut BytesMut,
-    ) -> Result<(), CodecError> {
-        let (start, names, mut outline) =
-            (out.len(), self.argument_names.as_deref(), Outline::new(strictness));
-        json::encode(value, names, Some(&mut outline), out)?;
-        let mut result = Ok(());
-        let mut compare = |received: &dyn ErasedSerialize| {
-            result = outline.compare(received, names);
-            Ok(())
-        };
-        // The receiver reports an error or a panic of the `Deserialize`. Its version may accept values that this one rejects.
-        let _ = catch_unwind(AssertUnwindSafe(|| {
-            (self.message_type.with_value)(self, &out[start..], &mut compare)
-        }));
-        result.inspect_err(|_| out.truncate(start))
-    }
-
-    /// Returns an error if the JSON `message` has an unknown argument at the position of a missing one.
+    /// Returns an error if `message` has an unknown argument at the position of a missing one.
     pub(crate) fn reject_renamed_arguments(&self, message: &[u8]) -> Result<(), CodecError> {
-        json::reject_renamed_arguments(message, self.argument_names.as_deref().unwrap_or_default())
+        let names = self.argument_names.as_deref().unwrap_or_default();
+        match Codec::of_message(message) {
+            Codec::Named => named::reject_renamed_arguments(message, names),
+            _ => json::reject_renamed_arguments(message, names),
+        }
     }
 
-    /// Decodes a message of either codec.
+    /// Decodes a message of any codec.
     #[inline]
     pub(crate) fn decode<T: DeserializeOwned + 'static>(&self, message: &[u8]) -> Result<T, CodecError> {
         let decoded = match Codec::of_message(message) {
             Codec::Bincode => bincode::decode(message),
             Codec::Json => json::decode(message, self.argument_names.as_deref()),
+            Codec::Named => named::decode(message, self.argument_names.as_deref()),
         };
         decoded.inspect_err(|_| self.checks_left.store(Self::CHECKS_AFTER_FAILURE, Relaxed))
     }
@@ -292,39 +261,17 @@ impl Layout {
         (self.message_type.with_value)(self, message, &mut |_| Ok(()))
     }
 
-    /// Converts a message of this version of the type to JSON. With `keep_original`, [`original_message`] restores it.
-    pub(crate) fn to_json(&self, message: &Bytes, keep_original: bool) -> Result<Bytes, CodecError> {
-        if Codec::of_message(message) == Codec::Json {
-            return Ok(message.clone());
-        }
-        let mut out = self.write_as_json(message)?;
-        self.count_json(JsonReason::Peer);
-
-        if keep_original {
-            out.put_u8(json::ORIGINAL_SEPARATOR);
-            out.extend_from_slice(message);
-        }
-        Ok(out.freeze())
-    }
-
-    /// Returns a message as JSON, without counting it as sent.
-    pub(crate) fn write_as_json(&self, message: &[u8]) -> Result<BytesMut, CodecError> {
-        let mut out = BytesMut::new();
-        (self.message_type.with_value)(self, message, &mut |value| self.encode_json(value, &mut out))?;
-        Ok(out)
-    }
-
     /// Returns bytes that are equal for all messages with equal values. Returns `None` if the message itself has these bytes, or
     /// cannot be decoded.
     pub(crate) fn canonical_message(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let is_json = Codec::of_message(message) == Codec::Json;
+        let codec = Codec::of_message(message);
         let has_one_bincode = matches!(self.support, Support::Bincode(_)) && !self.has_unordered_parts;
-        if has_one_bincode && !is_json {
+        if has_one_bincode && codec == Codec::Bincode {
             return None;
         }
 
         // Two messages that differ only in a value such as a redacted password must not count as equal.
-        let needs_message = is_json && self.hides_values();
+        let needs_message = codec != Codec::Bincode && self.hides_values();
         let convert = || {
             if has_one_bincode && !needs_message {
                 let mut out = BytesMut::new();
@@ -333,8 +280,10 @@ impl Layout {
 
             let mut writer = CanonicalWriter::new();
             (self.message_type.with_value)(self, message, &mut |value| value.write_to(&mut writer))?;
-            if needs_message {
-                writer.append_message(message)?;
+            match codec {
+                _ if !needs_message => {}
+                Codec::Named => writer.append_message(&named::to_json(message)?)?,
+                _ => writer.append_message(message)?,
             }
             Ok(writer.finish())
         };
@@ -349,14 +298,19 @@ impl Layout {
     }
 }
 
-/// Returns the arguments of a keyed call as the client encoded them first. They are the same for all attempts, even if some of
-/// the attempts go to servers of another version.
-pub(crate) fn original_message(message: &[u8]) -> &[u8] {
+/// Returns the arguments of a keyed call in bincode if the client encoded them so first, and otherwise in JSON. They are the same
+/// for all attempts, even if some of the attempts go to servers of another version or release.
+pub(crate) fn original_message(message: &[u8]) -> Cow<'_, [u8]> {
     match Codec::of_message(message) {
-        Codec::Bincode => message,
-        Codec::Json => json::split(message).1.unwrap_or(message),
+        Codec::Bincode => message.into(),
+        Codec::Json => json::split(message).1.unwrap_or(message).into(),
+        Codec::Named if let Some(original) = named::original(message) => original.into(),
+        // The handler reports an invalid message.
+        Codec::Named => named::to_json(message).map_or(message.into(), |json| Vec::from(json).into()),
     }
 }
 
+#[cfg(test)]
+mod fallback_tests;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! Compares a value with the copy that is decoded from its JSON, so that the sender can reject a value that serde changes.
+//! Compares a value with the copy that is decoded from its message, so that the sender can reject a value that serde changes.
 //!
 //! The types need no `PartialEq`: the comparison counts what `Serialize` writes at each path. All elements of a list or map
 //! have the same path, so their order does not matter.
@@ -14,8 +14,9 @@ use std::{
 
 use super::{
     CodecError,
+    arguments::{ArgumentNames, tuple_depth},
+    bulk::Numbers,
     erased::{ErasedSerialize, Event, Scalar, Sink},
-    json::{ArgumentNames, tuple_depth},
 };
 
 /// The differences that a comparison rejects.
@@ -281,6 +282,25 @@ impl Sink for Outline {
             Event::Variant(index, name) => self.open(Step::Variant(index, name)),
             _ => self.add(Step::Scalar(event.scalar().expect("all other events are handled above")), event),
         }
+    }
+
+    fn is_human_readable(&self) -> bool {
+        true
+    }
+}
+
+/// Writes a value and records it in the same pass, because another thread can change a value behind an `Arc` between two passes.
+pub(super) struct Tee<'t, W>(pub(super) &'t mut W, pub(super) &'t mut Outline);
+
+impl<W: Sink> Sink for Tee<'_, W> {
+    fn write(&mut self, event: Event<'_>) {
+        self.0.write(event);
+        self.1.write(event);
+    }
+
+    fn write_numbers(&mut self, numbers: Numbers<'_>) {
+        self.0.write_numbers(numbers);
+        self.1.write_numbers(numbers);
     }
 
     fn is_human_readable(&self) -> bool {

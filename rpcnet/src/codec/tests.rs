@@ -18,7 +18,7 @@ use self::malicious_input::NestedOption;
 use super::*;
 use crate::AppError;
 
-const CODECS: &[Codec] = &[Codec::Bincode, Codec::Json];
+const CODECS: &[Codec] = &[Codec::Bincode, Codec::Json, Codec::Named];
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum Shape {

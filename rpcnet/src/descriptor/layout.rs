@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use super::MethodDescriptor;
 use crate::{
     base::MethodId,
-    codec::{CodecError, Layout, MessageType},
+    codec::{CodecError, Codecs, Layout, MessageType},
+    wire::MethodVersions,
 };
 
 /// The end of errors that different versions of a method can cause.
@@ -18,7 +19,7 @@ static LAYOUTS: Mutex<Vec<&MethodLayout>> = Mutex::new(Vec::new());
 
 /// The types of a method's messages in this program. Generated code creates it when the method is first used.
 ///
-/// A [`Request`](crate::Request) refers to it, so that a channel can convert the call to JSON for a server of another version.
+/// A [`Request`](crate::Request) refers to it, so that a channel can convert the call for a server of another version.
 pub struct MethodLayout {
     pub(crate) descriptor: &'static MethodDescriptor,
     pub(crate) fingerprint: u32,
@@ -52,7 +53,15 @@ impl MethodLayout {
         LAYOUTS.lock().clone()
     }
 
-    /// The bits of a fingerprint that contain the directions of the streams. JSON cannot bridge a difference in them.
+    /// Returns the codecs in which a client should encode a call to this server, so that it needs no conversion.
+    #[inline]
+    pub(crate) fn codecs_for(&self, server: &MethodVersions) -> Codecs {
+        let named = server.accepts_named;
+        // A call in JSON is converted from bincode, whose encoder detects the values that need a check.
+        Codecs { bincode: !named || server.contains(self.descriptor.id, self.fingerprint), named }
+    }
+
+    /// The bits of a fingerprint that contain the directions of the streams. No codec can bridge a difference in them.
     pub(crate) const STREAM_BITS: u32 = 0b11;
 
     /// Returns the error with which the client will fail to decode this response or item. For `rpcnet-cluster`.

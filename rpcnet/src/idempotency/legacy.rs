@@ -94,7 +94,7 @@ impl LegacyLookup {
             codec.is_some_and(|codec| codec.to_json(layout, rest).is_some())
         };
 
-        collides(original_message(&self.message))
+        collides(&original_message(&self.message))
             || layout.canonical_message(&self.message).is_some_and(|canonical| collides(&canonical))
     }
 

@@ -1,6 +1,9 @@
 //! Adapters between `CallInvoker` and `tower::Service`, which let a client use layers.
 
-use std::task::{Context, Poll};
+use std::{
+    any::type_name,
+    task::{Context, Poll},
+};
 
 use tokio::time::Instant;
 use tower::{Layer, Service};
@@ -10,6 +13,8 @@ use crate::{
     base::{Reason, Status},
     call::{CallOptions, ExecutionTracker, Request, Response, ready_and_call},
     client::invoker::CallInvoker,
+    codec::Codecs,
+    descriptor::MethodLayout,
     telemetry::span::Destination,
 };
 
@@ -34,10 +39,12 @@ pub trait CallInvokerExt: CallInvoker {
         L::Service: Service<ClientRequest, Response = Response>,
     {
         let (default_options, destination) = (self.default_options(), self.destination());
+        let hides_messages = self.codecs(None).named && hides_messages(type_name::<L::Service>());
         LayeredInvoker {
             service: layer.layer(InvokerService { invoker: self }),
             default_options,
             destination,
+            hides_messages,
         }
     }
 }
@@ -77,6 +84,19 @@ pub struct LayeredInvoker<S> {
     /// The default options of the invoker inside the layers.
     default_options: CallOptions,
     destination: Destination,
+    /// Whether no code of the user can read the messages of a call.
+    hides_messages: bool,
+}
+
+/// Returns whether a service with this type name consists only of types from RpcNet and tower. A layer or
+/// an invoker of the user has its own type, and so has each closure that it passes to tower.
+fn hides_messages(service: &str) -> bool {
+    let paths = service.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));
+
+    // The type of a boxed service or a function pointer does not show its code.
+    let is_erased = ["Box", "Buffer", "fn("].iter().any(|name| service.contains(name));
+    !is_erased && crates.all(|name| ["rpcnet", "rpcnet_cluster", "tower"].contains(&name))
 }
 
 fn deadline_exceeded(tracker: &ExecutionTracker) -> Status {
@@ -111,6 +131,11 @@ where
 
     fn default_options(&self) -> CallOptions {
         self.default_options.clone()
+    }
+
+    fn codecs(&self, _: Option<&MethodLayout>) -> Codecs {
+        let named = self.default_options.get_named_codec().unwrap_or(self.hides_messages);
+        Codecs { bincode: true, named }
     }
 
     fn destination(&self) -> Destination {

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     base::{Executed, MethodId, Reason, ResponseKind, Status},
     call::{Context, MethodName, Response},
-    codec::original_message,
+    codec::{Codecs, original_message},
     descriptor::{Idempotency, MethodLayout},
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
@@ -211,16 +211,19 @@ impl RequestDispatcher {
             self.cache.warn_if_not_shared(&route.name);
         }
         let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
+        let arguments = original_message(&request.payload);
         let keyed = KeyedCall {
             key: RequestKey { caller: context.request_id_owner(), method: route.id, request_id },
-            arguments: original_message(&request.payload),
+            arguments: &arguments,
             canonical_arguments: canonical.as_deref(),
             retry: context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
         };
         // A stored response can be replayed by a server of another version, which could not convert it from bincode.
-        request.responds_in_json |= self.cache.has_store();
-        let convert_with = route.method.filter(|_| request.responds_in_json);
+        if self.cache.has_store() {
+            request.response_codecs = Codecs::ONLY_JSON;
+        }
+        let convert_with = route.method.map(|method| (method, request.response_codecs));
         let deadline = context.deadline().filter(|_| self.cache.is_shared());
         let lease_timeout = deadline.map(|deadline| self.cache.lease_timeout(keyed.key, deadline));
 
@@ -344,7 +347,7 @@ impl Drop for DetachedResponse {
 /// Waits for the response of a request that another call has started.
 async fn await_attached(
     response: AttachedCall,
-    convert_with: Option<&MethodLayout>,
+    convert_with: Option<(&MethodLayout, Codecs)>,
     _memory: Reservation,
 ) -> Result<Response, Status> {
     let aborted = |_| {
@@ -355,17 +358,20 @@ async fn await_attached(
     replay(&response.await.unwrap_or_else(aborted)?, convert_with)
 }
 
-/// Returns a response that this server has recorded. `convert_with` is present if the client needs it in JSON: the first call
-/// can have come from a client of another version.
-fn replay(recorded: &StoredResponse, convert_with: Option<&MethodLayout>) -> Result<Response, Status> {
+/// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come
+/// from a client of another version.
+fn replay(
+    recorded: &StoredResponse,
+    convert_with: Option<(&MethodLayout, Codecs)>,
+) -> Result<Response, Status> {
     let response = recorded.to_response();
-    let Some(method) = convert_with else { return Ok(response) };
+    let Some((method, codecs)) = convert_with else { return Ok(response) };
     let layout = if response.kind == ResponseKind::Ok { &method.ok } else { &method.err };
-    let payload = layout.to_json(&response.payload, false).map_err(|error| {
+    let payload = layout.convert(&response.payload, codecs, false).map_err(|error| {
         Status::new(
             Reason::Unencodable,
             Executed::Yes,
-            format!("cannot convert the recorded response to JSON: {error}"),
+            format!("cannot convert the recorded response for this client: {error}"),
         )
     })?;
     Ok(Response::new(response.kind, payload))

@@ -258,7 +258,7 @@ mod tests {
         let request = ReceivedRequest {
             context,
             payload,
-            responds_in_json: false,
+            response_codecs: crate::codec::Codecs::ALL,
             items: None,
             permits: Default::default(),
         };

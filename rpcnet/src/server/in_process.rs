@@ -23,6 +23,8 @@ use crate::{
     base::{Executed, Reason, Status},
     call::{Context, Request, RequestIdTracker, Response},
     client::invoker::CallInvoker,
+    codec::Codecs,
+    descriptor::MethodLayout,
     streaming::Streaming,
     telemetry::metrics::{BatchTimer, CallTimer},
     wire::{CallHead, RetryHead},
@@ -98,7 +100,7 @@ impl InProcessChannel {
                 ReceivedRequest {
                     context,
                     payload,
-                    responds_in_json: false,
+                    response_codecs: Codecs::ALL,
                     items,
                     permits: CallPermits::default(),
                 },
@@ -130,6 +132,10 @@ impl InProcessChannel {
 }
 
 impl CallInvoker for InProcessChannel {
+    fn codecs(&self, method: Option<&MethodLayout>) -> Codecs {
+        method.map_or(Codecs::ALL, |method| method.codecs_for(&self.dispatcher.methods))
+    }
+
     async fn invoke(&self, mut request: Request) -> Result<Response, Status> {
         let now = Instant::now();
         let name = request.name.clone();

@@ -12,7 +12,7 @@ use futures_core::Stream;
 use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
     base::{Executed, Reason, Status},
-    codec::{Codec, CodecError, Layout, WireValue},
+    codec::{CodecError, Codecs, Layout, WireValue},
     descriptor::VERSION_ADVICE,
     wire::flow_control::ItemQueue,
 };
@@ -20,10 +20,10 @@ use crate::{
 /// Encodes the items of an outgoing stream.
 pub(crate) fn encode_items<T: WireValue>(
     layout: &'static Layout,
-    codec: Codec,
+    codecs: Codecs,
     items: Streaming<T>,
 ) -> Streaming<Bytes> {
-    Streaming::from_source(ItemEncoder { layout, codec, items })
+    Streaming::from_source(ItemEncoder { layout, codecs, items })
 }
 
 /// Decodes the items of an incoming stream. If the peer sent no stream, the result is an empty one.
@@ -43,14 +43,14 @@ pub(crate) fn decode_items<T: WireValue>(
 
 struct ItemEncoder<T> {
     layout: &'static Layout,
-    codec: Codec,
+    codecs: Codecs,
     items: Streaming<T>,
 }
 
 impl<T: WireValue> ItemEncoder<T> {
     #[inline]
     fn encode(&self, item: &T, out: &mut BytesMut) -> Result<(), Status> {
-        self.layout.encode(self.codec, item, out).map_err(|error| {
+        self.layout.encode(self.codecs, item, out).map_err(|error| {
             let message = format!("cannot encode an item of the stream: {error}");
             Status::new(Reason::Unencodable, Executed::Yes, message)
         })

@@ -211,3 +211,8 @@ impl FuzzConnection {
         self.0.audit() == wire::ConnectionUsage::default()
     }
 }
+
+/// Converts a message of the named codec to JSON.
+pub fn named_to_json(message: &[u8]) -> Option<Bytes> {
+    crate::codec::named_to_json(message).ok()
+}

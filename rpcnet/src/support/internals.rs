@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::{
     CacheLimits, CallOptions, Limits, MethodId, Response, ResponseKind, Status,
-    codec::{Codec, Layout, MessageType, WireValue},
+    codec::{Codec, Layout, MessageType, WireValue, reflect::Traceable},
     idempotency::{IdempotencyCache, KeyedCall, KeyedCallAction, RequestKey, store::StoredResponse},
     wire::{CallHead, Connection, ConnectionOutput, Role},
 };
@@ -29,7 +29,11 @@ pub struct RoundTrip<T> {
 impl<T: WireValue> RoundTrip<T> {
     /// Traces the type of the argument.
     pub fn new(argument: T) -> Self {
-        let layout = Layout::new("Bench/call", MessageType::of::<(T,)>(), Some(vec!["argument"]));
+        let layout = Layout::new(
+            "Bench/call",
+            MessageType::with_parts::<(T,)>(const { &[Traceable::of::<T>()] }),
+            Some(vec!["argument"]),
+        );
         Self { layout, arguments: (argument,) }
     }
 
@@ -40,7 +44,7 @@ impl<T: WireValue> RoundTrip<T> {
         self.layout.decode(black_box(&message)).ok()
     }
 
-    /// Uses only the crate bincode or serde_json.
+    /// Uses only the crate bincode, or serde_json for the codecs with names.
     pub fn with_crate(&self, codec: Codec) -> Option<(T,)> {
         match codec {
             Codec::Bincode => {
@@ -48,7 +52,7 @@ impl<T: WireValue> RoundTrip<T> {
                 let message = bincode::serde::encode_to_vec(&self.arguments, config).ok()?;
                 Some(bincode::serde::decode_from_slice(black_box(&message), config).ok()?.0)
             }
-            Codec::Json => {
+            Codec::Json | Codec::Named => {
                 let message = serde_json::to_vec(&self.arguments).ok()?;
                 serde_json::from_slice(black_box(&message)).ok()
             }

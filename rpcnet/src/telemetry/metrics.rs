@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use crate::{
     base::{Code, MethodId, Reason, ResponseKind, Status},
     call::{MethodName, Request, Response},
-    codec::JsonReason,
+    codec::{Codec, FallbackReason},
     descriptor::MethodLayout,
 };
 
@@ -85,30 +85,37 @@ pub fn call_durations(side: Side) -> Vec<CallDurations> {
     merged.into_values().filter(|durations| !durations.method.starts_with("rpcnet.")).collect()
 }
 
-/// Returns the number of messages that this process has encoded as JSON instead of bincode, sorted by method and then by reason.
+/// Returns the number of messages that this process has encoded in another codec than bincode, sorted by method, codec and reason.
 /// They are counted without [`enable`] too. RpcNet's own methods are left out.
-pub fn json_messages() -> Vec<JsonMessages> {
+pub fn fallback_messages() -> Vec<FallbackMessages> {
     let mut counts = BTreeMap::new();
     for method in MethodLayout::all() {
-        for reason in JsonReason::ALL {
-            let layouts = [&method.arguments, &method.request_item, &method.ok, &method.err];
-            let count: u64 = layouts.iter().map(|layout| layout.json_messages(reason)).sum();
-            *counts.entry((method.descriptor.path, reason.name())).or_default() += count;
+        let layouts = [&method.arguments, &method.request_item, &method.ok, &method.err];
+        for (codec, name) in [(Codec::Json, "json"), (Codec::Named, "named")] {
+            for reason in FallbackReason::ALL {
+                let count: u64 = layouts.iter().map(|layout| layout.fallback_messages(codec, reason)).sum();
+                *counts.entry((method.descriptor.path, name, reason.name())).or_default() += count;
+            }
         }
     }
 
-    counts.retain(|(method, _), count| *count > 0 && !method.starts_with("rpcnet."));
-    counts.into_iter().map(|((method, reason), count)| JsonMessages { method, reason, count }).collect()
+    counts.retain(|(method, ..), count| *count > 0 && !method.starts_with("rpcnet."));
+    counts
+        .into_iter()
+        .map(|((method, codec, reason), count)| FallbackMessages { method, codec, reason, count })
+        .collect()
 }
 
-/// The requests, responses and stream items of one method that were encoded as JSON for one reason.
+/// The requests, responses and stream items of one method that were encoded in one codec for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct JsonMessages {
+pub struct FallbackMessages {
     /// The full name, such as `Orders/get`.
     pub method: &'static str,
-    /// `type` if bincode cannot represent the type, and `value` if it cannot represent the value. `peer` if the receiver needs
-    /// JSON: it has another version of the method, has called in JSON, or is a store of keyed calls.
+    /// `named` or `json`.
+    pub codec: &'static str,
+    /// `type` if bincode cannot represent the type, and `value` if it cannot represent the value. `peer` if the receiver has
+    /// another version of the method, has called in JSON, or is a store of keyed calls.
     pub reason: &'static str,
     /// The number of messages since the start of the process.
     pub count: u64,

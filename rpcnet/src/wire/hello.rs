@@ -45,6 +45,9 @@ const FIXED_BYTES: usize = 26;
 /// The flag of a connector that sends only keyed calls. A draining server accepts no other connections.
 const KEYED_ONLY: u8 = 1;
 
+/// The flag of an acceptor that reads the named codec.
+const NAMED: u8 = 2;
+
 /// The flag of an end that offers compression. It is used if both ends set it.
 const LZ4: u8 = 4;
 
@@ -97,7 +100,11 @@ impl ServerInfo {
 /// An entry is the fingerprint XOR the lower half of the method id. If an entry matches by chance, the server still compares the
 /// fingerprint in the call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct MethodVersions(Arc<[u32]>);
+pub(crate) struct MethodVersions {
+    entries: Arc<[u32]>,
+    /// The flag [`NAMED`].
+    pub(crate) accepts_named: bool,
+}
 
 impl MethodVersions {
     /// The maximum number of entries, so that they fit into the extension.
@@ -111,17 +118,21 @@ impl MethodVersions {
             warn!(
                 methods = entries.len(),
                 limit = Self::LEN_MAX,
-                "the server has too many methods: calls to some of them use JSON"
+                "the server has too many methods: calls to some of them do not use bincode"
             );
             entries.truncate(Self::LEN_MAX);
         }
         entries.sort_unstable();
-        Self(entries.into())
+        Self { entries: entries.into(), accepts_named: false }
+    }
+
+    pub(crate) fn with_named(self, accepts_named: bool) -> Self {
+        Self { accepts_named, ..self }
     }
 
     #[inline]
     pub(crate) fn contains(&self, id: MethodId, fingerprint: u32) -> bool {
-        self.0.binary_search(&Self::entry(id, fingerprint)).is_ok()
+        self.entries.binary_search(&Self::entry(id, fingerprint)).is_ok()
     }
 
     fn entry(id: MethodId, fingerprint: u32) -> u32 {
@@ -129,18 +140,19 @@ impl MethodVersions {
     }
 
     fn encoded_len(&self) -> usize {
-        2 + 4 * self.0.len()
+        2 + 4 * self.entries.len()
     }
 
     fn encode(&self, out: &mut BytesMut) {
-        out.put_u16_le(self.0.len() as u16);
-        self.0.iter().for_each(|entry| out.put_u32_le(*entry));
+        out.put_u16_le(self.entries.len() as u16);
+        self.entries.iter().for_each(|entry| out.put_u32_le(*entry));
     }
 
-    /// Returns `None` if the list is truncated. If it is not sorted, some calls use JSON without need.
+    /// Returns `None` if the list is truncated. If it is not sorted, some calls avoid bincode without need.
     fn decode(mut bytes: &[u8]) -> Option<Self> {
         let count = bytes.try_get_u16_le().ok()?;
-        (0..count).map(|_| bytes.try_get_u32_le().ok()).collect::<Option<_>>().map(Self)
+        let entries = (0..count).map(|_| bytes.try_get_u32_le().ok()).collect::<Option<_>>()?;
+        Some(Self { entries, accepts_named: false })
     }
 }
 
@@ -181,6 +193,7 @@ impl Hello {
     pub(crate) fn encode(&self, methods: &MethodVersions, out: &mut BytesMut) {
         let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
         let flags = if self.offers_compression { flags | LZ4 } else { flags };
+        let flags = if methods.accepts_named { flags | NAMED } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
@@ -227,6 +240,7 @@ impl Hello {
         let Some(extension) = bytes.get(FIXED_BYTES..FIXED_BYTES + extension) else { return Ok(None) };
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
         let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
+        let methods = methods.with_named(flags & NAMED != 0);
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),

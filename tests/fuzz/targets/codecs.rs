@@ -79,11 +79,47 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
     }
 }
 
+/// Returns a message of the named codec with this value, and the names of the types above.
+fn named_message(value: &[u8]) -> Vec<u8> {
+    const NAMES: &str = "name lines notes numbers blob float id error parent empty None One Pair Nested line others Ok Err $map";
+
+    let mut message = [Codec::JSON_PREFIX, &[1], &(value.len() as u32).to_le_bytes(), value].concat();
+    message.push(NAMES.split(' ').count() as u8);
+    for name in NAMES.split(' ') {
+        message.push(name.len() as u8);
+        message.extend(name.as_bytes());
+    }
+    message.push(0);
+    message
+}
+
+/// Checks that the JSON of a named message is valid, and contains the same value.
+fn check_conversion(message: &[u8]) {
+    let Some(json) = rpcnet::fuzzing::named_to_json(message) else { return };
+    let text = json[Codec::JSON_PREFIX.len()..].split(|byte| *byte == 0xff).next().unwrap_or_default();
+    Codec::Json.decode::<serde::de::IgnoredAny>(text).expect("the converted message is valid JSON");
+
+    if let (Ok(named), Ok(json)) =
+        (Codec::Named.decode::<OrderLine>(message), Codec::Json.decode::<OrderLine>(text))
+    {
+        assert_eq!(format!("{named:?}"), format!("{json:?}"));
+    }
+}
+
 fuzz_target!(|data: &[u8]| {
     let Some((choice, bytes)) = data.split_first() else { return };
-    let codec = if choice % 3 == 0 { Codec::Bincode } else { Codec::Json };
+    let codec = [Codec::Bincode, Codec::Named, Codec::Json][usize::from(choice % 3)];
+
+    // Most inputs are only the value of a named message, because random bytes would not pass its header.
+    let framed = (codec == Codec::Named && *choice < 192).then(|| named_message(bytes));
+    let bytes = framed.as_deref().unwrap_or(bytes);
+    if codec == Codec::Named {
+        check_conversion(bytes);
+    }
+
     match choice / 3 % 8 {
-        0 | 1 => check_decode::<Order>(codec, bytes),
+        0 => check_decode::<Order>(codec, bytes),
+        1 => check_decode::<(Vec<f32>, Vec<Vec<f64>>, Option<Option<i128>>)>(codec, bytes),
         2 => check_decode::<OrderLine>(codec, bytes),
         3 => check_decode::<Chain>(codec, bytes),
         4 => check_decode::<Vec<()>>(codec, bytes),

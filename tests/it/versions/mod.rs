@@ -9,5 +9,6 @@ mod calls;
 mod deprecated_names;
 mod dynamic_types;
 mod foreign_types;
+mod named_codec;
 mod rules;
 mod schemas;

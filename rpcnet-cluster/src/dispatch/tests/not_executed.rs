@@ -171,7 +171,7 @@ async fn the_worker_is_ejected_with_the_error_of_the_method() {
     assert_eq!((ejected.error_code, &*ejected.error), ("APP_ERROR", "no database"));
 
     // The text of the error is not a message to a peer.
-    assert!(rpcnet::metrics::json_messages().iter().all(|sent| sent.method != "Ledger/balance"));
+    assert!(rpcnet::metrics::fallback_messages().iter().all(|sent| sent.method != "Ledger/balance"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,8 @@ use super::{
 use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
     call::{CallOptions, PriorAttempt, Request, Response},
-    codec::Codec,
+    codec::{Codec, Codecs},
+    descriptor::MethodLayout,
     streaming::{Streaming, replay::ReplayableBody},
     telemetry::{metrics::CallTimer, span::Destination},
     wire::{CloseReason, RetryHead, is_large_call},
@@ -63,6 +64,13 @@ impl CallInvoker for Channel {
 
     fn default_options(&self) -> CallOptions {
         self.options.clone()
+    }
+
+    #[inline]
+    fn codecs(&self, method: Option<&MethodLayout>) -> Codecs {
+        let allowed = self.options.codecs();
+        let method = method.filter(|_| allowed.named);
+        method.and_then(|method| self.inner.connections[0].codecs_for(method)).unwrap_or(allowed)
     }
 
     fn destination(&self) -> Destination {
@@ -293,8 +301,8 @@ impl ChannelCall<'_> {
         match &result {
             Ok(call) => {
                 if let Some(items) = self.take_items() {
-                    // The arguments are JSON if the server has not announced this version of the method.
-                    call.send_items(items, Codec::of_message(&self.request.payload) == Codec::Json);
+                    // The arguments are not in bincode if the server has not announced this version of the method.
+                    call.send_items(items, Codec::of_message(&self.request.payload) != Codec::Bincode);
                 }
             }
             Err(_) => self.forget_attempt(),

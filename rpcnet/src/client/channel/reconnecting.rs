@@ -17,7 +17,7 @@ use super::{
     },
     backoff::ReconnectBackoff,
 };
-use crate::base::text::Printable;
+use crate::{base::text::Printable, codec::Codecs, descriptor::MethodLayout};
 
 #[derive(Debug)]
 pub(super) struct ReconnectingConnection {
@@ -45,6 +45,12 @@ impl ReconnectingConnection {
     /// Returns the current connection, which may have closed.
     pub(super) fn current(&self) -> Option<Arc<ClientConnection>> {
         self.current.lock().clone()
+    }
+
+    /// Returns the codecs of a call to the server, or `None` if there is no connection.
+    #[inline]
+    pub(super) fn codecs_for(&self, method: &MethodLayout) -> Option<Codecs> {
+        Some(method.codecs_for(self.current.lock().as_ref()?.server_methods()))
     }
 
     /// Returns the connection if it accepts calls and the server responds. Removes a connection that accepts no calls, so that

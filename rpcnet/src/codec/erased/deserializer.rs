@@ -1,120 +1,24 @@
 //! A deserializer that reads tokens from a [`Source`], within the limits of a [`MemoryBudget`].
 
-use std::any::TypeId;
-
 use serde::de::{
-    DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess, Unexpected,
-    VariantAccess, Visitor,
+    DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::{AnyVisitor, Scalar};
-use crate::codec::{CodecError, NESTING_DEPTH_MAX, budget::MemoryBudget};
+use super::{
+    AnyVisitor, Scalar,
+    source::{Hint, Names, Source, Token, TypeKey},
+};
+use crate::codec::{
+    CodecError, NESTING_DEPTH_MAX, backtracking,
+    budget::MemoryBudget,
+    bulk::{self, NumberSource, NumberType},
+};
 
 type Result<T> = std::result::Result<T, CodecError>;
-type Names = &'static [&'static str];
 
 /// The number of nesting levels in a buffer for which one copy of a value counts towards the memory limit. For a recursive type,
 /// serde copies the value at each level. Other types have no such copies, so counting every level would reject ordinary messages.
 const LEVELS_PER_COPY: usize = 8;
-
-/// Provides the content of a value.
-pub(crate) trait Source<'de> {
-    /// Reads a scalar or the start of a container. A variant contains its name and its content.
-    fn read(&mut self, hint: &Hint) -> Result<Token<'de>>;
-
-    /// Moves to the next element or entry of the innermost container. Returns false at its end.
-    fn advance(&mut self) -> Result<bool>;
-
-    /// Leaves the innermost container.
-    fn close(&mut self) -> Result<()>;
-
-    fn is_human_readable(&self) -> bool;
-}
-
-/// Identifies a struct or an enum.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TypeKey {
-    /// The name for serde. Empty for the content of a variant.
-    pub(crate) name: &'static str,
-    /// Distinguishes types with the same name.
-    visitor: TypeId,
-}
-
-impl TypeKey {
-    fn new<V>(name: &'static str) -> Self {
-        Self { name, visitor: typeid::of::<V>() }
-    }
-}
-
-/// The kind of value that a `Deserialize` requests. The names of fields and variants include their aliases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Hint {
-    Any(AnyVisitor),
-    Ignored,
-    /// The name of a field or variant.
-    Identifier,
-    /// The content of a unit variant.
-    NoContent,
-    Scalar(Scalar),
-    Option,
-    List,
-    Map,
-    Tuple(Option<TypeKey>, usize),
-    Newtype(TypeKey),
-    Struct(TypeKey, Names),
-    Enum(TypeKey, Names),
-}
-
-impl Hint {
-    pub(crate) fn type_key(&self) -> Option<TypeKey> {
-        match *self {
-            Hint::Tuple(key, _) => key,
-            Hint::Newtype(key) | Hint::Struct(key, _) | Hint::Enum(key, _) => Some(key),
-            _ => None,
-        }
-    }
-}
-
-/// A scalar, or the start of a container.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Token<'de> {
-    Unit,
-    Bool(bool),
-    Unsigned(u128),
-    Negative(i128),
-    Float(f64),
-    String(&'de str),
-    Bytes(&'de [u8]),
-    /// A container of one value: `Some`, or a newtype.
-    Wrapper,
-    List,
-    Map,
-}
-
-impl Token<'_> {
-    fn to_integer<T: TryFrom<u128> + TryFrom<i128>>(self) -> Option<T> {
-        match self {
-            Token::Unsigned(number) => number.try_into().ok(),
-            Token::Negative(number) => number.try_into().ok(),
-            _ => None,
-        }
-    }
-
-    fn unexpected(self, expected: &dyn Expected) -> CodecError {
-        let found = match self {
-            Token::Unit => Unexpected::Other("null"),
-            Token::Bool(value) => Unexpected::Bool(value),
-            Token::Unsigned(_) | Token::Negative(_) => Unexpected::Other("integer"),
-            Token::Float(value) => Unexpected::Float(value),
-            Token::String(value) => Unexpected::Str(value),
-            Token::Bytes(value) => Unexpected::Bytes(value),
-            Token::Wrapper => Unexpected::Option,
-            Token::List => Unexpected::Seq,
-            Token::Map => Unexpected::Map,
-        };
-        CodecError::invalid_type(found, expected)
-    }
-}
 
 /// Deserializes a value from a [`Source`]. Counts memory and nesting as the [decoder of bincode](crate::codec::decoder) does.
 pub(crate) struct ErasedDeserializer<'s, 'de> {
@@ -148,18 +52,60 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
 
     /// Reads the first token of a value that takes `size` bytes of memory.
     fn read(&mut self, hint: &Hint, size: usize) -> Result<Token<'de>> {
-        self.has_unread_element = false;
         self.buffer_depth = matches!(hint, Hint::Any(AnyVisitor::Buffer))
             .then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
-        let copies = self.buffer_depth.map_or(0, |start| (self.depth - start) / LEVELS_PER_COPY);
-        let token = self.source.read(hint)?;
-        self.depth += usize::from(matches!(token, Token::Wrapper | Token::List | Token::Map));
-        if self.depth > NESTING_DEPTH_MAX + self.variant_depth {
-            return Err(CodecError::too_deep());
+        if self.buffer_depth == Some(self.depth) {
+            backtracking::start_buffer();
         }
+
+        let copies = self.buffer_depth.map_or(0, |start| (self.depth - start) / LEVELS_PER_COPY);
+        self.start_value(size, copies)?;
+
+        // The token is not moved, because a copy of bytes that were just written stalls the processor.
+        let mut token = self.source.read(hint);
+        self.depth += usize::from(matches!(token, Ok(Token::Wrapper | Token::List | Token::Map)));
+        if self.depth > NESTING_DEPTH_MAX + self.variant_depth {
+            token = Err(CodecError::too_deep());
+        }
+        token
+    }
+
+    #[inline]
+    fn start_value(&mut self, size: usize, copies: usize) -> Result<()> {
         self.budget.consume(size.saturating_sub(self.outer_size) + copies * size)?;
+        self.has_unread_element = false;
         self.outer_size = size;
-        Ok(token)
+        Ok(())
+    }
+
+    /// Returns the result of a shortcut of the source, for a value that takes `size` bytes of memory.
+    #[inline]
+    fn try_read<T>(
+        &mut self,
+        size: usize,
+        shortcut: impl FnOnce(&mut dyn Source<'de>) -> Option<T>,
+    ) -> Option<T> {
+        // A value behind a pointer has to be counted.
+        let value = if size <= self.outer_size { shortcut(self.source)? } else { return None };
+        self.has_unread_element = false;
+        self.buffer_depth = None;
+        Some(value)
+    }
+
+    fn try_read_str(&mut self, size: usize) -> Option<&'de str> {
+        self.try_read(size, |source| source.try_read_str())
+    }
+
+    fn try_read_f64(&mut self, size: usize) -> Option<f64> {
+        self.try_read(size, |source| source.try_read_f64())
+    }
+
+    #[inline]
+    fn read_integer(&mut self, hint: &Hint) -> Result<Token<'de>> {
+        match self.try_read(0, |source| source.try_read_u64()) {
+            Some(number) => Ok(Token::Unsigned(number.into())),
+            None => self.read(hint, 0),
+        }
     }
 
     /// Opens the container that `hint` requests.
@@ -177,6 +123,7 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
         Container { depth: self.depth, has_own_memory, deserializer: self }
     }
 
+    #[cold]
     fn read_identifier(&mut self) -> Result<&'de str> {
         match self.read(&Hint::Identifier, 0)? {
             Token::String(name) => Ok(name),
@@ -222,6 +169,19 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
     }
 }
 
+impl NumberSource for ErasedDeserializer<'_, '_> {
+    fn take_numbers(&mut self, number_type: NumberType) -> Result<Option<&[u8]>> {
+        if self.depth >= NESTING_DEPTH_MAX + self.variant_depth {
+            return Ok(None);
+        }
+        let Some(bytes) = self.source.read_numbers(number_type)? else { return Ok(None) };
+
+        self.has_unread_element = false;
+        self.budget.consume(size_of::<Vec<u8>>().saturating_sub(self.outer_size) + bytes.len())?;
+        Ok(Some(bytes))
+    }
+}
+
 macro_rules! deserialize_any {
     ($($method:ident $hint:expr;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -234,7 +194,7 @@ macro_rules! deserialize_any {
 macro_rules! deserialize_integer {
     ($($method:ident $visit:ident $sign:ident $bits:literal;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-            let token = self.read(&Hint::Scalar(Scalar::$sign { bits: $bits }), 0)?;
+            let token = self.read_integer(&Hint::Scalar(Scalar::$sign { bits: $bits }))?;
             match token.to_integer() {
                 Some(number) => visitor.$visit(number),
                 None => self.visit(token, visitor),
@@ -249,10 +209,7 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     deserialize_any! {
         deserialize_unit Hint::Scalar(Scalar::Unit);
         deserialize_bool Hint::Scalar(Scalar::Bool);
-        deserialize_f64 Hint::Scalar(Scalar::F64);
         deserialize_char Hint::Scalar(Scalar::Char);
-        deserialize_str Hint::Scalar(Scalar::String);
-        deserialize_string Hint::Scalar(Scalar::String);
         deserialize_bytes Hint::Scalar(Scalar::Bytes);
         deserialize_byte_buf Hint::Scalar(Scalar::Bytes);
     }
@@ -274,6 +231,24 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
         self.read_any(&Hint::Any(AnyVisitor::from_name(std::any::type_name::<V>())), visitor)
     }
 
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.try_read_str(size_of::<V::Value>()) {
+            Some(string) => visitor.visit_borrowed_str(string),
+            None => self.read_any(&Hint::Scalar(Scalar::String), visitor),
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.try_read_f64(size_of::<V::Value>()) {
+            Some(number) => visitor.visit_f64(number),
+            None => self.read_any(&Hint::Scalar(Scalar::F64), visitor),
+        }
+    }
+
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.read(&Hint::Scalar(Scalar::F32), 0)? {
             Token::Float(number) => visitor.visit_f32(number as f32),
@@ -287,7 +262,8 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_borrowed_str(self.read_identifier()?)
+        let name = self.try_read_str(0).map_or_else(|| self.read_identifier(), Ok)?;
+        visitor.visit_borrowed_str(name)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -315,7 +291,10 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.read_list(&Hint::List, visitor)
+        match bulk::read_list::<V>(self)? {
+            Some(list) => Ok(list),
+            None => self.read_list(&Hint::List, visitor),
+        }
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value> {
@@ -375,7 +354,7 @@ impl Container<'_, '_, '_> {
         self.end_element()?;
         let has_element = self.deserializer.source.advance()?;
         if has_element {
-            self.start_element(size)?;
+            self.count_element(size)?;
         }
         Ok(has_element)
     }
@@ -383,21 +362,29 @@ impl Container<'_, '_, '_> {
     #[inline]
     fn start_element(&mut self, size: usize) -> Result<()> {
         self.end_element()?;
+        self.count_element(size)
+    }
+
+    #[inline]
+    fn count_element(&mut self, size: usize) -> Result<()> {
         (self.deserializer.outer_size, self.deserializer.has_unread_element) = (size, true);
-        self.deserializer.budget.consume(if self.has_own_memory { size } else { 0 })
+        if self.has_own_memory { self.deserializer.budget.consume(size) } else { Ok(()) }
     }
 
     /// Makes sure that the source is behind the last element. A `Deserialize` can ignore its input or an error, and the rest
     /// of its value would then be read as the next one.
     #[inline]
     fn end_element(&mut self) -> Result<()> {
+        let is_read = self.deserializer.depth == self.depth && !self.deserializer.has_unread_element;
+        if is_read { Ok(()) } else { self.skip_element() }
+    }
+
+    #[cold]
+    fn skip_element(&mut self) -> Result<()> {
         if self.deserializer.depth != self.depth {
             return Err(CodecError::partly_read());
         }
-        if self.deserializer.has_unread_element {
-            self.deserializer.read(&Hint::Ignored, 0)?;
-        }
-        Ok(())
+        self.deserializer.read(&Hint::Ignored, 0).map(drop)
     }
 
     fn close(&mut self) -> Result<()> {

@@ -5,13 +5,15 @@
 
 mod deserializer;
 mod serializer;
+mod source;
 
 use std::sync::LazyLock;
 
 use super::probe::VisitorType;
 
-pub(crate) use deserializer::{ErasedDeserializer, Hint, Source, Token};
-pub(crate) use serializer::{ErasedSerialize, Event, Sink};
+pub(crate) use deserializer::ErasedDeserializer;
+pub(crate) use serializer::{Borrowed, ErasedSerialize, Event, Sink};
+pub(crate) use source::{Hint, Source, Token};
 
 /// A type of serde's data model that contains no other values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

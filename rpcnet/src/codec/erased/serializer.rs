@@ -1,11 +1,14 @@
 //! A serializer that writes events to a [`Sink`].
 
-use std::any::type_name;
+use std::any::{TypeId, type_name};
 
 use serde::ser::{self, Serialize, Serializer};
 
 use super::Scalar;
-use crate::codec::{CodecError, NESTING_DEPTH_MAX};
+use crate::codec::{
+    CodecError, NESTING_DEPTH_MAX,
+    bulk::{CollectedNumbers, Numbers},
+};
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
 type Name = &'static str;
@@ -13,6 +16,37 @@ type Name = &'static str;
 /// Receives the content of a value.
 pub(crate) trait Sink {
     fn write(&mut self, event: Event<'_>);
+
+    // The most frequent events have their own methods, in which the compiler keeps only one case of `write`.
+
+    fn write_field(&mut self, name: Name) {
+        self.write(Event::Field(name));
+    }
+
+    fn write_str(&mut self, value: &str) {
+        self.write(Event::String(value));
+    }
+
+    fn write_unsigned(&mut self, bits: u32, value: u64) {
+        self.write(Event::Unsigned { bits, value: value.into() });
+    }
+
+    fn write_f64(&mut self, value: f64) {
+        self.write(Event::F64(value));
+    }
+
+    /// Receives a whole list of numbers.
+    fn write_numbers(&mut self, numbers: Numbers<'_>) {
+        self.write(Event::List);
+        match numbers {
+            Numbers::U8(list) => {
+                list.iter().for_each(|byte| self.write(Event::Unsigned { bits: 8, value: (*byte).into() }))
+            }
+            Numbers::F32(list) => list.iter().for_each(|float| self.write(Event::F32(*float))),
+            Numbers::F64(list) => list.iter().for_each(|float| self.write(Event::F64(*float))),
+        }
+        self.write(Event::End);
+    }
 
     /// Receives the type name of the iterator that provides the next list or map. Not each list or map has one.
     fn start_collection(&mut self, _iterator: &'static str) {}
@@ -85,13 +119,39 @@ pub(crate) trait ErasedSerialize {
 
 impl<T: Serialize> ErasedSerialize for T {
     fn serialize_erased(&self, serializer: &mut ErasedSerializer<'_>) -> Result {
-        self.serialize(serializer)
+        Borrowed(self).serialize_erased(serializer)
+    }
+}
+
+impl ErasedSerialize for Numbers<'_> {
+    fn serialize_erased(&self, serializer: &mut ErasedSerializer<'_>) -> Result {
+        if serializer.depth >= NESTING_DEPTH_MAX && self.len() > 0 {
+            return Err(CodecError::too_deep());
+        }
+
+        serializer.sink.write_numbers(*self);
+        Ok(())
+    }
+}
+
+/// A reference to a value. Unlike `&T`, it passes a list of numbers in one piece.
+pub(crate) struct Borrowed<'v, T: ?Sized>(pub(crate) &'v T);
+
+impl<T: Serialize + ?Sized> ErasedSerialize for Borrowed<'_, T> {
+    fn serialize_erased(&self, serializer: &mut ErasedSerializer<'_>) -> Result {
+        // `const`, so that the casts are not compiled for types that cannot be lists.
+        if const { std::mem::needs_drop::<T>() }
+            && let Some(numbers) = Numbers::of(self.0)
+        {
+            return numbers.serialize_erased(serializer);
+        }
+        self.0.serialize(serializer)
     }
 }
 
 impl dyn ErasedSerialize + '_ {
     pub(crate) fn write_to(&self, sink: &mut dyn Sink) -> Result {
-        let mut serializer = ErasedSerializer { sink, depth: 0, error: None };
+        let mut serializer = ErasedSerializer { sink, depth: 0, numbers: None, error: None };
         self.serialize_erased(&mut serializer)?;
         serializer.error.map_or(Ok(()), Err)
     }
@@ -101,6 +161,8 @@ impl dyn ErasedSerialize + '_ {
 pub(crate) struct ErasedSerializer<'s> {
     sink: &'s mut dyn Sink,
     depth: usize,
+    /// Present inside a list of numbers.
+    numbers: Option<CollectedNumbers>,
     /// The first error of an element. If a `Serialize` ignores it, the next element takes the place of the incomplete one.
     error: Option<CodecError>,
 }
@@ -132,8 +194,24 @@ impl ErasedSerializer<'_> {
         result.inspect_err(|error| _ = self.error.get_or_insert_with(|| error.clone()))
     }
 
+    fn open_list(&mut self, iterator: &'static str, element: TypeId) {
+        self.sink.start_collection(iterator);
+        self.numbers = CollectedNumbers::for_element(element);
+        if self.numbers.is_none() {
+            self.sink.write(Event::List);
+        }
+    }
+
+    fn close_list(&mut self) -> Result {
+        match self.numbers.take() {
+            Some(numbers) => numbers.as_numbers().serialize_erased(self),
+            None => self.write(Event::End),
+        }
+    }
+
     fn write_field(&mut self, name: Name, value: &dyn ErasedSerialize) -> Result {
-        self.open(Event::Field(name))?.write_nested(value)
+        self.sink.write_field(name);
+        self.write_nested(value)
     }
 
     fn write_wrapped(&mut self, wrapper: Event<'_>, value: &dyn ErasedSerialize) -> Result {
@@ -158,6 +236,27 @@ macro_rules! serialize_scalar {
     )*};
 }
 
+macro_rules! serialize_unsigned {
+    ($($method:ident $type:ty),*) => {$(
+        fn $method(self, value: $type) -> Result {
+            self.sink.write_unsigned(<$type>::BITS, value.into());
+            Ok(())
+        }
+    )*};
+}
+
+macro_rules! serialize_number {
+    ($($method:ident $list:ident $type:ty, |$sink:ident, $value:ident| $write:expr;)*) => {$(
+        fn $method(self, $value: $type) -> Result {
+            match (&mut self.numbers, &mut self.sink) {
+                (Some(CollectedNumbers::$list(list)), _) => list.push($value),
+                (_, $sink) => $write,
+            }
+            Ok(())
+        }
+    )*};
+}
+
 impl Serializer for &mut ErasedSerializer<'_> {
     type Ok = ();
     type Error = CodecError;
@@ -169,15 +268,24 @@ impl Serializer for &mut ErasedSerializer<'_> {
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
-    serialize_integer!(Unsigned: serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64, serialize_u128 u128);
+    serialize_integer!(Unsigned: serialize_u128 u128);
     serialize_integer!(Signed: serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64, serialize_i128 i128);
     serialize_scalar! {
         serialize_bool Bool bool;
-        serialize_f32 F32 f32;
-        serialize_f64 F64 f64;
         serialize_char Char char;
-        serialize_str String &str;
         serialize_bytes Bytes &[u8];
+    }
+
+    serialize_unsigned!(serialize_u16 u16, serialize_u32 u32, serialize_u64 u64);
+    serialize_number! {
+        serialize_u8 U8 u8, |sink, value| sink.write_unsigned(8, value.into());
+        serialize_f32 F32 f32, |sink, value| sink.write(Event::F32(value));
+        serialize_f64 F64 f64, |sink, value| sink.write_f64(value);
+    }
+
+    fn serialize_str(self, value: &str) -> Result {
+        self.sink.write_str(value);
+        Ok(())
     }
 
     fn serialize_none(self) -> Result {
@@ -185,7 +293,7 @@ impl Serializer for &mut ErasedSerializer<'_> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
-        self.write_wrapped(Event::Some, &value)
+        self.write_wrapped(Event::Some, &Borrowed(value))
     }
 
     fn serialize_unit(self) -> Result {
@@ -201,7 +309,7 @@ impl Serializer for &mut ErasedSerializer<'_> {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result {
-        self.named(name).write_nested(&value)
+        self.named(name).write_nested(&Borrowed(value))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -211,7 +319,7 @@ impl Serializer for &mut ErasedSerializer<'_> {
         variant: Name,
         value: &T,
     ) -> Result {
-        self.named(name).write_wrapped(Event::Variant(index, variant), &value)
+        self.named(name).write_wrapped(Event::Variant(index, variant), &Borrowed(value))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self> {
@@ -243,13 +351,11 @@ impl Serializer for &mut ErasedSerializer<'_> {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Result {
-        self.sink.start_collection(type_name::<I::IntoIter>());
-        self.write(Event::List)?;
-
+        self.open_list(type_name::<I::IntoIter>(), typeid::of::<I::Item>());
         for element in elements {
             self.write_nested(&element)?;
         }
-        self.write(Event::End)
+        self.close_list()
     }
 
     fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Result {
@@ -278,7 +384,7 @@ macro_rules! serialize_content {
             type Error = CodecError;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
-                self.$write($($name,)? &value)
+                self.$write($($name,)? &Borrowed(value))
             })*
 
             $(fn $skip_field(&mut self, name: Name) -> Result {

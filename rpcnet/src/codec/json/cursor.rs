@@ -63,14 +63,35 @@ impl<'t> Cursor<'t> {
     /// Skips the string that is next, and returns its content.
     #[inline]
     pub(super) fn take_string(&mut self) -> Result<Cow<'t, str>, CodecError> {
-        let end = 1 + plain_len(&self.rest.as_bytes()[1..]);
-        if self.rest.as_bytes().get(end) != Some(&b'"') {
-            return unquote(self.take_value()?);
-        }
+        self.take_plain_string()
+            .map_or_else(|| unquote(self.take_value()?), |content| Ok(Cow::Borrowed(content)))
+    }
 
-        let content = &self.rest[1..end];
-        *self = Self::new(&self.rest[end + 1..]);
-        Ok(Cow::Borrowed(content))
+    /// Skips the next value if it is a string without escapes, and returns its content.
+    #[inline]
+    pub(super) fn take_plain_string(&mut self) -> Option<&'t str> {
+        let rest = self.rest.strip_prefix('"')?;
+        let (content, rest) = rest.split_at_checked(plain_len(rest.as_bytes()))?;
+
+        *self = Self::new(rest.strip_prefix('"')?);
+        Some(content)
+    }
+
+    /// Skips the next value if it is an integer of up to 19 digits that is not negative.
+    #[inline]
+    pub(super) fn take_short_unsigned(&mut self) -> Option<u64> {
+        let mut number = 0;
+        for (index, byte) in self.rest.bytes().enumerate() {
+            match byte {
+                b'0'..=b'9' if index < 19 => number = number * 10 + u64::from(byte - b'0'),
+                b',' | b']' | b'}' if index > 0 => {
+                    *self = Self::new(&self.rest[index..]);
+                    return Some(number);
+                }
+                _ => break,
+            }
+        }
+        None
     }
 
     /// Skips the number or keyword that is next, and returns its text.

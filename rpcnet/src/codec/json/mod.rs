@@ -8,7 +8,7 @@
 
 mod arguments;
 mod cursor;
-mod number;
+pub(super) mod number;
 mod reader;
 mod writer;
 
@@ -17,14 +17,17 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use serde::de::DeserializeOwned;
 
-use self::{arguments::Arguments, cursor::Cursor, reader::Reader, writer::Writer};
+pub(super) use self::writer::Writer;
+use self::{cursor::Cursor, reader::Reader};
 use super::{
-    Codec, CodecError, backtracking,
-    erased::{ErasedDeserializer, ErasedSerialize, Event, Sink, Source},
-    outline::Outline,
+    Codec, CodecError, ORIGINAL_SEPARATOR,
+    arguments::{ArgumentNames, locate_argument_error},
+    backtracking,
+    erased::{ErasedDeserializer, ErasedSerialize, Source},
+    outline::{Outline, Tee},
+    position::locate_error,
 };
-
-pub(crate) use arguments::tuple_depth;
+use crate::base::time::real_now;
 
 const BYTES_TAG: &str = r#""$bytes""#;
 const FLOAT_TAG: &str = r#""$float""#;
@@ -32,15 +35,7 @@ const MAP_TAG: &str = r#""$map""#;
 const SOME_TAG: &str = r#""$some""#;
 const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
 
-/// Separates the text of a message from its original form in bincode. UTF-8 never contains this byte.
-pub(super) const ORIGINAL_SEPARATOR: u8 = 0xff;
-
-/// The names of the arguments, if a value is the tuple of a method's arguments.
-pub(super) type ArgumentNames<'n> = Option<&'n [&'static str]>;
-
 /// Appends a message to `out`, and returns the names of the fields that it leaves out. Leaves `out` unchanged if this fails.
-///
-/// `outline` records the value in the same pass, because another thread can change a value behind an `Arc` between two passes.
 pub(super) fn encode(
     value: &dyn ErasedSerialize,
     names: ArgumentNames<'_>,
@@ -53,22 +48,8 @@ pub(super) fn encode(
         None => value.write_to(&mut writer)?,
     }
     let (text, skipped_fields) = writer.finish();
-    out.extend_from_slice(Codec::JSON_PREFIX);
     out.extend_from_slice(&text);
     Ok(skipped_fields)
-}
-
-struct Tee<'t, 'n>(&'t mut Writer<'n>, &'t mut Outline);
-
-impl Sink for Tee<'_, '_> {
-    fn write(&mut self, event: Event<'_>) {
-        self.0.write(event);
-        self.1.write(event);
-    }
-
-    fn is_human_readable(&self) -> bool {
-        true
-    }
 }
 
 #[inline(never)]
@@ -88,19 +69,21 @@ pub(super) fn decode_with(
 ) -> Result<(), CodecError> {
     // Only arguments can be followed by their original form.
     let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
-    let arguments = names.map(|names| Arguments::parse(names, split(message).0)).transpose()?;
-    let tuple = arguments.as_ref().map(Arguments::to_tuple);
+    let arguments = names.map(|names| arguments::parse(names, split(message).0)).transpose()?;
+    let tuple = arguments.as_ref().map(arguments::to_tuple);
     let text = tuple.as_deref().map_or_else(|| cursor::validate(content), Ok)?;
 
     let needs_buffer = text.contains('\\') || text.contains(BYTES_TAG);
     let mut buffer = vec![0; if needs_buffer { text.len() } else { 0 }];
     let mut reader = Reader::new(Cursor::new(text), &mut buffer);
-    let result = backtracking::limit(message.len(), || {
+    let result = backtracking::limit(message.len(), real_now, || {
         deserialize(&mut ErasedDeserializer::new(&mut reader, message.len()))
     });
-    result.map_err(|error| match &arguments {
-        Some(arguments) => arguments.locate_error(&reader, error),
-        None => reader.locate_error("", 0, error),
+
+    let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
+    result.map_err(|error| match names {
+        Some(names) => locate_argument_error(names, is_missing, &reader.positions(), error),
+        None => locate_error("", &reader.positions(), 0, error),
     })
 }
 
@@ -112,13 +95,7 @@ pub(super) fn source(text: &str) -> impl Source<'_> {
 /// Returns an error if [`decode`] would take an unknown argument for a renamed one.
 pub(super) fn reject_renamed_arguments(message: &[u8], names: &[&'static str]) -> Result<(), CodecError> {
     // `decode` reports all other errors.
-    let arguments = Arguments::parse(names, split(message).0);
-    match arguments.ok().and_then(|arguments| arguments.renamed) {
-        Some((unknown, name)) => {
-            Err(CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{name}`")))
-        }
-        None => Ok(()),
-    }
+    arguments::parse(names, split(message).0).map_or(Ok(()), |arguments| arguments.reject_renamed())
 }
 
 /// Returns the text of a message, and its original form if it has one.

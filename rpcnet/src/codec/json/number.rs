@@ -1,8 +1,10 @@
 //! Writes and parses numbers without changing their values.
 
+use serde::Serialize;
+
 use crate::codec::{
     CodecError,
-    erased::{Hint, Scalar, Token},
+    erased::{AnyVisitor, Hint, Scalar, Token},
 };
 
 /// Appends the digits of `widen(float)`, if serde_json writes the same ones for `float` itself. This is several times faster.
@@ -32,6 +34,50 @@ pub(super) fn widen(float: f32) -> f64 {
     format!("{float:e}").parse().ok().filter(|wide: &f64| *wide as f32 == float).unwrap_or(float.into())
 }
 
+/// Returns `widen(float)`, for a reader that has no digits.
+pub(in crate::codec) fn widen_quickly(float: f32) -> f64 {
+    let mut digits = Vec::with_capacity(16);
+    let is_written = try_write_f32(float, &mut digits);
+
+    let wide = str::from_utf8(&digits).ok().filter(|_| is_written).and_then(|digits| digits.parse().ok());
+    wide.unwrap_or_else(|| widen(float))
+}
+
+/// Returns the token that the digits of a finite number would be parsed as.
+#[cold]
+pub(in crate::codec) fn convert<'t>(number: impl Serialize, hint: &Hint) -> Result<Token<'t>, CodecError> {
+    parse(&serde_json::to_string(&number).map_err(CodecError::new)?, hint)
+}
+
+/// Returns the token of a float, or an error if the requested type would change it.
+pub(in crate::codec) fn convert_float<'t>(float: f64, hint: &Hint) -> Result<Token<'t>, CodecError> {
+    match hint {
+        Hint::Scalar(Scalar::F32) if float.is_finite() => convert(float, hint),
+        // `serde_json::Value` would store `null`.
+        Hint::Any(AnyVisitor::SelfContained) if !float.is_finite() => {
+            Err(CodecError::new("the type cannot store NaN or infinity; use an `f64`"))
+        }
+        _ => Ok(Token::Float(float)),
+    }
+}
+
+/// Returns the token of a string that is the key of a map. Other JSON libraries write all keys as strings.
+#[inline]
+pub(in crate::codec) fn parse_key<'t>(key: &'t str, hint: &Hint) -> Result<Token<'t>, CodecError> {
+    match hint {
+        Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) if is_integer(key) => {
+            parse_any(key, hint)
+        }
+        Hint::Scalar(Scalar::Bool) => Ok(key.parse().map_or(Token::String(key), Token::Bool)),
+        _ => Ok(Token::String(key)),
+    }
+}
+
+fn is_integer(text: &str) -> bool {
+    text.parse::<i128>().is_ok_and(|number| number.to_string() == text)
+        || text.parse::<u128>().is_ok_and(|number| number.to_string() == text)
+}
+
 /// Parses a number. Rejects an integer that a float would round, and an `f64` that an `f32` would round.
 #[inline]
 pub(super) fn parse<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
@@ -46,16 +92,30 @@ pub(super) fn parse<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError
     usual.map_or_else(|| parse_any(text, hint), Ok)
 }
 
-/// Returns the `f32` that serde_json writes as `text`.
+/// Returns the `f32` whose shortest form is `text`, for the usual numbers. This is faster than writing the number to compare it.
 fn parse_shortest_f32(text: &str) -> Option<f32> {
-    let float: f32 = text.parse().ok()?;
+    const POWERS_OF_TEN: [f64; 13] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12];
 
-    let mut digits = [0; 24];
-    let mut unused = &mut digits[..];
-    serde_json::to_writer(&mut unused, &float).ok()?;
-    let unused = unused.len();
+    let magnitude = text.strip_prefix('-').unwrap_or(text).as_bytes();
+    let point = magnitude.iter().position(|byte| *byte == b'.').filter(|_| magnitude.len() < 16)?;
+    let scale = *POWERS_OF_TEN.get(magnitude.len() - point - 1)?;
 
-    (digits[..digits.len() - unused] == *text.as_bytes()).then_some(float)
+    let mut digits = magnitude[..point].iter().chain(&magnitude[point + 1..]);
+    let units = digits
+        .try_fold(0, |number, digit| Some(number * 10 + i64::from(char::from(*digit).to_digit(10)?)))?;
+
+    // The division is exact to the last bit. A result in the middle of two `f32` could be rounded to the wrong one.
+    let narrow = |units: i64| {
+        let wide = units as f64 / scale;
+        (wide.to_bits() & 0x1fff_ffff != 0x1000_0000).then_some(wide as f32)
+    };
+    let float = narrow(units)?;
+    let shorter = units - units % 10;
+
+    let is_exact = f64::from(float) == units as f64 / scale;
+    let is_nearest = (f64::from(float) * scale - units as f64).abs() < 0.499;
+    let is_valid = is_exact || is_nearest && narrow(shorter)? != float && narrow(shorter + 10)? != float;
+    is_valid.then_some(if text.starts_with('-') { -float } else { float })
 }
 
 fn parse_any<'t>(text: &str, hint: &Hint) -> Result<Token<'t>, CodecError> {
@@ -107,5 +167,24 @@ mod tests {
             assert_eq!(str::from_utf8(&text), Ok(if is_written { &*expected } else { "" }));
             assert_eq!(parse(&expected, &Hint::Scalar(Scalar::F32)), Ok(Token::Float(float.into())));
         }
+    }
+
+    #[test]
+    fn the_shortcut_for_an_f32_accepts_only_what_the_full_check_accepts() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut accepted = 0;
+
+        for _ in 0..50_000 {
+            let text = format!("{:.*}", rng.usize(1..14), (rng.f64() - 0.5) * 10_f64.powi(rng.i32(-4..9)));
+            if let Some(float) = parse_shortest_f32(&text) {
+                assert_eq!(
+                    parse_any(&text, &Hint::Scalar(Scalar::F32)),
+                    Ok(Token::Float(float.into())),
+                    "{text}"
+                );
+                accepted += 1;
+            }
+        }
+        assert!(accepted > 10_000, "{accepted}");
     }
 }

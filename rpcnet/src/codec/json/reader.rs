@@ -11,7 +11,8 @@ use super::{
 };
 use crate::codec::{
     CodecError,
-    erased::{AnyVisitor, Hint, Scalar, Source, Token},
+    erased::{Hint, Source, Token},
+    position::Position,
 };
 
 /// The source of a value that is decoded from JSON.
@@ -19,20 +20,9 @@ pub(super) struct Reader<'t> {
     cursor: Cursor<'t>,
     /// Free space for decoded strings and bytes. A `Deserialize` can borrow them, as it can from bincode.
     buffer: &'t mut [u8],
-    containers: Vec<Container<'t>>,
+    containers: Vec<(Syntax<'t>, Position<'t>)>,
     /// Whether the next string is the key of an object.
     is_at_key: bool,
-}
-
-/// An open container.
-struct Container<'t> {
-    syntax: Syntax<'t>,
-    hint: Hint,
-    /// The number of elements or entries that were started.
-    count: usize,
-    /// The key of the current entry, for errors.
-    key: Option<&'t str>,
-    has_ended: bool,
 }
 
 /// How a container is written.
@@ -58,29 +48,13 @@ impl<'t> Reader<'t> {
         Self { cursor, buffer, containers: Vec::new(), is_at_key: false }
     }
 
-    /// Returns the index of the current element of each open container, starting with the outermost.
-    pub(super) fn indices(&self) -> impl Iterator<Item = usize> {
-        self.containers.iter().map(|container| container.count.saturating_sub(1))
-    }
-
-    /// Adds the current type and path to an error. In the path, `root` replaces the outer `depth` containers.
-    pub(super) fn locate_error(&self, root: &str, depth: usize, error: CodecError) -> CodecError {
-        let mut path = root.to_owned();
-        for container in self.containers.iter().skip(depth).filter(|container| !container.has_ended) {
-            match (container.key, container.count.checked_sub(1)) {
-                (Some(key), _) => path += &format!(".{}", key.escape_debug().take(64).collect::<String>()),
-                (None, Some(index)) => path += &format!("[{index}]"),
-                (None, None) => {}
-            }
-        }
-        let mut keys = self.containers.iter().filter_map(|container| container.hint.type_key());
-        let in_type = keys.rfind(|key| !key.name.is_empty()).map(|key| format!(" in `{}`", key.name));
-        let at_path = (!path.is_empty()).then(|| format!(" at `{}`", path.trim_start_matches('.')));
-        CodecError::new(format_args!("{error}{}{}", in_type.unwrap_or_default(), at_path.unwrap_or_default()))
+    /// Returns the position in each open container, starting with the outermost.
+    pub(super) fn positions(&self) -> Vec<Position<'t>> {
+        self.containers.iter().map(|(_, position)| *position).collect()
     }
 
     fn open(&mut self, syntax: Syntax<'t>, hint: &Hint) -> Token<'t> {
-        self.containers.push(Container { syntax, hint: *hint, count: 0, key: None, has_ended: false });
+        self.containers.push((syntax, Position::new(hint)));
         match syntax {
             Syntax::Transparent | Syntax::TaggedSome => Token::Wrapper,
             Syntax::Array | Syntax::Bytes(_) => Token::List,
@@ -89,12 +63,13 @@ impl<'t> Reader<'t> {
     }
 
     /// Returns the next value if it is not in the text: an element of bytes, or the content of a unit variant.
+    #[inline]
     fn implied_value(&self) -> Option<Token<'t>> {
-        let container =
-            self.containers.iter().rfind(|container| !matches!(container.syntax, Syntax::Transparent))?;
-        match container.syntax {
+        let (syntax, position) =
+            self.containers.iter().rfind(|(syntax, _)| !matches!(syntax, Syntax::Transparent))?;
+        match syntax {
             Syntax::Bytes(bytes) => {
-                Some(Token::Unsigned((*bytes.get(container.count.checked_sub(1)?)?).into()))
+                Some(Token::Unsigned((*bytes.get(position.count.checked_sub(1)?)?).into()))
             }
             Syntax::UnitVariant if !self.is_at_key => Some(Token::Unit),
             _ => None,
@@ -120,13 +95,9 @@ impl<'t> Reader<'t> {
             Ok(if is_list { self.open(Syntax::Bytes(bytes), hint) } else { Token::Bytes(bytes) })
         } else if self.cursor.take_tag(FLOAT_TAG) {
             match &*self.read_tagged_string()? {
-                // `serde_json::Value` would store `null`.
-                _ if *hint == Hint::Any(AnyVisitor::SelfContained) => {
-                    Err(CodecError::new("the type cannot store NaN or infinity; use an `f64`"))
-                }
-                "NaN" => Ok(Token::Float(f64::NAN)),
-                "inf" => Ok(Token::Float(f64::INFINITY)),
-                "-inf" => Ok(Token::Float(f64::NEG_INFINITY)),
+                "NaN" => number::convert_float(f64::NAN, hint),
+                "inf" => number::convert_float(f64::INFINITY, hint),
+                "-inf" => number::convert_float(f64::NEG_INFINITY, hint),
                 _ => Err(CodecError::new("`$float` must be \"NaN\", \"inf\" or \"-inf\"")),
             }
         } else if self.cursor.take_tag(MAP_TAG) {
@@ -153,21 +124,10 @@ impl<'t> Reader<'t> {
         if !std::mem::take(&mut self.is_at_key) {
             return Ok(Token::String(string));
         }
-        if let Some(container) = self.containers.last_mut() {
-            container.key = Some(string);
+        if let Some((_, position)) = self.containers.last_mut() {
+            position.key = Some(string);
         }
-        // Other JSON libraries write all keys as strings.
-        let is_integer = || {
-            string.parse::<i128>().is_ok_and(|number| number.to_string() == string)
-                || string.parse::<u128>().is_ok_and(|number| number.to_string() == string)
-        };
-        match hint {
-            Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) if is_integer() => {
-                number::parse(string, hint)
-            }
-            Hint::Scalar(Scalar::Bool) => Ok(string.parse().map_or(Token::String(string), Token::Bool)),
-            _ => Ok(Token::String(string)),
-        }
+        number::parse_key(string, hint)
     }
 
     fn store(&mut self, bytes: &[u8]) -> Result<&'t [u8], CodecError> {
@@ -204,18 +164,35 @@ impl<'t> Source<'t> for Reader<'t> {
         }
     }
 
+    fn try_read_str(&mut self) -> Option<&'t str> {
+        let string =
+            if self.implied_value().is_none() { self.cursor.take_plain_string()? } else { return None };
+        if std::mem::take(&mut self.is_at_key)
+            && let Some((_, position)) = self.containers.last_mut()
+        {
+            position.key = Some(string);
+        }
+        Some(string)
+    }
+
+    fn try_read_u64(&mut self) -> Option<u64> {
+        if self.implied_value().is_none() { self.cursor.take_short_unsigned() } else { None }
+    }
+
     fn advance(&mut self) -> Result<bool, CodecError> {
-        let Some(container) = self.containers.last_mut().filter(|container| !container.has_ended) else {
+        let Some((syntax, position)) = self.containers.last_mut().filter(|(_, position)| !position.has_ended)
+        else {
             return Ok(false);
         };
-        container.has_ended = match container.syntax {
+
+        let has_ended = match syntax {
             Syntax::Transparent => true,
             Syntax::Array => self.cursor.take("]"),
             Syntax::Object | Syntax::TaggedSome => self.cursor.take("}"),
-            Syntax::Bytes(bytes) => container.count == bytes.len(),
-            Syntax::UnitVariant => container.count == 1,
+            Syntax::Bytes(bytes) => position.count == bytes.len(),
+            Syntax::UnitVariant => position.count == 1,
             Syntax::Pairs => {
-                if container.count > 0 {
+                if position.count > 0 {
                     self.cursor.expect("]")?;
                 }
                 let has_ended = self.cursor.take("]");
@@ -223,23 +200,18 @@ impl<'t> Source<'t> for Reader<'t> {
                 has_ended
             }
         };
-        container.key = None;
-        container.count += usize::from(!container.has_ended);
-        self.is_at_key =
-            !container.has_ended && matches!(container.syntax, Syntax::Object | Syntax::UnitVariant);
-        Ok(!container.has_ended)
+
+        position.advance(has_ended);
+        self.is_at_key = !has_ended && matches!(syntax, Syntax::Object | Syntax::UnitVariant);
+        Ok(!has_ended)
     }
 
     fn close(&mut self) -> Result<(), CodecError> {
-        if self.advance()? {
-            return Err(CodecError::new("too many elements"));
+        self.advance()?;
+        if let Some((_, position)) = self.containers.last() {
+            position.check_end()?;
         }
-        // serde can fill a short tuple with defaults. But the sender may have left out any element, not only the last.
-        if let Some(Container { hint: Hint::Tuple(_, len), count, .. }) = self.containers.last()
-            && count < len
-        {
-            return Err(CodecError::new(format_args!("expected {len} elements, found {count}")));
-        }
+
         self.containers.pop();
         Ok(())
     }

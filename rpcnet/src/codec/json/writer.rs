@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use data_encoding::BASE64;
 use serde::Serialize;
 
-use super::{
-    ArgumentNames, BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG, TAGS, cursor::plain_len, number, tuple_depth,
+use super::{BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG, TAGS, cursor::plain_len, number};
+use crate::codec::{
+    Codec,
+    arguments::{ArgumentNames, tuple_depth},
+    erased::{Event, Sink},
 };
-use crate::codec::erased::{Event, Sink};
 
 /// The sink of a value that is encoded as JSON.
 #[derive(Default)]
-pub(super) struct Writer<'n> {
+pub(in crate::codec) struct Writer<'n> {
     text: Vec<u8>,
     /// The names of the arguments that are not written yet.
     names: &'n [&'static str],
@@ -42,18 +44,27 @@ enum Container {
 }
 
 impl<'n> Writer<'n> {
-    pub(super) fn new(names: ArgumentNames<'n>) -> Self {
+    pub(in crate::codec) fn new(names: ArgumentNames<'n>) -> Self {
         Self {
+            text: Codec::JSON_PREFIX.to_vec(),
             names: names.unwrap_or_default(),
             tuple_depth: names.map_or(0, |names| tuple_depth(names.len())),
             ..Self::default()
         }
     }
 
-    /// Returns the text, and the names of the fields that were left out.
-    pub(super) fn finish(mut self) -> (Vec<u8>, BTreeSet<&'static str>) {
+    pub(in crate::codec) fn len(&self) -> usize {
+        self.text.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.text.len() == Codec::JSON_PREFIX.len()
+    }
+
+    /// Returns the message, and the names of the fields that were left out.
+    pub(in crate::codec) fn finish(mut self) -> (Vec<u8>, BTreeSet<&'static str>) {
         if self.tuple_depth > 0 {
-            self.text.extend_from_slice(if self.text.is_empty() { b"{}" } else { b"}" });
+            self.text.extend_from_slice(if self.is_empty() { b"{}" } else { b"}" });
         }
         (self.text, self.skipped_fields)
     }
@@ -68,7 +79,7 @@ impl<'n> Writer<'n> {
     }
 
     fn write_argument_name(&mut self) {
-        self.text.push(if self.text.is_empty() { b'{' } else { b',' });
+        self.text.push(if self.is_empty() { b'{' } else { b',' });
 
         let name = self.names.split_off_first().expect("each argument has a name");
         self.write_string(name);
@@ -174,6 +185,7 @@ impl<'n> Writer<'n> {
 }
 
 impl Sink for Writer<'_> {
+    #[inline(always)]
     fn write(&mut self, event: Event<'_>) {
         if self.containers.len() < self.tuple_depth {
             return self.write_argument_tuple(event);
@@ -214,7 +226,8 @@ impl Sink for Writer<'_> {
             Event::Map { .. } | Event::Struct => self.open_object(),
             Event::Variant(_, name) => {
                 self.open_object();
-                self.write(Event::Field(name));
+                self.write_separator();
+                self.write_string(name);
             }
             Event::SkippedField(name) => _ = self.skipped_fields.insert(name),
             Event::TypeName(_) => {}

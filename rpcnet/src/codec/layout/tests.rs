@@ -8,6 +8,7 @@ use std::{
     num::NonZeroU8,
 };
 
+use bytes::Bytes;
 use serde::{
     Deserialize, Deserializer, Serializer,
     de::{SeqAccess, Visitor},
@@ -32,22 +33,30 @@ fn send<T: WireValue>(value: &T) -> Result<(Codec, T), CodecError> {
     Ok((Codec::of_message(&message), layout.decode(&message)?))
 }
 
-/// Checks the codec between equal versions, and that the value arrives unchanged in this codec and in JSON.
+/// Checks the codec between equal versions, and that the value arrives unchanged in all codecs.
 #[track_caller]
 fn assert_sent_as<T: WireValue + PartialEq + Debug>(codec: Codec, value: T) {
     assert_eq!(Json.decode::<T>(&Json.encode(&value).unwrap()).unwrap(), value);
+
+    let (layout, mut message) = (layout::<T>(), BytesMut::new());
+    layout.encode(Codecs::ALL, &value, &mut message).unwrap();
+    assert_eq!(Codec::of_message(&message), if codec == Json { Named } else { codec });
+    assert_eq!(layout.decode::<T>(&message).unwrap(), value);
+
     assert_eq!(send(&value), Ok((codec, value)), "{:?}", Trace::binary(Traceable::of::<T>()).json_reason);
 }
 
 /// Checks that the sender rejects the value with an error that contains `text`.
 #[track_caller]
 fn assert_rejected<T: WireValue + Debug>(value: T, text: &str) {
-    let mut message = BytesMut::from("earlier item");
-    let Err(error) = layout::<T>().encode(Bincode, &value, &mut message) else {
-        panic!("{value:?} arrives as {:?}", send(&value));
-    };
-    assert!(error.to_string().contains(text), "{error}");
-    assert_eq!(message, "earlier item");
+    for codecs in [Codecs::WITHOUT_NAMED, Codecs::ALL, Named.into()] {
+        let mut message = BytesMut::from("earlier item");
+        let Err(error) = layout::<T>().encode(codecs, &value, &mut message) else {
+            panic!("with {codecs:?}, {value:?} arrives as {:?}", send(&value));
+        };
+        assert!(error.to_string().contains(text), "{error}");
+        assert_eq!(message, "earlier item");
+    }
 }
 
 /// A condition that no sample value meets.
@@ -519,7 +528,7 @@ fn json_messages_are_counted_by_reason() {
     messages! {
         struct Refund { #[serde(default = "default_42", skip_serializing_if = "is_42")] fee: u8 }
     }
-    let counts = |layout: &Layout| JsonReason::ALL.map(|reason| layout.json_messages(reason));
+    let counts = |layout: &Layout| FallbackReason::ALL.map(|reason| layout.fallback_messages(Json, reason));
     let refunds = layout::<Refund>();
     let encode = |codec, fee| {
         let mut message = BytesMut::new();
@@ -535,7 +544,7 @@ fn json_messages_are_counted_by_reason() {
     assert_eq!(counts(&refunds), [0, 0, 1]);
 
     encode(Json, 1);
-    refunds.to_json(&binary, false).unwrap();
+    refunds.convert(&binary, Codecs::ONLY_JSON, false).unwrap();
     assert_eq!(counts(&refunds), [2, 0, 1]);
 
     let dynamic = layout::<serde_json::Value>();
@@ -589,6 +598,9 @@ fn each_element_is_visited_a_fixed_number_of_times() {
         let counts = || Vec::from_iter((0..len).map(|_| Count(1)));
         assert_eq!(visits(Bincode, counts()), 2 * len);
         assert_eq!(visits(Json, counts()), 2 * len);
+        // The sender's check reads and writes one element again.
+        assert_eq!(visits(Named, counts()), 2 * len + 2);
+        assert_eq!(visits(Named, Event::Counted { counts: counts() }), 4 * len);
         // The sender's check reads and writes each element again.
         assert_eq!(visits(Json, Event::Counted { counts: counts() }), 4 * len);
     }

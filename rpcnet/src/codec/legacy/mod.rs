@@ -31,7 +31,7 @@ impl LegacyCodec {
         let mut encodings = Vec::new();
         // The client's own bytes also match if the server has other types than the client.
         let original = original_message(message);
-        if Codec::of_message(original) == Codec::Bincode {
+        if Codec::of_message(&original) == Codec::Bincode {
             encodings.push((Self::Bincode, original.to_vec()));
         }
 

@@ -10,7 +10,7 @@ use crate::codec::erased::{AnyVisitor, Hint, Scalar};
 /// An index into [`Graph::slots`].
 pub(crate) type SlotId = usize;
 
-/// The maximum number of slots. A type with more is sent as JSON.
+/// The maximum number of slots. A type with more is not sent in bincode.
 const SLOTS_MAX: usize = 20_000;
 
 /// The maximum nesting of lists, options, tuples and maps without a struct or enum in between. A recursive type with
@@ -201,11 +201,22 @@ impl Graph {
         (0..self.slots.len()).any(|slot| !self.slots[slot].nodes.is_empty() && self.node(slot).is_none())
     }
 
-    /// Returns true if the type can have parts that the trace has not seen: they depend on the value, or follow a rejected sample.
-    pub(super) fn has_hidden_parts(&self) -> bool {
-        self.nodes.iter().any(|node| {
+    /// Returns true if a slot can have content that the trace has not seen: it depends on the value, or follows a rejected sample.
+    pub(super) fn is_hidden(&self, slot: SlotId) -> bool {
+        let is_opaque = |node: &Node| {
             matches!(node.hint, Hint::Any(AnyVisitor::Buffer | AnyVisitor::Unknown) | Hint::Identifier)
-        }) || self.slots.iter().any(|slot| slot.nodes.len() != 1 && slot.duplicate_of.is_none())
+        };
+        let Slot { nodes, duplicate_of, .. } = &self.slots[slot];
+        self.nodes_in(slot).any(is_opaque) || nodes.len() != 1 && duplicate_of.is_none()
+    }
+
+    pub(super) fn has_hidden_parts(&self) -> bool {
+        (0..self.slots.len()).any(|slot| self.is_hidden(slot))
+    }
+
+    /// Returns all types that were requested in a slot.
+    pub(super) fn nodes_in(&self, slot: SlotId) -> impl Iterator<Item = &Node> {
+        self.slots[slot].nodes.iter().map(|node| &self.nodes[*node])
     }
 
     /// Returns true if two fields or variants of a type have the same name. serde then only reads the first one.

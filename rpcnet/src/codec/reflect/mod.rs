@@ -7,6 +7,7 @@
 //! This needs no derive, and works for the types of other crates. A JSON Schema would not be sufficient:
 //! different layouts in bincode can have the same one.
 
+mod ambiguity;
 mod graph;
 mod guess;
 mod sampler;
@@ -20,6 +21,7 @@ use std::{
 use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 
+pub(super) use self::ambiguity::{Ambiguity, PartId};
 pub(crate) use self::graph::{Graph, Member, Node, SlotId};
 use self::{
     sampler::{Guesses, Probe, Run, Sampler},

@@ -98,11 +98,16 @@ pub(super) fn is_too_deep(error: &CodecError) -> bool {
 fn nesting_of_recursive_types_is_limited() {
     for codec in CODECS {
         let nest = |depth| (0..depth).fold(Shape::Unit, |shape, _| Shape::Boxed(Box::new(shape)));
-        let deep = if codec.encode(&()).unwrap().is_empty() {
+        let deep = match codec {
             // `Boxed` is the variant 4, and `Unit` the variant 0.
-            [&[4; 1_000][..], &[0]].concat()
-        } else {
-            [r#"{"Boxed":"#.repeat(1_000), r#""Unit""#.into(), "}".repeat(1_000)].concat().into_bytes()
+            Codec::Bincode => [&[4; 1_000][..], &[0]].concat(),
+            Codec::Json => {
+                [r#"{"Boxed":"#.repeat(1_000), r#""Unit""#.into(), "}".repeat(1_000)].concat().into()
+            }
+            Codec::Named => {
+                [named::PREFIX, &2_000_u32.to_le_bytes(), &[12, 128].repeat(1_000), b"\x01\x05Boxed\0"]
+                    .concat()
+            }
         };
         let error = codec.decode::<Shape>(&deep).unwrap_err();
         assert!(is_too_deep(&error), "{codec:?}: {error}");
@@ -121,8 +126,8 @@ pub(super) struct NestedOption(pub(super) Option<Box<NestedOption>>);
 fn nesting_without_brackets_is_limited() {
     for codec in CODECS {
         // Nested `Some` values. In JSON, a number is never `null`, so it is a `Some` at every level.
-        let bytes: &[u8] = if codec.encode(&()).unwrap().is_empty() { &[1; 1_000] } else { b"1" };
-        let error = codec.decode::<NestedOption>(bytes).unwrap_err();
+        let bytes = if *codec == Codec::Bincode { vec![1; 1_000].into() } else { codec.encode(&1).unwrap() };
+        let error = codec.decode::<NestedOption>(&bytes).unwrap_err();
         assert!(is_too_deep(&error), "{codec:?}: {error}");
     }
 }
@@ -184,8 +189,23 @@ fn an_untagged_enum_cannot_take_exponential_time() {
     let error = Codec::Json.decode::<Filter>(nested(50).as_bytes()).unwrap_err();
     assert!(error.to_string().contains("attempts to match a variant"), "{error}");
 
+    let value =
+        (0..50).fold(serde_json::json!(0), |inner, _| serde_json::json!({ "inner": inner, "skip": 1 }));
+    let error = Codec::Named.decode::<Filter>(&Codec::Named.encode(&value).unwrap()).unwrap_err();
+    assert!(error.to_string().contains("attempts to match a variant"), "{error}");
+
     // The limit applies per message, and grows with its length.
     assert!(Codec::Json.decode::<Filter>(nested(10).as_bytes()).is_ok());
     let list = format!("[{}]", vec![nested(2); 5_000].join(","));
     assert!(Codec::Json.decode::<Vec<Filter>>(list.as_bytes()).is_ok());
+}
+
+/// Without the limit on the time of the attempts, this takes hours.
+#[test]
+fn a_large_untagged_value_cannot_take_quadratic_time() {
+    let innermost = format!(r#"{{"inner":0,"skip":1,"padding":[{}0]}}"#, "1000,".repeat(100_000));
+    let text = format!("{}{innermost}{}", r#"{"inner":"#.repeat(22), r#","skip":1}"#.repeat(22));
+
+    let error = Codec::Json.decode::<Filter>(text.as_bytes()).unwrap_err();
+    assert!(error.to_string().contains("attempts to match a variant"), "{error}");
 }

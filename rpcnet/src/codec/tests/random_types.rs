@@ -350,12 +350,19 @@ proptest! {
             CURRENT_TYPE.set(old);
             sender.encode(Codec::Bincode, &sent, &mut out).unwrap();
             prop_assert_eq!(Codec::of_message(&out), Codec::Bincode);
-            let mut message = out.freeze();
-            if sender.description != receiver.description {
-                message = sender.to_json(&message, false).unwrap();
-            }
+            let bincode = out.split().freeze();
+            let json = sender.convert(&bincode, Codecs::ONLY_JSON, false).unwrap();
+            let named = sender.convert(&bincode, Codec::Named.into(), false).unwrap();
+            prop_assert_eq!(&named_to_json(&named).unwrap(), &json);
+
+            sender.encode(Codec::Named, &sent, &mut out).unwrap();
+            prop_assert_eq!(&out, &named);
+
             CURRENT_TYPE.set(new);
-            prop_assert_eq!(receiver.decode::<Message>(&message).unwrap().0, new.expected(&sent.0), "{:?}", message);
+            let bincode = (sender.description == receiver.description).then_some(bincode);
+            for message in [json, named].into_iter().chain(bincode) {
+                prop_assert_eq!(receiver.decode::<Message>(&message).unwrap().0, new.expected(&sent.0), "{:?}", message);
+            }
         }
     }
 }

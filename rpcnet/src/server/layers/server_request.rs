@@ -1,16 +1,22 @@
 //! A call as the layers of a server see it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::{
     base::Status,
     call::{Context, ExecutionTracker, Response},
     codec::Codec,
     descriptor::{CallKind, MethodDescriptor},
-    server::{dispatcher::RequestDispatcher, handler::ReceivedRequest, router::Route},
+    server::{
+        dispatcher::RequestDispatcher,
+        handler::{ReceivedRequest, arguments_as_json},
+        router::Route,
+    },
     transport::Identity,
+    wire::Reservation,
 };
 
 /// A call that passes through the layers of a server.
@@ -24,6 +30,10 @@ pub struct ServerRequest {
     pub(super) dispatcher: Arc<RequestDispatcher>,
     pub(super) route: Arc<Route>,
     request: ReceivedRequest,
+    /// The memory of `request`, to which [`payload`](Self::payload) can add.
+    memory: Mutex<Reservation>,
+    /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
+    shown_payload: OnceLock<Option<Box<Result<Bytes, Status>>>>,
     pub(crate) tracker: ExecutionTracker,
 }
 
@@ -31,10 +41,18 @@ impl ServerRequest {
     pub(crate) fn new(
         dispatcher: &Arc<RequestDispatcher>,
         route: &Arc<Route>,
-        request: ReceivedRequest,
+        mut request: ReceivedRequest,
     ) -> Self {
         let (dispatcher, route) = (Arc::clone(dispatcher), Arc::clone(route));
-        Self { dispatcher, route, request, tracker: ExecutionTracker::new(None) }
+        let memory = Mutex::new(std::mem::take(&mut request.permits.memory));
+        Self {
+            dispatcher,
+            route,
+            request,
+            memory,
+            shown_payload: OnceLock::new(),
+            tracker: ExecutionTracker::new(None),
+        }
     }
 
     /// Returns the full name of the method: `Orders/count`, or the name of an untyped handler. If the client called the method by
@@ -87,19 +105,41 @@ impl ServerRequest {
         self.request.context.set_identity(identity);
     }
 
-    /// Returns the encoded arguments.
+    /// Returns the encoded arguments, in bincode or JSON.
+    ///
+    /// Arguments in [`Codec::Named`] are converted to JSON. If they are invalid, so is the JSON, and the method does not run. The
+    /// response to a call whose arguments a layer has read is in bincode or JSON too.
     pub fn payload(&self) -> &Bytes {
-        &self.request.payload
+        static INVALID_JSON: Bytes = Bytes::from_static(Codec::JSON_PREFIX);
+
+        match self.shown_payload.get_or_init(|| self.convert_payload()).as_deref() {
+            Some(converted) => converted.as_ref().unwrap_or(&INVALID_JSON),
+            None => &self.request.payload,
+        }
     }
 
-    /// Returns the codec of the arguments.
+    fn convert_payload(&self) -> Option<Box<Result<Bytes, Status>>> {
+        let ReceivedRequest { context, payload, .. } = &self.request;
+        let has_codec = self.route.method.is_some() || context.head().fingerprint != 0;
+
+        let is_named = has_codec && Codec::of_message(payload) == Codec::Named;
+        is_named.then(|| Box::new(arguments_as_json(payload, &mut self.memory.lock())))
+    }
+
+    /// Returns the codec of the [payload](Self::payload).
     pub fn codec(&self) -> Codec {
         Codec::of_message(self.payload())
     }
 
     /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.
     pub(super) async fn run(self) -> Result<Response, Status> {
-        let Self { dispatcher, route, mut request, tracker } = self;
+        let Self { dispatcher, route, mut request, memory, shown_payload, tracker } = self;
+        request.permits.memory = memory.into_inner();
+        if let Some(converted) = shown_payload.into_inner() {
+            converted.map(|converted| *converted).transpose()?;
+            request.response_codecs.named = false;
+        }
+
         // A layer can cancel the handler and continue, for example after its own timeout.
         request.context = request.context.fork(request.context.deadline());
         // The response stream and the tasks of the handler run outside the span of the layers, but it is still their parent.

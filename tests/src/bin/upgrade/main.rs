@@ -1,7 +1,8 @@
 //! A rolling upgrade and its rollback under load, with two versions of a service as separate programs.
 //!
 //! Three workers are replaced one by one, then two clients. On the way back, the clients are first. The program builds
-//! `upgrade-v1` and `upgrade-v2`, and fails if a call fails, returns a wrong value, or uses JSON between equal versions.
+//! `upgrade-v1` and `upgrade-v2`, and fails if a call fails, returns a wrong value, or uses another codec than
+//! bincode between equal versions, or than the named codec between different ones.
 
 use std::process::ExitCode;
 
@@ -18,26 +19,22 @@ fn main() -> Result<ExitCode> {
         let process = deployment.start(index, 1)?;
         deployment.processes.push(process);
     }
-    let mut json_after_upgrade = deployment.measure("all v1")?;
+    let mut fallbacks = deployment.measure("all v1")?;
     for index in 0..WORKERS + CLIENTS {
         deployment.replace(index, 2)?;
     }
-    json_after_upgrade += deployment.measure("all v2")?;
+    fallbacks += deployment.measure("all v2")?;
     for index in (0..WORKERS + CLIENTS).rev() {
         deployment.replace(index, 1)?;
     }
-    json_after_upgrade += deployment.measure("all v1")?;
+    fallbacks += deployment.measure("all v1")?;
     while let Some(process) = deployment.processes.pop() {
         deployment.total.add(&process.stop()?)?;
     }
-    let Counts([calls, failed, wrong, json]) = deployment.total;
-    println!("summary: calls={calls} failed={failed} wrong={wrong} json_after_upgrade={json_after_upgrade}");
-    // Without JSON calls, the two versions have never met.
-    Ok(if failed + wrong + json_after_upgrade == 0 && json > 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    let Counts([calls, failed, wrong, named]) = deployment.total;
+    println!("summary: calls={calls} failed={failed} wrong={wrong} json_after_upgrade={fallbacks}");
+    // Without such messages, the two versions have never met.
+    Ok(if failed + wrong + fallbacks == 0 && named > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Builds both versions if cargo has started this program. `cargo run` builds only the program that it runs.
@@ -75,7 +72,7 @@ impl Deployment {
         self.measure(&format!("{} {} to v{version}", role(index), index % WORKERS + 1)).map(drop)
     }
 
-    /// Prints the counts of one step, and returns its number of requests in JSON.
+    /// Prints the counts of one step, and returns its number of messages in the named codec.
     fn measure(&mut self, step: &str) -> Result<u64> {
         let mut counts = Counts::default();
         // The clients are first, because they wait for the calls of the step.
@@ -84,9 +81,9 @@ impl Deployment {
             counts.add(&line)?;
             self.total.add(&line)?;
         }
-        let Counts([calls, failed, wrong, json]) = counts;
-        println!("{step:<14} calls={calls} failed={failed} wrong={wrong} json={json}");
-        Ok(json)
+        let Counts([calls, failed, wrong, named]) = counts;
+        println!("{step:<14} calls={calls} failed={failed} wrong={wrong} named={named}");
+        Ok(named)
     }
 }
 

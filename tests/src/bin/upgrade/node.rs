@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Parser;
-use rpcnet::{Codec, Result, Service, layer::AuthorizeLayer, prelude::*};
+use rpcnet::{Result, Service, metrics::fallback_messages, prelude::*};
 use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -27,7 +27,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 static CALLS: AtomicU64 = AtomicU64::new(0);
 static FAILED: AtomicU64 = AtomicU64::new(0);
 static WRONG: AtomicU64 = AtomicU64::new(0);
-static JSON: AtomicU64 = AtomicU64::new(0);
+/// The number of messages in the named codec that were printed before.
+static NAMED_BEFORE: AtomicU64 = AtomicU64::new(0);
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// One process of the program `upgrade`.
@@ -52,16 +53,7 @@ where
     let node = ClusterMembership::builder().bind_addr("127.0.0.1:0").seeds(args.seeds);
 
     if args.role == "worker" {
-        let count_json = AuthorizeLayer::new(|request| {
-            JSON.fetch_add((request.codec() == Codec::Json).into(), Relaxed);
-            Ok(())
-        });
-        let server = Server::builder()
-            .service(service)
-            .compression(compresses)
-            .layer(count_json)
-            .bind("127.0.0.1:0")
-            .await?;
+        let server = Server::builder().service(service).compression(compresses).bind("127.0.0.1:0").await?;
         let cluster = node.tag("role", "worker").advertise(server.local_addr()).join().await?;
         let shutdown = async {
             report_until_stopped(&cluster, 0).await;
@@ -108,10 +100,14 @@ async fn report_until_stopped(cluster: &ClusterMembership, calls_per_step: u64) 
 }
 
 fn print_counts() {
-    println!(
-        "{}",
-        [&CALLS, &FAILED, &WRONG, &JSON].map(|count| count.swap(0, Relaxed).to_string()).join(" ")
-    );
+    let fallbacks = fallback_messages();
+    assert!(fallbacks.iter().all(|sent| sent.codec == "named"), "{fallbacks:?}");
+
+    let total = fallbacks.iter().map(|sent| sent.count).sum();
+    let named = total - NAMED_BEFORE.swap(total, Relaxed);
+
+    let [calls, failed, wrong] = [&CALLS, &FAILED, &WRONG].map(|count| count.swap(0, Relaxed));
+    println!("{calls} {failed} {wrong} {named}");
 }
 
 /// Counts the result of a call.

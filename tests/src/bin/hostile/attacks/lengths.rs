@@ -46,6 +46,12 @@ fn encode_announced_length(length: u64) -> Vec<u8> {
     [&[253][..], &length.to_le_bytes(), b"and no more than that"].concat()
 }
 
+/// Returns a message of the named codec with a tuple of one argument, and one shared name.
+fn named_arguments(argument: &[u8]) -> Vec<u8> {
+    let value_len = (argument.len() as u32 + 2).to_le_bytes();
+    [rpcnet::Codec::JSON_PREFIX, &[1], &value_len, &[11], argument, &[0], b"\x01\x09Unchanged", &[0]].concat()
+}
+
 /// Announces strings and sequences of 4 GiB and of the maximum length. The size of the longest sequence in bytes overflows.
 async fn announced_lengths(target: Target) -> io::Result<AttackProgress> {
     let calls = [
@@ -53,6 +59,9 @@ async fn announced_lengths(target: Target) -> io::Result<AttackProgress> {
         ("Target/numbers", encode_announced_length(4 << 30)),
         ("Target/echo", encode_announced_length(u64::MAX)),
         ("Target/numbers", encode_announced_length(u64::MAX / 8)),
+        // A string and a list of `f64`, each with the length 2⁶².
+        ("Target/echo", named_arguments(b"\x09\x80\x80\x80\x80\x80\x80\x80\x80\x40")),
+        ("Target/numbers", named_arguments(b"\x0f\x80\x80\x80\x80\x80\x80\x80\x80\x40")),
     ];
     flood(&target, ReadMode::All, BATCH_CALLS, |batch, out| {
         for n in 0..BATCH_CALLS {
@@ -74,17 +83,21 @@ async fn deep_nesting(target: Target) -> io::Result<AttackProgress> {
     };
     let json =
         [rpcnet::Codec::JSON_PREFIX, &b"[".repeat(NESTING_DEPTH), &b"]".repeat(NESTING_DEPTH)].concat();
-    let (bincode, json) = tokio::join!(nested(vec![1; NESTING_DEPTH]), nested(json));
-    Ok(bincode?.combine(json?))
+    let named = named_arguments(&[11; NESTING_DEPTH]);
+
+    let (bincode, json, named) = tokio::join!(nested(vec![1; NESTING_DEPTH]), nested(json), nested(named));
+    Ok(bincode?.combine(json?).combine(named?))
 }
 
-/// Sends a list of 15 MiB that would take 3 GiB of memory.
+/// Sends a list of 15 MiB that would take 3 GiB of memory, in bincode and in the named codec.
 async fn list_of_enums(target: Target) -> io::Result<AttackProgress> {
     let elements = vec![0; LIST_ELEMENTS as usize];
-    let arguments = [&[252][..], &LIST_ELEMENTS.to_le_bytes(), &elements].concat();
+    let bincode = [&[252][..], &LIST_ELEMENTS.to_le_bytes(), &elements].concat();
+    let named = named_arguments(&[&[11][..], &vec![128; elements.len()], &[0]].concat());
+
     flood(&target, ReadMode::All, 1, |batch, out| {
         let id = frames::next_call_id(out, batch);
-        frames::put_long_call(out, "Target/changes", id, &arguments);
+        frames::put_long_call(out, "Target/changes", id, if batch % 2 == 0 { &named } else { &bincode });
     })
     .await
 }
