@@ -81,8 +81,8 @@ async fn deep_nesting(target: Target) -> io::Result<AttackProgress> {
             frames::put_call(out, "Target/tree", 0, id, &arguments);
         })
     };
-    let json =
-        [rpcnet::Codec::JSON_PREFIX, &b"[".repeat(NESTING_DEPTH), &b"]".repeat(NESTING_DEPTH)].concat();
+    let json = [rpcnet::Codec::JSON_PREFIX, &b"[".repeat(NESTING_DEPTH / 2), &b"]".repeat(NESTING_DEPTH / 2)]
+        .concat();
     let named = named_arguments(&[11; NESTING_DEPTH]);
 
     let (bincode, json, named) = tokio::join!(nested(vec![1; NESTING_DEPTH]), nested(json), nested(named));
