@@ -179,7 +179,10 @@ impl App {
             None if self.access_rules.is_empty() => Ok(()),
             None => Err(StartError::NoServer),
             Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
-            Some(worker) => worker.add_access_rules(&self.access_rules),
+            Some(worker) => {
+                self.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
+                worker.add_access_rules(&self.access_rules)
+            }
         }
     }
 }

@@ -122,10 +122,26 @@ impl Driver {
         let (not_ready_reason, not_ready_reason_receiver) = watch::channel(None);
         let publisher = Arc::new(ViewPublisher::new());
         let counters = parts.counters;
-        let server_task = tokio::spawn(parts.server.serve()).abort_handle();
         let join_progress = JoinProgress::new(!seeds.is_empty());
-        let joined = join_progress.watch_joined();
-        let is_loading = join_progress.watch_loading();
+
+        let node = ClusterMembership {
+            inner: Arc::new(Inner {
+                id,
+                addr,
+                commands,
+                publisher: Arc::clone(&publisher),
+                counters: Arc::clone(&counters),
+                joined: join_progress.watch_joined(),
+                is_loading: join_progress.watch_loading(),
+                not_ready_reason,
+                call_transport: parts.call_transport,
+                clients: Default::default(),
+            }),
+        };
+
+        let mut server = parts.server;
+        node.serve_views_on_gossip_port(&mut server);
+        let server_task = tokio::spawn(server.serve()).abort_handle();
 
         let mut driver = Self {
             membership,
@@ -143,8 +159,8 @@ impl Driver {
             state_persister,
             healthy_nodes: HealthyNodes::default(),
             leader_log: LeaderLog::default(),
-            publisher: Arc::clone(&publisher),
-            counters: Arc::clone(&counters),
+            publisher,
+            counters,
             reconciler: Reconciler::new(parts.reconcile),
             join_progress,
             leave_waiters: Vec::new(),
@@ -159,19 +175,7 @@ impl Driver {
         driver.process_outputs();
         tokio::spawn(driver.run());
 
-        ClusterMembership {
-            inner: Arc::new(Inner {
-                id,
-                addr,
-                commands,
-                publisher,
-                counters,
-                joined,
-                is_loading,
-                not_ready_reason,
-                call_transport: parts.call_transport,
-            }),
-        }
+        node
     }
 
     async fn run(mut self) {

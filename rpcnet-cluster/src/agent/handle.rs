@@ -1,8 +1,9 @@
 //! The handle of a cluster node.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use rpcnet::transport::Transport;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -10,6 +11,7 @@ use super::{
     ClusterMembershipBuilder, Counters, MembershipEvents,
     counters::{AtomicCounters, increment},
     leader_query::LeaderQuery,
+    status_service::ClientStatus,
     view_publisher::ViewPublisher,
 };
 use crate::{
@@ -52,6 +54,8 @@ pub(super) struct Inner {
     pub(super) is_loading: watch::Receiver<bool>,
     pub(super) not_ready_reason: watch::Sender<Option<String>>,
     pub(super) call_transport: Arc<dyn Transport>,
+    /// The registries that were created from this node.
+    pub(super) clients: Mutex<Vec<Weak<dyn ClientStatus>>>,
 }
 
 /// A command for the driver.

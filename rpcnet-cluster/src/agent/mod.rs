@@ -39,6 +39,7 @@ mod self_check;
 mod services;
 mod socket;
 mod state_file;
+mod status_service;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -57,3 +58,4 @@ pub use seal::{Key, KeyError, KeyId};
 #[cfg(feature = "tls")]
 pub use security::{Security, SecurityError};
 pub use state_file::StateFileError;
+pub(crate) use status_service::ClientStatus;

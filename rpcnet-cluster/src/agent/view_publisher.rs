@@ -1,6 +1,6 @@
 //! Shares the current view, the events and the quorum with the node's handles, so that they can be read without the driver.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -28,6 +28,8 @@ pub(super) struct ViewPublisher {
     quorum: watch::Sender<Quorum>,
     /// When the quorum expires. Separate from `quorum`, so that a renewal does not wake the receivers.
     quorum_expires_at: Mutex<Option<Instant>>,
+    /// The minority and the majority of the current network partition.
+    partition: Mutex<Option<[Vec<NodeId>; 2]>>,
 }
 
 impl ViewPublisher {
@@ -36,14 +38,30 @@ impl ViewPublisher {
             view: PublishedView::new(VisibleNodes::new()),
             quorum: watch::Sender::new(Quorum::default()),
             quorum_expires_at: Mutex::default(),
+            partition: Mutex::default(),
         }
     }
 
     pub(super) fn publish(&self, event: ClusterEvent) {
+        match &event {
+            ClusterEvent::PartitionDetected { minority, majority }
+            | ClusterEvent::PartitionChanged { minority, majority } => {
+                *self.partition.lock() = Some([minority.clone(), majority.clone()]);
+            }
+            ClusterEvent::PartitionHealed { .. } => *self.partition.lock() = None,
+            _ => {}
+        }
+
         self.view.publish(|nodes| {
             apply_event(nodes, &event);
             [event]
         });
+    }
+
+    /// Returns the nodes on the other side of a network partition than `own_id`. Empty without a partition.
+    pub(super) fn cut_off_from(&self, own_id: NodeId) -> BTreeSet<NodeId> {
+        let partition = self.partition.lock();
+        partition.iter().flatten().filter(|side| !side.contains(&own_id)).flatten().copied().collect()
     }
 
     /// Ends all subscriptions and gives up the quorum.

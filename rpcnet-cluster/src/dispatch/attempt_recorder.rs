@@ -62,6 +62,7 @@ impl AttemptRecorder {
         let may_wait_for_lease = request.prior_attempt.is_some_and(|prior| prior.sent_to_other_target);
 
         let endpoint = permit.endpoint();
+        endpoint.load().count_attempt();
         match stage {
             Stage::Sending => endpoint.load().handle_upload_started(now),
             _ => endpoint.load().handle_started(now),
@@ -158,6 +159,9 @@ impl AttemptRecorder {
         // A stream can continue after an undecodable item.
         if self.stage == Stage::Ended {
             return;
+        }
+        if !matches!(ending, Ending::Succeeded | Ending::Cancelled) {
+            self.endpoint().load().count_failed_attempt();
         }
 
         let now = now();

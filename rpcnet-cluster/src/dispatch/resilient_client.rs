@@ -205,6 +205,7 @@ impl ResilientClient {
             );
         }
 
+        self.registry().status().record_selector(&parsed);
         Ok(self.with_shared(Some(parsed), self.shared.settings))
     }
 

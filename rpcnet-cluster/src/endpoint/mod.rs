@@ -189,6 +189,13 @@ impl Endpoint {
         self.addr
     }
 
+    /// Returns the error of the last connection, unless the worker has been reachable since.
+    pub(crate) fn last_connect_error(&self) -> Option<ConnectError> {
+        let state = self.state.lock();
+        let (_, error) = state.last_connect_error.as_ref()?;
+        state.reachability.has_failed().then(|| error.clone())
+    }
+
     pub(crate) fn identity(&self) -> Option<&str> {
         self.identity.as_deref()
     }

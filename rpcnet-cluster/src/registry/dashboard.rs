@@ -85,6 +85,10 @@ pub struct WorkerHealth {
     pub is_connected: bool,
     /// The number of calls in flight through this registry.
     pub in_flight: u32,
+    /// The number of attempts that this registry has sent to the worker's process. 0 for a failed worker.
+    pub attempts: u64,
+    /// The number of these attempts that have failed, including those in which the method returned an error.
+    pub failed_attempts: u64,
     /// The number of concurrent calls that the worker can handle. `None` if it advertises no capacity.
     pub capacity: Option<u32>,
     /// The estimated response time; see [`Worker::latency`].
@@ -94,6 +98,7 @@ pub struct WorkerHealth {
 impl WorkerHealth {
     fn from_worker(worker: &Worker) -> Self {
         let ejected = worker.endpoint().health().ejected_methods(tokio::time::Instant::now().into_std());
+        let (attempts, failed_attempts) = worker.endpoint().load().attempt_counts();
         let reason = worker.degraded_reason();
         let health = match reason {
             _ if worker.is_draining() => Health::Draining,
@@ -112,6 +117,8 @@ impl WorkerHealth {
             circuit: Some(worker.endpoint().circuit_state()),
             is_connected: worker.endpoint().channel().is_connected(),
             in_flight: worker.in_flight(),
+            attempts,
+            failed_attempts,
             capacity: worker.capacity,
             latency: worker.latency(),
         }
@@ -131,6 +138,8 @@ impl WorkerHealth {
             circuit: None,
             is_connected: false,
             in_flight: 0,
+            attempts: 0,
+            failed_attempts: 0,
             capacity: worker.node.capacity,
             latency: None,
         })

@@ -12,6 +12,7 @@ mod select_error;
 mod source;
 mod state;
 mod static_list;
+mod status;
 mod task;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -136,7 +136,7 @@ impl Server {
 
     /// Returns a handle that reads the load of the server and shuts it down while it serves.
     pub fn handle(&self) -> ServerHandle {
-        self.shutdown_signal.handle(self.load(), self.keyed_gauge(), Arc::clone(&self.router.services))
+        self.shutdown_signal.handle(self.load(), self.keyed_gauge(), &self.router)
     }
 
     /// Adds a service to the bound server. This is for services that need the server's address, such as one that calls the

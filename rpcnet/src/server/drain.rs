@@ -11,13 +11,17 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use super::{admission::ServerLoad, local_transport::LocalTransport};
+use super::{
+    admission::ServerLoad,
+    local_transport::LocalTransport,
+    router::{MethodCallers, Router},
+};
 use crate::{
     call::DrainNotice,
     client::channel::Channel,
     idempotency::KeyedCallMonitor,
     schema::{Schema, ServiceLayout},
-    transport::{AcceptedConnection, Identity, Peer},
+    transport::{AcceptedConnection, Identity, IdentityPattern, Peer},
 };
 
 /// The state that a server shares with its handles.
@@ -59,9 +63,15 @@ impl ShutdownSignal {
         &self,
         load: ServerLoad,
         keyed_gauge: KeyedCallMonitor,
-        services: Arc<Mutex<Vec<ServiceLayout>>>,
+        router: &Router,
     ) -> ServerHandle {
-        ServerHandle { channel: Arc::clone(&self.0), load, keyed_gauge, services }
+        ServerHandle {
+            channel: Arc::clone(&self.0),
+            load,
+            keyed_gauge,
+            services: Arc::clone(&router.services),
+            method_callers: Arc::clone(&router.method_callers),
+        }
     }
 
     /// Marks the server as serving. Returns the connections that its handles open.
@@ -134,6 +144,7 @@ pub struct ServerHandle {
     load: ServerLoad,
     keyed_gauge: KeyedCallMonitor,
     services: Arc<Mutex<Vec<ServiceLayout>>>,
+    method_callers: Arc<OnceLock<MethodCallers>>,
 }
 
 /// The result of a graceful shutdown.
@@ -179,6 +190,13 @@ impl ServerHandle {
     /// Creates the schema of the server's services. It does not change after the server has started to serve.
     pub fn schema(&self) -> Schema {
         Schema::from_layouts(&self.services.lock())
+    }
+
+    /// Returns each method with the clients that may call it, or with `None` if it has no access rule. Empty until the server serves.
+    /// For the diagnosis of `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn method_callers(&self) -> impl Iterator<Item = (&String, &Option<Vec<IdentityPattern>>)> {
+        self.method_callers.get().into_iter().flatten()
     }
 
     /// Returns a channel for a gateway in this process that calls the server on behalf of another client. Returns `None` if the

@@ -73,7 +73,7 @@ pub(crate) fn is_enabled() -> bool {
 }
 
 /// Returns one histogram per method and status code, sorted by method and then by code. They contain all calls since [`enable`],
-/// except those to RpcNet's own methods, whose names start with `rpcnet.`.
+/// except those to RpcNet's own methods, whose names start with `rpcnet.` or `rpcnet/`.
 pub fn call_durations(side: Side) -> Vec<CallDurations> {
     let mut merged = BTreeMap::new();
     for Shard(histograms) in &SHARDS {
@@ -82,7 +82,7 @@ pub fn call_durations(side: Side) -> Vec<CallDurations> {
             entry.and_modify(|total: &mut CallDurations| total.add(part)).or_insert_with(|| part.clone());
         }
     }
-    merged.into_values().filter(|durations| !durations.method.starts_with("rpcnet.")).collect()
+    merged.into_values().filter(|durations| !is_own_method(&durations.method)).collect()
 }
 
 /// Returns the number of messages that this process has encoded in another codec than bincode, sorted by method, codec and reason.
@@ -99,11 +99,15 @@ pub fn fallback_messages() -> Vec<FallbackMessages> {
         }
     }
 
-    counts.retain(|(method, ..), count| *count > 0 && !method.starts_with("rpcnet."));
+    counts.retain(|(method, ..), count| *count > 0 && !is_own_method(method));
     counts
         .into_iter()
         .map(|((method, codec, reason), count)| FallbackMessages { method, codec, reason, count })
         .collect()
+}
+
+fn is_own_method(name: &str) -> bool {
+    name.starts_with("rpcnet.") || name.starts_with("rpcnet/")
 }
 
 /// The requests, responses and stream items of one method that were encoded in one codec for one reason.

@@ -6,6 +6,7 @@ pub(in crate::transport) mod certificate;
 pub mod development;
 pub(in crate::transport) mod error;
 pub(in crate::transport) mod handshakes;
+mod in_use;
 mod listener;
 mod loaded_config;
 mod pem;
@@ -28,6 +29,8 @@ use rustls::{
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_rustls::TlsConnector;
 
+#[doc(hidden)]
+pub use self::in_use::certificate_expiries;
 pub use self::{
     builder::TlsBuilder,
     error::TlsError,
@@ -147,7 +150,10 @@ impl Tls {
             status: watch::Sender::new(status),
             reload_task: Mutex::new(None),
         };
-        Ok(Self { inner: Arc::new(inner), expected_server: None })
+
+        let inner = Arc::new(inner);
+        in_use::register(&inner);
+        Ok(Self { inner, expected_server: None })
     }
 
     /// Reloads the certificate files now, instead of after the next [`reload_interval`](TlsBuilder::reload_interval).

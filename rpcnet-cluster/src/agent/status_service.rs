@@ -1,0 +1,171 @@
+//! The methods through which the command `rpcnet` reads a node without becoming a member.
+//!
+//! The gossip port has two of them, because seeds are gossip addresses, and because a client has no other port.
+
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+};
+
+use bytes::Bytes;
+use rpcnet::{
+    Address, AppError, BindError, Channel, ChannelBuilder, Codec, Server,
+    transport::{Tcp, Transport},
+};
+use serde::{Serialize, de::DeserializeOwned};
+use uuid::Uuid;
+
+use super::{ClusterMembership, Keyring, gossip_encryption::GossipEncryption};
+use crate::{
+    base::NodeId,
+    status::{CLIENT_METHOD, ClientView, MEMBERS_METHOD, Member, MemberPage, STATUS_METHOD, ServerStatus},
+};
+
+/// The number of members per response. They fit into a message of the gossip port, even if JSON escapes each byte of their tags.
+const PAGE_MEMBERS_MAX: usize = 40;
+
+/// The part of a registry that reports its experience with workers.
+pub(crate) trait ClientStatus: fmt::Debug + Send + Sync {
+    /// Adds what the registry knows about a worker to `view`.
+    fn describe_worker(&self, worker: NodeId, view: &mut ClientView);
+}
+
+impl ClusterMembership {
+    /// Adds the methods that `rpcnet top` and `rpcnet why` read to the server of this node, and enables
+    /// [`rpcnet::metrics`]. The command then also accepts the address of this server instead of a gossip address.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use rpcnet::Server;
+    /// use rpcnet_cluster::ClusterMembership;
+    ///
+    /// let mut server = Server::builder().serve_schema().bind("127.0.0.1:0").await?;
+    /// let node = ClusterMembership::builder().advertise(server.local_addr()).join().await?;
+    /// node.serve_status(&mut server)?;
+    /// server.allow("rpcnet/*", ["spiffe://prod/operators/*"])?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The methods return the members, the server's call counts and access rules, and the last errors of the clients in this
+    /// process. **Without an access rule for `rpcnet/*` or `*`, every client that can connect may read them.** They do not keep the
+    /// node running.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the server has these methods already.
+    pub fn serve_status(&self, server: &mut Server) -> Result<(), BindError> {
+        rpcnet::metrics::enable();
+
+        let handle = server.handle();
+        self.register(server, STATUS_METHOD, move |_, ()| {
+            let status = ServerStatus::of(&handle);
+            // This call is one of the running ones.
+            std::future::ready(ServerStatus { running: status.running.saturating_sub(1), ..status })
+        })?;
+        self.register(server, MEMBERS_METHOD, Self::member_page)?;
+        self.register(
+            server,
+            CLIENT_METHOD,
+            |node, worker| async move { node.client_view(NodeId::new(worker)) },
+        )
+    }
+
+    /// Adds the members and the view of the clients to the gossip port. A process with the gossip key could also read the members
+    /// by joining. It gets no errors of methods.
+    pub(super) fn serve_views_on_gossip_port(&self, server: &mut Server) {
+        let client_view = |node: Self, worker| async move {
+            let mut view = node.client_view(NodeId::new(worker));
+            view.ejections.iter_mut().for_each(|ejection| ejection.error = None);
+            view
+        };
+
+        self.register(server, MEMBERS_METHOD, Self::member_page)
+            .expect("the gossip port has one other method");
+        self.register(server, CLIENT_METHOD, client_view).expect("the gossip port has two other methods");
+    }
+
+    /// Returns a channel to the gossip port of a node. `plaintext` is the transport without a keyring. For the command `rpcnet`.
+    #[doc(hidden)]
+    pub fn gossip_channel(
+        address: Address,
+        cluster_name: &str,
+        keyring: Option<Keyring>,
+        plaintext: Tcp,
+    ) -> ChannelBuilder {
+        let tcp: Arc<dyn Transport> = Arc::new(if keyring.is_some() { Tcp::plaintext() } else { plaintext });
+        let transport = GossipEncryption::new(cluster_name, keyring).wrap_transport(tcp, Arc::new(|_| {}));
+
+        Channel::builder(address).transport(transport)
+    }
+
+    /// Returns the members in the form of the diagnosis. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub async fn member_reports(&self) -> Vec<Member> {
+        let cut_off = self.inner.publisher.cut_off_from(self.inner.id);
+        let members = self.members().await;
+
+        members.iter().map(|member| Member::new(member, cut_off.contains(&member.node.id))).collect()
+    }
+
+    /// Returns the experience of this node's registries with a worker.
+    fn client_view(&self, worker: NodeId) -> ClientView {
+        let identity = self.inner.call_transport.identity().map(|identity| identity.to_string());
+        let mut view = ClientView { identity, ..ClientView::default() };
+
+        let clients = Vec::from_iter(self.inner.clients.lock().iter().filter_map(Weak::upgrade));
+        clients.iter().for_each(|client| client.describe_worker(worker, &mut view));
+        view
+    }
+
+    pub(crate) fn add_client(&self, client: &Arc<impl ClientStatus + 'static>) {
+        let client = Arc::downgrade(client);
+
+        let mut clients = self.inner.clients.lock();
+        clients.retain(|client| client.strong_count() > 0);
+        clients.push(client);
+    }
+
+    async fn member_page(self, after: Option<Uuid>) -> MemberPage {
+        let mut members = self.members().await;
+        members.retain(|member| Some(*member.node.id.as_uuid()) > after);
+        members.sort_unstable_by_key(|member| member.node.id);
+
+        let is_last = members.len() <= PAGE_MEMBERS_MAX;
+        members.truncate(PAGE_MEMBERS_MAX);
+
+        let cut_off = self.inner.publisher.cut_off_from(self.inner.id);
+        MemberPage {
+            node: *self.inner.id.as_uuid(),
+            is_joined: *self.inner.joined.borrow(),
+            members: members
+                .iter()
+                .map(|member| Member::new(member, cut_off.contains(&member.node.id)))
+                .collect(),
+            is_last,
+        }
+    }
+
+    /// Adds a method with JSON in both directions. It holds the node only during a call.
+    fn register<A, T, Fut>(
+        &self,
+        server: &mut Server,
+        name: &str,
+        respond: impl Fn(Self, A) -> Fut + Send + Sync + 'static,
+    ) -> Result<(), BindError>
+    where
+        A: DeserializeOwned,
+        T: Serialize,
+        Fut: Future<Output = T> + Send + 'static,
+    {
+        let node = Arc::downgrade(&self.inner);
+        let start = move |bytes: Bytes| -> Result<Fut, AppError> {
+            let inner = node.upgrade().ok_or_else(|| AppError::msg("this node has stopped"))?;
+            Ok(respond(Self { inner }, Codec::Json.decode(&bytes)?))
+        };
+
+        server.register(name, move |bytes| {
+            let started = start(bytes);
+            async move { Ok(Codec::Json.encode(&started?.await)?) }
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds problems in a server that accepts connections: its services, access rules, calls and certificate.
+
+use std::collections::BTreeSet;
+
+use rpcnet::{Identity, metrics::OTHER_METHOD, transport::IdentityPattern};
+
+use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients};
+
+/// The share of failed calls from which a method counts as failing. It is the threshold of the alert in `deploy/alerts.yml`.
+const FAILED_SHARE_MIN: f64 = 0.05;
+
+/// The number of failed calls from which a method counts as failing. Single failures are normal.
+const FAILED_CALLS_MIN: u64 = 3;
+
+/// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
+const APP_ERROR_SHARE_MAX: f64 = 0.5;
+
+/// The remaining validity below which a certificate is a problem. A week leaves time to renew it by hand.
+const CERTIFICATE_SECONDS_MIN: i64 = 7 * 86_400;
+
+const SERVICE_FIX: &str = "add its services to its server: `.service(OrdersServer::new(…))`";
+
+pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(probe_problem(evidence));
+    problems.extend(evidence.recent_calls.iter().filter_map(|(method, calls)| failing_method(method, calls)));
+
+    let announced = evidence
+        .member
+        .as_ref()
+        .filter(|member| member.rpc_addr.is_some())
+        .and_then(|member| member.services());
+    let has_no_service = match &evidence.server {
+        Some(server) => server.methods.is_empty(),
+        None => announced.is_some_and(|services| services.is_empty()),
+    };
+    if has_no_service && evidence.should_serve {
+        problems.push(Problem::error("no_service", "serves no service", SERVICE_FIX));
+    }
+
+    if let Some(server) = &evidence.server {
+        problems.extend(access_problems(server, evidence));
+        problems.extend(server.is_store_failing.then(|| {
+            Problem::error(
+                "store",
+                "cannot use its store, so its keyed calls fail",
+                "read the error of the store in its log",
+            )
+        }));
+        problems.extend(server.certificate_seconds_left.and_then(certificate_problem));
+    }
+    problems
+}
+
+fn probe_problem(evidence: &Evidence) -> Option<Problem> {
+    let caller = evidence.probe_identity.as_deref().unwrap_or("a client without a certificate");
+
+    match evidence.probe.as_ref()? {
+        Probe::Denied(error) => Some(Problem::error(
+            "access_denied",
+            format!("denies access to {caller}: {error}"),
+            "correct its `allow` rules, or use an identity that may call `rpcnet/*`",
+        )),
+        Probe::NoCallableMethod => Some(Problem::error(
+            "no_callable_method",
+            format!(
+                "has no method that {caller} may call: it has no service, or its access rules exclude this identity"
+            ),
+            format!("{SERVICE_FIX}, or correct its `allow` rules"),
+        )),
+        Probe::CallFailed(error) => Some(Problem::error(
+            "no_status",
+            format!("does not return its status: {error}"),
+            "check its load, and whether handlers block their threads",
+        )),
+        Probe::ConnectFailed { .. } => None,
+    }
+}
+
+/// Reports callers that may call none of the methods. A caller that may call some is probably restricted on purpose.
+fn access_problems(server: &ServerStatus, evidence: &Evidence) -> Vec<Problem> {
+    let rules: Option<Vec<_>> = server.methods.values().map(Option::as_ref).collect();
+    let Some(rules) = rules.filter(|rules| !rules.is_empty()) else { return Vec::new() };
+    let patterns = BTreeSet::from_iter(rules.into_iter().flatten().map(String::as_str));
+
+    let is_denied = |identity: &String| {
+        let identity = Identity::new(identity.as_str());
+        !patterns
+            .iter()
+            .filter_map(|text| text.parse::<IdentityPattern>().ok())
+            .any(|pattern| pattern.matches(&identity))
+    };
+    let allowed = match patterns.len() {
+        0 => "no client".to_owned(),
+        _ => format!("only {}", Vec::from_iter(patterns.iter().copied()).join(", ")),
+    };
+    let problem = |caller: &str, identity: &str| {
+        Problem::error(
+            "access_rule",
+            format!("denies all its methods to {caller}: its access rules allow {allowed}"),
+            format!("correct its rules, for example with `.allow(\"*\", [{identity:?}])`"),
+        )
+    };
+
+    let denied = group_clients(evidence, |view| {
+        Vec::from_iter(view.identity.clone().filter(|identity| view.is_connected && is_denied(identity)))
+    });
+    if !denied.is_empty() {
+        return denied
+            .iter()
+            .map(|(identity, clients)| problem(&format!("{clients} ({identity})"), identity))
+            .collect();
+    }
+
+    // An operator's identity can be limited to monitoring. Successful calls show that the rules fit the real clients.
+    let own =
+        evidence.probe_identity.iter().filter(|identity| !server.calls.has_success() && is_denied(identity));
+    own.map(|identity| problem(identity, identity)).collect()
+}
+
+fn failing_method(method: &str, calls: &CallSummary) -> Option<Problem> {
+    // Clients cancel the slower attempt of each hedged call.
+    let failures = || calls.failures.iter().filter(|(outcome, _)| *outcome != "CANCELLED");
+    let failed = failures().fold(0, |total: u64, (_, count)| total.saturating_add(*count));
+    let share = failed as f64 / calls.calls() as f64;
+    if failed < FAILED_CALLS_MIN || share < FAILED_SHARE_MIN {
+        return None;
+    }
+
+    if method == OTHER_METHOD {
+        let fix = format!("{SERVICE_FIX}, or correct the selector of its clients");
+        return Some(Problem::error("unknown_method", "gets calls to methods that it does not have", fix));
+    }
+
+    let (outcome, _) = failures().max_by_key(|(_, count)| **count)?;
+    let fix = match outcome.as_str() {
+        "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
+            "correct its `allow` rules, or the credentials of its clients"
+        }
+        "RESOURCE_EXHAUSTED" => "add workers, or raise the limit that the error of a call names",
+        "DEADLINE_EXCEEDED" => "find out what its handler waits for, or raise the timeout",
+        "INVALID_ARGUMENT" | "FAILED_PRECONDITION" => {
+            "compare the versions of the service with `rpcnet services`"
+        }
+        "INTERNAL" => "look for a panic in its log",
+        _ => "read the error in its log, or with `rpcnet call --worker`",
+    };
+    let text = format!("fails {:.0} % of the calls to {method}, mostly with {outcome}", share * 100.0);
+
+    let may_be_normal = outcome == "APP_ERROR" && share <= APP_ERROR_SHARE_MAX;
+    Some(if may_be_normal {
+        Problem::warning("failing_calls", text, fix)
+    } else {
+        Problem::error("failing_calls", text, fix)
+    })
+}
+
+fn certificate_problem(seconds_left: i64) -> Option<Problem> {
+    let fix = "replace the files of the certificate; the process reloads them without a restart";
+    let expires_in = |time| {
+        Problem::warning("certificate_expiry", format!("has a certificate that expires in {time}"), fix)
+    };
+
+    match seconds_left {
+        ..0 => Some(Problem::error("certificate_expiry", "has an expired certificate", fix)),
+        0..7_200 => Some(expires_in(format!("{} min", seconds_left / 60))),
+        7_200..CERTIFICATE_SECONDS_MIN => Some(expires_in(format!("{} h", seconds_left / 3_600))),
+        _ => None,
+    }
+}

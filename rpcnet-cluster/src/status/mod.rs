@@ -1,0 +1,262 @@
+//! The reports of a process about itself, and their diagnosis. The command `rpcnet` and the live page of
+//! `rpcnet-http` use it. Not part of the API.
+//!
+//! The reports travel as JSON, so that a later release can add fields. A new field needs `#[serde(default)]`.
+
+mod calls;
+mod diagnosis;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
+
+use rpcnet::ServerHandle;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub use self::{
+    calls::{CallCounts, CallSummary},
+    diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose},
+};
+use crate::base::{
+    DRAINING_TAG, Generation, Incarnation, MemberView, NOT_READY_TAG, Node, NodeId, NodeState, SERVICES_TAG,
+    VERSION_TAG, split_services,
+};
+
+/// The method that returns a [`MemberPage`]. Its argument is the last id of the previous page, or `null`.
+pub const MEMBERS_METHOD: &str = "rpcnet/members";
+
+/// The method that returns a [`ClientView`]. Its argument is the id of a worker.
+pub const CLIENT_METHOD: &str = "rpcnet/client";
+
+/// The method that returns a [`ServerStatus`].
+pub const STATUS_METHOD: &str = "rpcnet/status";
+
+/// A part of the members of a node, ordered by id.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct MemberPage {
+    /// The node whose view this is.
+    pub node: Uuid,
+    /// False while the node has not reached any of its seeds.
+    pub is_joined: bool,
+    /// The members.
+    pub members: Vec<Member>,
+    /// Whether no page follows.
+    pub is_last: bool,
+}
+
+/// A node, as another node sees it. [`Node`] describes the fields.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of `Node`")]
+pub struct Member {
+    pub id: Uuid,
+    pub label: String,
+    pub addr: SocketAddr,
+    pub rpc_addr: Option<SocketAddr>,
+    pub capacity: Option<u32>,
+    pub tags: BTreeMap<String, String>,
+    pub generation: u64,
+    pub degraded: bool,
+    pub state: MemberState,
+    /// Whether the member is on the other side of a network partition.
+    pub is_cut_off: bool,
+}
+
+/// The form of [`NodeState`] in a report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the variants are those of `NodeState`")]
+pub enum MemberState {
+    Alive,
+    Suspect,
+    Failed,
+    Left,
+}
+
+impl Member {
+    pub(crate) fn new(MemberView { node, state, .. }: &MemberView, is_cut_off: bool) -> Self {
+        Self {
+            id: *node.id.as_uuid(),
+            label: node.label.to_string(),
+            addr: node.addr,
+            rpc_addr: node.rpc_addr,
+            capacity: node.capacity,
+            tags: (*node.tags).clone(),
+            generation: node.generation.0,
+            degraded: node.degraded,
+            state: match state {
+                NodeState::Alive => MemberState::Alive,
+                NodeState::Suspect => MemberState::Suspect,
+                NodeState::Failed => MemberState::Failed,
+                NodeState::Left => MemberState::Left,
+            },
+            is_cut_off,
+        }
+    }
+
+    /// Returns the node that this member describes.
+    pub fn to_node(&self) -> Node {
+        Node {
+            id: NodeId::new(self.id),
+            label: self.label.as_str().into(),
+            addr: self.addr,
+            rpc_addr: self.rpc_addr,
+            capacity: self.capacity.filter(|capacity| *capacity > 0),
+            tags: self.tags.clone().into(),
+            generation: Generation(self.generation),
+            incarnation: Incarnation::default(),
+            degraded: self.degraded,
+        }
+    }
+
+    /// Returns the label, or the start of the id if there is no label.
+    pub fn name(&self) -> String {
+        if self.label.is_empty() { self.id.to_string().chars().take(8).collect() } else { self.label.clone() }
+    }
+
+    /// Returns whether the member is alive or suspect.
+    pub fn is_visible(&self) -> bool {
+        self.state <= MemberState::Suspect
+    }
+
+    /// Returns the services that the member announces, or `None` if it does not announce them.
+    pub fn services(&self) -> Option<Vec<&str>> {
+        Some(split_services(self.tags.get(SERVICES_TAG)?).collect())
+    }
+
+    /// Returns the version of RpcNet that the member announces.
+    pub fn version(&self) -> Option<&str> {
+        self.tags.get(VERSION_TAG).map(String::as_str)
+    }
+
+    /// Returns the state in a word or two, including the states that tags announce.
+    pub fn condition(&self) -> &'static str {
+        let draining = self.tags.get(DRAINING_TAG).map(String::as_str);
+
+        match self.state {
+            MemberState::Left => "left",
+            MemberState::Failed => "failed",
+            MemberState::Suspect => "suspect",
+            MemberState::Alive if draining == Some("starting") => "starting",
+            MemberState::Alive if draining.is_some() => "draining",
+            MemberState::Alive if self.tags.contains_key(NOT_READY_TAG) => "not ready",
+            MemberState::Alive if self.degraded => "degraded",
+            MemberState::Alive => "alive",
+        }
+    }
+
+    /// Returns whether `other` is the running successor of this failed or left member. Without a state file, a restarted process
+    /// has a new id, but keeps its label or its address.
+    pub fn is_replaced_by(&self, other: &Self) -> bool {
+        let has_same_label = !self.label.is_empty() && self.label == other.label;
+        let is_newer = other.generation > self.generation;
+
+        !self.is_visible()
+            && !self.is_cut_off
+            && other.is_visible()
+            && is_newer
+            && (has_same_label || self.addr == other.addr)
+    }
+}
+
+/// Removes the members that a restarted process has replaced, and returns them.
+pub fn remove_replaced(members: &mut Vec<Member>) -> Vec<Member> {
+    let (mut by_label, mut by_addr) = (BTreeMap::new(), BTreeMap::new());
+    for member in members.iter().filter(|member| member.is_visible()) {
+        let newest = by_label.entry(member.label.clone()).or_insert_with(|| member.clone());
+        if member.generation > newest.generation {
+            newest.clone_from(member);
+        }
+        by_addr.insert(member.addr, member.clone());
+    }
+
+    let is_replaced = |member: &mut Member| {
+        let candidates = [by_label.get(&member.label), by_addr.get(&member.addr)];
+        candidates.into_iter().flatten().any(|other| member.is_replaced_by(other))
+    };
+    members.extract_if(.., is_replaced).collect()
+}
+
+/// The experience of the clients in one process with one worker.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClientView {
+    /// The identity with which the process calls workers.
+    pub identity: Option<String>,
+    /// Whether the process has an open connection to the worker.
+    pub is_connected: bool,
+    /// The error of the last connection, unless the worker has been reachable since.
+    pub connect_error: Option<String>,
+    /// The methods whose calls the worker has lost.
+    pub ejections: Vec<MethodEjection>,
+    /// The selectors of the process that match no worker at all.
+    pub unmatched_selectors: Vec<String>,
+}
+
+/// A method whose calls a worker has lost at a client.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MethodEjection {
+    /// The full name of the method.
+    pub method: String,
+    /// The kind of the error, such as `APP_ERROR`.
+    pub code: String,
+    /// The text of the error. The gossip port leaves it out, because it can contain data of the application.
+    pub error: Option<String>,
+}
+
+/// The state of a server.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ServerStatus {
+    /// The methods of the application, each with the identity patterns that may call it, or with `None` if it has no access rule.
+    pub methods: BTreeMap<String, Option<Vec<String>>>,
+    /// The calls that the process has served.
+    pub calls: CallCounts,
+    /// The number of running calls.
+    pub running: usize,
+    /// The number of queued calls.
+    pub queued: usize,
+    /// Whether the store of keyed calls has failed its last check. Its error is only in the log, because it can name hosts.
+    pub is_store_failing: bool,
+    /// The time until the first certificate of the process expires. Negative if it has expired.
+    pub certificate_seconds_left: Option<i64>,
+}
+
+impl ServerStatus {
+    /// Reads the current state of a server in this process.
+    pub fn of(server: &ServerHandle) -> Self {
+        let methods = server.method_callers().filter(|(name, _)| !name.starts_with("rpcnet/"));
+        let methods = methods.map(|(name, callers)| {
+            (name.clone(), callers.as_ref().map(|callers| callers.iter().map(ToString::to_string).collect()))
+        });
+
+        Self {
+            methods: methods.collect(),
+            calls: CallCounts::of_this_process(rpcnet::metrics::Side::Server),
+            running: server.load().running(),
+            queued: server.load().queued(),
+            is_store_failing: server
+                .keyed_gauge()
+                .store_health()
+                .is_some_and(|health| health.error.is_some()),
+            ..Self::without_server()
+        }
+    }
+
+    /// Reads the part of the state that a process without a server has too.
+    pub fn without_server() -> Self {
+        Self { certificate_seconds_left: first_certificate_expiry().map(seconds_until), ..Self::default() }
+    }
+}
+
+fn first_certificate_expiry() -> Option<SystemTime> {
+    #[cfg(feature = "tls")]
+    return rpcnet::transport::tls::certificate_expiries().into_values().min();
+    #[cfg(not(feature = "tls"))]
+    None
+}
+
+fn seconds_until(time: SystemTime) -> i64 {
+    match time.duration_since(SystemTime::now()) {
+        Ok(remaining) => remaining.as_secs().cast_signed(),
+        Err(passed) => -1 - passed.duration().as_secs().cast_signed(),
+    }
+}

@@ -1,0 +1,141 @@
+//! The parts of the diagnosis that need many calls or a long time. The tests of `rpcnet why` cover the rest with real processes.
+
+use std::time::Duration;
+
+use super::*;
+
+fn member(number: u8, label: &str, state: MemberState) -> Member {
+    Member {
+        id: Uuid::from_u128(number.into()),
+        label: label.to_owned(),
+        addr: ([10, 0, 0, number], 7946).into(),
+        rpc_addr: Some(([10, 0, 0, number], 7001).into()),
+        capacity: None,
+        tags: BTreeMap::new(),
+        generation: number.into(),
+        degraded: false,
+        state,
+        is_cut_off: false,
+    }
+}
+
+fn counts(outcomes: &[(&str, &[u64])]) -> CallCounts {
+    let outcomes = outcomes.iter().map(|(outcome, buckets)| ((*outcome).to_owned(), buckets.to_vec()));
+    CallCounts([("Orders/get".to_owned(), outcomes.collect())].into())
+}
+
+fn kinds(evidence: &Evidence) -> Vec<&'static str> {
+    diagnose(evidence).iter().map(|problem| problem.kind).collect()
+}
+
+#[test]
+fn a_summary_has_only_the_calls_between_two_readings() {
+    let earlier = counts(&[("OK", &[1_000])]);
+    let summary = &counts(&[("OK", &[1_000, 90]), ("INTERNAL", &[0, 0, 10])]).since(&earlier)["Orders/get"];
+
+    assert_eq!((summary.calls(), summary.errors()), (100, 10));
+    assert_eq!(summary.quantile(0.45), Some(Duration::from_micros(75)));
+    assert_eq!(summary.quantile(1.0), Some(Duration::from_micros(250)));
+    assert_eq!(earlier.since(&earlier)["Orders/get"].quantile(0.5), None);
+}
+
+#[test]
+fn huge_counts_of_another_process_do_not_overflow() {
+    let huge = counts(&[("INTERNAL", &[u64::MAX; 40]), ("ABORTED", &[u64::MAX])]);
+    let recent_calls = huge.since(&CallCounts::default());
+
+    assert_eq!(recent_calls["Orders/get"].errors(), u64::MAX);
+    assert_eq!(kinds(&Evidence { recent_calls, ..Evidence::default() }), ["failing_calls"]);
+}
+
+#[test]
+fn rare_failures_and_cancelled_calls_are_no_problem() {
+    let problems = |outcome, failed, ok| {
+        let recent_calls = counts(&[("OK", &[ok]), (outcome, &[failed])]).since(&CallCounts::default());
+        kinds(&Evidence { recent_calls, ..Evidence::default() }).len()
+    };
+
+    assert_eq!(problems("APP_ERROR", 53, 500), 1);
+    assert_eq!(
+        [problems("APP_ERROR", 4, 500), problems("APP_ERROR", 2, 0), problems("CANCELLED", 53, 500)],
+        [0; 3]
+    );
+}
+
+#[test]
+fn a_certificate_is_a_warning_in_its_last_week_and_then_an_error() {
+    let severity = |days: i64| {
+        let server =
+            ServerStatus { certificate_seconds_left: Some(days * 86_400), ..ServerStatus::default() };
+        diagnose(&Evidence { server: Some(server), ..Evidence::default() })
+            .first()
+            .map(|problem| problem.severity)
+    };
+
+    assert_eq!([8, 6, -1].map(severity), [None, Some(Severity::Warning), Some(Severity::Error)]);
+}
+
+#[test]
+fn a_failing_store_is_a_problem() {
+    let server = ServerStatus { is_store_failing: true, ..ServerStatus::default() };
+    assert_eq!(kinds(&Evidence { server: Some(server), ..Evidence::default() }), ["store"]);
+}
+
+#[test]
+fn a_failed_worker_has_no_further_problems() {
+    let view = ClientView { connect_error: Some("connection refused".into()), ..ClientView::default() };
+    let mut evidence = Evidence { clients: vec![("shop".into(), view)], ..Evidence::default() };
+
+    evidence.member = Some(member(1, "a", MemberState::Alive));
+    assert_eq!(kinds(&evidence), ["unreachable"]);
+    evidence.member = Some(member(1, "a", MemberState::Failed));
+    assert_eq!(kinds(&evidence), ["failed"]);
+    evidence.member = Some(Member { is_cut_off: true, ..member(1, "a", MemberState::Failed) });
+    assert_eq!(kinds(&evidence), ["partition"]);
+}
+
+#[test]
+fn only_a_later_process_with_the_same_label_or_address_replaces_a_member() {
+    use MemberState::{Alive, Failed};
+
+    let same_address = Member { addr: member(3, "", Failed).addr, ..member(4, "", Alive) };
+    let mut members =
+        vec![member(1, "a", Failed), member(2, "a", Alive), member(3, "", Failed), same_address];
+    members.extend([
+        member(5, "b", Alive),
+        member(6, "b", Failed),
+        member(7, "", Failed),
+        member(8, "", Alive),
+    ]);
+    remove_replaced(&mut members);
+
+    assert_eq!(Vec::from_iter(members.iter().map(|member| member.generation)), [2, 4, 5, 6, 7, 8]);
+}
+
+#[cfg(feature = "testkit")]
+#[tokio::test(start_paused = true)]
+async fn both_sides_report_the_other_one_as_cut_off_until_the_partition_heals() {
+    let cluster = crate::testkit::TestCluster::new(1);
+    let mut nodes = Vec::new();
+    for label in ["a", "b", "c", "d", "e"] {
+        nodes.push(cluster.node(label).start().await);
+    }
+    cluster.converged().await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    let cut_off = async |index: usize| {
+        let members = nodes[index].membership().member_reports().await;
+        let mut labels =
+            Vec::from_iter(members.into_iter().filter(|member| member.is_cut_off).map(|member| member.label));
+        labels.sort();
+        labels.concat()
+    };
+
+    cluster.partition(&[&nodes[0], &nodes[1]], &[&nodes[2], &nodes[3], &nodes[4]]);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!([cut_off(0).await, cut_off(4).await], ["cde", "ab"]);
+
+    cluster.heal();
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    assert_eq!([cut_off(0).await, cut_off(4).await], ["", ""]);
+}

@@ -1,0 +1,35 @@
+//! The certificates of this process. Monitoring reads their expiry here, whichever server or client uses them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::SystemTime,
+};
+
+use parking_lot::Mutex;
+
+use super::TlsInner;
+use crate::transport::Identity;
+
+static IN_USE: Mutex<Vec<Weak<TlsInner>>> = Mutex::new(Vec::new());
+
+pub(super) fn register(tls: &Arc<TlsInner>) {
+    let mut in_use = IN_USE.lock();
+    in_use.retain(|tls| tls.strong_count() > 0);
+    in_use.push(Arc::downgrade(tls));
+}
+
+/// Returns the identities of the certificates that this process has loaded, each with its earliest expiry. For the other crates of
+/// RpcNet.
+pub fn certificate_expiries() -> BTreeMap<Option<Identity>, SystemTime> {
+    let mut expiries = BTreeMap::new();
+
+    for tls in IN_USE.lock().iter().filter_map(Weak::upgrade) {
+        let loaded = tls.loaded_config();
+        let Some(expires_at) = loaded.expires_at else { continue };
+
+        let earliest = expiries.entry(loaded.identity.clone()).or_insert(expires_at);
+        *earliest = expires_at.min(*earliest);
+    }
+    expiries
+}
