@@ -1,36 +1,148 @@
-//! The arguments of commands that call a server.
+//! The arguments of commands that call a server, and the channels that they configure.
 
-use clap::{Arg, ArgMatches, arg};
-use rpcnet::{CallOptions, Channel, Metadata, transport::tls::Tls};
+use std::sync::Arc;
 
+use clap::{Arg, ArgMatches, arg, parser::ValueSource};
+use rpcnet::{
+    Address, CallOptions, Channel, Identity, Metadata,
+    private::text,
+    transport::{Tcp, Transport, tls::Tls},
+};
+use rpcnet_cluster::{ClusterMembership, Keyring, Security};
+
+/// Returns the arguments with the credentials of the command.
 pub(crate) fn arguments() -> [Arg; 6] {
     [
-        arg!(<ADDRESS> "The address of the server, such as 127.0.0.1:7001"),
+        arg!(--security <FILE> "Connects with the certificate and the gossip key of this security file")
+            .env("RPCNET_SECURITY"),
         arg!(--ca <FILE> "Connects with TLS, and trusts the certificates in this PEM file"),
         arg!(--cert <FILE> "The client certificate").requires("key").requires("ca"),
         arg!(--key <FILE> "The private key of the client certificate").requires("cert"),
         arg!(--plaintext "Allows an unencrypted connection to another host").conflicts_with("ca"),
         arg!(--"token-file" <FILE> "Sends the bearer token in this file"),
     ]
+    .map(|argument| argument.help_heading("Connection"))
 }
 
-pub(crate) async fn connect(arguments: &ArgMatches) -> rpcnet::Result<Channel> {
-    let value = |name| arguments.get_one::<String>(name).map(String::as_str);
-    let mut channel = Channel::builder(value("ADDRESS").expect("clap requires the address"));
-    if let Some(roots) = value("ca") {
-        let mut tls = Tls::builder().roots(roots);
-        if let Some((certificate, key)) = value("cert").zip(value("key")) {
-            tls = tls.certificate(certificate, key);
+/// Returns the value of an argument. An empty variable counts as unset.
+pub(crate) fn value<'a>(arguments: &'a ArgMatches, name: &str) -> Option<&'a str> {
+    let value = arguments.try_get_one::<String>(name).ok()??;
+    let is_variable = arguments.value_source(name) == Some(ValueSource::EnvVariable);
+
+    if is_variable { Some(text::unquote(value)).filter(|value| !value.is_empty()) } else { Some(value) }
+}
+
+pub(crate) fn read_file(path: &str) -> Result<String, String> {
+    text::read(path).map_err(|error| format!("cannot read {path}: {error}"))
+}
+
+/// Opens channels with the credentials of the command.
+#[derive(Debug, Clone)]
+pub(crate) struct Connector {
+    tls: Option<Tls>,
+    keyring: Option<Keyring>,
+    allows_plaintext: bool,
+    cluster_name: String,
+    options: CallOptions,
+}
+
+impl Connector {
+    pub(crate) fn new(arguments: &ArgMatches) -> rpcnet::Result<Self> {
+        let security = security_file(arguments)?.map(Security::from_file).transpose()?;
+        let variable = std::env::var("RPCNET_ALLOW_PLAINTEXT").unwrap_or_default().to_lowercase();
+
+        Ok(Self {
+            tls: tls_from_flags(arguments)?.or_else(|| security.as_ref().map(Security::tls)),
+            keyring: security.as_ref().map(Security::keyring),
+            allows_plaintext: arguments.get_flag("plaintext")
+                || ["true", "yes", "on", "1"].contains(&text::unquote(&variable)),
+            cluster_name: value(arguments, "cluster").unwrap_or("rpcnet").to_owned(),
+            options: token_options(arguments)?,
+        })
+    }
+
+    pub(crate) fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub(crate) fn has_gossip_key(&self) -> bool {
+        self.keyring.is_some()
+    }
+
+    pub(crate) fn identity(&self) -> Option<Identity> {
+        self.tls.as_ref()?.identity()
+    }
+
+    /// Returns the options that send the token.
+    pub(crate) fn options(&self) -> CallOptions {
+        self.options.clone()
+    }
+
+    /// Returns the transport for the workers of a cluster.
+    pub(crate) fn transport(&self) -> Arc<dyn Transport> {
+        match &self.tls {
+            Some(tls) => Arc::new(tls.clone()),
+            None => Arc::new(self.tcp()),
         }
-        channel = channel.transport(tls.build()?);
-    } else if arguments.get_flag("plaintext") {
-        channel = channel.allow_plaintext();
     }
-    if let Some(path) = value("token-file") {
-        let token = std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?;
-        let mut metadata = Metadata::new();
-        metadata.insert("authorization", &format!("Bearer {}", token.trim()))?;
-        channel = channel.options(CallOptions::new().metadata(metadata));
+
+    /// Returns a channel to an RPC server. With TLS, the server must have `identity` if it is set.
+    pub(crate) fn channel(&self, address: &Address, identity: Option<&str>) -> Channel {
+        let builder = Channel::builder(address).options(self.options());
+        let restricted =
+            identity.and_then(|identity| self.transport().with_expected_server(Identity::new(identity)));
+
+        let builder = match restricted {
+            Some(transport) => builder.transport(transport),
+            None if self.has_tls() => builder.transport(self.transport()),
+            None if self.allows_plaintext => builder.allow_plaintext(),
+            None => builder,
+        };
+        builder.connect_lazy()
     }
-    Ok(channel.connect().await?)
+
+    /// Returns a channel to the gossip port of a node.
+    pub(crate) fn gossip_channel(&self, address: &Address) -> Channel {
+        ClusterMembership::gossip_channel(
+            address.clone(),
+            &self.cluster_name,
+            self.keyring.clone(),
+            self.tcp(),
+        )
+        .connect_lazy()
+    }
+
+    fn tcp(&self) -> Tcp {
+        if self.allows_plaintext { Tcp::plaintext() } else { Tcp::loopback() }
+    }
+}
+
+/// Returns the path of the security file. Flags that select other credentials override the variable.
+fn security_file(arguments: &ArgMatches) -> Result<Option<&str>, &'static str> {
+    let has_other_flags = arguments.get_flag("plaintext") || arguments.contains_id("ca");
+
+    match arguments.value_source("security") {
+        Some(ValueSource::CommandLine) if has_other_flags => {
+            Err("--security cannot be combined with --ca or --plaintext")
+        }
+        _ => Ok(value(arguments, "security").filter(|_| !has_other_flags)),
+    }
+}
+
+fn tls_from_flags(arguments: &ArgMatches) -> rpcnet::Result<Option<Tls>> {
+    let Some(roots) = value(arguments, "ca") else { return Ok(None) };
+
+    let mut tls = Tls::builder().roots(roots);
+    if let Some((certificate, key)) = value(arguments, "cert").zip(value(arguments, "key")) {
+        tls = tls.certificate(certificate, key);
+    }
+    Ok(Some(tls.build()?))
+}
+
+fn token_options(arguments: &ArgMatches) -> rpcnet::Result<CallOptions> {
+    let Some(path) = value(arguments, "token-file") else { return Ok(CallOptions::new()) };
+
+    let mut metadata = Metadata::new();
+    metadata.insert("authorization", &format!("Bearer {}", read_file(path)?.trim()))?;
+    Ok(CallOptions::new().metadata(metadata))
 }

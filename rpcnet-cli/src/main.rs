@@ -1,29 +1,35 @@
 //! The command `rpcnet`.
 
+// Each module uses only the modules above it. The blank lines keep rustfmt from sorting them.
+mod output;
+
 mod connection;
-mod schema;
 
-use std::process::ExitCode;
+mod cluster;
 
-use clap::Command;
+mod catalog;
+
+mod invocation;
+
+mod commands;
+
+use std::{process::ExitCode, time::Duration};
 
 /// The exit status if a command cannot do its work. clap uses it for invalid arguments.
 const ERROR_STATUS: u8 = 2;
 
+/// The time in which the dropped channels close their connections. Otherwise the nodes would log them as broken.
+const CLOSE_TIME: Duration = Duration::from_millis(2);
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let command = Command::new("rpcnet")
-        .about("Tools for RpcNet services")
-        .version(env!("CARGO_PKG_VERSION"))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(schema::command());
-    let result = match command.get_matches().subcommand() {
-        Some(("schema", arguments)) => schema::run(arguments).await,
-        _ => unreachable!("clap rejects other commands"),
-    };
-    result.unwrap_or_else(|error| {
-        eprintln!("error: {error}");
+    let arguments = commands::command().get_matches();
+
+    let status = commands::run(&arguments).await.unwrap_or_else(|error| {
+        output::error(&error);
         ExitCode::from(ERROR_STATUS)
-    })
+    });
+
+    tokio::time::sleep(CLOSE_TIME).await;
+    status
 }

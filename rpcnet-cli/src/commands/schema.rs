@@ -1,16 +1,16 @@
 //! The commands `rpcnet schema check` and `rpcnet schema fetch`.
 
-use std::{
-    io::{Write, stdout},
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
 use clap::{ArgMatches, Command, arg};
 use rpcnet::{Reason, schema::Schema};
 
-use crate::connection;
+use crate::{
+    connection::{self, Connector, read_file, value},
+    output::{self, Tone},
+};
 
-pub(crate) fn command() -> Command {
+pub(super) fn command() -> Command {
     let check = Command::new("check")
         .about("Lists the changes between two schemas with their effects on old and new clients")
         .after_help(
@@ -18,8 +18,10 @@ pub(crate) fn command() -> Command {
         )
         .arg(arg!(<OLD> "The schema file of the deployed version"))
         .arg(arg!(<NEW> "The schema file of the new version"));
-    let fetch =
-        Command::new("fetch").about("Prints the schema of a running server").args(connection::arguments());
+    let fetch = Command::new("fetch")
+        .about("Prints the schema of a running server")
+        .arg(arg!(<ADDRESS> "The address of the server, such as 127.0.0.1:7001"))
+        .args(connection::arguments());
     Command::new("schema")
         .about("Fetches and compares the schemas of services")
         .subcommand_required(true)
@@ -27,7 +29,7 @@ pub(crate) fn command() -> Command {
         .subcommands([check, fetch])
 }
 
-pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     match arguments.subcommand() {
         Some(("check", arguments)) => check(arguments),
         Some(("fetch", arguments)) => fetch(arguments).await,
@@ -39,13 +41,12 @@ fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let [old, new] =
         ["OLD", "NEW"].map(|name| read(arguments.get_one::<String>(name).expect("clap requires both files")));
     let report = rpcnet::schema::check(&old?, &new?);
-    writeln!(stdout(), "{report}")?;
+    output::lines("", Tone::Plain, &report.to_string());
     Ok(ExitCode::from(u8::from(report.is_breaking())))
 }
 
 fn read(path: &str) -> Result<Schema, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?;
-    Schema::from_json(&text).map_err(|error| {
+    Schema::from_json(&read_file(path)?).map_err(|error| {
         format!(
 "cannot read the schema in {path}: {error} (`Schema::to_json` and `rpcnet schema fetch` create schemas)"
 )
@@ -53,7 +54,10 @@ fn read(path: &str) -> Result<Schema, String> {
 }
 
 async fn fetch(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
-    let channel = connection::connect(arguments).await?;
+    let address = value(arguments, "ADDRESS").expect("clap requires the address");
+    let channel = Connector::new(arguments)?.channel(&address.into(), None);
+    channel.ready().await?;
+
     let schema = channel.call(Schema::METHOD, "").await.map_err(|error| match error.reason() {
         Some(Reason::UnknownMethod) => {
             format!(
@@ -63,6 +67,7 @@ async fn fetch(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         }
         _ => error.to_string(),
     })?;
-    stdout().write_all(&schema)?;
+
+    output::write(&output::json::escape_unsafe(&String::from_utf8_lossy(&schema)));
     Ok(ExitCode::SUCCESS)
 }

@@ -1,7 +1,5 @@
 //! Runs `rpcnet schema` as a process.
 
-#![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
-
 use std::process::Command;
 
 use rpcnet::{ServerBuilder, layer::AuthorizeLayer, prelude::*, schema::Schema};

@@ -1,0 +1,355 @@
+//! Reads a cluster through one of its nodes, without joining it. A server outside of a cluster counts as its only worker.
+
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, arg};
+use rpcnet::{Address, CallError, CallInvoker, CallOptions, Channel, Codec, ConnectError, Reason};
+use rpcnet_cluster::{
+    membership::IDENTITY_TAG,
+    status::{MEMBERS_METHOD, Member, MemberPage, remove_replaced},
+};
+use serde::{Serialize, de::DeserializeOwned};
+use uuid::Uuid;
+
+use crate::{
+    connection::{self, Connector, value},
+    output::{self, units},
+};
+
+/// The time in which a process must return a report.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The maximum number of processes that a command reads at once.
+pub(crate) const CONCURRENT_READS_MAX: usize = 64;
+
+/// The maximum number of members, and of their pages. A cluster has up to 10 000 nodes and 4096 departed ones.
+const MEMBERS_MAX: usize = 20_000;
+const PAGES_MAX: usize = 1_000;
+
+/// The number of other nodes that are tried at once when the node that was read is gone.
+const FALLBACK_NODES_MAX: usize = 4;
+
+/// Returns the arguments of all commands that read a cluster.
+pub(crate) fn arguments() -> Vec<Arg> {
+    let own = [
+        arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas")
+            .env("RPCNET_SEEDS")
+            .aliases(["seed", "address"]),
+        arg!(--cluster <NAME> "The name of the cluster, if it is not `rpcnet`").env("RPCNET_CLUSTER"),
+    ];
+    let own = own.map(|argument| argument.help_heading("Connection"));
+
+    [arg!(--json "Prints JSON for scripts")].into_iter().chain(own).chain(connection::arguments()).collect()
+}
+
+/// Returns the argument of commands that have no other positional one.
+pub(crate) fn address_argument() -> Arg {
+    arg!([ADDRESS] "The same as --seeds")
+}
+
+/// Returns the addresses from the arguments or the variable.
+pub(crate) fn seeds(arguments: &ArgMatches) -> rpcnet::Result<Vec<Address>> {
+    let text = value(arguments, "ADDRESS").or_else(|| value(arguments, "seeds"));
+    Ok(Address::parse_list(text.unwrap_or_default())?)
+}
+
+/// Calls a method that returns a report.
+pub(crate) async fn read<T: DeserializeOwned>(
+    channel: &Channel,
+    method: &str,
+    argument: &impl Serialize,
+) -> Result<T, CallError> {
+    let argument = Codec::Json.encode(argument).expect("ids can be encoded");
+    let options = channel.default_options().or(&CallOptions::new().timeout(READ_TIMEOUT));
+    let response = channel.with(options).call(method, argument).await?;
+
+    Codec::Json
+        .decode(&response)
+        .map_err(|error| invalid_report(format_args!("invalid response of {method}: {error}")))
+}
+
+pub(crate) fn invalid_report(message: impl std::fmt::Display) -> CallError {
+    CallError::App(rpcnet::AppError::msg(message))
+}
+
+pub(crate) fn is_denied(error: &CallError) -> bool {
+    matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated))
+}
+
+pub(crate) fn is_unknown_method(error: &CallError) -> bool {
+    error.reason() == Some(Reason::UnknownMethod)
+}
+
+/// The members as one node sees them, sorted by name.
+#[derive(Debug, Clone)]
+pub(crate) struct View {
+    /// The name of that node.
+    pub(crate) seen_by: String,
+    pub(crate) members: Vec<Member>,
+}
+
+/// A server that a command can call.
+#[derive(Debug, Clone)]
+pub(crate) struct Worker {
+    pub(crate) name: String,
+    /// `None` for a server whose cluster is not known.
+    pub(crate) member: Option<Member>,
+    pub(crate) channel: Channel,
+}
+
+impl Worker {
+    /// Returns `None` for a member without an RPC address.
+    pub(crate) fn of_member(member: &Member, connector: &Connector) -> Option<Self> {
+        let identity = member.tags.get(IDENTITY_TAG).map(String::as_str);
+        let channel = connector.channel(&member.rpc_addr?.into(), identity);
+
+        Some(Self { name: member.name(), member: Some(member.clone()), channel })
+    }
+
+    pub(crate) fn at(channel: Channel) -> Self {
+        Self { name: channel.address().to_string(), member: None, channel }
+    }
+
+    /// Returns false if the worker announces its services, and this is not one of them.
+    pub(crate) fn may_serve(&self, service: &str) -> bool {
+        self.member.as_ref().and_then(Member::services).is_none_or(|services| services.contains(&service))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) connector: Connector,
+    seeds: Vec<Address>,
+    /// The channel to the node that is read.
+    entry: Channel,
+    /// The last view, or the reason why the server at the seed provides none.
+    view: Result<View, String>,
+    /// Selects the nodes for the next fallback.
+    fallback_offset: usize,
+}
+
+impl Cluster {
+    pub(crate) async fn connect(arguments: &ArgMatches) -> rpcnet::Result<Self> {
+        Self::connect_to(seeds(arguments)?, Connector::new(arguments)?).await
+    }
+
+    /// Uses the first seed that returns the members, or else the first one that is an RPC server.
+    pub(crate) async fn connect_to(seeds: Vec<Address>, connector: Connector) -> rpcnet::Result<Self> {
+        if seeds.is_empty() {
+            return Err(
+                "no address: pass that of any node with --seeds HOST:PORT, or set RPCNET_SEEDS".into()
+            );
+        }
+
+        let (mut found, mut errors) = (None, Vec::new());
+        for seed in &seeds {
+            match open(seed, &connector).await {
+                Ok((entry, Ok(view))) => {
+                    found = Some((entry, Ok(view)));
+                    break;
+                }
+                Ok(server) => found = found.or(Some(server)),
+                Err(error) => errors.push(error),
+            }
+        }
+
+        let (entry, view) = found.ok_or_else(|| errors.join("\n"))?;
+        Ok(Self { connector, seeds, entry, view, fallback_offset: 0 })
+    }
+
+    /// Returns the last view, or the reason why there is none.
+    pub(crate) fn view(&self) -> Result<&View, &str> {
+        self.view.as_ref().map_err(String::as_str)
+    }
+
+    /// Reads the view again, from another node if the last one is gone.
+    pub(crate) async fn refresh(&mut self) -> Result<(), CallError> {
+        let error = match read_view(&self.entry).await {
+            Ok((view, _)) => {
+                self.view = Ok(view);
+                return Ok(());
+            }
+            Err(error) if is_denied(&error) => return Err(error),
+            Err(error) => error,
+        };
+
+        let attempts = self.fallback_channels().into_iter().map(|channel| {
+            Box::pin(async move { read_view(&channel).await.map(|(view, _)| (channel, view)) })
+        });
+        let ((entry, view), _) = futures_util::future::select_ok(attempts).await.map_err(|_| error)?;
+
+        (self.entry, self.view) = (entry, Ok(view));
+        Ok(())
+    }
+
+    /// Returns the running workers.
+    pub(crate) fn workers(&self) -> Vec<Worker> {
+        let Ok(view) = &self.view else { return vec![Worker::at(self.entry.clone())] };
+
+        let running = view.members.iter().filter(|member| member.is_visible());
+        running.filter_map(|member| Worker::of_member(member, &self.connector)).collect()
+    }
+
+    /// Finds a member by its label, one of its addresses, or the start of its id.
+    pub(crate) fn find_member(&self, name: &str) -> Result<Option<&Member>, String> {
+        let Ok(view) = &self.view else { return Ok(None) };
+
+        let address = name.parse().ok();
+        let has_name = |member: &&Member| {
+            let has_address =
+                address == Some(member.addr) || (address.is_some() && address == member.rpc_addr);
+            member.label == name
+                || has_address
+                || (name.len() >= 4 && member.id.to_string().starts_with(name))
+        };
+        let mut found = Vec::from_iter(view.members.iter().filter(has_name));
+        if found.iter().any(|member| member.is_visible()) {
+            found.retain(|member| member.is_visible());
+        } else {
+            found = Vec::from_iter(found.into_iter().max_by_key(|member| member.generation));
+        }
+
+        if found.len() > 1 {
+            let addresses = units::list(found.iter().map(|member| member.addr.to_string()));
+            return Err(format!("several nodes match `{name}`; use one of their addresses: {addresses}"));
+        }
+        Ok(found.pop())
+    }
+
+    /// Returns the error for a name that no member has.
+    pub(crate) fn unknown_member(&self, name: &str) -> String {
+        match &self.view {
+            Ok(View { seen_by, members }) => format!(
+                "{seen_by} knows no node `{name}`; it knows {}\n\
+                 If that process runs, it has not joined: compare its seeds, cluster name and gossip key with those of {seen_by}.",
+                units::list(members.iter().map(Member::name))
+            ),
+            Err(reason) => format!("cannot look up `{name}`: {reason}"),
+        }
+    }
+
+    /// Returns channels to some of the known nodes and seeds, other ones each time.
+    fn fallback_channels(&mut self) -> Vec<Channel> {
+        let uses_gossip = self.connector.has_gossip_key() || !self.connector.has_tls();
+        let members = self.view.iter().flat_map(|view| &view.members).filter(|member| member.is_visible());
+        let addresses =
+            members.filter_map(|member| if uses_gossip { Some(member.addr) } else { member.rpc_addr });
+        let addresses = Vec::from_iter(addresses.map(Address::from).chain(self.seeds.clone()));
+
+        let start = self.fallback_offset % addresses.len();
+        self.fallback_offset = start + FALLBACK_NODES_MAX;
+
+        let selected = addresses.iter().cycle().skip(start).take(FALLBACK_NODES_MAX.min(addresses.len()));
+        let open = |address| match uses_gossip {
+            true => self.connector.gossip_channel(address),
+            false => self.connector.channel(address, None),
+        };
+        selected.map(open).collect()
+    }
+}
+
+/// Connects to a seed and reads its view. The inner error means that the seed is an RPC server which does not provide it.
+async fn open(seed: &Address, connector: &Connector) -> Result<(Channel, Result<View, String>), String> {
+    let (channel, is_encrypted_gossip) = connect_to_either_port(seed, connector).await?;
+
+    let reason = match read_view(&channel).await {
+        Ok((view, is_joined)) => {
+            if !is_joined {
+                output::note(format_args!(
+                    "{} has not reached its own seeds, so it may not know the cluster",
+                    view.seen_by
+                ));
+            }
+            return Ok((channel, Ok(view)));
+        }
+        // The error lists the methods of the port.
+        Err(error)
+            if is_unknown_method(&error)
+                && (is_encrypted_gossip || error.to_string().ends_with("rpcnet.cluster")) =>
+        {
+            return Err(format!(
+                "the node at {seed} runs an earlier release of RpcNet, which shows its members only to other members\n\
+                 Use the address of an upgraded node. `call`, `describe` and `bench` also work with the RPC address of an old worker."
+            ));
+        }
+        Err(error) if is_unknown_method(&error) => format!(
+            "the server at {seed} does not serve its members: it is in no cluster, runs an earlier release of RpcNet, or does not call \
+             `ClusterMembership::serve_status`\nUse the gossip address of an upgraded node."
+        ),
+        Err(error) if is_denied(&error) => error.to_string(),
+        Err(error) => return Err(error.to_string()),
+    };
+    Ok((channel, Err(reason)))
+}
+
+/// Returns a channel, and whether it leads to an encrypted gossip port. Without encryption, both ports accept the same channel.
+async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result<(Channel, bool), String> {
+    let mut gossip_failure = None;
+    if connector.has_gossip_key() && seed.path().is_none() {
+        let channel = connector.gossip_channel(seed);
+        match channel.ready().await {
+            Ok(()) => return Ok((channel, true)),
+            Err(ConnectError::Handshake { reason, .. }) => gossip_failure = Some(reason),
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+
+    let channel = connector.channel(seed, None);
+    let Err(error) = channel.ready().await else { return Ok((channel, false)) };
+
+    Err(match (gossip_failure, &error) {
+        (Some(reason), _) => format!(
+            "{error}\nAs a gossip port: {reason}\n\
+             Check that this is a port of RpcNet, and that --security and --cluster are those of its cluster."
+        ),
+        (None, ConnectError::Handshake { .. }) if !connector.has_tls() => {
+            format!(
+                "{error}\nIf this is a secured port of RpcNet, pass --security FILE or set RPCNET_SECURITY."
+            )
+        }
+        (None, ConnectError::Dial { .. }) if error.to_string().contains("allow_plaintext") => {
+            format!(
+                "{seed} is on another host: pass --security FILE, or --plaintext for a cluster without encryption"
+            )
+        }
+        (None, _) => error.to_string(),
+    })
+}
+
+/// Returns the view of a node, and whether the node has joined its cluster.
+async fn read_view(channel: &Channel) -> Result<(View, bool), CallError> {
+    let mut members = Vec::<Member>::new();
+
+    for _ in 0..PAGES_MAX {
+        let after: Option<Uuid> = members.last().map(|member| member.id);
+        let page: MemberPage = read(channel, MEMBERS_METHOD, &after).await?;
+
+        members.extend(page.members);
+        if members.len() > MEMBERS_MAX {
+            break;
+        }
+        if !page.is_last {
+            continue;
+        }
+
+        let own = members.iter().find(|member| member.id == page.node);
+        let own = own.ok_or_else(|| {
+            invalid_report(format_args!("the node at {} has left its cluster", channel.address()))
+        })?;
+        let seen_by = own.name();
+
+        remove_replaced(&mut members);
+        members.sort_by_cached_key(|member| (sort_key(&member.name()), member.addr));
+        return Ok((View { seen_by, members }, page.is_joined));
+    }
+    Err(invalid_report(format_args!("the list of members from {} does not end", channel.address())))
+}
+
+/// Sorts `worker-2` before `worker-10`.
+fn sort_key(name: &str) -> (String, usize, String) {
+    (
+        name.trim_end_matches(|character: char| character.is_ascii_digit()).to_owned(),
+        name.len(),
+        name.to_owned(),
+    )
+}

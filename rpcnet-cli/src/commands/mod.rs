@@ -1,0 +1,69 @@
+//! The subcommands. Each has a function `command` with its arguments, and a function `run`.
+
+mod bench;
+mod call;
+mod describe;
+mod members;
+mod schema;
+mod secrets;
+mod services;
+mod top;
+mod why;
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command, arg, value_parser};
+use clap_complete::Shell;
+
+use crate::output;
+
+const EXAMPLES: &str = "\
+Examples:
+  export RPCNET_SEEDS=10.0.0.5:7946 RPCNET_SECURITY=secrets/client/security.toml
+  rpcnet members
+  rpcnet call Orders/place '{\"item\": \"lamp\"}'
+  rpcnet why worker-2";
+
+pub(crate) fn command() -> Command {
+    let completions = Command::new("completions")
+        .about("Prints the completions for a shell")
+        .after_help("For bash, add this line to ~/.bashrc: source <(rpcnet completions bash)")
+        .arg(arg!(<SHELL> "The shell").value_parser(value_parser!(Shell)));
+
+    Command::new("rpcnet")
+        .about("Tools for RpcNet services")
+        .version(env!("CARGO_PKG_VERSION"))
+        .after_help(EXAMPLES)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands([members::command(), why::command(), top::command()])
+        .subcommands([services::command(), describe::command(), call::command(), bench::command()])
+        .subcommands([secrets::command(), schema::command(), completions])
+}
+
+pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+    let (name, arguments) = arguments.subcommand().expect("clap requires a command");
+
+    match name {
+        "members" => members::run(arguments).await,
+        "why" => why::run(arguments).await,
+        "top" => top::run(arguments).await,
+        "services" => services::run(arguments).await,
+        "describe" => describe::run(arguments).await,
+        "call" => call::run(arguments).await,
+        "bench" => bench::run(arguments).await,
+        "secrets" => secrets::run(arguments),
+        "schema" => schema::run(arguments).await,
+        "completions" => print_completions(*arguments.get_one("SHELL").expect("clap requires the shell")),
+        _ => unreachable!("clap rejects other commands"),
+    }
+}
+
+fn print_completions(shell: Shell) -> rpcnet::Result<ExitCode> {
+    // The generator panics if it cannot write, as into a closed pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command(), "rpcnet", &mut script);
+
+    output::write(&String::from_utf8(script)?);
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,315 @@
+//! The commands `rpcnet secrets init` and `rpcnet secrets issue`. They never replace a file.
+
+use std::{
+    fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::{Duration, SystemTime},
+};
+
+use clap::{ArgAction, ArgGroup, ArgMatches, Command, arg, value_parser};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, SanType,
+};
+use serde_json::{Value, json};
+
+use crate::{
+    connection::{read_file, value},
+    output::{self, Table, Tone, plain},
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The validity of the authority, and the longest one of a certificate.
+const AUTHORITY_DAYS: u32 = 3_650;
+
+/// Certificates are valid from an hour ago, for hosts whose clock is behind.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
+
+/// The trust domain of `deploy/create-secrets`, whose folders have no file with it.
+const DOMAIN_DEFAULT: &str = "prod";
+const DOMAIN_FILE: &str = "trust-domain";
+
+/// The files of which each process gets a copy.
+const SHARED_FILES: [&str; 3] = ["ca.crt", "gossip.keys", "monitoring.token"];
+
+pub(super) fn command() -> Command {
+    let common = [
+        arg!([FOLDER] "The folder of the authority").default_value("secrets"),
+        arg!(--dns <NAME> "A further host name or IP address, for HTTPS clients").action(ArgAction::Append),
+        arg!(--days <DAYS> "The validity of certificates")
+            .value_parser(value_parser!(u32).range(1..=AUTHORITY_DAYS.into()))
+            .default_value("90"),
+        arg!(--json "Prints JSON for scripts"),
+    ];
+    let init = Command::new("init")
+        .about("Creates a certificate authority, a gossip key, and the folders `worker` and `client` with a security file each")
+        .args(common.clone())
+        .arg(arg!(--domain <NAME> "The trust domain in spiffe://DOMAIN/workers/…").value_parser(parse_name).default_value(DOMAIN_DEFAULT));
+    let issue = Command::new("issue")
+        .about("Creates the folder of a further worker or client, with its certificate and security file")
+        .args(common)
+        .arg(
+            arg!(--worker <NAME> "Issues spiffe://DOMAIN/workers/NAME, which can serve and make calls")
+                .value_parser(parse_name),
+        )
+        .arg(
+            arg!(--client <NAME> "Issues spiffe://DOMAIN/clients/NAME, which can only make calls")
+                .value_parser(parse_name),
+        )
+        .group(ArgGroup::new("role").args(["worker", "client"]).required(true))
+        .arg(
+            arg!(--out <FOLDER> "The new folder, for example to renew a certificate [default: FOLDER/NAME]"),
+        );
+
+    Command::new("secrets")
+        .about("Creates certificates, gossip keys and security files")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands([init, issue])
+}
+
+/// A name is part of a path, a URI and a TOML file, so it must need no escaping in any of them.
+fn parse_name(name: &str) -> Result<String, &'static str> {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
+    let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.len() <= 64
+        && name.chars().all(is_allowed);
+
+    is_valid
+        .then(|| name.to_owned())
+        .ok_or("use up to 64 letters, digits, `-`, `_` and `.`, and start with a letter or digit")
+}
+
+pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
+    let (command, arguments) = arguments.subcommand().expect("clap requires a command");
+    let folder = Path::new(value(arguments, "FOLDER").expect("it has a default"));
+    let settings = Settings::new(arguments)?;
+
+    let issued = if command == "init" {
+        create_authority(folder, value(arguments, "domain").expect("it has a default"))?;
+        let authority = Authority::load(folder)?;
+        vec![
+            authority.issue("workers", "worker", &folder.join("worker"), &settings)?,
+            authority.issue("clients", "client", &folder.join("client"), &settings)?,
+        ]
+    } else {
+        let (role, flag) =
+            if arguments.contains_id("worker") { ("workers", "worker") } else { ("clients", "client") };
+        let name = value(arguments, flag).expect("clap requires one of them");
+        let out = value(arguments, "out").map_or_else(|| folder.join(name), PathBuf::from);
+        vec![Authority::load(folder)?.issue(role, name, &out, &settings)?]
+    };
+
+    print_issued(&issued, &settings, arguments.get_flag("json"));
+    if command == "init" {
+        output::note(format_args!(
+            "give each process only its own folder; {} can issue any identity",
+            folder.join("ca.key").display()
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The properties of new certificates.
+struct Settings {
+    hosts: Vec<SanType>,
+    expires_at: SystemTime,
+}
+
+impl Settings {
+    fn new(arguments: &ArgMatches) -> Result<Self, String> {
+        let further = arguments.get_many::<String>("dns").into_iter().flatten().map(String::as_str);
+        let hosts = ["localhost", "127.0.0.1"]
+            .into_iter()
+            .chain(further)
+            .map(parse_host)
+            .collect::<Result<_, _>>()?;
+        let days = *arguments.get_one::<u32>("days").expect("it has a default");
+
+        Ok(Self { hosts, expires_at: SystemTime::now() + DAY * days })
+    }
+}
+
+fn parse_host(host: &str) -> Result<SanType, String> {
+    if let Ok(ip) = host.parse() {
+        return Ok(SanType::IpAddress(ip));
+    }
+
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.chars().all(|character| character.is_ascii_alphanumeric() || character == '-')
+    };
+    let is_valid = host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label);
+    let name = host.try_into().ok().filter(|_| is_valid);
+    name.map(SanType::DnsName).ok_or_else(|| {
+        format!("`{host}` is not a host name or IP address; pass each with its own --dns, without a port")
+    })
+}
+
+fn create_authority(folder: &Path, domain: &str) -> rpcnet::Result<()> {
+    let mut params = certificate_params(
+        &format!("RpcNet authority {}", &random_hex()?[..8]),
+        SystemTime::now() + DAY * AUTHORITY_DAYS,
+    );
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let key = KeyPair::generate()?;
+
+    let files = [
+        ("ca.key", key.serialize_pem()),
+        ("ca.crt", params.self_signed(&key)?.pem()),
+        ("gossip.keys", random_hex()? + "\n"),
+        ("monitoring.token", random_hex()? + "\n"),
+        (DOMAIN_FILE, format!("{domain}\n")),
+        (".gitignore", "*\n".to_owned()),
+    ];
+    Ok(create_folder(folder, files)?)
+}
+
+struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    domain: String,
+    shared_files: Vec<(&'static str, String)>,
+}
+
+/// An identity, and the path of its security file.
+type Issued = (String, PathBuf);
+
+impl Authority {
+    fn load(folder: &Path) -> rpcnet::Result<Self> {
+        let shown = folder.display();
+        if !folder.join("ca.key").exists() {
+            return Err(format!(
+                "{shown} has no ca.key; create an authority with `rpcnet secrets init {shown}`"
+            )
+            .into());
+        }
+        let read = |name: &str| read_file(&folder.join(name).to_string_lossy());
+
+        let key = KeyPair::from_pem(&read("ca.key")?)
+            .map_err(|error| format!("{shown}/ca.key is not a key in PKCS #8: {error}"))?;
+        let certificate = read("ca.crt")?;
+        if !contains_public_key(&certificate, &key) {
+            return Err(
+                format!("{shown}/ca.key does not match the first certificate in {shown}/ca.crt").into()
+            );
+        }
+        let issuer = Issuer::from_ca_cert_pem(&certificate, key)
+            .map_err(|error| format!("invalid {shown}/ca.crt: {error}"))?;
+
+        let domain =
+            if folder.join(DOMAIN_FILE).exists() { read(DOMAIN_FILE)? } else { DOMAIN_DEFAULT.to_owned() };
+        let domain =
+            parse_name(domain.trim()).map_err(|advice| format!("invalid {shown}/{DOMAIN_FILE}: {advice}"))?;
+
+        let shared_files =
+            SHARED_FILES.into_iter().map(|name| Ok((name, read(name)?))).collect::<Result<_, String>>()?;
+        Ok(Self { issuer, domain, shared_files })
+    }
+
+    fn issue(&self, role: &str, name: &str, folder: &Path, settings: &Settings) -> rpcnet::Result<Issued> {
+        let identity = format!("spiffe://{}/{role}/{name}", self.domain);
+
+        let mut params = certificate_params(name, settings.expires_at);
+        params.subject_alt_names =
+            [SanType::URI(identity.as_str().try_into()?)].into_iter().chain(settings.hosts.clone()).collect();
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // A client needs `ServerAuth` for its HTTP port. The setting `servers` keeps it from acting as a worker.
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate()?;
+
+        let own_files = [
+            ("tls.key", key.serialize_pem()),
+            ("tls.crt", params.signed_by(&key, &self.issuer)?.pem()),
+            ("security.toml", security_file(&self.domain)),
+        ];
+        create_folder(folder, self.shared_files.iter().cloned().chain(own_files))?;
+        Ok((identity, folder.join("security.toml")))
+    }
+}
+
+/// Returns whether the first certificate in a PEM text is that of `key`. rcgen would sign with any key.
+fn contains_public_key(pem: &str, key: &KeyPair) -> bool {
+    let is_marker = |line: &&str| line.contains("-----");
+    let base64: String =
+        pem.lines().skip_while(|line| !is_marker(line)).skip(1).take_while(|line| !is_marker(line)).collect();
+
+    let public_key = key.public_key_raw();
+    data_encoding::BASE64
+        .decode(base64.as_bytes())
+        .is_ok_and(|der| der.windows(public_key.len()).any(|part| part == public_key))
+}
+
+fn certificate_params(name: &str, expires_at: SystemTime) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = (SystemTime::now() - CLOCK_TOLERANCE).into();
+    params.not_after = expires_at.into();
+    params
+}
+
+fn security_file(domain: &str) -> String {
+    format!(
+        "[tls]\ncertificate = \"tls.crt\"\nkey = \"tls.key\"\nroots = \"ca.crt\"\nservers = [\"spiffe://{domain}/workers/*\"]\n\n\
+         [gossip]\nkeys = \"gossip.keys\"\n"
+    )
+}
+
+fn random_hex() -> rpcnet::Result<String> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes)?;
+    Ok(data_encoding::HEXLOWER.encode(&bytes))
+}
+
+/// Writes files that only their owner can read into a new or empty folder.
+fn create_folder(
+    folder: &Path,
+    files: impl IntoIterator<Item = (&'static str, String)>,
+) -> Result<(), String> {
+    let failed = |path: &Path, error: io::Error| format!("cannot create {}: {error}", path.display());
+
+    let mut folders = fs::DirBuilder::new();
+    let mut options = fs::File::options();
+    #[cfg(unix)]
+    {
+        std::os::unix::fs::DirBuilderExt::mode(&mut folders, 0o700);
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    }
+
+    folders.recursive(true).create(folder).map_err(|error| failed(folder, error))?;
+    if folder.read_dir().map_err(|error| failed(folder, error))?.next().is_some() {
+        return Err(format!(
+            "{} is not empty, and secrets are never overwritten; choose another folder",
+            folder.display()
+        ));
+    }
+
+    for (name, content) in files {
+        let path = folder.join(name);
+        let file = options.write(true).create_new(true).open(&path);
+        file.and_then(|mut file| file.write_all(content.as_bytes())).map_err(|error| failed(&path, error))?;
+    }
+    Ok(())
+}
+
+fn print_issued(issued: &[Issued], settings: &Settings, is_json: bool) {
+    let expires_at = humantime::format_rfc3339_seconds(settings.expires_at).to_string();
+
+    if is_json {
+        let entry = |(identity, path): &Issued| json!({ "identity": identity, "security_file": path.to_string_lossy(), "expires_at": expires_at });
+        return output::json::print(&json!({ "issued": Value::from_iter(issued.iter().map(entry)) }));
+    }
+
+    let mut table = Table::new(&["IDENTITY", "SECURITY FILE", "EXPIRES"]);
+    for (identity, path) in issued {
+        table.add([Tone::Strong.text(identity), plain(path.display()), plain(&expires_at)]);
+    }
+    table.print("");
+}

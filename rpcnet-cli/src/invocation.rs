@@ -1,0 +1,266 @@
+//! Prepares calls to a method without its Rust types, for `rpcnet call` and `rpcnet bench`.
+
+use std::{io::Read, time::Duration};
+
+use bytes::Bytes;
+use clap::{Arg, ArgMatches, arg};
+use futures_util::{StreamExt, stream};
+use rpcnet::{
+    Address, CallError, CallInvoker, CallOptions, Channel, Codec, Idempotency, Request, Response, Status,
+    private::text,
+    schema::{MethodSchema, Schema},
+};
+use rpcnet_cluster::{ResilientClient, Selector, WorkerRegistry};
+use serde::de::IgnoredAny;
+use uuid::Uuid;
+
+use crate::{
+    catalog::{Catalog, fetch_schema, find_method},
+    cluster::{Cluster, Worker},
+    connection::{read_file, value},
+    output::units,
+};
+
+/// The maximum size of the arguments, and of a line of a stream. No server accepts more by default.
+pub(crate) const INPUT_BYTES_MAX: u64 = 64 << 20;
+
+/// The number of workers that are asked for a method's schema at once. Usually the first one has it.
+const CONCURRENT_SCHEMAS_MAX: usize = 3;
+
+pub(crate) fn arguments() -> [Arg; 6] {
+    [
+        arg!(<METHOD> "The full name, such as Orders/place"),
+        arg!([ARGUMENTS] "A JSON object with the arguments by name, @FILE, or - for standard input")
+            .default_value("{}"),
+        arg!(--worker <WORKER> "Calls only this worker: its label, address, or the start of its id"),
+        arg!(--select <SELECTOR> "Calls only workers with these tags, such as zone=eu-1")
+            .conflicts_with("worker"),
+        arg!(--timeout <DURATION> "The timeout of a call, such as 500ms [default: that of the method]")
+            .value_parser(parse_duration),
+        arg!(--schema <FILE> "Reads the schema from this file, for workers that do not serve it"),
+    ]
+}
+
+/// Parses a duration between 1 ms and a year.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration =
+        humantime::parse_duration(text).map_err(|error| format!("{error}; write it as 500ms, 10s or 2m"))?;
+    let range = Duration::from_millis(1)..=Duration::from_secs(365 * 86_400);
+
+    if range.contains(&duration) {
+        Ok(duration)
+    } else {
+        Err("it must be between 1ms and 365days".to_owned())
+    }
+}
+
+/// A method with its arguments, and the workers that may get the call.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    pub(crate) name: String,
+    /// `None` if no worker provides the schema. The method is then called as one without streams and retries.
+    pub(crate) method: Option<MethodSchema>,
+    pub(crate) workers: Vec<Worker>,
+    /// Whether the user has selected the worker.
+    is_direct: bool,
+    payload: Bytes,
+    options: CallOptions,
+    cluster: Cluster,
+}
+
+impl Invocation {
+    pub(crate) async fn prepare(arguments: &ArgMatches) -> rpcnet::Result<Self> {
+        let name = value(arguments, "METHOD").expect("clap requires the method").to_owned();
+        let json = read_arguments(value(arguments, "ARGUMENTS").expect("it has a default"))?;
+        let payload = to_message(&json).map_err(|error| {
+            format!("the arguments are not JSON: {error}\n`rpcnet describe {name}` prints an example.")
+        })?;
+
+        let cluster = Cluster::connect(arguments).await?;
+        let workers = select_workers(&cluster, arguments, &name)?;
+        let method = match value(arguments, "schema") {
+            Some(path) => Some(method_from_file(path, &name)?),
+            None => fetch_method(&workers, &name).await?,
+        };
+
+        let own_timeout = method.as_ref().and_then(|method| method.timeout_ms).map(Duration::from_millis);
+        let mut options = cluster.connector.options();
+        if let Some(timeout) = arguments.get_one::<Duration>("timeout").copied().or(own_timeout) {
+            options = options.timeout(timeout);
+        }
+
+        let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
+        Ok(Self { name, method, workers, is_direct, payload, options, cluster })
+    }
+
+    pub(crate) fn is_keyed(&self) -> bool {
+        self.method.as_ref().is_some_and(|method| method.idempotency == Idempotency::Keyed)
+    }
+
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.method.as_ref().is_some_and(|method| method.kind.is_streaming())
+    }
+
+    /// Creates a request. A keyed one gets a new id unless `request_id` is set.
+    pub(crate) fn request(&self, request_id: Option<Uuid>) -> Request {
+        let mut request = Request::untyped(&self.name, self.payload.clone(), self.options.clone());
+        request.streaming = self.is_streaming();
+        request.request_id = request_id.or_else(|| self.is_keyed().then(Uuid::new_v4));
+        request.idempotency = match &self.method {
+            _ if request.request_id.is_some() => Idempotency::Keyed,
+            Some(method) => method.idempotency,
+            None => Idempotency::AtMostOnce,
+        };
+        request
+    }
+
+    /// Returns the selected worker, or the same client that programs use, with its load balancing and retries.
+    pub(crate) fn route(&self) -> Route {
+        if self.is_direct {
+            return Route::Direct(self.workers[0].channel.clone());
+        }
+
+        let nodes =
+            self.workers.iter().filter_map(|worker| Some(worker.member.as_ref()?.to_node())).collect();
+        Route::Balanced(ResilientClient::new(WorkerRegistry::of_nodes(
+            nodes,
+            self.cluster.connector.transport(),
+        )))
+    }
+}
+
+/// The way of a call to its worker.
+#[derive(Debug)]
+pub(crate) enum Route {
+    Direct(Channel),
+    Balanced(ResilientClient),
+}
+
+impl Route {
+    pub(crate) async fn invoke(&self, request: Request) -> Result<Response, Status> {
+        match self {
+            Self::Direct(channel) => channel.invoke(request).await,
+            Self::Balanced(client) => client.invoke(request).await,
+        }
+    }
+}
+
+/// Checks the syntax of JSON, and converts it to a message without changing it.
+pub(crate) fn to_message(json: &str) -> Result<Bytes, serde_json::Error> {
+    let json = text::trim(json);
+    serde_json::from_str::<IgnoredAny>(json)?;
+
+    Ok([Codec::JSON_PREFIX, json.as_bytes()].concat().into())
+}
+
+/// Returns a message as JSON. Other bytes, which only untyped methods return, become a string in base64.
+pub(crate) fn to_json(message: &[u8]) -> String {
+    let text = message.strip_prefix(Codec::JSON_PREFIX).and_then(|json| str::from_utf8(json).ok());
+
+    match text.filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok()) {
+        Some(json) => json.to_owned(),
+        None => format!("\"{}\"", data_encoding::BASE64.encode(message)),
+    }
+}
+
+/// Returns the error that a method has returned: the message of an `AppError`, or else its JSON.
+pub(crate) fn error_text(response: &Response) -> String {
+    match Response::new(response.kind, response.payload.clone()).into_result() {
+        Err(CallError::App(error)) => format!("{error:?}"),
+        _ => to_json(&response.payload),
+    }
+}
+
+fn read_arguments(argument: &str) -> Result<String, String> {
+    if argument != "-" {
+        return argument.strip_prefix('@').map_or_else(|| Ok(argument.to_owned()), read_file);
+    }
+
+    let mut bytes = Vec::new();
+    let failed = |error| format!("cannot read the arguments from standard input: {error}");
+    if std::io::stdin().take(INPUT_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)? as u64
+        == INPUT_BYTES_MAX
+    {
+        return Err(format!("the arguments exceed {INPUT_BYTES_MAX} bytes"));
+    }
+    Ok(text::decode(&bytes).map_err(failed)?.to_owned())
+}
+
+/// Returns at least one worker.
+fn select_workers(cluster: &Cluster, arguments: &ArgMatches, method: &str) -> rpcnet::Result<Vec<Worker>> {
+    if let Some(name) = value(arguments, "worker") {
+        return Ok(vec![find_worker(cluster, name)?]);
+    }
+
+    let mut workers = cluster.workers();
+    if workers.is_empty() {
+        return Err("the cluster has no workers: no running node advertises an RPC address".into());
+    }
+
+    if let Some(text) = value(arguments, "select") {
+        let selector: Selector = text.parse()?;
+        cluster.view().map_err(|reason| format!("cannot apply --select: {reason}"))?;
+
+        workers.retain(|worker| worker.member.as_ref().is_some_and(|member| selector.matches(&member.tags)));
+        if workers.is_empty() {
+            return Err(format!("no worker matches `{text}`; `rpcnet members` lists the tags").into());
+        }
+    }
+
+    // Workers do not announce untyped methods, so a name without a service can be on any of them.
+    let Some((service, _)) = method.split_once('/').filter(|(service, _)| *service != "rpcnet") else {
+        return Ok(workers);
+    };
+    let (serving, others): (Vec<_>, Vec<_>) =
+        workers.into_iter().partition(|worker| worker.may_serve(service));
+    if serving.is_empty() {
+        let announced = others.iter().filter_map(|worker| worker.member.as_ref()?.services()).flatten();
+        let announced = units::list(std::collections::BTreeSet::from_iter(announced));
+        return Err(format!("no worker has the service {service}; the services are: {announced}").into());
+    }
+    Ok(serving)
+}
+
+fn find_worker(cluster: &Cluster, name: &str) -> Result<Worker, String> {
+    let address = Address::from(name);
+
+    match cluster.find_member(name)? {
+        Some(member) => Worker::of_member(member, &cluster.connector)
+            .ok_or_else(|| format!("{name} advertises no RPC address")),
+        None if address.check_connectable().is_ok() => {
+            Ok(Worker::at(cluster.connector.channel(&address, None)))
+        }
+        None => Err(cluster.unknown_member(name)),
+    }
+}
+
+fn method_in(schema: &Schema, name: &str) -> Option<MethodSchema> {
+    let (service, method) = name.split_once('/')?;
+    Some(find_method(schema.services.get(service)?, method)?.1.clone())
+}
+
+fn method_from_file(path: &str, name: &str) -> Result<MethodSchema, String> {
+    let schema = Schema::from_json(&read_file(path)?)
+        .map_err(|error| format!("cannot read the schema in {path}: {error}"))?;
+    method_in(&schema, name).ok_or_else(|| format!("the schema in {path} has no method {name}"))
+}
+
+/// Returns an error if the schemas of all workers prove that the method does not exist.
+async fn fetch_method(workers: &[Worker], name: &str) -> Result<Option<MethodSchema>, String> {
+    if !name.contains('/') || name.starts_with("rpcnet/") {
+        return Ok(None);
+    }
+
+    let results = stream::iter(workers).map(|worker| async move { (worker, fetch_schema(worker).await) });
+    let mut results = results.buffer_unordered(CONCURRENT_SCHEMAS_MAX);
+
+    let mut catalog = Catalog::default();
+    while let Some((worker, result)) = results.next().await {
+        if let Some(method) = result.as_ref().ok().and_then(|schema| method_in(schema, name)) {
+            return Ok(Some(method));
+        }
+        catalog.add(worker, result);
+    }
+
+    if catalog.unreadable.is_empty() { Err(catalog.unknown(name)) } else { Ok(None) }
+}

@@ -1,0 +1,153 @@
+//! `rpcnet members`, `services`, `describe` and `completions`.
+
+use rpcnet_cluster::ClusterMembership;
+use serde_json::json;
+
+use crate::{
+    node::HOSTILE,
+    test_cluster::{Output, Running, TestCluster, rpcnet},
+};
+
+#[test]
+fn members_lists_workers_and_clients() {
+    let mut cluster = TestCluster::new();
+    let worker = cluster.start("shop-1", "padded tag");
+    let _client = cluster.start("gateway", "client role=shop");
+
+    cluster
+        .run(&["members", &worker.rpc])
+        .expect(0, &["NAME", "gateway", &worker.rpc, r#"role="shop ""#, "as seen by shop-1"]);
+
+    let members = &cluster.run(&["members", "--json"]).json()["members"];
+    assert_eq!((&members[0]["name"], &members[0]["rpc_address"]), (&json!("gateway"), &json!(null)));
+    assert_eq!(members[1]["identity"], "spiffe://prod/workers/worker");
+}
+
+#[test]
+fn an_app_serves_all_that_the_command_reads() {
+    let mut cluster = TestCluster::new();
+    let worker = cluster.start("shop-1", "app");
+    cluster.wait_for(&["members", &worker.rpc], &["1 alive", "Orders", env!("CARGO_PKG_VERSION")]);
+
+    cluster.run(&["why", "shop-1"]).expect(0, &["✓ calls"]);
+    cluster.run(&["describe", "Orders/place"]).expect(0, &["Example"]);
+    cluster.run(&["call", "Orders/worker"]).expect(0, &["shop-1"]);
+    cluster.run(&["call", "Stock/count"]).expect(2, &["the services are: Orders"]);
+}
+
+#[tokio::test]
+async fn members_reads_all_pages_of_a_large_cluster() {
+    let first = ClusterMembership::builder().join().await.unwrap();
+    let mut nodes = Vec::new();
+    for number in 1..=41 {
+        let node =
+            ClusterMembership::builder().label(format!("node-{number}")).tag("padding", "\x01".repeat(600));
+        nodes.push(node.seeds([first.local_addr()]).join().await.unwrap());
+    }
+    let mut events = first.subscribe();
+    while first.visible_nodes().len() < 42 {
+        events.recv().await;
+    }
+
+    let mut command = rpcnet(&["members", "--json", &first.local_addr().to_string()]);
+    let output = tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap();
+    let names = Vec::from_iter(
+        output.json()["members"].as_array().unwrap().iter().map(|member| member["name"].to_string()),
+    );
+
+    let labelled = Vec::from_iter(names.into_iter().filter(|name| name.contains("node-")));
+    assert_eq!(labelled, Vec::from_iter((1..=41).map(|number| format!("\"node-{number}\""))));
+}
+
+#[test]
+fn watch_prints_changes_even_after_the_death_of_its_seed() {
+    let mut cluster = TestCluster::new();
+    let seed = cluster.start("shop-1", "worker");
+    let watch = Running::start(&mut cluster.command(&["members", "--watch"]));
+    watch.wait_for_line(|line| line.contains("1 alive"));
+
+    let _others = [cluster.start("shop-2", "worker"), cluster.start("shop-3", "worker")];
+    watch.wait_for_line(|line| line.contains("shop-3  joined"));
+
+    drop(seed);
+    watch.wait_for_line(|line| line.ends_with("shop-1  failed"));
+}
+
+#[test]
+fn services_and_describe_show_which_workers_have_which_version() {
+    let mut cluster = TestCluster::new();
+    let kinds =
+        [("shop-1", "worker"), ("shop-2", "worker"), ("shop-3", "next version"), ("shop-4", "denies all")];
+    let _workers = kinds.map(|(label, kind)| cluster.start(label, kind));
+
+    let texts = [
+        "Takes orders.",
+        "place(order: Order)",
+        "keyed",
+        ": shop-1, shop-2\n",
+        ": shop-3\n",
+        "schema of shop-4",
+        "may not call",
+    ];
+    cluster.run(&["services"]).expect(0, &texts);
+    assert_eq!(
+        cluster.run(&["services", "--json"]).json()["services"]["Orders"][1]["workers"],
+        json!(["shop-3"])
+    );
+
+    cluster
+        .run(&["describe", "Orders/double"])
+        .expect(0, &["(number: u128) ->", "(number: u128, offset: Option<u128>) ->"]);
+    cluster
+        .run(&["describe", "Orders/place"])
+        .expect(0, &["Places an order", "struct Order {", "enum OrderError {", "// optional"]);
+    cluster.run(&["describe", "Orders"]).expect(0, &["Streaming<u64>", "enum Shipping {"]);
+    cluster.run(&["describe", "Orders/plaec"]).expect(2, &["Orders has double"]);
+}
+
+#[cfg(unix)]
+#[test]
+fn the_example_of_describe_works_in_a_shell() {
+    let mut cluster = TestCluster::new();
+    let _worker = cluster.start("shop-1", "worker");
+
+    for method in ["Orders/place", "Orders/worker", "Orders/scale", "Orders/sum"] {
+        let description = cluster.run(&["describe", method]);
+        let example = description.stdout.lines().last().unwrap().replace("rpcnet call", "\"$0\" call");
+
+        let command = cluster.command(&[]);
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &example]).arg(command.get_program());
+        shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        assert!(!Output::of(&mut shell).expect(0, &[]).stdout.is_empty());
+    }
+}
+
+/// `Output` checks that there are no control characters.
+#[test]
+fn text_from_the_network_cannot_control_the_terminal() {
+    let mut cluster = TestCluster::new();
+    let worker = cluster.start(HOSTILE, "worker");
+
+    let commands: [&[&str]; 7] = [
+        &["members"],
+        &["services"],
+        &["describe", "Orders/place"],
+        &["why", &worker.rpc],
+        &["top", "-n", "1", "--interval", "50ms"],
+        &["call", "Orders/worker", "--verbose"],
+        &["call", "Orders/worker", "--all"],
+    ];
+    for command in commands {
+        cluster.run(command).expect(0, &["[2J"]);
+        cluster.run(&[command, &["--json"]].concat()).expect(0, &[r"\u009b"]).json();
+    }
+    assert_eq!(cluster.run(&["call", "Orders/worker"]).json(), HOSTILE);
+}
+
+#[test]
+fn prints_completions() {
+    for shell in ["bash", "zsh", "fish"] {
+        Output::of(&mut rpcnet(&["completions", shell])).expect(0, &["describe", "request-id"]);
+    }
+}

@@ -1,0 +1,13 @@
+//! Runs the command `rpcnet` as a process, against workers that are processes with mutual TLS and a gossip key.
+
+#![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
+
+mod bad_servers;
+mod call;
+mod inspect;
+mod load;
+mod node;
+mod schema;
+mod secrets;
+mod test_cluster;
+mod why;

@@ -1,0 +1,200 @@
+//! The program of the nodes that the tests start: a worker, possibly with a mistake, or a client.
+
+use std::{
+    env,
+    io::{Read, Write},
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use rpcnet::{Address, ServerBuilder, prelude::*};
+use rpcnet_cluster::{Security, prelude::*};
+use serde::{Deserialize, Serialize};
+
+/// Text that clears the screen, sets the window title, starts a new line, and reverses the rest.
+pub(crate) const HOSTILE: &str = "\x1b[2J\x1b]0;x\x07\u{9b}1m\r\n\u{202e}";
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Order {
+    customer_id: Uuid,
+    item: String,
+    count: u32,
+    shipping: Shipping,
+    follow_up: Option<Box<Order>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Shipping {
+    Parcel { street: String },
+    Pickup,
+}
+
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum OrderError {
+    #[error("{0} is sold out")]
+    SoldOut(String),
+}
+
+/// Takes orders.
+#[rpc_trait]
+pub(crate) trait Orders {
+    /// Places an order, and returns its number.
+    async fn place(&self, request_id: Uuid, order: Order) -> Result<u64, OrderError>;
+
+    /// Returns the name of the worker.
+    #[rpc(read)]
+    async fn worker(&self) -> rpcnet::Result<String>;
+
+    #[rpc(read)]
+    async fn double(&self, number: u128) -> rpcnet::Result<u128>;
+
+    async fn hang(&self) -> rpcnet::Result<()>;
+
+    async fn scale(&self, factor: u64, numbers: Streaming<u64>) -> rpcnet::Result<Streaming<u64>>;
+
+    async fn sum(&self, numbers: Streaming<u64>) -> rpcnet::Result<u64>;
+}
+
+#[rpc_trait(name = "Orders")]
+trait NextOrders {
+    #[rpc(read)]
+    async fn double(&self, number: u128, offset: Option<u128>) -> rpcnet::Result<u128> {
+        Ok(2 * number + offset.unwrap_or(0))
+    }
+}
+
+impl NextOrders for () {}
+
+struct Desk {
+    label: String,
+    is_broken: bool,
+    orders: AtomicU64,
+}
+
+impl Orders for Desk {
+    async fn place(&self, _request_id: Uuid, order: Order) -> Result<u64, OrderError> {
+        match order.count {
+            0..100 => Ok(self.orders.fetch_add(1, Ordering::Relaxed) + 1),
+            _ => Err(OrderError::SoldOut(order.item)),
+        }
+    }
+
+    async fn worker(&self) -> rpcnet::Result<String> {
+        if self.is_broken { Err("the database password is wrong".into()) } else { Ok(self.label.clone()) }
+    }
+
+    async fn double(&self, number: u128) -> rpcnet::Result<u128> {
+        Ok(2 * number)
+    }
+
+    async fn hang(&self) -> rpcnet::Result<()> {
+        std::future::pending().await
+    }
+
+    async fn scale(&self, factor: u64, numbers: Streaming<u64>) -> rpcnet::Result<Streaming<u64>> {
+        Ok(numbers.try_map(move |number| Ok(number * factor)))
+    }
+
+    async fn sum(&self, mut numbers: Streaming<u64>) -> rpcnet::Result<u64> {
+        let mut sum = 0;
+        while let Some(number) = numbers.next().await {
+            sum += number?;
+        }
+        Ok(sum)
+    }
+}
+
+/// Prints the addresses of the node, and runs until its standard input is closed.
+#[tokio::test]
+#[ignore = "other tests start it as a process"]
+async fn run() {
+    let Ok(kind) = env::var("TEST_NODE") else { return };
+    let label = env::var("RPCNET_LABEL").unwrap();
+    if kind == "app" {
+        return Box::pin(run_app(label)).await;
+    }
+
+    let security = Security::from_file(env::var("RPCNET_SECURITY").unwrap()).unwrap();
+    let node =
+        ClusterMembership::builder().label(&label).security(&security).seeds(env::var("RPCNET_SEEDS").ok());
+
+    let (node, rpc_addr) = if let Some(selector) = kind.strip_prefix("client ") {
+        let node = node.join().await.unwrap();
+        let client = ResilientClient::new(WorkerRegistry::new(&node, LoadBalancing::RoundRobin));
+        tokio::spawn(call_forever(OrdersClient::new(client.select(selector).unwrap())));
+        (node, "none".to_owned())
+    } else {
+        let mut server = server(&kind, label, &security).bind("127.0.0.1:0").await.unwrap();
+        let rpc_addr = server.local_addr();
+
+        let node = match &*kind {
+            "no advertise" => node.tag("role", "shop"),
+            "padded tag" => node.tag("role", "shop ").advertise(&rpc_addr),
+            "http port" => {
+                node.tag("role", "shop").advertise(serve_bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n"))
+            }
+            _ => node.tag("role", "shop").advertise(&rpc_addr),
+        };
+        let node = node.join().await.unwrap();
+
+        if !kind.ends_with("without status") {
+            node.serve_status(&mut server).unwrap();
+        }
+        tokio::spawn(server.serve());
+        (node, rpc_addr.to_string())
+    };
+
+    node.joined().await;
+    println!("\nlistening {} {rpc_addr}", node.local_addr());
+    wait_for_end_of_test().await;
+}
+
+async fn run_app(label: String) {
+    let app = rpcnet_app::App::from_env().unwrap().bind().await.unwrap();
+    println!("\nlistening {} {}", app.node().local_addr(), app.server().unwrap().local_addr());
+
+    let app = app.service(OrdersServer::new(Desk { label, is_broken: false, orders: AtomicU64::new(0) }));
+    app.allow("*", ["spiffe://prod/clients/*"]).run_until(wait_for_end_of_test()).await.unwrap();
+}
+
+async fn wait_for_end_of_test() {
+    tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await.unwrap().unwrap();
+}
+
+fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
+    let desk = OrdersServer::new(Desk { label, is_broken: kind == "broken", orders: AtomicU64::new(0) });
+    let secured = Server::builder().transport(security.tls());
+
+    match kind {
+        "plaintext" => Server::builder().service(desk),
+        "no service" | "no service without status" => secured.serve_schema(),
+        "next version" => secured.serve_schema().service(NextOrdersServer::new(())),
+        "bare without status" => secured.service(desk),
+        "denies all" => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/client/*"]),
+        "denies orders" => secured.serve_schema().service(desk).allow("Orders/*", ["spiffe://prod/client/*"]),
+        _ => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/clients/*"]),
+    }
+}
+
+async fn call_forever(orders: OrdersClient<ResilientClient>) {
+    loop {
+        let _ = orders.worker().await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Starts a server that responds to the first bytes of each connection with `response`.
+pub(crate) fn serve_bytes(response: &'static [u8]) -> Address {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            std::thread::spawn(move || {
+                let _ = stream.read(&mut [0; 4_096]).and_then(|_| stream.write_all(response));
+                std::io::copy(&mut stream, &mut std::io::sink())
+            });
+        }
+    });
+    address.into()
+}
