@@ -89,3 +89,10 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The circuit breaker for {{ $labels.worker }} does not close
+
+      - alert: RpcNetCertificateExpiring
+        expr: rpc_certificate_expiry_timestamp_seconds{job=~"rpcnet.*"} - time() < 7 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate {{ $labels.identity }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}

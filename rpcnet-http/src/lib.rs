@@ -54,6 +54,7 @@ mod gateway;
 mod listener;
 mod openapi;
 mod page;
+mod problems;
 mod process;
 mod prometheus;
 mod routes;

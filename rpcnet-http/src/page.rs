@@ -3,7 +3,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -16,15 +16,19 @@ use axum::{
     response::{Html, IntoResponse, Sse, sse::Event},
 };
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use rpcnet::metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations};
-use rpcnet_cluster::{CircuitState, MemberView, NodeId, NodeState, WorkerHealth};
+use rpcnet_cluster::{
+    CircuitState, Health, NodeId, WorkerHealth,
+    status::{Member, MemberState, remove_replaced},
+};
 use serde_json::{Value, json};
 
 use crate::{
     event_log::{LoggedEvent, display_name},
     listener::Connection,
+    problems::ProblemFinder,
     process::Process,
-    prometheus::state_name,
 };
 
 /// The time between two updates. An event of the cluster causes an earlier one.
@@ -50,16 +54,18 @@ pub(crate) async fn events(
         tokio::time::sleep(UPDATE_DELAY).await;
         Some(((), events))
     });
-    let updates = stream::iter([()]).chain(ticks).then(move |()| snapshot(Arc::clone(&process)));
+    let finder = Arc::<Mutex<ProblemFinder>>::default();
+    let updates =
+        stream::iter([()]).chain(ticks).then(move |()| snapshot(Arc::clone(&process), Arc::clone(&finder)));
     let events = updates.map(|update| Ok::<_, Infallible>(Event::default().data(update.to_string())));
     // The header stops nginx from buffering the events.
     ([("x-accel-buffering", "no")], Sse::new(events.take_until(connection.shutdown.clone().requested())))
 }
 
-async fn snapshot(process: Arc<Process>) -> Value {
-    let (mut members, mut workers) = (process.members().await, process.workers());
-    members.sort_by_key(|member| (member.state == NodeState::Left, Reverse(member.state)));
-    workers.sort_by_key(|worker| Reverse((worker.health, worker.is_connected)));
+async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> Value {
+    let Nodes { members, workers, replaced } = Nodes::read(&process).await;
+    let problems = finder.lock().find(&process, shown(&members), shown(&workers));
+
     let server = process.server.get().map(|server| {
         let load = server.load();
         json!({ "running": load.running(), "queued": load.queued(), "connections": load.connections() })
@@ -81,7 +87,8 @@ async fn snapshot(process: Arc<Process>) -> Value {
         "server": server,
         "store": store,
         "quorum": quorum,
-        "members": table(&members, member_row),
+        "problems": table(&problems, Value::clone),
+        "members": table(&members, |member| member_row(member, &replaced)),
         "workers": table(&workers, worker_row),
         "partition": log.partition.as_ref().map(|sides| sides.each_ref().map(|side| partition_side(side, own_id, &members))),
         "events": Value::from_iter(log.events.iter().map(event_row)),
@@ -90,12 +97,61 @@ async fn snapshot(process: Arc<Process>) -> Value {
     })
 }
 
-fn table<T>(rows: &[T], row: impl Fn(&T) -> Value) -> Value {
-    json!({ "total": rows.len(), "rows": Value::from_iter(rows.iter().take(ROWS_MAX).map(row)) })
+/// The rows of the tables, the unhealthy ones first.
+struct Nodes {
+    members: Vec<Member>,
+    workers: Vec<WorkerHealth>,
+    /// The earlier processes of restarted members. They have no rows of their own.
+    replaced: Vec<Member>,
 }
 
-fn member_row(MemberView { node, state, .. }: &MemberView) -> Value {
-    json!({ "name": display_name(&node.label, node.id), "address": node.addr, "state": state_name(*state), "tags": *node.tags })
+impl Nodes {
+    async fn read(process: &Process) -> Self {
+        let mut members = match process.node.get() {
+            Some(node) => node.member_reports().await,
+            None => Vec::new(),
+        };
+        let replaced = remove_replaced(&mut members);
+        members.sort_by_key(|member| {
+            (member.state == MemberState::Left, member.condition() == "alive", Reverse(member.state))
+        });
+
+        // A registry lists failed workers for longer than a node does, and can exist without one.
+        let mut workers = process.workers();
+        let running = workers.iter().filter(|worker| worker.health != Health::Failed);
+        let addresses = BTreeSet::from_iter(running.clone().map(|worker| worker.addr));
+        let labels = BTreeSet::from_iter(
+            running.map(|worker| Arc::clone(&worker.label)).filter(|label| !label.is_empty()),
+        );
+        let listed = BTreeSet::from_iter(members.iter().map(|member| NodeId::new(member.id)));
+
+        workers.retain(|worker| {
+            let has_successor = addresses.contains(&worker.addr) || labels.contains(&worker.label);
+            worker.health != Health::Failed || listed.contains(&worker.id) || !has_successor
+        });
+        workers.sort_by_key(|worker| Reverse((worker.health, worker.is_connected)));
+        Self { members, workers, replaced }
+    }
+}
+
+fn shown<T>(rows: &[T]) -> &[T] {
+    &rows[..rows.len().min(ROWS_MAX)]
+}
+
+fn table<T>(rows: &[T], row: impl Fn(&T) -> Value) -> Value {
+    json!({ "total": rows.len(), "rows": Value::from_iter(shown(rows).iter().map(row)) })
+}
+
+fn member_row(member: &Member, replaced: &[Member]) -> Value {
+    json!({
+        "name": member.name(),
+        "address": member.addr,
+        "state": member.state,
+        "reason": replaced.iter().any(|earlier| earlier.is_replaced_by(member)).then_some("restarted"),
+        "services": member.services(),
+        "version": member.version(),
+        "tags": member.tags,
+    })
 }
 
 fn worker_row(worker: &WorkerHealth) -> Value {
@@ -106,7 +162,10 @@ fn worker_row(worker: &WorkerHealth) -> Value {
     });
     let ejected = Vec::from_iter(worker.ejected_methods.iter().map(ToString::to_string)).join("; ");
     json!({
+        "id": worker.id.to_string(),
         "name": display_name(&worker.label, worker.id),
+        "attempts": worker.attempts,
+        "failedAttempts": worker.failed_attempts,
         "address": worker.addr,
         "state": worker.health.to_string(),
         "inFlight": worker.in_flight,
@@ -118,8 +177,9 @@ fn worker_row(worker: &WorkerHealth) -> Value {
     })
 }
 
-fn partition_side(side: &[NodeId], own_id: Option<NodeId>, members: &[MemberView]) -> Value {
-    let labels: BTreeMap<_, _> = members.iter().map(|member| (member.node.id, &*member.node.label)).collect();
+fn partition_side(side: &[NodeId], own_id: Option<NodeId>, members: &[Member]) -> Value {
+    let labels: BTreeMap<_, _> =
+        members.iter().map(|member| (NodeId::new(member.id), &*member.label)).collect();
     let mut nodes = table(side, |id| display_name(labels.get(id).unwrap_or(&""), *id).into());
     nodes["hasThisNode"] = own_id.is_some_and(|id| side.contains(&id)).into();
     nodes

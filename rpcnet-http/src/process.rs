@@ -5,8 +5,8 @@ use std::{borrow::Cow, sync::OnceLock, time::Duration};
 use parking_lot::Mutex;
 use rpcnet::{ServerHandle, schema::Schema};
 use rpcnet_cluster::{
-    ClusterMembership, LoadBalancing, MemberView, Node, ResilientClient, WorkerHealth, WorkerRegistry,
-    health_dashboard, membership::DRAINING_TAG,
+    ClusterMembership, LoadBalancing, Node, ResilientClient, WorkerHealth, WorkerRegistry, health_dashboard,
+    membership::DRAINING_TAG,
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
@@ -140,13 +140,6 @@ impl Process {
     pub(crate) fn local_node(&self) -> Option<Node> {
         let node = self.node.get()?;
         node.visible_node(node.local_node_id())
-    }
-
-    pub(crate) async fn members(&self) -> Vec<MemberView> {
-        match self.node.get() {
-            Some(node) => node.members().await,
-            None => Vec::new(),
-        }
     }
 
     pub(crate) fn workers(&self) -> Vec<WorkerHealth> {

@@ -3,12 +3,19 @@
 //! The counters of the cluster and the program's own metrics come from a recorder. Gauges are read for each request, so that they
 //! cost nothing between two requests and disappear with their worker.
 
-use std::{collections::BTreeSet, convert::Infallible, fmt::Display, sync::LazyLock, time::Duration};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    fmt::Display,
+    sync::LazyLock,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
-    KeyedCallMonitor, ServerLoad,
+    Identity, KeyedCallMonitor, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
+    transport::tls::certificate_expiries,
 };
 use rpcnet_cluster::{
     CircuitState, ClusterMembership, Health, MemberView, NodeState, WorkerHealth, metrics::WORKER_LABELS_MAX,
@@ -52,6 +59,7 @@ pub(crate) async fn render(process: &Process) -> String {
         Side::Client,
     );
     out.fallback_messages();
+    out.certificates();
     if let Some(server) = process.server.get() {
         out.server(server.load());
         out.store(server.keyed_gauge());
@@ -66,7 +74,7 @@ pub(crate) async fn render(process: &Process) -> String {
     out.0
 }
 
-pub(crate) fn state_name(state: NodeState) -> String {
+fn state_name(state: NodeState) -> String {
     format!("{state:?}").to_lowercase()
 }
 
@@ -97,6 +105,16 @@ impl Exposition {
                 &[("rpc_method", messages.method), ("codec", messages.codec), ("reason", messages.reason)],
                 messages.count,
             );
+        }
+    }
+
+    fn certificates(&mut self) {
+        let name = "rpc_certificate_expiry_timestamp_seconds";
+        self.describe(name, "gauge", "time at which a certificate of this process expires");
+
+        for (identity, expires_at) in certificate_expiries() {
+            let seconds = expires_at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            self.sample(name, &[("identity", identity.as_ref().map_or("", Identity::as_str))], seconds);
         }
     }
 

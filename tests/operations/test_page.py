@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -80,6 +81,14 @@ class LivePage(unittest.TestCase):
                 return print(f"summary: slow_worker_ms={slow:.0f} normal_worker_ms={normal:.0f}")
         self.fail("the page does not show the latency of the slow worker")
 
+    def test_shows_a_killed_worker_as_a_problem_until_its_restart(self):
+        self.page.wait_for_selector("#problems .bad:has-text('worker-2 has failed')", timeout=60_000)
+        expect(self.page.locator('#members [data-name="worker-2"]').last).to_contain_text("restarted")
+        expect(self.page.locator('[data-name="worker-2"]')).to_have_count(2)
+        expect(self.page.locator("#problems")).not_to_contain_text("has failed")
+        expect(self.page.locator('#workers [data-name="worker-1"] [data-column="Calls/s"]')).to_have_text(re.compile("[1-9]"))
+        expect(self.page.locator("#calls .scale").first).to_contain_text("/s")
+
     def test_shows_a_partition_with_hostile_labels_as_text(self):
         update, label = self.page.evaluate(FIRST_UPDATE), "<img src=x onerror=fail()>" + "w" * 80
         update["partition"] = [
@@ -87,6 +96,7 @@ class LivePage(unittest.TestCase):
             {"rows": ["gateway", "worker-1"], "total": 2, "hasThisNode": True},
         ]
         update["members"]["rows"][0].update(name=label, tags={"zone": "eu-west-1a", label: label})
+        update["problems"] = {"rows": [{"isError": True, "names": [label], "more": 0, "text": label, "fix": label}], "total": 1}
         body = f"data: {json.dumps(update)}\n\n"
         self.page.route("**/events", lambda route: route.fulfill(content_type="text/event-stream", body=body))
         self.page.reload()

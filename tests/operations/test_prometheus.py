@@ -28,6 +28,7 @@ ALERT_CASES = {
     "RpcNetSlowCalls": ("rpc_server_call_duration_seconds_bucket", 'le="5"', "0+100x20", "0+98x20"),
     "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
     "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
+    "RpcNetCertificateExpiring": ("rpc_certificate_expiry_timestamp_seconds", "", "700000x20", "600000x20"),
 }
 OTHER_SERIES = [
     ("cluster_members", 'state="alive", instance="other"', "2x20"),

@@ -8,6 +8,7 @@ mod credentials;
 mod drain;
 mod forwarding;
 mod operations;
+mod page;
 mod readiness;
 mod retries;
 mod test_server;
