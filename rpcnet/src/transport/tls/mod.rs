@@ -193,6 +193,10 @@ pub(crate) fn provider() -> CryptoProvider {
 }
 
 #[cfg(not(feature = "aws-lc-rs"))]
+#[allow(
+    deprecated,
+    reason = "rustls prefers post-quantum algorithms, which the feature `aws-lc-rs` provides"
+)]
 pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
