@@ -45,6 +45,9 @@ pub(super) async fn start_workers(
     worker_count: u8,
     behaviour: impl Fn(usize, u8) -> HandlerBehaviour + Copy + Send + Sync + 'static,
 ) -> (TestWorkers, Executions) {
+    // The times of probes and backoffs have a jitter.
+    fastrand::seed(1);
+
     let (workers, executions) =
         (TestWorkers::with_workers([], LoadBalancing::RoundRobin).await, Executions::default());
     for number in 1..=worker_count {
