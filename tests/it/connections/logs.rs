@@ -65,6 +65,11 @@ impl Visit for Message {
     }
 }
 
+/// A server without methods would log a warning.
+fn echo_server() -> rpcnet::ServerBuilder {
+    Server::builder().register("echo", |bytes| async move { Ok(bytes) })
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_connection_without_data_is_logged_at_the_level_debug_only() {
     let events = EventRecorder::default();
@@ -75,8 +80,8 @@ async fn a_connection_without_data_is_logged_at_the_level_debug_only() {
     let own = authority.issue(["10.0.0.1"]).unwrap();
     let tls = Tls::builder().certificate(own.chain, own.key).roots(authority.roots());
     let tls = tls.allow_development_anywhere().underlying_transport(server_host.clone()).build().unwrap();
-    let plain = Server::builder().transport(server_host).bind("10.0.0.1:1").await.unwrap();
-    let encrypted = Server::builder().transport(tls).bind("10.0.0.1:2").await.unwrap();
+    let plain = echo_server().transport(server_host).bind("10.0.0.1:1").await.unwrap();
+    let encrypted = echo_server().transport(tls).bind("10.0.0.1:2").await.unwrap();
     let addresses = [plain.local_addr(), encrypted.local_addr()];
     tokio::spawn(plain.serve());
     tokio::spawn(encrypted.serve());
@@ -107,7 +112,7 @@ async fn the_connections_of_a_dropped_server_are_logged_at_the_level_debug_only(
     let events = EventRecorder::default();
     let _guard = tracing::subscriber::set_default(events.clone());
     let network = MemoryNetwork::new(1);
-    let server = Server::builder().transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:1").await.unwrap();
+    let server = echo_server().transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:1").await.unwrap();
     let channel = Channel::builder(server.local_addr()).transport(network.host([10, 0, 0, 2]));
     let serving = tokio::spawn(server.serve());
     let _channel = channel.connect().await.unwrap();
