@@ -1,5 +1,6 @@
 //! `RedisStore` with real servers, as they are deployed and as they fail.
 #![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
 mod data_loss;
 mod deployments;

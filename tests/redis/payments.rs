@@ -134,7 +134,7 @@ pub(crate) async fn eventually<T, E: std::fmt::Debug>(
         match operation().await {
             Ok(value) => return value,
             Err(error) => {
-                assert!(started_at.elapsed() < WAIT_TIMEOUT, "timed out before {description}: {error:?}")
+                assert!(started_at.elapsed() < WAIT_TIMEOUT, "timed out before {description}: {error:?}");
             }
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

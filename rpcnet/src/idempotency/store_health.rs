@@ -74,7 +74,7 @@ impl HealthTracker {
 
             match (previous, error) {
                 (None, Some(error)) => {
-                    tracing::warn!(store = store.kind(), %error, "the request store is unhealthy")
+                    tracing::warn!(store = store.kind(), %error, "the request store is unhealthy");
                 }
                 (Some(_), None) => tracing::info!(store = store.kind(), "the request store has recovered"),
                 _ => {}

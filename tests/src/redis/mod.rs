@@ -206,7 +206,7 @@ impl ReplicatedRedis {
                 (true, _) => {}
                 (false, true) => _ = replica.command("CLUSTER FAILOVER"),
                 (false, false) => {
-                    _ = self.voters[0].command(&format!("SENTINEL FAILOVER {}", Self::PRIMARY_NAME))
+                    _ = self.voters[0].command(&format!("SENTINEL FAILOVER {}", Self::PRIMARY_NAME));
                 }
             }
             is_promoted

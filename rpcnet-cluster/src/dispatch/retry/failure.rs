@@ -60,7 +60,7 @@ impl RetrySchedule {
             RetryTarget::AnyWorker
                 if matches!(failure.class, FailureClass::Draining | FailureClass::StoreUnavailable) =>
             {
-                self.pinned_to = None
+                self.pinned_to = None;
             }
             RetryTarget::AnyWorker => {}
         }

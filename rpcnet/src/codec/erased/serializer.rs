@@ -40,7 +40,7 @@ pub(crate) trait Sink {
         self.write(Event::List);
         match numbers {
             Numbers::U8(list) => {
-                list.iter().for_each(|byte| self.write(Event::Unsigned { bits: 8, value: (*byte).into() }))
+                list.iter().for_each(|byte| self.write(Event::Unsigned { bits: 8, value: (*byte).into() }));
             }
             Numbers::F32(list) => list.iter().for_each(|float| self.write(Event::F32(*float))),
             Numbers::F64(list) => list.iter().for_each(|float| self.write(Event::F64(*float))),

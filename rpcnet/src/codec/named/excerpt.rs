@@ -255,7 +255,7 @@ impl Sink for Selector<'_> {
             Event::F64(_) => self.end_value(14),
             Event::Char(_) => self.end_value(15),
             Event::UnitVariant(index, name) => {
-                self.end_value(name_id(16, name) ^ u64::from(index).rotate_right(16))
+                self.end_value(name_id(16, name) ^ u64::from(index).rotate_right(16));
             }
             Event::String(name)
                 if self.containers.last().is_some_and(|map| map.is_flattened) && self.is_at_key() =>

@@ -130,13 +130,13 @@ impl Sink for Writer<'_> {
             Event::Bool(value) => _ = self.put([if value { tag::TRUE } else { tag::FALSE }]),
             Event::Unsigned { value, .. } => self.put([tag::UNSIGNED]).put_varint(value),
             Event::Signed { value: value @ 0.., .. } => {
-                self.put([tag::UNSIGNED]).put_varint(value.cast_unsigned())
+                self.put([tag::UNSIGNED]).put_varint(value.cast_unsigned());
             }
             Event::Signed { value, .. } => self.put([tag::NEGATIVE]).put_varint((!value).cast_unsigned()),
             Event::F32(value) => _ = self.put([tag::F32]).put(value.to_le_bytes()),
             Event::F64(value) => _ = self.put([tag::F64]).put(value.to_le_bytes()),
             Event::Char(value) => {
-                self.put([tag::STRING]).put_bytes(value.encode_utf8(&mut [0; 4]).as_bytes())
+                self.put([tag::STRING]).put_bytes(value.encode_utf8(&mut [0; 4]).as_bytes());
             }
             Event::String(value) => self.put([tag::STRING]).put_bytes(value.as_bytes()),
             Event::Bytes(value) => self.put([tag::BYTES]).put_bytes(value),

@@ -37,7 +37,7 @@ pub(super) async fn open_store(kind: StoreKind, url: &str) -> Result<RedisStore,
     loop {
         match RedisStore::connect(url, settings.clone()).await {
             Err(_) if started_at.elapsed() < CONNECT_TIMEOUT => {
-                tokio::time::sleep(Duration::from_millis(200)).await
+                tokio::time::sleep(Duration::from_millis(200)).await;
             }
             result => return result,
         }
