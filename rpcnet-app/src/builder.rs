@@ -169,14 +169,14 @@ impl AppBuilder {
         let http = self.bind_http().await?;
         let server = self.bind_server(&http).await?;
 
+        // Before the join, so that a worker that fails at each start does not disturb the cluster.
+        if let Some(security) = &self.security {
+            check_certificate(security, server.local_addr(), &self.environment).await?;
+        }
+
         // Clients of all releases send no calls to a node with this tag.
         let node = self.node_builder().tag(DRAINING_TAG, "starting").advertise(server.local_addr());
         let node = node.http(&http).join().await?;
-
-        if let Err(error) = check_certificate(self.security.as_ref(), &node) {
-            node.leave().await;
-            return Err(error);
-        }
 
         let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);
         let is_private = is_local && !self.environment.allow_plaintext;
@@ -283,14 +283,27 @@ impl fmt::Debug for AppBuilder {
 }
 
 /// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.
-fn check_certificate(security: Option<&Security>, node: &ClusterMembership) -> Result<(), StartError> {
-    let advertised = node.visible_node(node.local_node_id()).and_then(|node| node.rpc_addr);
-    let (Some(security), Some(advertised)) = (security, advertised) else { return Ok(()) };
+async fn check_certificate(
+    security: &Security,
+    bound: Address,
+    environment: &Environment,
+) -> Result<(), StartError> {
+    // Without an address, the node reports the problem.
+    let Some(advertised) = advertised_address(bound, environment).await else { return Ok(()) };
 
-    security
-        .tls()
-        .check_own_certificate(&advertised.into())
-        .map_err(|cause| StartError::Certificate { cause })
+    security.tls().check_own_certificate(&advertised).map_err(|cause| StartError::Certificate { cause })
+}
+
+/// Returns the address at which clients connect to a server. The node replaces a wildcard by its own IP address.
+async fn advertised_address(bound: Address, environment: &Environment) -> Option<Address> {
+    let mut addr = bound.socket_addr()?;
+
+    if addr.ip().is_unspecified() {
+        let gossip_addrs = Address::from(&environment.gossip_address).resolve().await.ok()?;
+        addr.set_ip(environment.reachable_at.unwrap_or(gossip_addrs.first()?.ip()));
+    }
+
+    (!addr.ip().is_unspecified()).then(|| addr.into())
 }
 
 fn is_loopback(address: &Address) -> bool {

@@ -134,7 +134,9 @@ async fn the_security_file_secures_the_server_even_if_plain_text_is_allowed() {
 #[tokio::test]
 async fn a_worker_with_the_certificate_of_a_client_does_not_start() {
     let secrets = Secrets::new();
+    let warnings = Warnings::capture();
     let error = app(&[("RPCNET_SECURITY", &secrets.file("clients"))]).bind().await.unwrap_err();
+    assert_eq!(warnings.text(), "", "the node, which would log the same problem, has not started");
 
     assert_contains(error, &["spiffe://test/clients/1", "spiffe://test/workers/*", "the file of a worker"]);
 }
