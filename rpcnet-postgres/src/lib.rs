@@ -14,6 +14,7 @@ mod store;
 #[cfg(all(unix, feature = "__test_server"))]
 #[doc(hidden)]
 pub mod test_server;
+mod url;
 
 pub use lease::{FenceError, PostgresLeases, fence};
 /// The driver, in the version that this crate uses.

@@ -4,7 +4,7 @@ mod fence;
 
 use std::{io, time::Duration};
 
-use rpcnet::{private::text, transport::BoxFuture};
+use rpcnet::transport::BoxFuture;
 use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore};
 use sqlx::{
     AssertSqlSafe, Connection, PgConnection, PgPool, Postgres, Row,
@@ -54,7 +54,7 @@ impl PostgresLeases {
     /// Returns an error if the URL is invalid, the login fails or takes more than 30 s, or the table cannot be created or belongs to a
     /// newer release.
     pub async fn connect(url: &str) -> io::Result<Self> {
-        Self::connect_with(text::unquote(url).parse().map_err(io_error)?).await
+        Self::connect_with(crate::url::parse(url).map_err(io_error)?).await
     }
 
     /// Connects with the settings of `pool`, without using its connections.

@@ -61,7 +61,7 @@ pub(super) async fn commit(
     match &result {
         Ok(()) => claimed.report(RequestOutcome::Responded(response)),
         Err(CommitError::RolledBack { .. }) => claimed.report(RequestOutcome::NotExecuted),
-        Err(_) => {}
+        Err(error) => tracing::warn!(%error, "cannot commit a keyed call"),
     }
     result
 }

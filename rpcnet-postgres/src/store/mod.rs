@@ -97,12 +97,7 @@ impl PostgresStore {
     /// Returns [`StoreError::Open`] if the URL or a setting is invalid, if the connection or the login fails, or if the schema cannot be
     /// created or has a newer version.
     pub async fn connect(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
-        // sqlx accepts any scheme.
-        let url = Some(rpcnet::private::text::unquote(url))
-            .filter(|url| url.starts_with("postgres://") || url.starts_with("postgresql://"));
-        let options =
-            url.and_then(|url| url.parse().ok()).ok_or_else(|| open_error(DatabaseError::Settings))?;
-
+        let options = crate::url::parse(url).map_err(open_error)?;
         Self::open(&options, settings, None).await
     }
 
