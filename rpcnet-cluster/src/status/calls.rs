@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rpcnet::metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations};
+use rpcnet::{
+    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations},
+    schema::Schema,
+};
 use serde::{Deserialize, Serialize};
 
 /// The buckets of [`BUCKET_BOUNDS_MICROS`] by method, and then by outcome.
@@ -13,7 +16,8 @@ impl CallCounts {
     /// Returns the calls since the process has enabled its metrics.
     pub fn of_this_process(side: Side) -> Self {
         let mut counts = Self::default();
-        for calls in call_durations(side) {
+        // The command that shows these calls also reads the schema.
+        for calls in call_durations(side).into_iter().filter(|calls| *calls.method != *Schema::METHOD) {
             let outcomes = counts.0.entry(calls.method.to_string()).or_default();
             outcomes.insert(calls.status_code.to_owned(), calls.buckets.to_vec());
         }

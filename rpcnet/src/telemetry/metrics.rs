@@ -73,7 +73,7 @@ pub(crate) fn is_enabled() -> bool {
 }
 
 /// Returns one histogram per method and status code, sorted by method and then by code. They contain all calls since [`enable`],
-/// except those to RpcNet's own methods, whose names start with `rpcnet.` or `rpcnet/`.
+/// except those to RpcNet's own methods, whose names start with `rpcnet.` or `rpcnet/`. Calls for the schema are included.
 pub fn call_durations(side: Side) -> Vec<CallDurations> {
     let mut merged = BTreeMap::new();
     for Shard(histograms) in &SHARDS {
@@ -107,7 +107,7 @@ pub fn fallback_messages() -> Vec<FallbackMessages> {
 }
 
 fn is_own_method(name: &str) -> bool {
-    name.starts_with("rpcnet.") || name.starts_with("rpcnet/")
+    name.starts_with("rpcnet.") || name.starts_with("rpcnet/") && name != "rpcnet/schema"
 }
 
 /// The requests, responses and stream items of one method that were encoded in one codec for one reason.
