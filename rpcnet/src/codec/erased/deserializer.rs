@@ -100,6 +100,18 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
         self.try_read(size, |source| source.try_read_f64())
     }
 
+    fn try_read_bool(&mut self, size: usize) -> Option<bool> {
+        self.try_read(size, |source| source.try_read_bool())
+    }
+
+    /// Reads the start of an `Option`, and returns whether it has a value.
+    fn open_option(&mut self, size: usize) -> Result<bool> {
+        match self.try_read(size, |source| source.try_read_none()) {
+            Some(()) => Ok(false),
+            None => Ok(matches!(self.read(&Hint::Option, size)?, Token::Wrapper)),
+        }
+    }
+
     #[inline]
     fn read_integer(&mut self, hint: &Hint) -> Result<Token<'de>> {
         match self.try_read(0, |source| source.try_read_u64()) {
@@ -208,7 +220,6 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
 
     deserialize_any! {
         deserialize_unit Hint::Scalar(Scalar::Unit);
-        deserialize_bool Hint::Scalar(Scalar::Bool);
         deserialize_char Hint::Scalar(Scalar::Char);
         deserialize_bytes Hint::Scalar(Scalar::Bytes);
         deserialize_byte_buf Hint::Scalar(Scalar::Bytes);
@@ -249,6 +260,13 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
         }
     }
 
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.try_read_bool(size_of::<V::Value>()) {
+            Some(value) => visitor.visit_bool(value),
+            None => self.read_any(&Hint::Scalar(Scalar::Bool), visitor),
+        }
+    }
+
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.read(&Hint::Scalar(Scalar::F32), 0)? {
             Token::Float(number) => visitor.visit_f32(number as f32),
@@ -267,9 +285,9 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let Token::Wrapper = self.read(&Hint::Option, size_of::<V::Value>())? else {
+        if !self.open_option(size_of::<V::Value>())? {
             return visitor.visit_none();
-        };
+        }
         let mut container = self.container(false);
         let result = visitor.visit_some(&mut *container.deserializer);
         container.finish(result)

@@ -35,6 +35,23 @@ pub(crate) trait Sink {
         self.write(Event::F64(value));
     }
 
+    fn write_bool(&mut self, value: bool) {
+        self.write(Event::Bool(value));
+    }
+
+    fn write_none(&mut self) {
+        self.write(Event::None);
+    }
+
+    fn start_struct(&mut self, name: Name) {
+        self.write(Event::TypeName(name));
+        self.write(Event::Struct);
+    }
+
+    fn end_container(&mut self) {
+        self.write(Event::End);
+    }
+
     /// Receives a whole list of numbers.
     fn write_numbers(&mut self, numbers: Numbers<'_>) {
         self.write(Event::List);
@@ -271,7 +288,6 @@ impl Serializer for &mut ErasedSerializer<'_> {
     serialize_integer!(Unsigned: serialize_u128 u128);
     serialize_integer!(Signed: serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64, serialize_i128 i128);
     serialize_scalar! {
-        serialize_bool Bool bool;
         serialize_char Char char;
         serialize_bytes Bytes &[u8];
     }
@@ -288,8 +304,14 @@ impl Serializer for &mut ErasedSerializer<'_> {
         Ok(())
     }
 
+    fn serialize_bool(self, value: bool) -> Result {
+        self.sink.write_bool(value);
+        Ok(())
+    }
+
     fn serialize_none(self) -> Result {
-        self.write(Event::None)
+        self.sink.write_none();
+        Ok(())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
@@ -343,7 +365,8 @@ impl Serializer for &mut ErasedSerializer<'_> {
     }
 
     fn serialize_struct(self, name: Name, _: usize) -> Result<Self> {
-        self.named(name).open(Event::Struct)
+        self.sink.start_struct(name);
+        Ok(self)
     }
 
     fn serialize_struct_variant(self, name: Name, index: u32, variant: Name, _: usize) -> Result<Self> {
@@ -392,7 +415,8 @@ macro_rules! serialize_content {
             })?
 
             fn end(self) -> Result {
-                (0..$containers).try_for_each(|_| self.write(Event::End))
+                (0..$containers).for_each(|_| self.sink.end_container());
+                Ok(())
             }
         }
     };

@@ -29,6 +29,14 @@ pub(crate) trait Source<'de> {
         None
     }
 
+    fn try_read_bool(&mut self) -> Option<bool> {
+        None
+    }
+
+    fn try_read_none(&mut self) -> Option<()> {
+        None
+    }
+
     /// Reads a whole list of numbers, if it is next and the codec has it in one piece.
     fn read_numbers(&mut self, _: NumberType) -> Result<Option<&'de [u8]>> {
         Ok(None)

@@ -184,6 +184,16 @@ impl<'m> Source<'m> for Reader<'m> {
         self.try_read(Cursor::take_f64)
     }
 
+    fn try_read_bool(&mut self) -> Option<bool> {
+        self.try_read(|cursor| {
+            if cursor.take_tag(tag::TRUE) { Some(true) } else { cursor.take_tag(tag::FALSE).then_some(false) }
+        })
+    }
+
+    fn try_read_none(&mut self) -> Option<()> {
+        self.try_read(|cursor| cursor.take_tag(tag::NULL).then_some(()))
+    }
+
     fn read_numbers(&mut self, number_type: NumberType) -> Result<Option<&'m [u8]>> {
         if self.implied.is_some() {
             return Ok(None);
