@@ -24,7 +24,6 @@ use sqlx::{PgPool, Postgres, Transaction, postgres::PgConnectOptions};
 
 use self::records::{Records, SCHEMA};
 pub use self::{commit::CommitError, settings::PostgresSettings};
-use crate::error::DatabaseError;
 
 /// The time between two clean-ups.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);

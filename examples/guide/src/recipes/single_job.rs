@@ -28,7 +28,7 @@ type Outbox = mpsc::UnboundedSender<u64>;
 /// Reports its fencing token, and then runs until it is stopped.
 async fn send_reminders(lease: Lease, outbox: &Outbox) {
     outbox.send(lease.token()).expect("the test reads the tokens");
-    std::future::pending().await;
+    std::future::pending::<()>().await;
 }
 
 #[tokio::test]
