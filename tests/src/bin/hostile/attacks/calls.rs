@@ -13,6 +13,9 @@ use crate::{
 
 const BATCH_CALLS: u64 = 100;
 
+/// The memory of the 256 threads that run blocking methods: the used part of their stacks, and their allocator caches.
+const BLOCKING_THREADS_BYTES: usize = 256 * (48 << 10);
+
 /// The memory of a running call: its slot, task, handler and arguments, each of a few hundred bytes.
 pub(super) const CALL_MEMORY_BYTES: usize = 4 << 10;
 
@@ -36,8 +39,10 @@ pub(super) fn attacks() -> Vec<Attack> {
         attack!("rapid-reset", "calls", rapid_reset).with_memory_bound(calls, "`calls_max` calls"),
         attack!("ignored-cancel", "calls", ignored_cancel)
             .with_memory_bound(calls, "`calls_max` calls including cancelled ones"),
-        attack!("ignored-cancel-blocking", "calls", ignored_cancel_blocking)
-            .with_memory_bound(calls, "`calls_max` calls including cancelled ones"),
+        attack!("ignored-cancel-blocking", "calls", ignored_cancel_blocking).with_memory_bound(
+            calls + BLOCKING_THREADS_BYTES,
+            "`calls_max` calls including cancelled ones, and 256 threads",
+        ),
         attack!("cancelled-keyed", "calls", cancelled_keyed)
             .with_memory_bound(requests, "`calls_max` calls, `entries_max` requests"),
         attack!("anonymous-request-ids", "calls", anonymous_request_ids)
