@@ -69,7 +69,7 @@ mod tests {
     impl Subscriber for Log {
         fn event(&self, event: &Event<'_>) {
             event.record(&mut |_: &Field, value: &dyn std::fmt::Debug| {
-                *self.0.lock() += &format!("{value:?} ")
+                *self.0.lock() += &format!("{value:?} ");
             });
         }
 
