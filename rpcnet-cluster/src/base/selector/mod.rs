@@ -41,12 +41,21 @@ use rpcnet::private::text::Printable;
 /// an error, because it is usually a forgotten setting.
 ///
 /// Cheap to clone. Matching costs one lookup per requirement.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Selector {
     text: Arc<str>,
     requirements: Arc<[Requirement]>,
-    /// In a [`SelectError`](crate::SelectError), whose fields are fixed: why no worker matched.
-    mismatch: Option<Arc<str>>,
+    mismatch: Mismatch,
+}
+
+/// In a [`SelectError`](crate::SelectError), whose fields are fixed: why no worker matched. It does not affect equality.
+#[derive(Clone, Default, Eq)]
+struct Mismatch(Option<Arc<str>>);
+
+impl PartialEq for Mismatch {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Selector {
@@ -68,21 +77,13 @@ impl Selector {
         self,
         nodes: impl Iterator<Item = &'a BTreeMap<String, String>> + Clone,
     ) -> Self {
-        Self { mismatch: Some(self.explain_mismatch(nodes).into()), ..self }
+        Self { mismatch: Mismatch(Some(self.explain_mismatch(nodes).into())), ..self }
     }
 
     pub(crate) fn mismatch(&self) -> &str {
-        self.mismatch.as_deref().unwrap_or_default()
+        self.mismatch.0.as_deref().unwrap_or_default()
     }
 }
-
-impl PartialEq for Selector {
-    fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
-    }
-}
-
-impl Eq for Selector {}
 
 impl FromStr for Selector {
     type Err = SelectorError;
@@ -92,7 +93,7 @@ impl FromStr for Selector {
             return Err(SelectorError::TooLong { length: text.len() });
         }
         let requirements = parse::parse_requirements(text)?;
-        Ok(Self { text: text.into(), requirements: requirements.into(), mismatch: None })
+        Ok(Self { text: text.into(), requirements: requirements.into(), mismatch: Mismatch::default() })
     }
 }
 
