@@ -182,12 +182,22 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the running workers.
+    /// Returns the running workers. If several have the same label, their names include their addresses.
     pub(crate) fn workers(&self) -> Vec<Worker> {
         let Ok(view) = &self.view else { return vec![Worker::at(self.entry.clone())] };
 
         let running = view.members.iter().filter(|member| member.is_visible());
-        running.filter_map(|member| Worker::of_member(member, &self.connector)).collect()
+        let mut workers =
+            Vec::from_iter(running.filter_map(|member| Worker::of_member(member, &self.connector)));
+
+        let mut counts = std::collections::HashMap::<_, usize>::new();
+        workers.iter().for_each(|worker| *counts.entry(worker.name.clone()).or_default() += 1);
+        for worker in &mut workers {
+            if counts[&worker.name] > 1 {
+                worker.name = format!("{} ({})", worker.name, worker.channel.address());
+            }
+        }
+        workers
     }
 
     /// Finds a member by its label, one of its addresses, or the start of its id.

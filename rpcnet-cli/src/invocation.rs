@@ -1,6 +1,10 @@
 //! Prepares calls to a method without its Rust types, for `rpcnet call` and `rpcnet bench`.
 
-use std::{io::Read, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use clap::{Arg, ArgMatches, arg};
@@ -82,6 +86,10 @@ impl Invocation {
             Some(path) => Some(method_from_file(path, &name)?),
             None => fetch_method(&workers, &name).await?,
         };
+
+        if let Some(method) = &method {
+            reject_unknown_arguments(&json, &name, method)?;
+        }
 
         let own_timeout = method.as_ref().and_then(|method| method.timeout_ms).map(Duration::from_millis);
         let mut options = cluster.connector.options();
@@ -186,6 +194,22 @@ fn read_arguments(argument: &str) -> Result<String, String> {
     Ok(text::decode(&bytes).map_err(failed)?.to_owned())
 }
 
+/// A server ignores arguments that it does not know, for newer clients. A misspelled optional one would silently have no effect.
+fn reject_unknown_arguments(json: &str, name: &str, method: &MethodSchema) -> Result<(), String> {
+    // Arguments can also be an array.
+    let Ok(given) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text::trim(json)) else {
+        return Ok(());
+    };
+
+    let is_known = |given: &String| {
+        method.arguments.iter().any(|argument| argument.name == *given || argument.aliases.contains(given))
+    };
+    let Some(unknown) = given.keys().find(|given| !is_known(given)) else { return Ok(()) };
+
+    let names = Vec::from_iter(method.arguments.iter().map(|argument| argument.name.as_str())).join(", ");
+    Err(format!("{name}({names}) has no argument {unknown:?}\n`rpcnet describe {name}` prints an example."))
+}
+
 /// Returns at least one worker.
 fn select_workers(cluster: &Cluster, arguments: &ArgMatches, method: &str) -> rpcnet::Result<Vec<Worker>> {
     if let Some(name) = value(arguments, "worker") {
@@ -215,7 +239,7 @@ fn select_workers(cluster: &Cluster, arguments: &ArgMatches, method: &str) -> rp
         workers.into_iter().partition(|worker| worker.may_serve(service));
     if serving.is_empty() {
         let announced = others.iter().filter_map(|worker| worker.member.as_ref()?.services()).flatten();
-        let announced = units::list(std::collections::BTreeSet::from_iter(announced));
+        let announced = units::list(BTreeSet::from_iter(announced));
         return Err(format!("no worker has the service {service}; the services are: {announced}").into());
     }
     Ok(serving)

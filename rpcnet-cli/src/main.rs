@@ -27,9 +27,19 @@ async fn main() -> ExitCode {
 
     let status = commands::run(&arguments).await.unwrap_or_else(|error| {
         output::error(&error);
+        if prints_json(&arguments) {
+            let failure = serde_json::json!({ "failure": { "message": error.to_string() } });
+            output::line([output::plain(output::json::one_line(&failure.to_string()))]);
+        }
         ExitCode::from(ERROR_STATUS)
     });
 
     tokio::time::sleep(CLOSE_TIME).await;
     status
+}
+
+/// Returns whether the command or its subcommand has the flag `--json`.
+fn prints_json(arguments: &clap::ArgMatches) -> bool {
+    matches!(arguments.try_get_one("json"), Ok(Some(true)))
+        || arguments.subcommand().is_some_and(|(_, arguments)| prints_json(arguments))
 }

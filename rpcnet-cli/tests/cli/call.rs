@@ -45,6 +45,11 @@ fn the_exit_status_tells_whether_the_method_ran() {
         .run(&["call", "Orders/double", r#"{"number": "1"}"#])
         .expect(2, &["number: u128", "rpcnet describe Orders/double"]);
     cluster.run(&["call", "Orders/duble"]).expect(2, &["Orders has double, hang, place"]);
+    let failure = &cluster.run(&["call", "Orders/duble", "--json"]).json()["failure"];
+    assert!(failure["message"].as_str().unwrap().contains("Orders has double"), "{failure}");
+    cluster
+        .run(&["call", "Orders/double", r#"{"number": 1, "nubmer": 2}"#])
+        .expect(2, &[r#"Orders/double(number) has no argument "nubmer""#]);
     cluster.run(&["call", "Order/double"]).expect(2, &["the services are: Orders"]);
     cluster.run(&["call", "Orders/worker", "--worker", "shop-9"]).expect(2, &["no node `shop-9`", "shop-1"]);
     cluster
@@ -67,6 +72,15 @@ fn a_repeated_request_id_gets_the_first_response() {
     );
 
     cluster.run(&["call", "Orders/hang", "--request-id", id]).expect(2, &["is not keyed"]);
+}
+
+#[test]
+fn workers_with_the_same_label_are_named_with_their_addresses() {
+    let mut cluster = TestCluster::new();
+    let workers = [cluster.start("shop", "worker"), cluster.start("shop", "worker")];
+
+    let names = workers.each_ref().map(|worker| format!("shop ({})", worker.rpc));
+    cluster.wait_for(&["call", "Orders/worker", "--all"], &[&names[0], &names[1]]);
 }
 
 #[test]

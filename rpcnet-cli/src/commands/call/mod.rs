@@ -192,6 +192,7 @@ impl Call<'_> {
                 "No worker provides its schema: pass --request-id for a keyed method, and --schema FILE for one with streams.".to_owned()
             }
             Reason::UndecodableArguments => format!("`rpcnet describe {}` prints an example.", self.invocation.name),
+            Reason::PermissionDenied => "The method has not run. Check that --security is the file of a client that may call it.".to_owned(),
             _ => "The method has not run.".to_owned(),
         }
     }
