@@ -15,7 +15,8 @@ async fn start_worker(name: &str) -> BoxResult<(Address, JoinHandle<()>)> {
     Ok((server.local_addr(), tokio::spawn(server.serve())))
 }
 
-#[tokio::main]
+// With one thread, a stopped worker cannot be in the middle of reading a call.
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> BoxResult<()> {
     let (first_address, first_task) = start_worker("worker-1").await?;
     let (second_address, _second_task) = start_worker("worker-2").await?;
