@@ -119,6 +119,11 @@ pub(crate) fn record<T: PartialEq + Debug>(result: Result<T, CallError>, expecte
     }
 }
 
+/// Returns the length of a round's stream. A few exceed the initial window, so that flow control works between the versions.
+pub(crate) fn stream_items(number: u64) -> usize {
+    if number % 401 == 400 { 60_000 } else { 3 }
+}
+
 /// Returns all items of a response.
 pub(crate) async fn collect<T>(response: Result<Streaming<T>, CallError>) -> Result<Vec<T>, CallError> {
     let (mut stream, mut items) = (response?, Vec::new());

@@ -73,8 +73,10 @@ async fn make_calls(client: ResilientClient, number: u64) {
     node::record(orders.place(Uuid::new_v4(), order.clone()).await, &expected);
     let terms = format!("clause {number}; ").repeat(200);
     node::record(orders.terms(terms.clone()).await, &terms);
-    let receipts = orders.import(Streaming::iter(vec![order; 3])).await;
-    node::record(node::collect(receipts).await, &vec![expected; 3]);
+
+    let items = node::stream_items(number);
+    let receipts = orders.import(Streaming::iter(vec![order; items])).await;
+    node::record(node::collect(receipts).await, &vec![expected; items]);
 }
 
 #[tokio::main(flavor = "current_thread")]
