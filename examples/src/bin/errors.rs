@@ -99,6 +99,7 @@ async fn main() -> rpcnet::Result<()> {
     });
     started_waits.recv().await;
     server_task.abort();
+    let _ = server_task.await; // the port is closed afterwards
     println!("server stops during the call: {}", describe_outcome(call.await?));
     println!("server is unreachable: {}", describe_outcome(shop.count().await));
     Ok(())

@@ -48,7 +48,7 @@ struct Args {
     /// The number of simulated runs
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Where the workers keep their records. A database needs --processes
+    /// The store of the workers. A database needs --processes
     #[arg(long, value_enum, default_value_t = StoreKind::Memory)]
     store: StoreKind,
     /// Run real processes
