@@ -46,10 +46,11 @@
 
 mod access;
 mod builder;
-mod connect;
+mod dialect;
 mod error;
 mod event_log;
 mod ext;
+mod failure;
 mod gateway;
 mod listener;
 mod openapi;

@@ -7,7 +7,7 @@ use rpcnet::{
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::connect::ConnectError;
+use crate::failure::Failure;
 
 /// Describes all methods except those that take a stream.
 pub(crate) fn document(schema: &Schema, has_tokens: bool) -> Value {
@@ -84,7 +84,8 @@ impl Service<'_> {
 
     fn error_response(&self, error: &Type) -> Value {
         let text = json!({ "type": "string" });
-        let detail = json!({ "type": { "const": ConnectError::DETAIL_TYPE }, "value": text, "debug": self.value(error) });
+        let detail =
+            json!({ "type": { "const": Failure::DETAIL_TYPE }, "value": text, "debug": self.value(error) });
         let details = json!({ "type": "array", "items": { "type": "object", "properties": detail } });
         let schema = json!({ "type": "object", "required": ["code", "message"], "properties": { "code": text, "message": text, "details": details } });
         let executed = json!({ "description": "Whether the method ran.", "schema": { "type": "string", "enum": ["no", "unknown", "yes"] } });

@@ -14,7 +14,8 @@ use rpcnet::Code;
 
 use crate::{
     access::AccessPolicy,
-    connect::ConnectError,
+    dialect::Dialect,
+    failure::Failure,
     gateway::{self, Gateway},
     listener::Connection,
     openapi, page,
@@ -27,6 +28,7 @@ type ProcessState = State<Arc<Process>>;
 pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
     let not_found =
         "unknown path; use /, /livez, /readyz, /metrics, /openapi.json, or POST /Service/method\n";
+    let call = post(gateway::call).with_state(Gateway::new(process));
     Router::new()
         .route("/", get(page::html))
         .route("/events", get(page::events))
@@ -35,7 +37,8 @@ pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
             "/openapi.json",
             get(openapi_document).with_state((Arc::clone(process), access.tokens.is_some())),
         )
-        .route("/{service}/{method}", post(gateway::call).with_state(Gateway::new(process)))
+        .route("/{service}/{method}", call.clone())
+        .route("/api/{service}/{method}", call)
         // Applies only to the routes above.
         .route_layer(from_fn_with_state(Arc::new(access), authenticate))
         .route("/livez", get(async |State(process): ProcessState| health(process.check_live().await)))
@@ -48,6 +51,7 @@ pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
 async fn authenticate(
     State(access): State<Arc<AccessPolicy>>,
     Extension(connection): Extension<Arc<Connection>>,
+    dialect: Dialect,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -65,10 +69,13 @@ async fn authenticate(
         Err(status) if status.code() == Code::Unauthenticated && access.tokens.is_some() => {
             // `Basic` makes a browser ask for the token.
             let challenge = if request.uri().path() == "/" { r#"Basic realm="RpcNet""# } else { "Bearer" };
-            ([(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))], ConnectError::from(status))
+            (
+                [(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))],
+                Failure::from(status).into_response(dialect),
+            )
                 .into_response()
         }
-        Err(status) => ConnectError::from(status).into_response(),
+        Err(status) => Failure::from(status).into_response(dialect),
     }
 }
 

@@ -1,0 +1,84 @@
+//! Sends a call to a worker of the cluster.
+
+use std::time::Duration;
+
+use axum::http::header;
+use bytes::Bytes;
+use rpcnet::{
+    CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, metrics::CallTimer,
+};
+use rpcnet_cluster::ResilientClient;
+use tokio::time::Instant;
+
+use super::headers::invalid_request;
+use crate::access::Caller;
+
+/// The shortest timeout with which a call is forwarded for a `Connect-Timeout-Ms` header. A timeout counts as a failure of the
+/// worker, so a shorter one would eject healthy workers. The gateway enforces a shorter timeout by cancelling the call.
+const FORWARDED_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// Forwards a call, and measures it under the name `label`. `caller_timeout` is the timeout in the headers.
+pub(super) async fn invoke(
+    client: &ResilientClient,
+    caller: &Caller,
+    mut request: Request,
+    label: &str,
+    caller_timeout: Option<Duration>,
+) -> Result<Response, Status> {
+    let metadata = forwarded_metadata(&request.options, caller, client)?;
+    request.options = request.options.metadata(metadata);
+
+    let mut timer =
+        CallTimer::start(&mut Request::untyped(label, Bytes::new(), CallOptions::new()), Instant::now());
+    let result = forward(client, Request { measure: false, ..request }, caller_timeout).await;
+    timer.finish(result.as_ref());
+    result
+}
+
+/// Returns whether the calls of `client` carry a certificate or a token.
+pub(super) fn has_credentials(client: &ResilientClient) -> bool {
+    let options = client.default_options();
+    let token = options.get_metadata().and_then(|metadata| metadata.get(header::AUTHORIZATION.as_str()));
+
+    token.is_some() || client.registry().presents_credentials()
+}
+
+/// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority.
+fn forwarded_metadata(
+    options: &CallOptions,
+    caller: &Caller,
+    client: &ResilientClient,
+) -> Result<Metadata, Status> {
+    let defaults = client.default_options();
+    let [from_caller, from_client] =
+        [options, &defaults].map(|options| options.get_metadata().into_iter().flat_map(Metadata::iter));
+    from_caller
+        .filter(|(name, _)| !(caller.has_token && *name == header::AUTHORIZATION))
+        .chain(from_client)
+        .try_fold(Metadata::new(), |metadata, (name, value)| metadata.with(name, value))
+        .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))
+}
+
+/// Sends a call to the cluster, and applies [`FORWARDED_TIMEOUT_MIN`].
+async fn forward(
+    client: &ResilientClient,
+    mut request: Request,
+    caller_timeout: Option<Duration>,
+) -> Result<Response, Status> {
+    let Some(timeout) =
+        caller_timeout.filter(|timeout| !timeout.is_zero() && *timeout < FORWARDED_TIMEOUT_MIN)
+    else {
+        return client.invoke(request).await;
+    };
+    request.options = request.options.timeout(FORWARDED_TIMEOUT_MIN);
+    let name = request.name.clone();
+    tokio::select! {
+        // If the runtime was blocked and both timeouts have passed, the call must still be cancelled.
+        biased;
+        () = tokio::time::sleep(timeout) => {
+            let message = format!("{name}: no response within {timeout:?} (header: `Connect-Timeout-Ms`)");
+            Err(Status::new(Reason::DeadlineExceeded, Executed::Unknown, message))
+        }
+        result = client.invoke(request) => result,
+    }
+}

@@ -1,0 +1,93 @@
+//! Converts the headers of a request to the options of its call.
+
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use rpcnet::{CallOptions, Code, Executed, Metadata, Reason, Status};
+
+/// The headers that do not become metadata. They belong to HTTP, to the browser or to this gateway.
+const TRANSPORT_HEADERS: [&str; 13] = [
+    "accept",
+    "accept-encoding",
+    "connection",
+    "content-encoding",
+    "content-length",
+    "content-type",
+    "cookie",
+    "expect",
+    "idempotency-key",
+    "keep-alive",
+    "traceparent",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// The prefixes that are reserved for further such headers.
+const TRANSPORT_PREFIXES: [&str; 3] = ["connect-", "proxy-", "sec-"];
+
+/// Returns whether the body is JSON in UTF-8.
+///
+/// A browser needs a CORS preflight to send this content type to another origin, so the check also prevents cross-site requests.
+pub(super) fn is_json(headers: &HeaderMap) -> bool {
+    let content_type =
+        text(headers, "content-type").unwrap_or_default().to_ascii_lowercase().replace([' ', '"'], "");
+    matches!(&*content_type, "application/json" | "application/json;charset=utf-8")
+}
+
+/// Converts the headers of a request to the timeout, the trace and the metadata of its call.
+pub(super) fn call_options(headers: &HeaderMap) -> Result<CallOptions, Status> {
+    if let Some(version) = text(headers, "connect-protocol-version").filter(|version| *version != "1") {
+        return Err(invalid_request(format!("unsupported `Connect-Protocol-Version: {version}`; use 1")));
+    }
+    if let Some(encoding) =
+        text(headers, "content-encoding").filter(|name| !name.eq_ignore_ascii_case("identity"))
+    {
+        return Err(unsupported(format!(
+            "unsupported `Content-Encoding: {encoding}`; only `identity` is supported"
+        )));
+    }
+    let mut options = CallOptions::new().metadata(metadata(headers)?);
+    if let Some(timeout) = text(headers, "connect-timeout-ms") {
+        let millis = timeout.parse().ok().filter(|_| timeout.len() <= 10);
+        let invalid = || {
+            invalid_request(format!(
+                "invalid `Connect-Timeout-Ms: {timeout}`; use a number of at most 10 digits"
+            ))
+        };
+        options = options.timeout(Duration::from_millis(millis.ok_or_else(invalid)?));
+    }
+    // W3C Trace Context requires that an invalid header is ignored.
+    if let Some(trace) = text(headers, "traceparent").and_then(|trace| trace.parse().ok()) {
+        options = options.trace(trace);
+    }
+    Ok(options)
+}
+
+fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
+    let mut metadata = Metadata::new();
+    let is_transport = |name| {
+        TRANSPORT_HEADERS.contains(&name) || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    };
+    for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
+        let values: Vec<_> =
+            headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+        let inserted = metadata.insert(name.as_str(), &values.join(", ").replace('\t', " "));
+        inserted.map_err(|error| {
+            invalid_request(format!("cannot pass the header `{name}` to the method: {error}"))
+        })?;
+    }
+    Ok(metadata)
+}
+
+/// Returns the value of a header. Returns an empty string if the value is not ASCII.
+pub(super) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+pub(super) fn invalid_request(message: impl Into<String>) -> Status {
+    Status::new(Reason::UndecodableArguments, Executed::No, message)
+}
+
+pub(super) fn unsupported(message: String) -> Status {
+    Status::with_code(Code::Unimplemented, Reason::Unspecified, Executed::No, message)
+}

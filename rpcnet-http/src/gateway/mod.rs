@@ -1,0 +1,180 @@
+//! Converts a `POST` request to a call of this process's server or of the cluster.
+
+mod body;
+mod events;
+mod forward;
+mod headers;
+mod keys;
+mod local;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Extension,
+    body::Body,
+    extract::{Path, State},
+    http::{HeaderMap, header},
+    response::{IntoResponse, Response},
+};
+use rpcnet::{
+    CallKind, CallOptions, Executed, Idempotency, Identity, MethodId, Reason, Request, ResponseKind, Status,
+    metrics::OTHER_METHOD,
+    schema::{MethodSchema, Schema},
+};
+
+use self::body::Bodies;
+use crate::{access::Caller, dialect::Dialect, failure::Failure, process::Process};
+
+/// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
+const NAME_BYTES_MAX: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct Gateway {
+    process: Arc<Process>,
+    bodies: Bodies,
+}
+
+pub(crate) async fn call(
+    State(gateway): State<Arc<Gateway>>,
+    Extension(caller): Extension<Caller>,
+    Path((service, method)): Path<(String, String)>,
+    dialect: Dialect,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
+    let name = format!("{service}/{method}");
+    let response = gateway.respond(caller, &name, dialect, &headers, body).await;
+    response.unwrap_or_else(|failure| failure.into_response(dialect))
+}
+
+impl Gateway {
+    pub(crate) fn new(process: &Arc<Process>) -> Arc<Self> {
+        Arc::new(Self { process: Arc::clone(process), bodies: Bodies::new() })
+    }
+
+    async fn respond(
+        &self,
+        caller: Caller,
+        name: &str,
+        dialect: Dialect,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Result<Response, Failure> {
+        if !caller.may_call {
+            let identity = caller.identity.as_ref().map_or("none", Identity::as_str);
+            let message = format!(
+                "this client may not call methods: its identity ({identity}) is not in `HttpServerBuilder::allow_calls`"
+            );
+            return Err(Status::new(Reason::PermissionDenied, Executed::No, message).into());
+        }
+        if !headers::is_json(headers) {
+            return Err(Failure::unsupported_content_type());
+        }
+
+        let options = headers::call_options(headers)?;
+        let (payload, _permit) = self.bodies.read_arguments(dialect.message_prefix(), body).await?;
+        let response = self.invoke(caller, Request::untyped(name, payload, options), headers).await?;
+
+        match (response.items, response.kind) {
+            (Some(items), _) => Ok(events::response(items, dialect)),
+            (None, ResponseKind::Ok) => {
+                let json = dialect.json_body(&response.payload)?;
+                Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())
+            }
+            (None, kind) => Err(Failure::from_method_error(kind, &response.payload, dialect)),
+        }
+    }
+
+    async fn invoke(
+        &self,
+        caller: Caller,
+        mut request: Request,
+        headers: &HeaderMap,
+    ) -> Result<rpcnet::Response, Status> {
+        let process = &self.process;
+        let name = &*request.name.clone();
+
+        if let Some(method) = find_method(&process.server_schema(), name) {
+            if process.server_requires_credentials.get() == Some(&true) {
+                caller.check_secured_call()?;
+            }
+            apply_method(&mut request, Some(method), headers)?;
+            keys::add_request_id(&mut request, headers, None)?;
+            return local::invoke(process, caller, request).await;
+        }
+
+        let Some(client) = process.client.lock().clone().filter(|_| self.may_forward(name)) else {
+            let message = format!("unknown method {name}; /openapi.json lists the methods");
+            return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
+        };
+        if process.forwarded.is_none() && forward::has_credentials(&client) {
+            caller.check_secured_forwarding()?;
+        }
+
+        let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
+        let caller_timeout = request.options.get_timeout();
+        apply_method(&mut request, method, headers)?;
+        keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
+
+        // Each name that a client invents would otherwise add a histogram.
+        let label = if method.is_some() { name } else { OTHER_METHOD };
+        forward::invoke(&client, &caller, request, label, caller_timeout).await
+    }
+
+    fn may_forward(&self, name: &str) -> bool {
+        if let Some(forwarded) = &self.process.forwarded {
+            return find_method(forwarded, name).is_some();
+        }
+        // A name that hashes to the id of a local method would reach that method as a call of this node, and bypass its access
+        // rules.
+        name.len() <= NAME_BYTES_MAX
+            && !name.contains(char::is_control)
+            && !has_method_id(&self.process.server_schema(), MethodId::from_name(name))
+    }
+}
+
+fn has_method_id(schema: &Schema, id: MethodId) -> bool {
+    schema.services.iter().any(|(service, schema)| {
+        let mut names = schema.methods.iter().flat_map(|(name, method)| method.aliases.iter().chain([name]));
+        names.any(|name| MethodId::from_name(&format!("{service}/{name}")) == id)
+    })
+}
+
+fn find_method<'s>(schema: &'s Schema, name: &str) -> Option<&'s MethodSchema> {
+    let (service, method) = name.split_once('/')?;
+    let methods = &schema.services.get(service)?.methods;
+    methods
+        .get(method)
+        .or_else(|| methods.values().find(|found| found.aliases.iter().any(|alias| alias == method)))
+}
+
+/// Adds the properties of the method. Without a schema, the headers select the kind of call.
+fn apply_method(
+    request: &mut Request,
+    method: Option<&MethodSchema>,
+    headers: &HeaderMap,
+) -> Result<(), Status> {
+    let name = &request.name;
+    match method {
+        Some(method) if method.request_item.is_some() => {
+            return Err(headers::unsupported(format!(
+                "{name} takes a stream, which HTTP clients cannot send; use an RpcNet client"
+            )));
+        }
+        Some(method) => {
+            (request.streaming, request.idempotency) =
+                (method.kind == CallKind::ServerStreaming, method.idempotency);
+            if let Some(millis) = method.timeout_ms {
+                request.options =
+                    request.options.clone().or(&CallOptions::new().timeout(Duration::from_millis(millis)));
+            }
+        }
+        None => {
+            request.streaming =
+                headers::text(headers, "accept").is_some_and(|accept| accept.contains("text/event-stream"));
+            request.idempotency =
+                if keys::key(headers).is_some() { Idempotency::Keyed } else { Idempotency::AtMostOnce };
+        }
+    }
+    Ok(())
+}
