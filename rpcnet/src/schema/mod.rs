@@ -29,6 +29,8 @@
 
 mod builder;
 mod check;
+#[doc(hidden)]
+pub mod plain;
 mod report;
 #[cfg(test)]
 mod tests;

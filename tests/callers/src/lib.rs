@@ -1,0 +1,1 @@
+//! The services that the tests of Python, TypeScript and browser clients call.
