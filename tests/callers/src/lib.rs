@@ -1,1 +1,4 @@
 //! The services that the tests of Python, TypeScript and browser clients call.
+
+pub mod samples;
+pub mod types;
