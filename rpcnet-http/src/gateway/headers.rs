@@ -5,6 +5,8 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use rpcnet::{CallOptions, Code, Executed, Metadata, Reason, Status};
 
+use crate::dialect::Dialect;
+
 /// The headers that do not become metadata. They belong to HTTP, to the browser or to this gateway.
 const TRANSPORT_HEADERS: [&str; 13] = [
     "accept",
@@ -25,6 +27,9 @@ const TRANSPORT_HEADERS: [&str; 13] = [
 /// The prefixes that are reserved for further such headers.
 const TRANSPORT_PREFIXES: [&str; 3] = ["connect-", "proxy-", "sec-"];
 
+/// The prefix of the headers of [`Dialect::Plain`]. On the other paths, they are metadata.
+const OWN_PREFIX: &str = "rpcnet-";
+
 /// Returns whether the body is JSON in UTF-8.
 ///
 /// A browser needs a CORS preflight to send this content type to another origin, so the check also prevents cross-site requests.
@@ -35,7 +40,7 @@ pub(super) fn is_json(headers: &HeaderMap) -> bool {
 }
 
 /// Converts the headers of a request to the timeout, the trace and the metadata of its call.
-pub(super) fn call_options(headers: &HeaderMap) -> Result<CallOptions, Status> {
+pub(super) fn call_options(headers: &HeaderMap, dialect: Dialect) -> Result<CallOptions, Status> {
     if let Some(version) = text(headers, "connect-protocol-version").filter(|version| *version != "1") {
         return Err(invalid_request(format!("unsupported `Connect-Protocol-Version: {version}`; use 1")));
     }
@@ -46,15 +51,10 @@ pub(super) fn call_options(headers: &HeaderMap) -> Result<CallOptions, Status> {
             "unsupported `Content-Encoding: {encoding}`; only `identity` is supported"
         )));
     }
-    let mut options = CallOptions::new().metadata(metadata(headers)?);
-    if let Some(timeout) = text(headers, "connect-timeout-ms") {
-        let millis = timeout.parse().ok().filter(|_| timeout.len() <= 10);
-        let invalid = || {
-            invalid_request(format!(
-                "invalid `Connect-Timeout-Ms: {timeout}`; use a number of at most 10 digits"
-            ))
-        };
-        options = options.timeout(Duration::from_millis(millis.ok_or_else(invalid)?));
+
+    let mut options = CallOptions::new().metadata(metadata(headers, dialect)?);
+    if let Some(timeout) = timeout(headers, dialect)? {
+        options = options.timeout(timeout);
     }
     // W3C Trace Context requires that an invalid header is ignored.
     if let Some(trace) = text(headers, "traceparent").and_then(|trace| trace.parse().ok()) {
@@ -63,10 +63,25 @@ pub(super) fn call_options(headers: &HeaderMap) -> Result<CallOptions, Status> {
     Ok(options)
 }
 
-fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
+fn timeout(headers: &HeaderMap, dialect: Dialect) -> Result<Option<Duration>, Status> {
+    let name = match dialect {
+        Dialect::Plain if headers.contains_key("rpcnet-timeout-ms") => "Rpcnet-Timeout-Ms",
+        _ => "Connect-Timeout-Ms",
+    };
+    let Some(value) = text(headers, name) else { return Ok(None) };
+
+    match value.parse() {
+        Ok(millis) if value.len() <= 10 => Ok(Some(Duration::from_millis(millis))),
+        _ => Err(invalid_request(format!("invalid `{name}: {value}`; use a number of at most 10 digits"))),
+    }
+}
+
+fn metadata(headers: &HeaderMap, dialect: Dialect) -> Result<Metadata, Status> {
     let mut metadata = Metadata::new();
     let is_transport = |name| {
-        TRANSPORT_HEADERS.contains(&name) || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        TRANSPORT_HEADERS.contains(&name)
+            || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || dialect == Dialect::Plain && name.starts_with(OWN_PREFIX)
     };
     for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
         let values: Vec<_> =

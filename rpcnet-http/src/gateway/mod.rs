@@ -71,7 +71,7 @@ impl Gateway {
             return Err(Failure::unsupported_content_type());
         }
 
-        let options = headers::call_options(headers)?;
+        let options = headers::call_options(headers, dialect)?;
         let (payload, _permit) = self.bodies.read_arguments(dialect.message_prefix(), body).await?;
         let response = self.invoke(caller, Request::untyped(name, payload, options), headers).await?;
 

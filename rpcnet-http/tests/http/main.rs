@@ -7,6 +7,7 @@ mod calls;
 mod credentials;
 mod drain;
 mod forwarding;
+mod headers;
 mod operations;
 mod page;
 mod readiness;
