@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
     base::{Executed, MethodId, Reason, Status},
-    codec::{Codec, CodecError, Codecs, named_to_json},
+    codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
     wire::{CallHead, MethodVersions},
@@ -126,8 +126,8 @@ impl Request {
     /// Converts the messages that the server cannot read.
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
-        if self.accepts_named() && !server.accepts_named {
-            self.convert_from_named()?;
+        if !server.accepts_named {
+            self.adapt_to_old_release()?;
         }
 
         match self.layout {
@@ -144,7 +144,16 @@ impl Request {
         self.fingerprint != 0 && self.options.get_named_codec() == Some(true)
     }
 
+    /// Release `92f950c` has neither the named codec nor plain JSON. It would read the base64 of bytes as the bytes.
     #[cold]
+    fn adapt_to_old_release(&mut self) -> Result<(), Status> {
+        if self.payload.starts_with(plain_json::PREFIX) {
+            let message = "the server runs a release of RpcNet without plain JSON; upgrade it, or call the path without `/api`";
+            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        }
+        if self.accepts_named() { self.convert_from_named() } else { Ok(()) }
+    }
+
     fn convert_from_named(&mut self) -> Result<(), Status> {
         let convert = |message: &Bytes| match Codec::of_message(message) {
             Codec::Named => named_to_json(message),

@@ -101,6 +101,25 @@ fn write_tuple<V: Copy>(values: &[Option<V>], depth: usize, write: &mut impl FnM
     write(TuplePart::End);
 }
 
+/// Returns the error for an argument or a field that the type does not have, with the nearest known name.
+pub(super) fn unknown_name<'k>(kind: &str, name: &str, known: impl Iterator<Item = &'k str>) -> CodecError {
+    /// Limits the time of the comparisons. The names in a map come from the request too.
+    const COMPARED_MAX: usize = 128;
+
+    let shorten = |name: &str| name.chars().take(64).collect::<String>();
+    let letters = |name: &str| shorten(name).to_lowercase().replace(['_', '-'], "");
+
+    let wanted = letters(name);
+    let known = known.take(COMPARED_MAX).filter(|known| *known != name);
+    let nearest = known.min_by_key(|known| strsim::osa_distance(&wanted, &letters(known)));
+
+    let advice = match nearest {
+        Some(nearest) => format!("the nearest name is `{}`", shorten(nearest).escape_debug()),
+        None => "remove it".to_owned(),
+    };
+    CodecError::new(format_args!("unknown {kind} `{}` ({advice})", shorten(name).escape_debug()))
+}
+
 /// Adds its position to an error in the tuple of arguments, starting with the name of the argument.
 pub(super) fn locate_argument_error(
     names: &[&'static str],

@@ -237,15 +237,26 @@ impl Layout {
         let names = self.argument_names.as_deref().unwrap_or_default();
         match Codec::of_message(message) {
             Codec::Named => named::reject_renamed_arguments(message, names),
+            // `decode` rejects all unknown names.
+            _ if message.starts_with(json::plain::PREFIX) => Ok(()),
             _ => json::reject_renamed_arguments(message, names),
         }
     }
 
     /// Decodes a message of any codec.
     #[inline]
-    pub(crate) fn decode<T: DeserializeOwned + 'static>(&self, message: &[u8]) -> Result<T, CodecError> {
+    pub(crate) fn decode<T: Serialize + DeserializeOwned + 'static>(
+        &self,
+        message: &[u8],
+    ) -> Result<T, CodecError> {
         let decoded = match Codec::of_message(message) {
             Codec::Bincode => bincode::decode(message),
+            Codec::Json
+                if let Some(names) = &self.argument_names
+                    && message.starts_with(json::plain::PREFIX) =>
+            {
+                json::plain::decode(message, names)
+            }
             Codec::Json => json::decode(message, self.argument_names.as_deref()),
             Codec::Named => named::decode(message, self.argument_names.as_deref()),
         };

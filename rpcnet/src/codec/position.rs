@@ -16,7 +16,12 @@ pub(super) struct Position<'m> {
     pub(super) has_ended: bool,
 }
 
-impl Position<'_> {
+impl<'m> Position<'m> {
+    /// Returns the position at a key, or else at the element with this number, starting at 1.
+    pub(super) fn at(key: Option<&'m str>, count: usize) -> Self {
+        Self { key, count, ..Self::new(&Hint::List) }
+    }
+
     #[inline]
     pub(super) fn new(hint: &Hint) -> Self {
         let type_name = hint.type_key().map_or("", |key| key.name);

@@ -2,6 +2,7 @@
 
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess, SeqAccess, VariantAccess, Visitor,
+    value::MapDeserializer,
 };
 
 use super::{
@@ -300,7 +301,10 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
         // This type requests a newtype, but writes and reads a struct.
         if name == "$serde_json::private::RawValue" {
-            return self.deserialize_map(visitor);
+            let Some(json) = self.source.read_raw_json()? else { return self.deserialize_map(visitor) };
+
+            self.start_value(size_of::<V::Value>(), 0)?;
+            return visitor.visit_map(MapDeserializer::new([(name, json)].into_iter()));
         }
         let mut container =
             self.open(&Hint::Newtype(TypeKey::new::<V>(name)), size_of::<V::Value>(), &visitor)?;

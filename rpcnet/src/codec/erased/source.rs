@@ -42,6 +42,11 @@ pub(crate) trait Source<'de> {
         Ok(None)
     }
 
+    /// Reads the JSON of the next value for a `RawValue`, unless it has the form that a `RawValue` writes.
+    fn read_raw_json(&mut self) -> Result<Option<&'de str>> {
+        Ok(None)
+    }
+
     /// Moves to the next element or entry of the innermost container. Returns false at its end.
     fn advance(&mut self) -> Result<bool>;
 

@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 use super::cursor::{self, Cursor, unquote};
 use crate::codec::{
     CodecError,
-    arguments::{Arguments, TuplePart},
+    arguments::{Arguments, TuplePart, unknown_name},
 };
 
 /// Checks the syntax of a text, and reads the arguments by name from an object, or by position from an array.
@@ -14,6 +14,28 @@ pub(super) fn parse<'t>(
     text: &'t [u8],
 ) -> Result<Arguments<'t, &'t str>, CodecError> {
     parse_in_order(names, text).map_or_else(|| parse_any(names, cursor::validate(text)?), Ok)
+}
+
+/// Like [`parse`], but rejects an argument that the method does not have.
+pub(super) fn parse_known<'t>(
+    names: &[&'static str],
+    text: &'t [u8],
+) -> Result<Arguments<'t, &'t str>, CodecError> {
+    if let Some(arguments) = parse_in_order(names, text) {
+        return Ok(arguments);
+    }
+
+    let text = cursor::validate(text)?;
+    let mut cursor = Cursor::new(text);
+    let is_object = cursor.take("{");
+    while is_object && !cursor.take("}") {
+        let name = cursor.take_string()?;
+        if !names.contains(&&*name) {
+            return Err(unknown_name("argument", &name, names.iter().copied()));
+        }
+        cursor.take_value()?;
+    }
+    parse_any(names, text)
 }
 
 /// Reads the object that a client with the same parameters writes. One pass checks the syntax of a value and finds its end.

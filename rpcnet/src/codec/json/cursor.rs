@@ -39,6 +39,15 @@ impl<'t> Cursor<'t> {
         self.rest.bytes().next()
     }
 
+    /// Returns the number of unread bytes, which identifies a value of the text.
+    pub(super) fn place(&self) -> usize {
+        self.rest.len()
+    }
+
+    pub(super) fn starts_with(&self, token: &str) -> bool {
+        self.rest.starts_with(token)
+    }
+
     /// Skips `token` if it is next.
     #[inline]
     pub(super) fn take(&mut self, token: &str) -> bool {

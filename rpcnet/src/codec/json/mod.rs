@@ -9,6 +9,7 @@
 mod arguments;
 mod cursor;
 pub(super) mod number;
+pub mod plain;
 mod reader;
 mod writer;
 
@@ -33,6 +34,8 @@ const BYTES_TAG: &str = r#""$bytes""#;
 const FLOAT_TAG: &str = r#""$float""#;
 const MAP_TAG: &str = r#""$map""#;
 const SOME_TAG: &str = r#""$some""#;
+/// The only field that a `RawValue` of serde_json writes. It contains the JSON as a string.
+const RAW_TAG: &str = r#""$serde_json::private::RawValue""#;
 const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
 
 /// Appends a message to `out`, and returns the names of the fields that it leaves out. Leaves `out` unchanged if this fails.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use data_encoding::BASE64;
 
 use super::{
-    BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG,
+    BYTES_TAG, FLOAT_TAG, MAP_TAG, RAW_TAG, SOME_TAG,
     cursor::{Cursor, unquote},
     number,
 };
@@ -177,6 +177,12 @@ impl<'t> Source<'t> for Reader<'t> {
 
     fn try_read_u64(&mut self) -> Option<u64> {
         if self.implied_value().is_none() { self.cursor.take_short_unsigned() } else { None }
+    }
+
+    fn read_raw_json(&mut self) -> Result<Option<&'t str>, CodecError> {
+        let mut ahead = self.cursor;
+        let is_raw = self.implied_value().is_none() && !self.is_at_key && !ahead.take_tag(RAW_TAG);
+        is_raw.then(|| self.cursor.take_value()).transpose()
     }
 
     fn advance(&mut self) -> Result<bool, CodecError> {

@@ -1,0 +1,138 @@
+//! Compares a request with the JSON of the value that was decoded from it.
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use super::Result;
+use crate::codec::{
+    CodecError,
+    arguments::{locate_argument_error, unknown_name},
+    json::{BYTES_TAG, cursor::Cursor},
+    position::Position,
+};
+
+/// The number of different names in [`Review::absent`]. The error of each compares it with all known names.
+const ABSENT_NAMES_MAX: usize = 64;
+
+/// The differences between a request and its decoded value.
+#[derive(Default)]
+pub(super) struct Review {
+    /// The places of the strings that were decoded as bytes, but not from base64.
+    pub(super) bytes: BTreeSet<usize>,
+    pub(super) absent: Vec<AbsentMember>,
+    /// The places of the ignored members, without those that the type itself writes, such as the `tag` of a struct.
+    pub(super) ignored: BTreeSet<usize>,
+}
+
+/// The members of the request with one name that the decoded value does not have.
+pub(super) struct AbsentMember {
+    name: String,
+    pub(super) places: BTreeSet<usize>,
+    /// The error if the name is not an alias.
+    pub(super) error: CodecError,
+}
+
+struct Comparison<'a> {
+    request: Cursor<'a>,
+    path: Vec<(Option<Cow<'a, str>>, usize)>,
+    argument_names: &'a [&'static str],
+    skipped_fields: &'a BTreeSet<&'static str>,
+    review: Review,
+}
+
+impl Review {
+    /// `decoded` is plain JSON with tagged bytes. `skipped_fields` are the names that it leaves out.
+    pub(super) fn new(
+        request: &str,
+        decoded: &str,
+        argument_names: &[&'static str],
+        skipped_fields: &BTreeSet<&'static str>,
+        ignored: BTreeSet<usize>,
+    ) -> Result<Self> {
+        let review = Self { ignored, ..Self::default() };
+        let request = Cursor::new(request);
+        let mut comparison = Comparison { request, path: Vec::new(), argument_names, skipped_fields, review };
+
+        comparison.compare(Cursor::new(decoded))?;
+        Ok(comparison.review)
+    }
+}
+
+impl<'a> Comparison<'a> {
+    /// Compares the next value of the request. The recursion is as deep as the decoded value, whose writer limits it.
+    fn compare(&mut self, mut decoded: Cursor<'_>) -> Result {
+        match (self.request.peek(), decoded.peek()) {
+            (Some(b'['), Some(b'[')) => self.compare_arrays(decoded),
+            (Some(b'{'), Some(b'{')) => self.compare_objects(decoded),
+            (Some(b'"'), _) if decoded.take_tag(BYTES_TAG) => {
+                let place = self.request.place();
+                if self.request.take_value()? != decoded.take_value()? {
+                    self.review.bytes.insert(place);
+                }
+                Ok(())
+            }
+            _ => self.request.take_value().map(drop),
+        }
+    }
+
+    fn compare_arrays(&mut self, mut decoded: Cursor<'_>) -> Result {
+        self.request.expect("[")?;
+        decoded.expect("[")?;
+
+        // A set has fewer elements than a request with duplicates. Its last one then shows their type.
+        let mut element = "";
+        let mut count = 0;
+        while !self.request.take("]") {
+            element = decoded.take_value().unwrap_or(element);
+            count += 1;
+
+            self.path.push((None, count));
+            self.compare(Cursor::new(element))?;
+            self.path.pop();
+        }
+        Ok(())
+    }
+
+    fn compare_objects(&mut self, mut decoded: Cursor<'_>) -> Result {
+        self.request.expect("{")?;
+        decoded.expect("{")?;
+
+        let mut members = BTreeMap::new();
+        while !decoded.take("}") {
+            members.insert(decoded.take_string()?, decoded.take_value()?);
+        }
+
+        while !self.request.take("}") {
+            let name = self.request.take_string()?;
+            let value = members.get(&*name).copied();
+
+            self.path.push((Some(name.clone()), 1));
+            if value.is_some() {
+                self.review.ignored.remove(&self.request.place());
+            } else if !self.skipped_fields.contains(&*name) {
+                self.add_absent(&name, members.keys().map(|known| &**known));
+            }
+            self.compare(Cursor::new(value.unwrap_or_default()))?;
+            self.path.pop();
+        }
+        Ok(())
+    }
+
+    fn add_absent<'k>(&mut self, name: &str, known: impl Iterator<Item = &'k str>) {
+        let place = self.request.place();
+        let absent = &mut self.review.absent;
+
+        if let Some(member) = absent.iter_mut().find(|member| member.name == name) {
+            member.places.insert(place);
+        } else if absent.len() < ABSENT_NAMES_MAX {
+            let positions: Vec<_> =
+                self.path.iter().map(|(key, count)| Position::at(key.as_deref(), *count)).collect();
+
+            let error = unknown_name("field", name, known.chain(self.skipped_fields.iter().copied()));
+            let error = locate_argument_error(self.argument_names, |_| false, &positions, error);
+            absent.push(AbsentMember { name: name.to_owned(), places: BTreeSet::from([place]), error });
+        }
+    }
+}
