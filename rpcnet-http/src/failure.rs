@@ -1,22 +1,26 @@
-//! The response for a failed call.
+//! The response for a failed call: its status, its headers and its JSON.
 
 use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
 use data_encoding::BASE64_NOPAD;
-use rpcnet::{Code, Executed, Reason, ResponseKind, Status};
+use rpcnet::{Code, Executed, Reason, ResponseKind, Status, private::plain_json::ErrorDetails};
+use rpcnet_cluster::reason;
 use serde_json::{Value, json};
 
-use crate::dialect::Dialect;
+use crate::dialect::{Dialect, Encoding};
 
-/// The response for a failed call.
+/// The maximum length of a message that is copied from a typed error. The body also has the whole error.
+const MESSAGE_BYTES_MAX: usize = 1 << 10;
+
+/// A failed call.
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: Status,
-    /// The JSON of the error that the method returned.
-    method_error: Option<String>,
-    /// The status of the response, if it does not follow from `status`.
+    /// The kind and the JSON of the error that the method returned.
+    method_error: Option<(ResponseKind, String)>,
+    /// The status under `/api`, if it does not follow from `status`.
     http_status: Option<StatusCode>,
 }
 
@@ -27,66 +31,136 @@ impl From<Status> for Failure {
 }
 
 impl Failure {
-    /// The type of the detail that contains the error of a method.
+    /// The type of the detail that contains the error of a method, outside of `/api`.
     pub(crate) const DETAIL_TYPE: &str = "rpcnet.MethodError";
+
+    /// Sets the status under `/api`.
+    pub(crate) fn with_http_status(self, status: StatusCode) -> Self {
+        Self { http_status: Some(status), ..self }
+    }
 
     pub(crate) fn unsupported_content_type() -> Self {
         let message = "unsupported content type; send `Content-Type: application/json`";
         let status = Status::new(Reason::UndecodableArguments, Executed::No, message);
-        Self { http_status: Some(StatusCode::UNSUPPORTED_MEDIA_TYPE), ..status.into() }
+        Self::from(status).with_http_status(StatusCode::UNSUPPORTED_MEDIA_TYPE)
     }
 
-    /// Converts the JSON of a method's error. As in other Connect servers, an error without a code has the code `unknown`.
-    pub(crate) fn from_method_error(_: ResponseKind, message: &[u8], dialect: Dialect) -> Self {
-        let json = &*match dialect.json_text(message) {
-            Ok(json) => json,
+    /// Converts the `Err` of a method.
+    pub(crate) fn from_method_error(kind: ResponseKind, payload: &[u8], encoding: Encoding) -> Self {
+        let (message, details) = ErrorDetails::split(payload);
+        let json = match encoding.json_text(message) {
+            Ok(json) => json.into_owned(),
             Err(status) => return status.into(),
         };
-        let error: Value = serde_json::from_str(json).unwrap_or_default();
-        let message = error.as_str().or_else(|| error["message"].as_str()).unwrap_or(json);
+
+        let error: Value = serde_json::from_str(&json).unwrap_or_default();
+        let whole = match encoding.dialect {
+            Dialect::Connect => &json,
+            Dialect::Plain => &json[..json.floor_char_boundary(MESSAGE_BYTES_MAX)],
+        };
+        let message = error.as_str().or_else(|| error["message"].as_str()).unwrap_or(whole);
+        let executed = if details.is_not_executed { Executed::No } else { Executed::Yes };
+
+        let chosen = details.http_status.filter(|status| (400..600).contains(status));
+        let default = if kind == ResponseKind::AppError { 500 } else { 422 };
         Self {
-            status: Status::new(Reason::Unspecified, Executed::Yes, message),
-            method_error: Some(json.to_owned()),
-            http_status: None,
+            status: Status::new(Reason::Unspecified, executed, message),
+            http_status: StatusCode::from_u16(chosen.unwrap_or(default)).ok(),
+            method_error: Some((kind, json)),
         }
     }
 
-    pub(crate) fn to_json(&self, _: Dialect) -> String {
-        let code = match self.status.code() {
-            Code::Cancelled => "canceled".to_owned(),
-            code => code.name().to_ascii_lowercase(),
+    /// The error of a method is inserted as text, because a `Value` would round integers of more than 64 bits.
+    pub(crate) fn to_json(&self, dialect: Dialect) -> String {
+        let message = json!(self.status.message());
+        let code = match (self.status.code(), dialect) {
+            (Code::Cancelled, Dialect::Connect) => "canceled".to_owned(),
+            (code, _) => code.name().to_ascii_lowercase(),
         };
-        // The error is inserted as text, because a `Value` would round integers of more than 64 bits.
-        let details = self.method_error.as_ref().map(|error| {
-            let (name, value) = (Self::DETAIL_TYPE, BASE64_NOPAD.encode(error.as_bytes()));
-            format!(r#","details":[{{"type":"{name}","value":"{value}","debug":{error}}}]"#)
-        });
-        format!(
-            r#"{{"code":"{code}","message":{}{}}}"#,
-            json!(self.status.message()),
-            details.unwrap_or_default()
-        )
+
+        let error = match (&self.method_error, dialect) {
+            (Some((_, error)), Dialect::Connect) => {
+                let (name, value) = (Self::DETAIL_TYPE, BASE64_NOPAD.encode(error.as_bytes()));
+                format!(r#","details":[{{"type":"{name}","value":"{value}","debug":{error}}}]"#)
+            }
+            (Some((ResponseKind::TypedError, error)), Dialect::Plain) => format!(r#","error":{error}"#),
+            _ => String::new(),
+        };
+
+        let outcome = match dialect {
+            Dialect::Connect => String::new(),
+            Dialect::Plain => {
+                format!(r#","reason":"{}","executed":"{}""#, self.reason_name(), self.executed_name())
+            }
+        };
+        format!(r#"{{"code":"{code}"{outcome},"message":{message}{error}}}"#)
     }
 
     pub(crate) fn into_response(self, dialect: Dialect) -> Response {
-        if let Some(status) = self.http_status {
-            return (status, [("accept-post", "application/json")], format!("{}\n", self.status.message()))
+        let status = match dialect {
+            Dialect::Connect => status_of_code(self.status.code()),
+            Dialect::Plain => self.http_status.unwrap_or_else(|| plain_status(&self.status)),
+        };
+
+        let is_unsupported_type = self.http_status == Some(StatusCode::UNSUPPORTED_MEDIA_TYPE)
+            && self.status.reason() == Reason::UndecodableArguments;
+        let accept_post = is_unsupported_type.then_some([("accept-post", "application/json")]);
+        if is_unsupported_type && dialect == Dialect::Connect {
+            return (StatusCode::UNSUPPORTED_MEDIA_TYPE, accept_post, format!("{}\n", self.status.message()))
                 .into_response();
         }
 
-        let executed = match self.status.executed() {
+        let headers = [("content-type", "application/json"), ("rpcnet-executed", self.executed_name())];
+        let seconds = self.status.retry_after().map(|delay| delay.as_millis().div_ceil(1000));
+        let retry_after = seconds.map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
+        (status, headers, accept_post, retry_after, self.to_json(dialect)).into_response()
+    }
+
+    fn reason_name(&self) -> String {
+        match self.status.reason() {
+            _ if self.method_error.is_some() => "MethodError".to_owned(),
+            reason::NO_WORKERS => "NoWorkers".to_owned(),
+            reason::QUORUM_LOST => "QuorumLost".to_owned(),
+            Reason::Other(number) => format!("Other{number}"),
+            reason => format!("{reason:?}"),
+        }
+    }
+
+    fn executed_name(&self) -> &'static str {
+        match self.status.executed() {
             Executed::No => "no",
             Executed::Unknown => "unknown",
             Executed::Yes => "yes",
-        };
-        let headers = [("content-type", "application/json"), ("rpcnet-executed", executed)];
-        let seconds = self.status.retry_after().map(|delay| delay.as_millis().div_ceil(1000));
-        let retry_after = seconds.map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
-        (http_status(self.status.code()), headers, retry_after, self.to_json(dialect)).into_response()
+        }
     }
 }
 
-fn http_status(code: Code) -> StatusCode {
+/// Returns the status under `/api`. HTTP clients retry after 429, 502, 503 and 504, and take any other 4xx for their own
+/// mistake, with which the call has not run.
+fn plain_status(status: &Status) -> StatusCode {
+    match (status.reason(), status.executed()) {
+        (Reason::PermissionDenied, Executed::No) => StatusCode::FORBIDDEN,
+        (Reason::UnknownMethod, Executed::No) => StatusCode::NOT_FOUND,
+        (Reason::MessageTooLarge, Executed::No) => StatusCode::PAYLOAD_TOO_LARGE,
+        (Reason::RequestIdReused, _) => StatusCode::UNPROCESSABLE_ENTITY,
+        (Reason::ConnectionLost, Executed::Unknown) => StatusCode::BAD_GATEWAY,
+        (
+            Reason::MessageTooLarge
+            | Reason::DedupWindowExceeded
+            | Reason::AlreadyCompleted
+            | Reason::Unencodable,
+            _,
+        ) => StatusCode::INTERNAL_SERVER_ERROR,
+        (_, Executed::No) => status_of_code(status.code()),
+        (_, executed) => match status_of_code(status.code()) {
+            StatusCode::TOO_MANY_REQUESTS if executed == Executed::Unknown => StatusCode::SERVICE_UNAVAILABLE,
+            client_error if client_error.is_client_error() => StatusCode::INTERNAL_SERVER_ERROR,
+            server_error => server_error,
+        },
+    }
+}
+
+fn status_of_code(code: Code) -> StatusCode {
     let number = match code {
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
         Code::Unauthenticated => 401,
@@ -101,4 +175,39 @@ fn http_status(code: Code) -> StatusCode {
         _ => 500,
     };
     StatusCode::from_u16(number).expect("all numbers have three digits")
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet::Executed::{No, Unknown, Yes};
+
+    use super::*;
+
+    #[test]
+    fn a_call_that_may_have_run_never_has_the_status_of_a_rejected_one() {
+        let table = [
+            (Reason::UndecodableArguments, No, 400),
+            (Reason::UnknownMethod, No, 404),
+            (Reason::MessageTooLarge, No, 413),
+            (Reason::RequestIdReused, No, 422),
+            (Reason::Overloaded, No, 429),
+            (Reason::MessageTooLarge, Yes, 500),
+            (Reason::Unencodable, Yes, 500),
+            (Reason::AlreadyCompleted, Yes, 500),
+            (Reason::DedupWindowExceeded, Unknown, 500),
+            (Reason::OutcomeUnknown, Unknown, 500),
+            (Reason::UndecodableArguments, Unknown, 500),
+            (Reason::ConnectionLost, Unknown, 502),
+            (Reason::Overloaded, Unknown, 503),
+            (Reason::Draining, No, 503),
+            (Reason::DeadlineExceeded, Unknown, 504),
+        ];
+        for (reason, executed, expected) in table {
+            assert_eq!(
+                plain_status(&Status::new(reason, executed, "")),
+                expected,
+                "{reason:?}, {executed:?}"
+            );
+        }
+    }
 }

@@ -72,16 +72,17 @@ impl Gateway {
         }
 
         let options = headers::call_options(headers, dialect)?;
+        let encoding = dialect.encoding(headers)?;
         let (payload, _permit) = self.bodies.read_arguments(dialect.message_prefix(), body).await?;
         let response = self.invoke(caller, Request::untyped(name, payload, options), headers).await?;
 
         match (response.items, response.kind) {
-            (Some(items), _) => Ok(events::response(items, dialect)),
+            (Some(items), _) => Ok(events::response(items, encoding)),
             (None, ResponseKind::Ok) => {
-                let json = dialect.json_body(&response.payload)?;
+                let json = encoding.json_body(&response.payload)?;
                 Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())
             }
-            (None, kind) => Err(Failure::from_method_error(kind, &response.payload, dialect)),
+            (None, kind) => Err(Failure::from_method_error(kind, &response.payload, encoding)),
         }
     }
 
@@ -104,7 +105,7 @@ impl Gateway {
         }
 
         let Some(client) = process.client.lock().clone().filter(|_| self.may_forward(name)) else {
-            let message = format!("unknown method {name}; /openapi.json lists the methods");
+            let message = format!("unknown method {name}; /api/openapi.json lists the methods");
             return Err(Status::new(Reason::UnknownMethod, Executed::No, message));
         };
         if process.forwarded.is_none() && forward::has_credentials(&client) {

@@ -10,6 +10,7 @@ mod forwarding;
 mod headers;
 mod operations;
 mod page;
+mod plain;
 mod readiness;
 mod retries;
 mod test_server;

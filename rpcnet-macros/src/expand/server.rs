@@ -101,6 +101,7 @@ impl Expansion<'_> {
         let (private, service_param, cfgs) = (&self.private, &self.service_param, method.cfg_attrs());
         let (ident, (_, args, _)) = (&self.service.item.ident, self.generics.split_for_impl());
         let (name, typed_method) = (&method.sig.ident, self.typed_method_call(method));
+        let typed_method = quote!(#private::HttpStatusProbe(#typed_method).with_http_status());
         let (service, routes, request_id) =
             (hygienic_ident("service"), hygienic_ident("routes"), hygienic_ident("request_id"));
         let takes_request_id = method.parameter(ParameterRole::RequestId).is_some();

@@ -1,6 +1,7 @@
 //! The values that all other modules use: errors, ids, metadata, the trace context, time and typed text. Uses no other module.
 
 mod error;
+mod http_status;
 pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;
@@ -16,6 +17,7 @@ mod write_batch;
 
 pub use self::{
     error::{AppError, CallError, Cause, Result},
+    http_status::HttpStatus,
     metadata::{InvalidMetadata, Metadata},
     method_id::MethodId,
     response_kind::ResponseKind,

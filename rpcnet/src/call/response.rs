@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     base::{AppError, CallError, NotExecutedError, ResponseKind, Status},
-    codec::{Codec, named_to_json},
+    codec::{Codec, named_to_json, plain_json::ErrorDetails},
     descriptor::MethodLayout,
     streaming::Streaming,
 };
@@ -38,7 +38,8 @@ impl Response {
     pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
         let layout = layout.filter(|_| Codec::of_message(&self.payload) != Codec::Json);
         let as_json = layout.and_then(|layout| layout.err.write_as_json(&self.payload).ok());
-        let payload = as_json.map_or_else(|| self.payload.clone(), Bytes::from);
+        let without_details = || self.payload.slice_ref(ErrorDetails::split(&self.payload).0);
+        let payload = as_json.map_or_else(without_details, Bytes::from);
         Self::new(self.kind, payload).into_result().err().map(|error| error.to_string()).unwrap_or_default()
     }
 

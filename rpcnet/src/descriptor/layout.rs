@@ -29,7 +29,12 @@ pub struct MethodLayout {
     /// The value of `Ok`, or the items of the stream that the method returns.
     pub(crate) ok: Layout,
     pub(crate) err: Layout,
+    /// Set by a server if the error type implements [`HttpStatus`](crate::HttpStatus).
+    pub(crate) http_status: OnceLock<ReadHttpStatus>,
 }
+
+/// Decodes an error, and returns its HTTP status.
+type ReadHttpStatus = fn(&Layout, &[u8]) -> Option<u16>;
 
 /// The types of the arguments and of the request items, or of `Ok` and `Err`.
 pub(crate) type TypePair = &'static [MessageType; 2];
@@ -45,7 +50,7 @@ impl MethodLayout {
         let streams = u32::from(descriptor.kind.has_request_stream())
             | u32::from(descriptor.kind.has_response_stream()) << 1;
         let fingerprint = ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams;
-        Self { descriptor, fingerprint, arguments, request_item, ok, err }
+        Self { descriptor, fingerprint, arguments, request_item, ok, err, http_status: OnceLock::new() }
     }
 
     /// Returns the layouts of all methods that this process has used.

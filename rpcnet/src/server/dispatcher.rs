@@ -6,6 +6,7 @@
 //! A keyed call continues if its client disconnects, so that a retry finds the result.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context as TaskContext, Poll, Waker},
@@ -28,7 +29,10 @@ use super::{
 use crate::{
     base::{Executed, MethodId, Reason, ResponseKind, Status},
     call::{Context, MethodName, Response},
-    codec::{Codecs, original_message},
+    codec::{
+        Codecs, original_message,
+        plain_json::{self, ErrorDetails},
+    },
     descriptor::{Idempotency, MethodLayout},
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
@@ -103,6 +107,32 @@ impl StartedCall {
         });
     }
 
+    /// Appends the [`ErrorDetails`] to an error of the method. Layers and records get the error without them.
+    fn add_error_details(&mut self, layout: &'static MethodLayout, context: Context) {
+        let add = move |response: &mut Response| {
+            if response.kind == ResponseKind::Ok {
+                return;
+            }
+
+            let read_status = || layout.http_status.get()?(&layout.err, &response.payload);
+            let http_status = catch_unwind(AssertUnwindSafe(read_status)).ok().flatten();
+            let details = ErrorDetails { http_status, is_not_executed: context.is_marked_not_executed() };
+            response.payload = details.append_to(std::mem::take(&mut response.payload));
+        };
+
+        match self {
+            Self::Completed(response) => add(response),
+            Self::Pending { response, .. } => {
+                let call = std::mem::replace(response, Box::pin(std::future::pending()));
+                *response = Box::pin(async move {
+                    let mut response = call.await?;
+                    add(&mut response);
+                    Ok(response)
+                });
+            }
+        }
+    }
+
     /// Waits for the response.
     pub(crate) async fn response(self) -> Result<Response, Status> {
         match self {
@@ -152,6 +182,7 @@ impl RequestDispatcher {
     ) -> Result<StartedCall, Status> {
         let (method, caller) = (request.context.head().method, request.context.identity());
         let route = self.router.find(method);
+        let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
         let mut started = match route {
             None => Err(self.router.unknown_method_error(method, caller, self.has_layers())),
             Some(route) if let Err(status) = route.check_access(caller) => {
@@ -164,6 +195,11 @@ impl RequestDispatcher {
             }
             Some(route) => self.dispatch_to_handler(route, request),
         };
+        if let (Some(context), Some(layout), Ok(started)) =
+            (plain_call, route.and_then(|route| route.method), &mut started)
+        {
+            started.add_error_details(layout, context);
+        }
         if metrics::is_enabled() {
             let name = route.map_or(&MethodName::Static(metrics::OTHER_METHOD), |route| &route.name);
             measure(&mut started, timer, method, name);
