@@ -260,7 +260,7 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_square(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_square()).with_http_status(),
                 &service,
                 |service, _context, (n,)| async move {
                     <S as Compute>::square(&*service, n).await
@@ -268,7 +268,7 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_charge(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_charge()).with_http_status(),
                 &service,
                 |service, context, (account, cents)| async move {
                     let request_id = ::rpcnet::private::request_id(&context);
@@ -277,7 +277,7 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_launch(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_launch()).with_http_status(),
                 &service,
                 |service, context, (target,)| async move {
                     <rpcnet::Result<

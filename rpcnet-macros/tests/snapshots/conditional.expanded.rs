@@ -343,7 +343,8 @@ const _: () = {
             #[cfg(unix)]
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_area(),
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_area())
+                    .with_http_status(),
                 &service,
                 |service, _context, (shape,)| async move {
                     <S as Shapes>::area(&*service, shape).await
@@ -352,7 +353,8 @@ const _: () = {
             #[cfg(not(unix))]
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_area(),
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_area())
+                    .with_http_status(),
                 &service,
                 |service, _context, (shape, scale)| async move {
                     <S as Shapes>::area(&*service, shape, scale).await
@@ -360,7 +362,8 @@ const _: () = {
             );
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_type(),
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_type())
+                    .with_http_status(),
                 &service,
                 |service, _context, (r#struct,)| async move {
                     <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::into_result(
@@ -370,7 +373,8 @@ const _: () = {
             );
             let routes = crate::vendored::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_twice(),
+                crate::vendored::rpcnet::private::HttpStatusProbe(__rpcnet_twice())
+                    .with_http_status(),
                 &service,
                 |service, _context, (n,)| async move {
                     <ShapeResult as crate::vendored::rpcnet::private::MethodResult>::into_result(

@@ -255,7 +255,8 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_get::<K, V, N>(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_get::<K, V, N>())
+                    .with_http_status(),
                 &service,
                 |service, _context, (key,)| async move {
                     <S as Store<K, V, N>>::get(&*service, key).await

@@ -218,7 +218,7 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_all(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_all()).with_http_status(),
                 &service,
                 |
                     service,

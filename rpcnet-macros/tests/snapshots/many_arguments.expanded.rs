@@ -214,7 +214,8 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_seventeen(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_seventeen())
+                    .with_http_status(),
                 &service,
                 |
                     service,

@@ -348,7 +348,7 @@ const _: () = {
             let routes = ::rpcnet::private::Routes::new(&__RPCNET_SERVICE);
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_watch(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_watch()).with_http_status(),
                 &service,
                 |service, _context, (prefix,)| async move {
                     <S as Feed>::watch(&*service, prefix).await
@@ -356,7 +356,7 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_upload(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_upload()).with_http_status(),
                 &service,
                 |service, _context, ((name,), parts)| async move {
                     <S as Feed>::upload(&*service, name, parts).await
@@ -364,7 +364,7 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_chat(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_chat()).with_http_status(),
                 &service,
                 |service, context, ((), lines)| async move {
                     <FeedResult<
@@ -376,7 +376,8 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::method(
                 routes,
-                __rpcnet_publish(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_publish())
+                    .with_http_status(),
                 &service,
                 |service, _context, (change,)| async move {
                     <S as Feed>::publish(&*service, change).await
@@ -384,7 +385,7 @@ const _: () = {
             );
             let routes = ::rpcnet::private::Routes::blocking(
                 routes,
-                __rpcnet_hash(),
+                ::rpcnet::private::HttpStatusProbe(__rpcnet_hash()).with_http_status(),
                 &service,
                 |service, context, (data,)| {
                     <S as Feed>::hash(&*service, context, data)
