@@ -1,5 +1,7 @@
 //! Checks that `values.json` has calls for all methods. The script `run` has the tests in other languages.
 
+mod model;
+
 use rpcnet::{CallKind, schema::Schema};
 use rpcnet_callers::samples::{BasicsClient, SamplesClient};
 use serde_json::Value;

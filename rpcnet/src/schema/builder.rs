@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Definition, Field, MethodSchema, Presence, ServiceLayout, ServiceSchema, Type, Variant};
+use super::{
+    Definition, Field, MethodSchema, Presence, ServiceLayout, ServiceSchema, Type, Variant, plain::Place,
+};
 use crate::{
     codec::{
         Layout,
@@ -15,7 +17,8 @@ use crate::{
 
 pub(super) fn build((service, methods): &ServiceLayout) -> ServiceSchema {
     let schema = ServiceSchema { docs: service.docs.to_owned(), ..ServiceSchema::default() };
-    let mut builder = Builder { schema, names: BTreeMap::new() };
+    let mut builder =
+        Builder { schema, names: BTreeMap::new(), slot_formats: BTreeMap::new(), formats: Vec::new() };
     for method in methods {
         let schema = builder.describe_method(method);
         builder.schema.methods.insert(method.descriptor.name.to_owned(), schema);
@@ -27,12 +30,31 @@ struct Builder {
     schema: ServiceSchema,
     /// The names of the types that are defined in the schema.
     names: BTreeMap<Hint, String>,
+    /// The formats in the current trace.
+    slot_formats: BTreeMap<SlotId, &'static str>,
+    /// The formats in the current place so far.
+    formats: Vec<Option<&'static str>>,
 }
 
 impl Builder {
+    /// Runs `describe`, and records the formats that it finds.
+    fn in_place<T>(&mut self, place: Place, describe: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::take(&mut self.formats);
+        let description = describe(self);
+
+        let formats = std::mem::replace(&mut self.formats, outer);
+        self.schema.formats.0.insert(place, formats);
+        description
+    }
+
+    fn describe_message(&mut self, place: Place, layout: &Layout) -> Type {
+        self.in_place(place, |builder| builder.describe_parts(layout).remove(0))
+    }
+
     fn describe_method(&mut self, layout: &MethodLayout) -> MethodSchema {
         let method = layout.descriptor;
         let service_len = method.path.len() - method.name.len();
+        let name = || method.name.to_owned();
         MethodSchema {
             docs: method.docs.to_owned(),
             aliases: method
@@ -45,13 +67,13 @@ impl Builder {
             timeout_ms: method
                 .timeout
                 .map(|timeout| timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)),
-            arguments: self.describe_arguments(layout),
+            arguments: self.in_place(Place::Arguments(name()), |builder| builder.describe_arguments(layout)),
             request_item: method
                 .kind
                 .has_request_stream()
-                .then(|| self.describe_parts(&layout.request_item).remove(0)),
-            result: self.describe_parts(&layout.ok).remove(0),
-            error: self.describe_parts(&layout.err).remove(0),
+                .then(|| self.describe_message(Place::RequestItem(name()), &layout.request_item)),
+            result: self.describe_message(Place::Result(name()), &layout.ok),
+            error: self.describe_message(Place::Error(name()), &layout.err),
         }
     }
 
@@ -73,12 +95,21 @@ impl Builder {
 
     fn describe_parts(&mut self, layout: &Layout) -> Vec<Type> {
         let traces = layout.message_type.parts.iter().map(|part| Trace::human_readable(*part));
-        traces.map(|trace| self.describe(&trace.graph, Graph::ROOT, "")).collect()
+        let describe = |trace: Trace| {
+            self.slot_formats = trace.formats();
+            self.describe(&trace.graph, Graph::ROOT, "")
+        };
+        traces.map(describe).collect()
     }
 
     /// Returns the type in a slot. `variant` is the name for the content of a struct variant.
     fn describe(&mut self, graph: &Graph, slot: SlotId, variant: &str) -> Type {
-        let Some(node) = graph.node(slot) else { return Type::Any };
+        let node = graph.node(slot);
+        if node.is_none_or(|node| matches!(node.hint, Hint::Scalar(Scalar::String) | Hint::NoContent)) {
+            self.formats.push(self.slot_formats.get(&slot).copied());
+        }
+
+        let Some(node) = node else { return Type::Any };
         let Some(key) = node.hint.type_key() else { return self.describe_content(graph, node) };
         if let Some(name) = self.names.get(&node.hint) {
             return Type::Named(name.clone());
@@ -92,7 +123,8 @@ impl Builder {
         // Reserves the name first, because the type can contain itself.
         self.names.insert(node.hint, name.clone());
         self.schema.types.insert(name.clone(), Definition::Newtype(Type::Any));
-        let definition = self.define(graph, node, &name);
+        let definition =
+            self.in_place(Place::Definition(name.clone()), |builder| builder.define(graph, node, &name));
         self.schema.types.insert(name.clone(), definition);
         Type::Named(name)
     }

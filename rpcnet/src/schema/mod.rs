@@ -141,6 +141,9 @@ pub struct ServiceSchema {
     pub methods: BTreeMap<String, MethodSchema>,
     /// The definitions for [`Type::Named`]. Further types with the same name get a number: `Page`, `Page_2`.
     pub types: BTreeMap<String, Definition>,
+    /// Not written, because programs compare the text with their committed files.
+    #[serde(skip)]
+    formats: plain::Formats,
 }
 
 /// The signature of a method.

@@ -18,7 +18,7 @@ const SLOTS_MAX: usize = 20_000;
 const UNNAMED_DEPTH_MAX: usize = 16;
 
 /// The parts of a type.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Graph {
     pub(crate) slots: Vec<Slot>,
     pub(super) nodes: Vec<Node>,
@@ -27,7 +27,7 @@ pub(crate) struct Graph {
 }
 
 /// A position for a value: the whole message, a field, the content of a variant, or the elements of a list.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Slot {
     parent: Option<SlotId>,
     unnamed_depth: usize,

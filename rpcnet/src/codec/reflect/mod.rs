@@ -8,6 +8,7 @@
 //! different layouts in bincode can have the same one.
 
 mod ambiguity;
+mod formats;
 mod graph;
 mod guess;
 mod sampler;
@@ -79,6 +80,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Sample for T {
 }
 
 /// The structure of a type.
+#[derive(Clone)]
 pub(crate) struct Trace {
     traced: Traceable,
     is_human_readable: bool,

@@ -3,13 +3,34 @@
 //!
 //! Each representation of an enum becomes a [`Union`](Form::Union) of named objects, so that readers need no rules of serde.
 
+mod draft;
+mod names;
+mod traced;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::traced::{Formats, Place};
+use super::{MethodSchema, ServiceSchema};
 use crate::descriptor::{CallKind, Idempotency};
 
+impl ServiceSchema {
+    /// Returns the methods and types of the service in plain JSON.
+    #[doc(hidden)]
+    pub fn plain(&self) -> PlainService {
+        traced::convert(self).finish()
+    }
+}
+
 /// The methods and types of a service.
+///
+/// [`ServiceSchema::plain`] returns a well-formed model for any schema:
+///
+/// - Each [`Shape::Named`] has a definition, and a method uses each definition.
+/// - Each cycle of types passes through an array or an object.
+/// - Integers have 8, 16, 32, 64 or 128 bits, and floats have 32 or 64.
+/// - The members of an object differ in their names. An enum has at least one variant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlainService {
     /// The trait's doc comment.
@@ -76,7 +97,7 @@ pub enum Shape {
 }
 
 /// A type with a name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamedType {
     /// The type's doc comment.
     pub docs: String,
@@ -85,7 +106,7 @@ pub struct NamedType {
 }
 
 /// The structure of a named type.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Form {
     /// Another name for a type: a newtype or a tuple struct.
@@ -109,7 +130,7 @@ pub enum Form {
 }
 
 /// A member of an object, or an argument of a method.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Member {
     /// The name in JSON.
     pub name: String,
@@ -121,4 +142,69 @@ pub struct Member {
     pub is_required: bool,
     /// Whether a server can leave the member out of a response: `#[serde(skip_serializing_if)]`.
     pub may_be_omitted: bool,
+}
+
+impl PlainService {
+    /// Returns the outermost shapes of all methods and types.
+    fn shapes_mut(&mut self) -> impl Iterator<Item = &mut Shape> {
+        let in_methods = self.methods.values_mut().flat_map(|method| {
+            let arguments = method.arguments.iter_mut().map(|argument| &mut argument.shape);
+            arguments.chain([&mut method.result]).chain(&mut method.error)
+        });
+        in_methods.chain(self.types.values_mut().flat_map(|named| named.form.shapes_mut()))
+    }
+}
+
+impl PlainMethod {
+    fn new(method: &MethodSchema, arguments: Vec<Member>, result: Shape, error: Option<Shape>) -> Self {
+        let MethodSchema { kind, idempotency, timeout_ms, .. } = *method;
+        Self { docs: method.docs.clone(), kind, idempotency, timeout_ms, arguments, result, error }
+    }
+}
+
+impl Form {
+    fn shapes_mut(&mut self) -> Vec<&mut Shape> {
+        match self {
+            Form::Alias(shape) => vec![shape],
+            Form::Object { members, rest } => {
+                members.iter_mut().map(|member| &mut member.shape).chain(rest).collect()
+            }
+            Form::Strings(_) => Vec::new(),
+            Form::Union { variants, .. } => variants.iter_mut().collect(),
+        }
+    }
+}
+
+impl Shape {
+    fn children_mut(&mut self) -> Vec<&mut Shape> {
+        match self {
+            Shape::Nullable(content) | Shape::List(content) => vec![content],
+            Shape::Tuple(elements) => elements.iter_mut().collect(),
+            Shape::Map(key, value) => vec![key, value],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the names in this shape.
+    fn references(&mut self) -> Vec<String> {
+        match self {
+            Shape::Named(name) => vec![name.clone()],
+            _ => self.children_mut().into_iter().flat_map(Shape::references).collect(),
+        }
+    }
+
+    fn rename(&mut self, new_name: &dyn Fn(&str) -> String) {
+        match self {
+            Shape::Named(name) => *name = new_name(name),
+            _ => self.children_mut().into_iter().for_each(|child| child.rename(new_name)),
+        }
+    }
+
+    fn literal(&self) -> Option<&str> {
+        if let Shape::Literal(text) = self { Some(text) } else { None }
+    }
+
+    fn without_null(&self) -> &Shape {
+        if let Shape::Nullable(content) = self { content } else { self }
+    }
 }
