@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use axum::http::{HeaderMap, header, uri::Authority};
 use data_encoding::BASE64;
 use rpcnet::{
-    Executed, Identity, Reason, Status,
+    Executed, Identity, Metadata, Reason, Status,
     private::BearerTokens,
     transport::{IdentityPattern, Peer},
 };
@@ -94,10 +94,7 @@ impl AccessPolicy {
             };
             return reject(Reason::Unauthenticated, message);
         }
-        let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
-        let is_read_only = by_token.flatten().is_some_and(|name| Some(name.as_str()) == self.read_only_token);
-        let may_call =
-            !is_read_only && self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches));
+        let may_call = self.may_call(identity, by_token.is_some());
         Ok(Caller {
             peer,
             identity: identity.cloned(),
@@ -106,11 +103,31 @@ impl AccessPolicy {
             is_unverified: self.is_local_only(),
         })
     }
+
+    /// Returns the caller whose token is in a call that another worker has routed here, if it may call methods.
+    pub(crate) fn routed_caller(&self, metadata: &Metadata) -> Option<Identity> {
+        let token = parse_token(metadata.get(header::AUTHORIZATION.as_str())?)?;
+        let identity = self.tokens.as_ref()?.caller(&token)?;
+
+        self.may_call(Some(identity), true).then(|| identity.clone())
+    }
+
+    fn may_call(&self, identity: Option<&Identity>, has_token: bool) -> bool {
+        let matches = |pattern: &IdentityPattern| identity.is_some_and(|identity| pattern.matches(identity));
+        let is_read_only =
+            has_token && identity.is_some_and(|name| Some(name.as_str()) == self.read_only_token);
+
+        !is_read_only && self.callers.as_ref().is_none_or(|callers| callers.iter().any(matches))
+    }
+}
+
+fn token(headers: &HeaderMap) -> Option<String> {
+    parse_token(headers.get(header::AUTHORIZATION)?.to_str().ok()?)
 }
 
 /// Returns the bearer token, or the password that a browser sends (RFC 7617).
-fn token(headers: &HeaderMap) -> Option<String> {
-    let (scheme, credentials) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+fn parse_token(authorization: &str) -> Option<String> {
+    let (scheme, credentials) = authorization.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("Basic") {
         let user_and_password = String::from_utf8(BASE64.decode(credentials.trim().as_bytes()).ok()?).ok()?;
         return Some(user_and_password.split_once(':')?.1.to_owned());

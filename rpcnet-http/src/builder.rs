@@ -121,7 +121,7 @@ impl HttpServerBuilder {
     /// retries. **All accepted clients can call them with the credentials of this node**, including anonymous local programs.
     ///
     /// By default, calls to all methods are forwarded. Without an `Idempotency-Key`, they are retried only if they certainly did not run.
-    /// `Schema::default()` disables forwarding.
+    /// `Schema::default()` disables forwarding. A worker still routes keyed calls of its own methods to the worker of their key.
     pub fn forwarded_services(mut self, schema: Schema) -> Self {
         self.forwarded.get_or_insert_default().services.extend(schema.services);
         self

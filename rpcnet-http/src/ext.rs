@@ -1,5 +1,7 @@
 //! Adds an HTTP port to the builders of servers and nodes.
 
+use std::sync::Arc;
+
 use rpcnet::{Address, Server, ServerBuilder};
 use rpcnet_cluster::{ClusterMembership, ClusterMembershipBuilder};
 
@@ -64,9 +66,13 @@ impl WithHttp<ServerBuilder> {
     /// # Errors
     ///
     /// Returns an error if either step fails, or if the HTTP server already has an RPC server.
-    pub async fn bind(self, address: impl Into<Address>) -> Result<Server, HttpError> {
+    pub async fn bind(mut self, address: impl Into<Address>) -> Result<Server, HttpError> {
         let is_shared = matches!(self.port, HttpPort::Shared(_));
         let http = self.port.into_server().await?;
+
+        let access = Arc::clone(&http.process.access);
+        self.builder.set_token_check(move |metadata| access.routed_caller(metadata));
+
         let requires_credentials = self.builder.requires_credentials();
         let server = self.builder.bind(address).await?;
         let handle = server.handle();

@@ -1,6 +1,10 @@
 //! The parts of this process that the HTTP server reports on: its RPC server, its node and its cluster client.
 
-use std::{borrow::Cow, sync::OnceLock, time::Duration};
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use rpcnet::{ServerHandle, schema::Schema};
@@ -10,13 +14,15 @@ use rpcnet_cluster::{
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
-use crate::{HttpError, event_log::EventLog};
+use crate::{HttpError, access::AccessPolicy, event_log::EventLog};
 
 /// The time in which a working runtime runs a new task, even under high load.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Process {
+    /// The access settings of the port. The server needs them for calls that other workers route here.
+    pub(crate) access: Arc<AccessPolicy>,
     pub(crate) server: OnceLock<ServerHandle>,
     /// Whether the transport of the server rejects anonymous clients. Set before `server`.
     pub(crate) server_requires_credentials: OnceLock<bool>,
@@ -26,6 +32,8 @@ pub(crate) struct Process {
     not_ready_reason: Mutex<Option<String>>,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
+    /// Routes keys if `client` is for other workers than this one.
+    own_cluster_client: OnceLock<ResilientClient>,
     /// The services to which calls are forwarded, or `None` for all.
     pub(crate) forwarded: Option<Schema>,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.
@@ -33,8 +41,8 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn new(forwarded: Option<Schema>) -> Self {
-        Self { forwarded, ..Self::default() }
+    pub(crate) fn new(access: AccessPolicy, forwarded: Option<Schema>) -> Self {
+        Self { access: Arc::new(access), forwarded, ..Self::default() }
     }
 
     pub(crate) fn attach_server(
@@ -59,9 +67,20 @@ impl Process {
         drop(not_ready_reason);
 
         self.runtimes.lock().push(Handle::current());
-        let create_client = || ResilientClient::new(WorkerRegistry::new(node, LoadBalancing::default()));
-        self.client.lock().get_or_insert_with(create_client);
+        self.client.lock().get_or_insert_with(|| client_for_all_workers(node));
         Ok(())
+    }
+
+    /// Returns the client that finds the worker of an idempotency key, or `None` if this process handles all its keyed calls.
+    pub(crate) fn client_for_keys(&self) -> Option<ResilientClient> {
+        let node = self.node.get()?;
+        let has_own_records = self.server.get()?.keyed_gauge().has_own_records();
+        if !has_own_records || self.local_node().is_some_and(|node| node.rpc_addr.is_none()) {
+            return None;
+        }
+
+        let client = self.client.lock().clone().filter(|client| client.selects(node.local_node_id()));
+        client.or_else(|| Some(self.own_cluster_client.get_or_init(|| client_for_all_workers(node)).clone()))
     }
 
     /// Returns an error if a runtime runs no tasks. If the runtime of the HTTP server is blocked, the request gets no response.
@@ -146,4 +165,8 @@ impl Process {
         let client = self.client.lock().clone();
         client.map(|client| health_dashboard(client.registry()).workers().to_vec()).unwrap_or_default()
     }
+}
+
+fn client_for_all_workers(node: &ClusterMembership) -> ResilientClient {
+    ResilientClient::new(WorkerRegistry::new(node, LoadBalancing::default()))
 }

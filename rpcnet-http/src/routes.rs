@@ -25,7 +25,8 @@ use crate::{
 
 type ProcessState = State<Arc<Process>>;
 
-pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
+pub(crate) fn router(process: &Arc<Process>) -> Router {
+    let access = Arc::clone(&process.access);
     let not_found =
         "unknown path; use /, /livez, /readyz, /metrics, /openapi.json, or POST /Service/method\n";
     let call = post(gateway::call).with_state(Gateway::new(process));
@@ -40,7 +41,7 @@ pub(crate) fn router(process: &Arc<Process>, access: AccessPolicy) -> Router {
         .route("/{service}/{method}", call.clone())
         .route("/api/{service}/{method}", call)
         // Applies only to the routes above.
-        .route_layer(from_fn_with_state(Arc::new(access), authenticate))
+        .route_layer(from_fn_with_state(access, authenticate))
         .route("/livez", get(async |State(process): ProcessState| health(process.check_live().await)))
         .route("/readyz", get(async |State(process): ProcessState| health(process.check_ready())))
         .fallback((StatusCode::NOT_FOUND, not_found))

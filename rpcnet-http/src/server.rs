@@ -49,13 +49,12 @@ impl HttpServer {
         forwarded: Option<Schema>,
     ) -> Self {
         prometheus::install_recorder();
-        let (process, address) = (Arc::new(Process::new(forwarded)), listener.address());
+        let (process, address) = (Arc::new(Process::new(access, forwarded)), listener.address());
         let (shutdown, signal) = watch::channel(None);
         tracing::info!(%address, "serving HTTP");
 
         let open_port = OpenPort::register(&address, PortKind::Http);
-        let serve =
-            listener::serve(listener, routes::router(&process, access), listener::ShutdownSignal(signal));
+        let serve = listener::serve(listener, routes::router(&process), listener::ShutdownSignal(signal));
         tokio::spawn(async move {
             serve.await;
             drop(open_port);

@@ -131,12 +131,13 @@ impl Secrets {
     /// Returns the path of a new file for `spiffe://test/GROUP/1`.
     pub(crate) fn file(&self, group: &str) -> String {
         let [chain, key] = self.issue(group);
-        let path = |extension| self.folder.path().join(format!("{group}.{extension}"));
+        let name = group.replace('/', "-");
+        let path = |extension| self.folder.path().join(format!("{name}.{extension}"));
         fs::write(path("crt"), chain).unwrap();
         fs::write(path("key"), key).unwrap();
 
         let text = format!(
-            "[tls]\ncertificate = '{group}.crt'\nkey = '{group}.key'\nroots = 'ca.crt'\n\
+            "[tls]\ncertificate = '{name}.crt'\nkey = '{name}.key'\nroots = 'ca.crt'\n\
              servers = ['spiffe://test/workers/*']\n[gossip]\nkeys = 'gossip.keys'\n"
         );
         fs::write(path("toml"), text).unwrap();
@@ -182,7 +183,11 @@ impl Secrets {
 
 /// Sends a request such as `GET /readyz`, and returns the response from its status on.
 pub(crate) async fn http(address: &str, request: &str) -> String {
-    exchange(TcpStream::connect(address).await.unwrap(), request, "").await
+    http_with(address, request, "").await
+}
+
+pub(crate) async fn http_with(address: &str, request: &str, header: &str) -> String {
+    exchange(TcpStream::connect(address).await.unwrap(), request, header).await
 }
 
 async fn exchange(mut stream: impl ByteStream, request: &str, header: &str) -> String {

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     balance::hash_key,
-    base::Instance,
+    base::{Instance, NodeId},
     metrics,
     registry::{Selector, SelectorError, WorkerRegistry},
 };
@@ -279,6 +279,16 @@ impl ResilientClient {
     #[must_use]
     pub fn with_own_budgets(&self) -> Self {
         self.resilience(self.shared.settings)
+    }
+
+    /// Returns whether the node is a worker of the registry, and matches the selector. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn selects(&self, node: NodeId) -> bool {
+        let selector = self.shared.selection.selector();
+        let snapshot = self.registry().snapshot();
+
+        let worker = snapshot.workers.iter().find(|worker| worker.id == node);
+        worker.is_some_and(|worker| selector.is_none_or(|selector| selector.matches(&worker.tags)))
     }
 
     /// Sets options for all calls, such as the timeout. Options that a call sets itself have priority.

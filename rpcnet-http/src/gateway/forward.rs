@@ -37,10 +37,12 @@ pub(super) async fn invoke(
 
 /// Returns whether the calls of `client` carry a certificate or a token.
 pub(super) fn has_credentials(client: &ResilientClient) -> bool {
-    let options = client.default_options();
-    let token = options.get_metadata().and_then(|metadata| metadata.get(header::AUTHORIZATION.as_str()));
+    has_token(client) || client.registry().presents_credentials()
+}
 
-    token.is_some() || client.registry().presents_credentials()
+pub(super) fn has_token(client: &ResilientClient) -> bool {
+    let options = client.default_options();
+    options.get_metadata().is_some_and(|metadata| metadata.get(header::AUTHORIZATION.as_str()).is_some())
 }
 
 /// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority.

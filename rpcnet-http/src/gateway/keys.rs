@@ -1,10 +1,14 @@
-//! Converts the header `Idempotency-Key` to the request id of a call.
+//! Reads the headers `Idempotency-Key` and `Rpcnet-Retry-Age-Ms`.
+
+use std::time::Duration;
 
 use axum::http::HeaderMap;
-use rpcnet::{Idempotency, Identity, Request, Status};
+use rpcnet::{CallOptions, Executed, Idempotency, Identity, Reason, Request, Status};
+use tokio::time::Instant;
 use uuid::{Uuid, Version};
 
 use super::headers::{self, invalid_request};
+use crate::dialect::Dialect;
 
 /// The namespace of request ids that are derived from idempotency keys. Changing it would make stored records unreachable.
 const KEY_NAMESPACE: Uuid = Uuid::from_u128(0x6b1f_0c52_9a47_4d3e_8e25_c7d1_53b0_a964);
@@ -13,13 +17,53 @@ pub(super) fn key(headers: &HeaderMap) -> Option<&str> {
     headers::text(headers, "idempotency-key")
 }
 
+/// Marks the call as a retry if the headers do. Called before the body is read, so that a slow upload counts for the age.
+pub(super) fn mark_retry(
+    options: CallOptions,
+    headers: &HeaderMap,
+    dialect: Dialect,
+) -> Result<CallOptions, Status> {
+    let Some(age) = headers::text(headers, "rpcnet-retry-age-ms").filter(|_| dialect == Dialect::Plain)
+    else {
+        return Ok(options);
+    };
+    let Ok(millis) = age.parse() else {
+        return Err(invalid_request(format!(
+            "invalid `Rpcnet-Retry-Age-Ms: {age}`; send the whole milliseconds since the first attempt"
+        )));
+    };
+
+    let Some(first_sent_at) = Instant::now().checked_sub(Duration::from_millis(millis)) else {
+        let message = format!(
+            "`Rpcnet-Retry-Age-Ms: {age}` is older than the clock of this host; retry on another node, or check the data that \
+             the method changes"
+        );
+        return Err(Status::new(Reason::DedupWindowExceeded, Executed::Unknown, message));
+    };
+    Ok(options.first_sent_at(first_sent_at.into_std()))
+}
+
+pub(super) fn is_retry(request: &Request) -> bool {
+    request.options.get_first_sent_at().is_some()
+}
+
+/// Returns the error for a marked retry of a method that must not run twice, and has no records.
+pub(super) fn unsafe_retry_error(name: &str) -> Status {
+    let message = format!(
+        "an earlier attempt of this call may have run, and {name} is not known to be keyed or idempotent; it was not run \
+         again: check the data that the method changes before you send a new request"
+    );
+    Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
+}
+
 /// Sets the request id, if the method of the request has one.
 ///
-/// `key_owner` is the caller of a forwarded call. Workers see only this node, so they cannot separate the keys of its callers.
+/// The id includes `key_owner`. The handler of a forwarded call sees only the node, and could not separate the keys of its callers.
 pub(super) fn add_request_id(
     request: &mut Request,
     headers: &HeaderMap,
     key_owner: Option<&Identity>,
+    dialect: Dialect,
 ) -> Result<(), Status> {
     let name = &request.name;
     request.request_id = match (request.idempotency, key(headers)) {
@@ -29,7 +73,8 @@ pub(super) fn add_request_id(
                 "{name} requires the header `Idempotency-Key`; send a new UUID with each request, and the same one with its retries"
             )));
         }
-        (Idempotency::AtMostOnce, Some(_)) => {
+        (Idempotency::AtMostOnce, _) if is_retry(request) => return Err(unsafe_retry_error(name)),
+        (Idempotency::AtMostOnce, Some(_)) if dialect == Dialect::Connect => {
             return Err(invalid_request(format!(
                 "{name} has no parameter `request_id`, so a retry would run it again; remove the header `Idempotency-Key`"
             )));

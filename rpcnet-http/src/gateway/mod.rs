@@ -4,6 +4,7 @@ mod body;
 mod events;
 mod forward;
 mod headers;
+mod keyed;
 mod keys;
 mod local;
 
@@ -73,8 +74,10 @@ impl Gateway {
 
         let options = headers::call_options(headers, dialect)?;
         let encoding = dialect.encoding(headers)?;
+        let options = keys::mark_retry(options, headers, dialect)?;
         let (payload, _permit) = self.bodies.read_arguments(dialect.message_prefix(), body).await?;
-        let response = self.invoke(caller, Request::untyped(name, payload, options), headers).await?;
+        let response =
+            self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
 
         match (response.items, response.kind) {
             (Some(items), _) => Ok(events::response(items, encoding)),
@@ -91,16 +94,25 @@ impl Gateway {
         caller: Caller,
         mut request: Request,
         headers: &HeaderMap,
+        dialect: Dialect,
     ) -> Result<rpcnet::Response, Status> {
         let process = &self.process;
         let name = &*request.name.clone();
+        let caller_timeout = request.options.get_timeout();
+        let routes_keys = dialect == Dialect::Plain;
 
         if let Some(method) = find_method(&process.server_schema(), name) {
             if process.server_requires_credentials.get() == Some(&true) {
                 caller.check_secured_call()?;
             }
             apply_method(&mut request, Some(method), headers)?;
-            keys::add_request_id(&mut request, headers, None)?;
+
+            let key_owner = caller.identity.as_ref().filter(|_| routes_keys);
+            keys::add_request_id(&mut request, headers, key_owner, dialect)?;
+            if routes_keys && request.request_id.is_some() {
+                // Boxed, so that other calls do not pay for the size of this future.
+                return Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await;
+            }
             return local::invoke(process, caller, request).await;
         }
 
@@ -113,12 +125,14 @@ impl Gateway {
         }
 
         let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
-        let caller_timeout = request.options.get_timeout();
         apply_method(&mut request, method, headers)?;
-        keys::add_request_id(&mut request, headers, caller.identity.as_ref())?;
+        keys::add_request_id(&mut request, headers, caller.identity.as_ref(), dialect)?;
 
         // Each name that a client invents would otherwise add a histogram.
         let label = if method.is_some() { name } else { OTHER_METHOD };
+        if routes_keys && request.request_id.is_some() {
+            return Box::pin(keyed::forward(&client, &caller, request, label, caller_timeout)).await;
+        }
         forward::invoke(&client, &caller, request, label, caller_timeout).await
     }
 

@@ -8,6 +8,7 @@ mod credentials;
 mod drain;
 mod forwarding;
 mod headers;
+mod keys;
 mod operations;
 mod page;
 mod plain;

@@ -115,6 +115,12 @@ impl Metadata {
         Ok(())
     }
 
+    pub(crate) fn remove(&mut self, name: &str) {
+        if let Some(value) = self.pairs.remove(name) {
+            self.encoded_len -= pair_len(name, &value);
+        }
+    }
+
     /// Returns the value with this name.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.pairs.get(name).map(|value| &**value)

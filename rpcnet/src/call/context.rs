@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::{Notify, futures::Notified};
 use uuid::Uuid;
 
-use super::{DrainNotice, RetryHistory};
+use super::{DrainNotice, HttpCaller, RetryHistory};
 use crate::{
     base::{Metadata, TraceContext},
     transport::Identity,
@@ -112,6 +112,8 @@ pub(crate) struct PeerInfo {
     pub(crate) drain_notice: Option<DrainNotice>,
     /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
     pub(crate) is_replay_only: bool,
+    /// The HTTP client for which a node has sent this call.
+    pub(crate) http_caller: Option<HttpCaller>,
 }
 
 /// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
@@ -171,6 +173,18 @@ impl Context {
         self.inner.peer.identity.as_ref()
     }
 
+    /// Returns the identity that a layer of the server has set.
+    pub(crate) fn layer_identity(&self) -> Option<&Identity> {
+        #[cfg(feature = "tower")]
+        return self.identity.as_ref();
+        #[cfg(not(feature = "tower"))]
+        None
+    }
+
+    pub(crate) fn http_caller(&self) -> Option<&HttpCaller> {
+        self.inner.peer.http_caller.as_ref()
+    }
+
     pub(crate) fn head(&self) -> &CallHead {
         &self.inner.head
     }
@@ -206,11 +220,7 @@ impl Context {
     ///
     /// It is `None` for a client without a certificate, unless a layer has set one.
     pub fn identity(&self) -> Option<&Identity> {
-        #[cfg(feature = "tower")]
-        if let Some(identity) = &self.identity {
-            return Some(identity);
-        }
-        self.inner.peer.identity.as_ref()
+        self.layer_identity().or(self.connection_identity())
     }
 
     #[cfg(feature = "tower")]

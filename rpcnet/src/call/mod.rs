@@ -8,6 +8,7 @@ mod deadline;
 mod drain_notice;
 #[cfg(feature = "tower")]
 mod execution_tracker;
+mod http_caller;
 mod options;
 mod request;
 mod request_ids;
@@ -21,6 +22,7 @@ pub(crate) use self::execution_tracker::{ExecutionTracker, ready_and_call};
 pub use self::{
     context::Context,
     deadline::DeadlineOrigin,
+    http_caller::{HttpCaller, KeyRoute},
     options::CallOptions,
     request::{MethodName, Request},
     request_ids::{PriorAttempt, RequestIdTracker},

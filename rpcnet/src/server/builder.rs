@@ -23,7 +23,7 @@ use super::{
 #[cfg(feature = "tower")]
 use crate::call::{BoxError, Response};
 use crate::{
-    base::AppError,
+    base::{AppError, Metadata},
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
     transport::{Address, Identity, InvalidIdentityPattern, Listener, Transport, system::SystemTransport},
     wire::Limits,
@@ -326,6 +326,24 @@ impl ServerBuilder {
         self
     }
 
+    /// Adds nodes whose HTTP ports may pass calls with an `Idempotency-Key` to this server: gateways, and other workers with the
+    /// same service. `nodes` are [identities](crate::Identity) or [patterns](crate::transport::IdentityPattern).
+    ///
+    /// The record of such a call belongs to the HTTP client that the node names. **A trusted node can therefore call keyed methods
+    /// in the name of any client.** By default, the server trusts only nodes with its own identity. It rejects these calls of
+    /// other authenticated nodes, because they could run twice.
+    ///
+    /// [`bind`](Self::bind) fails if a pattern is invalid.
+    pub fn trust_gateways<'a>(mut self, nodes: impl IntoIterator<Item = &'a str>) -> Self {
+        for node in nodes {
+            match node.parse() {
+                Ok(pattern) => self.settings.gateways.patterns.push(pattern),
+                Err(cause) => self.access_rules.push(("trust_gateways".to_owned(), Err(cause))),
+            }
+        }
+        self
+    }
+
     /// Sets the transport. The default is TCP on the loopback interface, and Unix domain sockets for addresses of the form
     /// `unix:` and a path.
     pub fn transport(mut self, transport: impl Transport) -> Self {
@@ -488,6 +506,12 @@ impl ServerBuilder {
         self.transport.requires_credentials()
     }
 
+    /// Sets the function that finds the HTTP client of a token, for `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn set_token_check(&mut self, check: impl Fn(&Metadata) -> Option<Identity> + Send + Sync + 'static) {
+        self.settings.gateways.token_check = Some(Box::new(check));
+    }
+
     /// Binds the server to an address: `host:port`, or `unix:` and a path. With port 0 the system chooses a free port.
     ///
     /// Connections wait until [`serve`](Server::serve) is called.
@@ -496,7 +520,7 @@ impl ServerBuilder {
     ///
     /// Returns an error if the server cannot listen on the address, if two methods have the same id, or if an access rule
     /// ([`allow`](Self::allow)) is invalid.
-    pub async fn bind(self, address: impl Into<Address>) -> Result<Server, BindError> {
+    pub async fn bind(mut self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
         let router = apply_access_rules(self.router, self.access_rules)?;
         let listener = match address.check_form() {
@@ -507,6 +531,7 @@ impl ServerBuilder {
             Ok(listener) => {
                 let address = listener.address();
                 let identity = self.transport.identity();
+                self.settings.gateways.own_identity.clone_from(&identity);
                 let has_services = !router.services.lock().is_empty();
                 let kind = PortKind::Rpc { identity: identity.clone(), has_services };
 

@@ -22,6 +22,7 @@ use super::layers::{LayeredCall, RouterService, ServerRequest};
 use super::{
     admission::Admission,
     execution::Execution,
+    gateways::TrustedGateways,
     handler::{HandlerFuture, ReceivedRequest},
     router::{Route, Router},
     settings::ServerSettings,
@@ -47,6 +48,7 @@ use crate::{
 pub(crate) struct RequestDispatcher {
     pub(crate) router: Router,
     pub(crate) cache: Arc<IdempotencyCache>,
+    pub(crate) gateways: TrustedGateways,
     pub(crate) limits: Limits,
     pub(crate) compression: bool,
     /// The ids that the server announces on each connection.
@@ -157,6 +159,7 @@ impl RequestDispatcher {
             admission: settings.admission(),
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
+            gateways: settings.gateways,
             detached: Mutex::default(),
             has_keyed_calls: OnceLock::new(),
         })
@@ -242,6 +245,7 @@ impl RequestDispatcher {
     ) -> Result<StartedCall, Status> {
         let context = &request.context;
         let request_id = require_request_id(context)?;
+        let owner = self.gateways.record_owner(context)?;
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
             self.cache.warn_if_not_shared(&route.name);
@@ -249,7 +253,7 @@ impl RequestDispatcher {
         let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
         let arguments = original_message(&request.payload);
         let keyed = KeyedCall {
-            key: RequestKey { caller: context.request_id_owner(), method: route.id, request_id },
+            key: RequestKey { caller: owner.as_ref(), method: route.id, request_id },
             arguments: &arguments,
             canonical_arguments: canonical.as_deref(),
             retry: context.retry(),
@@ -486,11 +490,16 @@ fn remove_deadline(request: &mut ReceivedRequest) -> Context {
     request.context.clone()
 }
 
+/// The part of a message by which a gateway without a schema recognizes a method that is not keyed. Earlier releases send it too.
+pub const NOT_KEYED: &str = "the method is not keyed on the server";
+
 /// Rejects a call with a request id for a method that is not keyed: the client expects that the server recognizes a retry, and
 /// this method would run again.
 fn not_keyed_error() -> Status {
-    let message = "call rejected: it has a request id, but the method is not keyed on the server, and a retry would run again; \
-                   send it without a request id, or add the parameter `request_id` to the server's method";
+    let message = format!(
+        "call rejected: it has a request id, but {NOT_KEYED}, and a retry would run again; send it without a request id, or add \
+         the parameter `request_id` to the server's method"
+    );
     Status::new(Reason::RequestIdReused, Executed::No, message)
 }
 

@@ -13,6 +13,7 @@ mod connection_table;
 pub(crate) mod dispatcher;
 pub(crate) mod drain;
 pub(crate) mod execution;
+mod gateways;
 pub(crate) mod handler;
 pub(crate) mod in_process;
 #[cfg(feature = "tower")]

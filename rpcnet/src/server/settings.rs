@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{admission::Admission, builder::Server};
+use super::{admission::Admission, builder::Server, gateways::TrustedGateways};
 use crate::{
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
     wire::{Limits, ServerMemory},
@@ -20,6 +20,7 @@ pub(crate) struct ServerSettings {
     /// Keeps the records of keyed calls. If it is `None`, they are kept in memory.
     pub(crate) store: Option<Arc<dyn RecordStore>>,
     pub(crate) keyed_gauge: KeyedCallMonitor,
+    pub(crate) gateways: TrustedGateways,
     pub(crate) connections_max: usize,
     pub(crate) concurrent_calls_max: usize,
     pub(crate) queued_calls_max: usize,
@@ -40,6 +41,7 @@ impl Default for ServerSettings {
             cache: CacheLimits::default(),
             store: None,
             keyed_gauge: KeyedCallMonitor::default(),
+            gateways: TrustedGateways::default(),
             connections_max: Server::CONNECTIONS_MAX_DEFAULT,
             concurrent_calls_max: Server::CONCURRENT_CALLS_MAX_DEFAULT,
             queued_calls_max: Server::QUEUED_CALLS_MAX_DEFAULT,

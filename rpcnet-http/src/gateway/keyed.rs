@@ -1,0 +1,94 @@
+//! Sends a keyed call of `/api` to the worker that has its record.
+
+use std::time::Duration;
+
+use rpcnet::{
+    CallOptions, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
+    private::{HttpCaller, KeyRoute, NOT_KEYED},
+};
+use rpcnet_cluster::ResilientClient;
+use tokio::time::Instant;
+
+use super::{forward, headers::invalid_request, keys, local};
+use crate::{access::Caller, process::Process};
+
+/// Calls a method of this process's server, here or on the worker of the key. Both see the identity of the HTTP client.
+pub(super) async fn invoke(
+    process: &Process,
+    mut caller: Caller,
+    mut request: Request,
+    caller_timeout: Option<Duration>,
+) -> Result<Response, Status> {
+    add_caller(&mut request, &caller, KeyRoute::Worker)?;
+    let Some(client) = process.client_for_keys() else {
+        return invoke_here(process, caller, request).await;
+    };
+
+    // The worker gets the same metadata as this server would: the token of the caller, and nothing from this node.
+    let client = client.with(CallOptions::new().metadata(Metadata::new()));
+    caller.has_token = false;
+
+    let routed = request.clone_without_items();
+    match forward::invoke(&client, &caller, routed, &request.name, caller_timeout).await {
+        // The key can have moved away from this worker, for example because it drains.
+        Err(status) if status.reason() == Reason::DedupWindowExceeded && keys::is_retry(&request) => {
+            invoke_here(process, caller, request).await.or(Err(status))
+        }
+        result => result,
+    }
+}
+
+async fn invoke_here(process: &Process, caller: Caller, mut request: Request) -> Result<Response, Status> {
+    // The first attempt can have gone to any server.
+    let first_sent_at = request.options.get_first_sent_at();
+    request.prior_attempt =
+        first_sent_at.map(|first_sent_at| PriorAttempt { first_sent_at, sent_to_other_target: true });
+
+    local::invoke(process, caller, request).await
+}
+
+/// Forwards a call with a key. Without a schema, only the worker can tell whether the method is keyed. If it is not, the worker
+/// rejects each attempt, and the call is sent once more without its key.
+pub(super) async fn forward(
+    client: &ResilientClient,
+    caller: &Caller,
+    mut request: Request,
+    label: &str,
+    caller_timeout: Option<Duration>,
+) -> Result<Response, Status> {
+    let started_at = Instant::now();
+    let route = if forward::has_token(client) { KeyRoute::GatewayWithToken } else { KeyRoute::Gateway };
+
+    let mut keyed = request.clone_without_items();
+    add_caller(&mut keyed, caller, route)?;
+
+    let rejection = match forward::invoke(client, caller, keyed, label, caller_timeout).await {
+        Err(status) if status.reason() == Reason::RequestIdReused && status.message().contains(NOT_KEYED) => {
+            status
+        }
+        result => return result,
+    };
+    // An earlier attempt can have reached another version of the method.
+    if keys::is_retry(&request) || rejection.executed() != Executed::No {
+        return Err(keys::unsafe_retry_error(&request.name));
+    }
+
+    request.idempotency = Idempotency::AtMostOnce;
+    request.request_id = None;
+
+    let remaining = caller_timeout.map(|timeout| timeout.saturating_sub(started_at.elapsed()));
+    if let Some(timeout) = remaining {
+        request.options = request.options.timeout(timeout);
+    }
+    forward::invoke(client, caller, request, label, remaining).await
+}
+
+fn add_caller(request: &mut Request, caller: &Caller, route: KeyRoute) -> Result<(), Status> {
+    let caller = HttpCaller { identity: caller.identity.clone(), route };
+    let metadata = caller
+        .add_to(request.options.get_metadata().cloned().unwrap_or_default())
+        .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))?;
+
+    request.options = std::mem::take(&mut request.options).metadata(metadata);
+    Ok(())
+}

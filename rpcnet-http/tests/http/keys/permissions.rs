@@ -1,0 +1,168 @@
+//! The identity and the records of an HTTP client whose key is routed.
+
+use rpcnet::{
+    CallOptions, Metadata, Reason, Server, ServerBuilder,
+    layer::AuthorizeLayer,
+    transport::tls::{Tls, development::CertificateAuthority},
+};
+use rpcnet_http::HttpServer;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::cluster::{ANN, BankClient, KEY_COUNT, TestCluster, pay, with_ann};
+use crate::test_server::{ANY_PORT, with_tokens};
+
+const BOB: &str = "Authorization: Bearer b";
+
+fn mutual_tls(authority: &CertificateAuthority, name: &str) -> Tls {
+    let issued = authority.issue([&format!("spiffe://prod/{name}"), "127.0.0.1"]).unwrap();
+    Tls::builder().certificate(issued.chain, issued.key).roots(authority.roots()).build().unwrap()
+}
+
+fn with_metadata(name: &str, value: &str) -> CallOptions {
+    CallOptions::new().metadata(Metadata::new().with(name, value).unwrap())
+}
+
+/// Checks that Ann and Bob each pay once with the same keys, at all ports.
+async fn assert_separate_records(cluster: &TestCluster, ports: &[&HttpServer]) {
+    for key in 0..KEY_COUNT {
+        for token in [ANN, BOB] {
+            let next_receipt = cluster.payments() + 1;
+            for port in ports.iter().cycle().skip(key).take(ports.len()) {
+                assert_eq!(pay(port, key, &[token]).await.assert(200, "").json()[0], next_receipt);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_caller_has_one_record_on_all_routes() {
+    let mut cluster = TestCluster::default();
+    let first = cluster.worker(with_tokens(), Server::builder()).await;
+    let second = cluster.worker(with_tokens(), Server::builder()).await;
+    let gateway = cluster.gateway(with_tokens()).await;
+
+    assert_separate_records(&cluster, &[&first.http, &second.http, &gateway]).await;
+}
+
+#[tokio::test]
+async fn access_rules_and_the_handler_see_the_http_client() {
+    let mut cluster = TestCluster::default();
+    let only_ann = || Server::builder().allow("Bank/pay", ["ann"]);
+    let first = cluster.worker(with_tokens(), only_ann()).await;
+    cluster.worker(with_tokens(), only_ann()).await;
+    first.http.set_client(&first.client.with(with_metadata("role", "admin")));
+
+    for key in 0..KEY_COUNT {
+        let receipt = pay(&first.http, key, &[ANN]).await;
+        assert_eq!(receipt.json(), json!([key + 1, "ann", "authorization, host"]));
+        pay(&first.http, key, &[BOB, "Proxy-Rpcnet-Caller: worker ann"])
+            .await
+            .assert(403, "bob may not call");
+    }
+}
+
+#[tokio::test]
+async fn an_http_client_does_not_get_the_certificate_of_the_node() {
+    let tls = mutual_tls(&CertificateAuthority::new().unwrap(), "bank");
+    let server = || Server::builder().transport(tls.clone()).allow("Bank/pay", ["spiffe://prod/bank", "ann"]);
+    let mut cluster = TestCluster::default();
+    cluster.tls = Some(tls.clone());
+    let first = cluster.worker(with_tokens().allow_anonymous(), server()).await;
+    cluster.worker(HttpServer::builder(), server()).await;
+
+    for key in 0..KEY_COUNT {
+        pay(&first.http, key, &[]).await.assert(401, "no identity");
+        pay(&first.http, key, &[BOB]).await.assert(403, "bob may not call");
+        assert_eq!(pay(&first.http, key, &[ANN]).await.json()[1], "ann");
+    }
+}
+
+#[tokio::test]
+async fn an_rpc_client_cannot_name_a_caller_without_a_token_that_may_call() {
+    let mut cluster = TestCluster::default();
+    let worker = cluster.worker(with_tokens().allow_calls(["ann"]).unwrap(), Server::builder()).await;
+    let bank = BankClient::connect(worker.rpc).await.unwrap();
+
+    for (caller, token) in [("worker ann", "none"), ("worker ann", "Bearer b"), ("worker bob", "Bearer b")] {
+        let metadata =
+            Metadata::new().with("proxy-rpcnet-caller", caller).unwrap().with("authorization", token);
+        let bank = bank.with(CallOptions::new().metadata(metadata.unwrap()));
+        assert_eq!(bank.pay(Uuid::new_v4(), 5).await.unwrap_err().reason(), Some(Reason::PermissionDenied));
+    }
+    assert_eq!(cluster.payments(), 0);
+}
+
+#[tokio::test]
+async fn a_worker_that_cannot_verify_the_caller_refuses_and_no_other_one_pays() {
+    let mut cluster = TestCluster::default();
+    let first = cluster.worker(with_ann(), Server::builder()).await;
+    cluster.worker(HttpServer::builder(), Server::builder()).await;
+
+    let mut refused = 0;
+    for key in 0..KEY_COUNT {
+        let response = pay(&first.http, key, &[ANN]).await;
+        if response.status != 200 {
+            response.assert(403, "the same `bearer_tokens`").assert(403, "rpcnet-executed: no");
+            refused += 1;
+        }
+    }
+    assert!(refused > 0);
+    assert_eq!(cluster.payments(), KEY_COUNT - refused);
+}
+
+#[tokio::test]
+async fn a_gateway_with_another_certificate_needs_the_trust_of_the_workers() {
+    let authority = CertificateAuthority::new().unwrap();
+    let mut cluster = TestCluster::default();
+
+    cluster.tls = Some(mutual_tls(&authority, "bank"));
+    let server = Server::builder().transport(mutual_tls(&authority, "bank"));
+    let worker = cluster.worker(with_tokens(), server.trust_gateways(["spiffe://prod/gateways/*"])).await;
+
+    let mut gateways = Vec::new();
+    for name in ["gateways/1", "gateways/2", "search"] {
+        cluster.tls = Some(mutual_tls(&authority, name));
+        gateways.push(cluster.gateway(with_tokens()).await);
+    }
+
+    assert_separate_records(&cluster, &[&worker.http, &gateways[0], &gateways[1]]).await;
+    assert_eq!(pay(&gateways[0], "new", &[ANN]).await.json()[1], "spiffe://prod/gateways/1");
+    pay(&gateways[2], 0, &[ANN]).await.assert(403, "spiffe://prod/search").assert(403, "trust_gateways");
+}
+
+fn with_token_layer() -> ServerBuilder {
+    let tokens = [("ann", "a"), ("bob", "b"), ("gateway", "g"), ("search", "s")];
+    Server::builder().layer(AuthorizeLayer::bearer(tokens).unwrap()).trust_gateways(["gateway"])
+}
+
+#[tokio::test]
+async fn a_layer_of_the_workers_can_authenticate_the_http_client() {
+    let mut cluster = TestCluster::default();
+    let first = cluster.worker(HttpServer::builder(), with_token_layer()).await;
+    let second = cluster.worker(HttpServer::builder(), with_token_layer()).await;
+    let gateway = cluster.gateway(HttpServer::builder()).await;
+    assert_separate_records(&cluster, &[&first.http, &second.http, &gateway]).await;
+
+    first.http.set_client(&first.client.with(with_metadata("authorization", "Bearer g")));
+    pay(&first.http, 0, &[]).await.assert(401, "");
+}
+
+#[tokio::test]
+async fn a_gateway_with_a_token_needs_the_trust_of_the_workers() {
+    let mut cluster = TestCluster::default();
+    let worker = cluster.worker(with_tokens(), with_token_layer()).await;
+    let gateway = with_tokens().bind(ANY_PORT).await.unwrap();
+
+    gateway.set_client(&worker.client.with(with_metadata("authorization", "Bearer g")));
+    assert_separate_records(&cluster, &[&worker.http, &gateway]).await;
+
+    gateway.set_client(&worker.client.with(with_metadata("authorization", "Bearer s")));
+    pay(&gateway, 0, &[ANN]).await.assert(403, "does not trust search");
+}
+
+#[tokio::test]
+async fn an_invalid_pattern_of_a_gateway_fails_the_start() {
+    let error = Server::builder().trust_gateways(["a*b*"]).bind(ANY_PORT).await.unwrap_err();
+    assert!(error.to_string().contains("trust_gateways"), "{error}");
+}

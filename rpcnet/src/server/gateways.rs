@@ -1,0 +1,118 @@
+//! Verifies the HTTP client that another node names in a keyed call.
+//!
+//! One idempotency key can reach a worker through the HTTP ports of many nodes. Its record must therefore belong to the HTTP
+//! client, and not to the node that has sent the call. A node that can name any client can also read its responses, so the
+//! server needs a reason to believe it. Without one it rejects the call: a second record would run the request twice.
+
+use std::{fmt, sync::Arc};
+
+use super::router::Router;
+use crate::{
+    base::{Code, Executed, Metadata, Reason, Status},
+    call::{Context, HttpCaller, KeyRoute, PeerInfo},
+    transport::{Identity, IdentityPattern},
+    wire::CallHead,
+};
+
+/// Returns the caller whose token is in the metadata, if the HTTP port of this server accepts its calls.
+pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + Sync>;
+
+/// The nodes that may send keyed calls for HTTP clients.
+#[derive(Default)]
+pub(crate) struct TrustedGateways {
+    /// The identity of this server, which its replicas have too.
+    pub(super) own_identity: Option<Identity>,
+    pub(super) patterns: Vec<IdentityPattern>,
+    pub(super) token_check: Option<TokenCheck>,
+}
+
+impl TrustedGateways {
+    /// Removes the HTTP client from the metadata of a call, and returns the peer of a keyed call that has one.
+    #[inline]
+    pub(super) fn take_http_caller(
+        &self,
+        head: &mut CallHead,
+        peer: &PeerInfo,
+        router: &Router,
+    ) -> Result<Option<Arc<PeerInfo>>, Status> {
+        let Some((caller, metadata)) = head.metadata.as_deref().and_then(HttpCaller::split_from) else {
+            return Ok(None);
+        };
+
+        // Also in calls that are not keyed: a handler can pass its metadata on, with the identity of this node.
+        let metadata = head.metadata.insert(Arc::new(metadata));
+
+        // The error for an unknown method sends the node to the next worker.
+        if head.request_id.is_none() || router.find(head.method).is_none() {
+            return Ok(None);
+        }
+
+        let mut peer = peer.clone();
+        if caller.route == KeyRoute::Worker {
+            if !self.may_act_as(caller.identity.as_ref(), &peer, metadata) {
+                return Err(untrusted_error(peer.identity.as_ref()));
+            }
+            peer.identity.clone_from(&caller.identity);
+            peer.subject = None;
+        }
+
+        peer.http_caller = Some(caller);
+        Ok(Some(Arc::new(peer)))
+    }
+
+    fn may_act_as(&self, caller: Option<&Identity>, peer: &PeerInfo, metadata: &Metadata) -> bool {
+        let is_caller = peer.identity.as_ref() == caller && (caller.is_some() || peer.subject.is_none());
+        let token_owner = || self.token_check.as_ref().and_then(|check| check(metadata));
+
+        is_caller
+            || self.trusts(peer.identity.as_ref())
+            || caller.is_some() && token_owner().as_ref() == caller
+    }
+
+    /// Returns the caller to which the record of a keyed call belongs, after the layers have run.
+    pub(super) fn record_owner(&self, context: &Context) -> Result<Option<Identity>, Status> {
+        let Some(caller) = context.http_caller() else { return Ok(context.request_id_owner().cloned()) };
+
+        let by_layer = context.layer_identity();
+        let is_trusted = self.trusts(context.connection_identity());
+        let owner = match (caller.route, by_layer) {
+            (KeyRoute::Worker, _) => context.identity(),
+            (_, Some(_)) if self.trusts(by_layer) => caller.identity.as_ref(),
+            // The layer has authenticated the token of the HTTP client.
+            (KeyRoute::Gateway, Some(_)) => by_layer,
+            // Anonymous RPC clients cannot be told apart, so they always share their records.
+            _ if is_trusted || context.request_id_owner().is_none() => caller.identity.as_ref(),
+            _ => return Err(untrusted_error(context.identity())),
+        };
+
+        // With the prefix, no gateway reaches the records of an RPC client. Names in certificates contain no space.
+        Ok(owner.map(|owner| Identity::new(format!("HTTP client {owner}"))))
+    }
+
+    fn trusts(&self, node: Option<&Identity>) -> bool {
+        node.is_some_and(|node| {
+            self.own_identity.as_ref() == Some(node)
+                || self.patterns.iter().any(|pattern| pattern.matches(node))
+        })
+    }
+}
+
+fn untrusted_error(node: Option<&Identity>) -> Status {
+    let problem = match node {
+        Some(node) => format!("it does not trust {node}; add this identity to `ServerBuilder::trust_gateways`"),
+        None => "the sending node has no identity; give the nodes certificates with a URI or DNS name, or give the HTTP ports \
+                 of all workers the same `bearer_tokens`, or use a shared store"
+            .to_owned(),
+    };
+    let message =
+        format!("call rejected: the worker of this idempotency key cannot verify the HTTP client: {problem}");
+
+    // After `Code::PermissionDenied`, the node would try other workers, and each node would find another one that trusts it.
+    Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message)
+}
+
+impl fmt::Debug for TrustedGateways {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TrustedGateways").field("patterns", &self.patterns).finish_non_exhaustive()
+    }
+}
