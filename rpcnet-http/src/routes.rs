@@ -30,14 +30,13 @@ pub(crate) fn router(process: &Arc<Process>) -> Router {
     let not_found =
         "unknown path; use /, /livez, /readyz, /metrics, /openapi.json, or POST /Service/method\n";
     let call = post(gateway::call).with_state(Gateway::new(process));
+    let document = get(openapi_document).with_state((Arc::clone(process), access.tokens.is_some()));
     Router::new()
         .route("/", get(page::html))
         .route("/events", get(page::events))
         .route("/metrics", get(metrics))
-        .route(
-            "/openapi.json",
-            get(openapi_document).with_state((Arc::clone(process), access.tokens.is_some())),
-        )
+        .route("/openapi.json", document.clone())
+        .route("/api/openapi.json", document)
         .route("/{service}/{method}", call.clone())
         .route("/api/{service}/{method}", call)
         // Applies only to the routes above.
@@ -100,8 +99,11 @@ async fn metrics(State(process): ProcessState) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], prometheus::render(&process).await)
 }
 
-async fn openapi_document(State((process, has_tokens)): State<(Arc<Process>, bool)>) -> impl IntoResponse {
+async fn openapi_document(
+    State((process, has_tokens)): State<(Arc<Process>, bool)>,
+    dialect: Dialect,
+) -> impl IntoResponse {
     let mut schema = process.forwarded.clone().unwrap_or_default();
     schema.services.extend(process.server_schema().into_owned().services);
-    ([(header::CONTENT_TYPE, "application/json")], format!("{:#}\n", openapi::document(&schema, has_tokens)))
+    ([(header::CONTENT_TYPE, "application/json")], openapi::document(&schema, has_tokens, dialect))
 }

@@ -114,4 +114,5 @@ class Https(unittest.TestCase):
         self.assert_access(certificate(RUN / "other/client"), health=0, monitoring=0, calls=0)
 
     def test_serves_a_valid_openapi_document(self):
-        OpenAPIV31SpecValidator(json.loads(self.request("/openapi.json", "--oauth2-bearer", self.token).body)).validate()
+        for path in ["/openapi.json", "/api/openapi.json"]:
+            OpenAPIV31SpecValidator(json.loads(self.request(path, "--oauth2-bearer", self.token).body)).validate()

@@ -9,6 +9,7 @@ mod drain;
 mod forwarding;
 mod headers;
 mod keys;
+mod openapi;
 mod operations;
 mod page;
 mod plain;

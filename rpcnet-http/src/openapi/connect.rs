@@ -1,4 +1,4 @@
-//! Converts the schemas of services to an OpenAPI 3.1 document: <https://spec.openapis.org/oas/v3.1.0>.
+//! The document `/openapi.json`, which describes the routes without `/api`.
 
 use rpcnet::{
     CallKind, Idempotency,
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::failure::Failure;
 
 /// Describes all methods except those that take a stream.
-pub(crate) fn document(schema: &Schema, has_tokens: bool) -> Value {
+pub(super) fn document(schema: &Schema, has_tokens: bool) -> Value {
     let (mut paths, mut types, mut tags) = (Map::new(), Map::new(), Vec::new());
     for (name, schema) in &schema.services {
         let service = Service { name, schema };
