@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use crate::{
     cluster::{CONCURRENT_READS_MAX, READ_TIMEOUT, Worker, is_unknown_method},
+    connection::read_file,
     output::{self, json, units},
 };
 
@@ -131,6 +132,12 @@ pub(crate) async fn fetch_schema(worker: &Worker) -> Result<Schema, String> {
         }
         Err(error) => Err(error.to_string()),
     }
+}
+
+pub(crate) fn read_schema(path: &str) -> Result<Schema, String> {
+    let hint = "`Schema::to_json` and `rpcnet schema fetch` create schemas";
+    Schema::from_json(&read_file(path)?)
+        .map_err(|error| format!("cannot read the schema in {path}: {error} ({hint})"))
 }
 
 /// Finds a method by its name or an alias, and returns it with its current name.

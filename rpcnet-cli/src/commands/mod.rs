@@ -3,6 +3,7 @@
 mod bench;
 mod call;
 mod describe;
+mod generate;
 mod members;
 mod schema;
 mod secrets;
@@ -38,7 +39,7 @@ pub(crate) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommands([members::command(), why::command(), top::command()])
         .subcommands([services::command(), describe::command(), call::command(), bench::command()])
-        .subcommands([secrets::command(), schema::command(), completions])
+        .subcommands([secrets::command(), schema::command(), generate::command(), completions])
 }
 
 pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
@@ -54,6 +55,7 @@ pub(crate) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         "bench" => bench::run(arguments).await,
         "secrets" => secrets::run(arguments),
         "schema" => schema::run(arguments).await,
+        "generate" => generate::run(arguments).await,
         "completions" => print_completions(*arguments.get_one("SHELL").expect("clap requires the shell")),
         _ => unreachable!("clap rejects other commands"),
     }

@@ -6,7 +6,8 @@ use clap::{ArgMatches, Command, arg};
 use rpcnet::{Reason, schema::Schema};
 
 use crate::{
-    connection::{self, Connector, read_file, value},
+    catalog::read_schema,
+    connection::{self, Connector, value},
     output::{self, Tone},
 };
 
@@ -38,19 +39,11 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
 }
 
 fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
-    let [old, new] =
-        ["OLD", "NEW"].map(|name| read(arguments.get_one::<String>(name).expect("clap requires both files")));
+    let [old, new] = ["OLD", "NEW"]
+        .map(|name| read_schema(arguments.get_one::<String>(name).expect("clap requires both files")));
     let report = rpcnet::schema::check(&old?, &new?);
     output::lines("", Tone::Plain, &report.to_string());
     Ok(ExitCode::from(u8::from(report.is_breaking())))
-}
-
-fn read(path: &str) -> Result<Schema, String> {
-    Schema::from_json(&read_file(path)?).map_err(|error| {
-        format!(
-"cannot read the schema in {path}: {error} (`Schema::to_json` and `rpcnet schema fetch` create schemas)"
-)
-    })
 }
 
 async fn fetch(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {

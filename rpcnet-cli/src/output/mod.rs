@@ -75,7 +75,7 @@ pub(crate) fn plain(text: impl Display) -> Text {
 }
 
 /// Returns whether a character can move the cursor, start an escape sequence, or reorder the text around it.
-fn is_unsafe(character: char) -> bool {
+pub(crate) fn is_unsafe(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

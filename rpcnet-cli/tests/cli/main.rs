@@ -4,6 +4,7 @@
 
 mod bad_servers;
 mod call;
+mod generate;
 mod inspect;
 mod load;
 mod node;

@@ -1,0 +1,17 @@
+"""The runtime of the clients: their base classes, options and errors."""
+
+from .blocking import Client
+from .call import KeyedOptions, Method, Options
+from .channel import AsyncClient
+from .errors import MethodError, OutcomeUnknown, RpcError
+
+__all__ = [
+    "AsyncClient",
+    "Client",
+    "KeyedOptions",
+    "Method",
+    "MethodError",
+    "Options",
+    "OutcomeUnknown",
+    "RpcError",
+]

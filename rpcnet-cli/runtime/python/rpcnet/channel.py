@@ -1,0 +1,221 @@
+"""Sends calls to a list of nodes."""
+
+import asyncio
+import math
+import os
+import random
+import ssl
+import time
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
+from typing import Any, Self, TypeVar
+
+import httpx
+
+from .call import Call, Method, check_headers, check_timeout
+from .errors import RpcError
+from .events import read_items
+from .retries import Retries, is_transient
+
+T = TypeVar("T")
+
+_TIMEOUT_DEFAULT = 10.0
+_CONNECT_TIMEOUT = 3.0
+
+# A failed attempt, with the seconds of its `Retry-After`.
+_Failure = tuple[RpcError, float]
+
+
+def _base_url(node: str) -> str:
+    try:
+        url = httpx.URL(node if "://" in node else f"http://{node}")
+    except httpx.InvalidURL:
+        url = httpx.URL()
+
+    is_valid = url.scheme in ("http", "https") and url.host and 0 < (url.port or 80) < 65536
+    if not is_valid or url.query or url.fragment or url.userinfo:
+        raise ValueError(f"invalid node {node!r}: use a URL such as http://127.0.0.1:9090")
+    return str(url).rstrip("/")
+
+
+class BaseClient:
+    def __init__(
+        self,
+        nodes: str | Sequence[str],
+        *,
+        token: str | Callable[[], str] | None = None,
+        timeout: float | None = None,
+        backup_after: float | None = None,
+        headers: Mapping[str, str] | None = None,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        """Creates a client. It connects with its first call.
+
+        Args:
+            nodes: The URLs of HTTP ports, in the order in which they are tried.
+            token: A bearer token, or a function that returns one for each call.
+            timeout: The seconds for a call whose method has no timeout. Default: 10, and
+                no limit for a stream that has started.
+            backup_after: The seconds without a response after which a call that is safe
+                to retry also goes to the next node. Default: half of the remaining time.
+            headers: Further headers of each call.
+            tls: The trusted roots and the client certificate.
+        """
+        self._urls = list(dict.fromkeys(map(_base_url, [nodes] if isinstance(nodes, str) else nodes)))
+        if not self._urls:
+            raise ValueError("no nodes: pass at least one URL")
+
+        self._preferred = self._urls[0]
+        self._token = token
+        self._timeout = check_timeout(timeout)
+        self._backup_after = check_timeout(backup_after)
+        self._headers = check_headers(headers or {})
+        self._tls = tls or httpx.create_ssl_context()
+        self._pools: dict[int, httpx.AsyncClient] = {}
+
+    def _prepare(self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]) -> Call[T]:
+        token = self._token() if callable(self._token) else self._token
+        authorization = {} if token is None else {"authorization": f"Bearer {token.strip()}"}
+        headers = self._headers | authorization | check_headers(options.get("headers") or {})
+
+        call = Call(method, arguments, **{**options, "headers": headers})
+        call.timeout = call.timeout or self._timeout
+        return call
+
+    def _pool(self) -> httpx.AsyncClient:
+        # A forked process must not use the connections of its parent.
+        if os.getpid() not in self._pools:
+            limits = httpx.Limits(max_connections=None, max_keepalive_connections=20)
+            self._pools[os.getpid()] = httpx.AsyncClient(verify=self._tls, limits=limits)
+        return self._pools[os.getpid()]
+
+    async def _close(self) -> None:
+        if pool := self._pools.pop(os.getpid(), None):
+            await pool.aclose()
+
+    async def _result(self, call: Call[T]) -> T:
+        call.timeout = call.timeout or _TIMEOUT_DEFAULT
+        response = await self._respond(call, "application/json")
+        return call.decode_result(response.content)
+
+    async def _items(self, call: Call[T]) -> AsyncGenerator[T, None]:
+        deadline = time.monotonic() + (call.timeout or math.inf)
+        response = await self._respond(call, "text/event-stream")
+
+        async with aclosing(response), aclosing(read_items(call, response, deadline)) as items:
+            async for item in items:
+                yield item
+
+    async def _respond(self, call: Call[T], accept: str) -> httpx.Response:
+        """Makes attempts until one succeeds."""
+        first = self._urls.index(self._preferred)
+        timeout = call.timeout or _TIMEOUT_DEFAULT
+        retries = Retries(
+            self._urls[first:] + self._urls[:first],
+            now=time.monotonic(),
+            timeout=timeout,
+            is_repeatable=call.method.retry is not None,
+            backup_after=self._backup_after,
+            random=random.random,
+        )
+
+        running: dict[asyncio.Task[httpx.Response | _Failure], str] = {}
+        try:
+            while (now := time.monotonic()) < retries.deadline:
+                start, url = retries.next_attempt(now) or (retries.deadline, "")
+                if start <= now:
+                    age = retries.handle_start(url, now)
+                    running[asyncio.create_task(self._send(call, url, accept, retries.deadline, age))] = url
+                elif running:
+                    done, _ = await asyncio.wait(running, timeout=start - now, return_when="FIRST_COMPLETED")
+                    if done:
+                        task = done.pop()
+                        url, result = running.pop(task), task.result()
+                        if isinstance(result, httpx.Response):
+                            self._preferred = url
+                            return result
+                        retries.handle_failure(url, *result, time.monotonic())
+                elif url:
+                    await asyncio.sleep(start - now)
+                else:
+                    break
+
+            for url in running.values():
+                self._avoid(url)
+            message = f"no response within {timeout} s"
+            raise retries.outcome(call.error(message, "deadline_exceeded", "DeadlineExceeded", "no"))
+        finally:
+            for task in running:
+                task.cancel()
+            for unused in await asyncio.gather(*running, return_exceptions=True):
+                if isinstance(unused, httpx.Response):
+                    await unused.aclose()
+
+    async def _send(
+        self, call: Call[T], url: str, accept: str, deadline: float, age: float | None
+    ) -> httpx.Response | _Failure:
+        """Makes one attempt. httpx neither retries it nor follows a redirect."""
+        remaining = max(deadline - time.monotonic(), 0.001)
+        headers = call.headers | {"content-type": "application/json", "accept": accept}
+        if call.timeout:
+            headers["rpcnet-timeout-ms"] = str(math.ceil(remaining * 1000))
+        if call.request_id and age is not None:
+            headers["rpcnet-retry-age-ms"] = str(math.ceil(age * 1000))
+
+        request = self._pool().build_request(
+            "POST",
+            f"{url}/api/{call.method.path}",
+            content=call.body,
+            headers=headers,
+            timeout=httpx.Timeout(None, connect=min(_CONNECT_TIMEOUT, remaining / 2)),
+        )
+
+        retry_after = ""
+        try:
+            response = await self._pool().send(request, stream=True)
+            is_result = response.status_code == 200 and accept in response.headers.get("content-type", "")
+            if not is_result or accept == "application/json":
+                async with aclosing(response):
+                    await response.aread()
+            if is_result:
+                return response
+
+            retry_after = response.headers.get("retry-after", "")
+            executed = response.headers.get("rpcnet-executed")
+            error = call.decode_error(response.content, response.status_code, executed)
+        except (httpx.ConnectError, httpx.ConnectTimeout) as cause:
+            error = call.error(f"cannot connect to {url}: {cause!r}", "unavailable", "ConnectFailed", "no")
+        except (httpx.RequestError, OSError) as cause:
+            message = f"lost the connection to {url}: {cause!r}"
+            error = call.error(message, "unavailable", "ConnectionLost", "unknown")
+
+        if is_transient(error):
+            self._avoid(url)
+        return error, float(retry_after) if retry_after.isdecimal() else 0
+
+    def _avoid(self, url: str) -> None:
+        """Lets further calls start with the node after this one."""
+        if self._preferred == url:
+            self._preferred = self._urls[(self._urls.index(url) + 1) % len(self._urls)]
+
+
+class AsyncClient(BaseClient):
+    """The base of the clients for asyncio. A client belongs to one event loop."""
+
+    async def close(self) -> None:
+        """Closes the connections."""
+        await self._close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def _call(self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]) -> T:
+        return await self._result(self._prepare(method, arguments, options))
+
+    def _stream(
+        self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]
+    ) -> AsyncGenerator[T, None]:
+        return self._items(self._prepare(method, arguments, options))

@@ -1,0 +1,63 @@
+"""Reads the items of a stream from server-sent events."""
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import TypeVar
+
+import httpx
+
+from .call import Call
+
+T = TypeVar("T")
+
+# The server sends a comment every 15 s, so a longer silence means that it is gone.
+_SILENCE_MAX = 60.0
+
+
+async def read_items(call: Call[T], response: httpx.Response, deadline: float) -> AsyncGenerator[T, None]:
+    event = b""
+    data: list[bytes] = []
+
+    try:
+        async with aclosing(_read_lines(response, deadline)) as lines:
+            async for line in lines:
+                field, _, value = line.partition(b":")
+                if field == b"event":
+                    event = value.strip()
+                elif field == b"data":
+                    data.append(value)
+                elif not line:
+                    if event == b"end":
+                        return
+                    if event == b"error":
+                        raise call.decode_error(b"\n".join(data), None, "yes")
+                    if data and event in (b"", b"message"):
+                        yield call.decode_result(b"\n".join(data))
+                    event, data = b"", []
+        cause = "the response ended early"
+    except (httpx.RequestError, OSError) as error:
+        cause = repr(error)
+
+    if time.monotonic() >= deadline:
+        raise call.error("the timeout of the stream has passed", "deadline_exceeded", "DeadlineExceeded", "yes")
+    raise call.error(f"the stream is incomplete: {cause}", "unavailable", "ConnectionLost", "yes")
+
+
+async def _read_lines(response: httpx.Response, deadline: float) -> AsyncGenerator[bytes, None]:
+    # `aiter_lines` would also split at characters that JSON strings can contain, such as U+2028.
+    chunks = response.aiter_bytes()
+    unfinished = bytearray()
+
+    while (remaining := deadline - time.monotonic()) > 0:
+        async with asyncio.timeout(min(remaining, _SILENCE_MAX)):
+            chunk = await anext(chunks, None)
+        if chunk is None:
+            return
+
+        *ends, rest = chunk.split(b"\n")
+        for end in ends:
+            yield bytes(unfinished + end).removesuffix(b"\r")
+            unfinished.clear()
+        unfinished += rest

@@ -1,0 +1,113 @@
+"""Decides when a call makes an attempt, on which node, and how it ends. Contains no I/O."""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from .errors import MethodError, OutcomeUnknown, RpcError
+
+_TRANSIENT_STATUSES = {None, 408, 429, 502, 503, 504}
+_PAUSE_MIN = 0.05
+_PAUSE_MAX = 1.0
+
+
+def is_transient(error: RpcError) -> bool:
+    has_run = isinstance(error, MethodError) and error.executed == "yes"
+    return error.status in _TRANSIENT_STATUSES and not has_run
+
+
+@dataclass
+class _Node:
+    ready_at: float = -math.inf
+    pause: float = _PAUSE_MIN
+    sent_at: float | None = None
+    """The start of the running attempt."""
+
+
+class Retries:
+    """The attempts of one call. Times are in seconds."""
+
+    def __init__(
+        self,
+        urls: list[str],
+        *,
+        now: float,
+        timeout: float,
+        is_repeatable: bool,
+        backup_after: float | None,
+        random: Callable[[], float],
+    ) -> None:
+        self.deadline = now + timeout
+        self._nodes = {url: _Node() for url in urls}
+        self._is_repeatable = is_repeatable
+        self._backup_after = backup_after
+        self._random = random
+
+        # A later attempt would be cut off, and turn a call that did not run into an unknown one.
+        self._last_start = self.deadline - min(timeout / 4, 1)
+        self._backup_at = math.inf
+        self._doubt_since = math.inf
+        self._error: RpcError | None = None
+        self._refusal: RpcError | None = None
+        self._is_final = False
+
+    def next_attempt(self, now: float) -> tuple[float, str] | None:
+        """Returns the time and the node of the next attempt."""
+        idle = [url for url, node in self._nodes.items() if node.sent_at is None]
+        if not idle or self._is_final:
+            return None
+
+        url = min(idle, key=lambda url: self._nodes[url].ready_at)
+        start = max(now, self._nodes[url].ready_at, self._backup_at if self._running() else now)
+        is_first = self._error is None and not self._running()
+        return (start, url) if is_first or start < self._last_start else None
+
+    def handle_start(self, url: str, now: float) -> float | None:
+        """Returns the age of the first attempt that may have run."""
+        since = min([self._doubt_since, *self._running()])
+
+        self._nodes[url].sent_at = now
+        if self._is_repeatable:
+            self._backup_at = now + (self._backup_after or (self.deadline - now) / 2)
+        return None if since == math.inf else now - since
+
+    def handle_failure(self, url: str, error: RpcError, retry_after: float, now: float) -> None:
+        """Raises the error if it is the outcome of the call."""
+        is_outcome = error.executed == "yes" or (isinstance(error, MethodError) and error.executed != "no")
+        if is_outcome and not is_transient(error):
+            raise error
+
+        node = self._nodes[url]
+        if error.executed != "no" and node.sent_at is not None:
+            self._doubt_since = min(self._doubt_since, node.sent_at)
+
+        node.sent_at = None
+        node.ready_at = now + max(retry_after, node.pause * (1 + self._random()) / 2)
+        node.pause = min(node.pause * 2, _PAUSE_MAX)
+        self._error = error
+
+        # During a rolling upgrade, another node may know the method or the argument.
+        is_refusal = error.executed == "no" and error.reason in ("UnknownMethod", "UndecodableArguments")
+        if is_refusal and not is_transient(error):
+            self._refusal = error
+            node.ready_at = math.inf
+        elif not is_transient(error) or (error.executed != "no" and not self._is_repeatable):
+            self._refusal = None
+            self._is_final = True
+        elif self._refusal and self._doubt_since == math.inf:
+            node.ready_at = math.inf
+
+    def outcome(self, timed_out: RpcError) -> RpcError:
+        """Returns the error of a call that makes no further attempt."""
+        error = timed_out if self._running() or self._error is None else self._error
+        if self._doubt_since == math.inf and not self._running():
+            return self._refusal or error
+
+        unknown = OutcomeUnknown(f"{error} (the call may have run)", error.code, error.reason)
+        unknown.status = error.status
+        unknown.request_id = error.request_id
+        unknown.__cause__ = error
+        return unknown
+
+    def _running(self) -> list[float]:
+        return [node.sent_at for node in self._nodes.values() if node.sent_at is not None]

@@ -1,0 +1,129 @@
+// One call: its request, and the meaning of its responses.
+
+import { type Codec, unknown } from "./codec.js";
+import { type Details, type Executed, MethodError, RpcError } from "./errors.js";
+import { parse, stringify } from "./json.js";
+
+const OWN_HEADERS = ["content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms"];
+
+/** The options of a call. */
+export interface Options {
+  /** The milliseconds for the whole call, with its retries. */
+  timeoutMs?: number | undefined;
+  /** Further headers, which the method gets as metadata. */
+  headers?: Record<string, string> | undefined;
+  /** Cancels the call, which then rejects with the reason of the signal. The method may have run. */
+  signal?: AbortSignal | undefined;
+}
+
+/** The options of a call that runs once per request id. */
+export interface KeyedOptions extends Options {
+  /** The idempotency key. Default: a new UUID. */
+  requestId?: string | undefined;
+}
+
+/** The description of a method. */
+export interface Method {
+  path: string;
+  arguments: Codec;
+  result: Codec;
+  retry?: "idempotent" | "keyed";
+  timeoutMs?: number;
+  error?: [new (message: string, details: Details, error: never) => MethodError, Codec];
+}
+
+export function checkTimeout(milliseconds: number | undefined): number | undefined {
+  // Timers fire at once if their delay does not fit into 31 bits.
+  if (milliseconds === undefined || (milliseconds > 0 && milliseconds <= 2e9)) return milliseconds;
+  throw new RangeError(`invalid time ${milliseconds}: use more than 0 and at most 2000000000 ms`);
+}
+
+/** An error omits the value, which can be a secret. */
+export function setHeader(headers: Headers, name: string, value: string): void {
+  if (!/^[ -~]*$/.test(value)) throw new TypeError(`invalid header ${stringify(name)}: use printable ASCII`);
+  headers.set(name, value);
+}
+
+/** Browsers have `crypto.randomUUID` only on pages with HTTPS. */
+function randomUuid(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  const marked = bytes.map((byte, i) => (i === 6 ? (byte & 15) | 64 : i === 8 ? (byte & 63) | 128 : byte));
+
+  const digits = Array.from(marked, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
+export class Call {
+  readonly method: Method;
+  readonly body: string;
+  readonly headers = new Headers();
+  readonly requestId: string | undefined;
+  readonly signal: AbortSignal | undefined;
+  timeoutMs: number | undefined;
+
+  constructor(method: Method, args: object, options: KeyedOptions) {
+    this.method = method;
+    this.body = stringify(method.arguments.encode(args));
+    this.signal = options.signal;
+    this.timeoutMs = checkTimeout(options.timeoutMs) ?? method.timeoutMs;
+
+    for (const [name, value] of Object.entries(options.headers ?? {})) {
+      if (OWN_HEADERS.includes(name.toLowerCase())) {
+        throw new TypeError(`the client sets ${name}: use \`timeoutMs\` or \`requestId\``);
+      }
+      setHeader(this.headers, name, value);
+    }
+
+    if (method.retry === "keyed") {
+      this.requestId = options.requestId ?? randomUuid();
+      setHeader(this.headers, "idempotency-key", this.requestId);
+    } else if (options.requestId !== undefined) {
+      throw new TypeError(`${method.path} is not keyed, so it takes no \`requestId\``);
+    }
+  }
+
+  error(message: string, code: string, reason: string, executed: Executed, cause?: unknown): RpcError {
+    const details = { code, reason, executed, cause, requestId: this.requestId };
+    return new RpcError(`${this.method.path}: ${message}`, details);
+  }
+
+  decodeResult(body: string): unknown {
+    try {
+      return this.method.result.decode(parse(body));
+    } catch (cause) {
+      const message = `cannot decode the response: ${cause}; generate the client again`;
+      throw this.error(message, "internal", "UndecodableResponse", "yes", cause);
+    }
+  }
+
+  /** Reads an error response, or the event that ends a stream. */
+  decodeError(body: string, status: number | undefined, executed: string | null): RpcError {
+    let fields: { code?: unknown; reason?: unknown; message?: unknown; error?: unknown } = {};
+    try {
+      fields = Object(parse(body));
+    } catch {
+      // The response of a proxy.
+    }
+
+    const textOr = (value: unknown, fallback: string) => (typeof value === "string" ? value : fallback);
+    const message = `${this.method.path}: ${textOr(fields.message, `unexpected response with status ${status}`)}`;
+    const details: Details = {
+      code: textOr(fields.code, "unknown"),
+      reason: textOr(fields.reason, "Unspecified"),
+      executed: executed === "no" || executed === "yes" ? executed : "unknown",
+      status,
+      requestId: this.requestId,
+    };
+    if (details.reason !== "MethodError") return new RpcError(message, details);
+
+    try {
+      if (this.method.error && "error" in fields) {
+        const [Typed, codec] = this.method.error;
+        return new Typed(message, details, codec.decode(fields.error) as never);
+      }
+    } catch {
+      // A variant of a newer server stays JSON, in a plain `MethodError`.
+    }
+    return new MethodError(message, details, unknown.decode(fields.error));
+  }
+}

@@ -1,0 +1,109 @@
+// Decides when a call makes an attempt, on which node, and how it ends. Contains no I/O.
+
+import { MethodError, OutcomeUnknown, type RpcError } from "./errors.js";
+
+const TRANSIENT_STATUSES = [undefined, 408, 429, 502, 503, 504];
+const PAUSE_MIN = 50;
+const PAUSE_MAX = 1000;
+
+export function isTransient(error: RpcError): boolean {
+  const hasRun = error instanceof MethodError && error.executed === "yes";
+  return TRANSIENT_STATUSES.includes(error.status) && !hasRun;
+}
+
+export interface Node {
+  readonly url: string;
+  readyAt: number;
+  pause: number;
+  /** The start of the running attempt. */
+  sentAt?: number | undefined;
+}
+
+interface Settings {
+  timeout: number;
+  isRepeatable: boolean;
+  backupAfter: number | undefined;
+  random: () => number;
+}
+
+/** The attempts of one call. Times are in milliseconds. */
+export class Retries {
+  readonly deadline: number;
+  readonly #nodes: Node[];
+  readonly #settings: Settings;
+  readonly #lastStart: number;
+  #backupAt = Infinity;
+  #doubtSince = Infinity;
+  #error: RpcError | undefined;
+  #refusal: RpcError | undefined;
+  #isFinal = false;
+
+  constructor(urls: string[], now: number, settings: Settings) {
+    this.deadline = now + settings.timeout;
+    this.#nodes = urls.map((url) => ({ url, readyAt: now, pause: PAUSE_MIN }));
+    this.#settings = settings;
+
+    // A later attempt would be cut off, and turn a call that did not run into an unknown one.
+    this.#lastStart = this.deadline - Math.min(settings.timeout / 4, 1000);
+  }
+
+  nextAttempt(now: number): { start: number; node: Node } | undefined {
+    const idle = this.#nodes.filter((node) => node.sentAt === undefined);
+    const [node] = idle.sort((a, b) => a.readyAt - b.readyAt);
+    if (!node || this.#isFinal) return undefined;
+
+    const isRunning = this.#running().length > 0;
+    const start = Math.max(now, node.readyAt, isRunning ? this.#backupAt : now);
+    const isFirst = !this.#error && !isRunning;
+    return isFirst || start < this.#lastStart ? { start, node } : undefined;
+  }
+
+  /** Returns the age of the first attempt that may have run. */
+  handleStart(node: Node, now: number): number | undefined {
+    const since = Math.min(this.#doubtSince, ...this.#running());
+
+    node.sentAt = now;
+    if (this.#settings.isRepeatable) {
+      this.#backupAt = now + (this.#settings.backupAfter ?? (this.deadline - now) / 2);
+    }
+    return since === Infinity ? undefined : now - since;
+  }
+
+  /** Throws the error if it is the outcome of the call. */
+  handleFailure(node: Node, error: RpcError, retryAfter: number, now: number): void {
+    const isOutcome = error.executed === "yes" || (error instanceof MethodError && error.executed !== "no");
+    if (isOutcome && !isTransient(error)) throw error;
+
+    if (error.executed !== "no") this.#doubtSince = Math.min(this.#doubtSince, node.sentAt ?? now);
+
+    node.sentAt = undefined;
+    node.readyAt = now + Math.max(retryAfter, (node.pause * (1 + this.#settings.random())) / 2);
+    node.pause = Math.min(node.pause * 2, PAUSE_MAX);
+    this.#error = error;
+
+    // During a rolling upgrade, another node may know the method or the argument.
+    const isRefusal = error.executed === "no" && ["UnknownMethod", "UndecodableArguments"].includes(error.reason);
+    if (isRefusal && !isTransient(error)) {
+      this.#refusal = error;
+      node.readyAt = Infinity;
+    } else if (!isTransient(error) || (error.executed !== "no" && !this.#settings.isRepeatable)) {
+      this.#refusal = undefined;
+      this.#isFinal = true;
+    } else if (this.#refusal && this.#doubtSince === Infinity) {
+      node.readyAt = Infinity;
+    }
+  }
+
+  /** Returns the error of a call that makes no further attempt. */
+  outcome(timedOut: RpcError): RpcError {
+    const isRunning = this.#running().length > 0;
+    const error = isRunning ? timedOut : (this.#error ?? timedOut);
+    if (this.#doubtSince === Infinity && !isRunning) return this.#refusal ?? error;
+
+    return new OutcomeUnknown(`${error.message} (the call may have run)`, { ...error, cause: error });
+  }
+
+  #running(): number[] {
+    return this.#nodes.flatMap((node) => node.sentAt ?? []);
+  }
+}

@@ -1,0 +1,158 @@
+//! The part of a service that a client can call, and the identifiers of its types.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rpcnet::{
+    CallKind, Idempotency,
+    schema::plain::{Form, Member, NamedType, PlainMethod, PlainService, Shape},
+};
+
+use super::syntax::{pascal_case, path_segment, unique_names};
+
+pub(super) struct Service {
+    pub(super) name: String,
+    pub(super) docs: String,
+    pub(super) methods: BTreeMap<String, PlainMethod>,
+    /// The types that the methods use.
+    pub(super) types: BTreeMap<String, NamedType>,
+    /// A message for each method that a client cannot call.
+    pub(super) left_out: Vec<String>,
+}
+
+/// The identifiers of the types and exceptions of a module. All start with a capital letter, and no other identifier does.
+pub(super) struct TypeNames<'s> {
+    pub(super) types: BTreeMap<&'s str, String>,
+    pub(super) exceptions: BTreeMap<&'s Shape, String>,
+}
+
+impl Service {
+    pub(super) fn new(name: &str, plain: PlainService) -> Self {
+        let PlainService { docs, mut methods, mut types, .. } = plain;
+
+        let mut left_out = Vec::new();
+        methods.retain(|method_name, method| {
+            let obstacle = obstacle(name, method_name, method);
+            left_out.extend(obstacle.map(|obstacle| format!("{name}/{method_name} is left out: {obstacle}")));
+            obstacle.is_none()
+        });
+
+        let roots = methods.values().flat_map(|method| {
+            method
+                .arguments
+                .iter()
+                .map(|argument| &argument.shape)
+                .chain([&method.result])
+                .chain(&method.error)
+        });
+        let used = visit(&types, roots.collect(), |_| {});
+        types.retain(|name, _| used.contains(name));
+
+        Self { name: name.to_owned(), docs, methods, types, left_out }
+    }
+
+    pub(super) fn client_name(&self) -> String {
+        format!("{}Client", pascal_case(&self.name, "Service"))
+    }
+
+    /// Returns the path of a method below `/api`.
+    pub(super) fn path(&self, method: &str) -> String {
+        format!("{}/{}", path_segment(&self.name), path_segment(method))
+    }
+
+    pub(super) fn type_names(&self, reserved: &[&str]) -> TypeNames<'_> {
+        let names = self.types.keys().map(String::as_str);
+        let identifiers = unique_names(names.clone(), |name| pascal_case(name, "Type"), reserved);
+
+        // An exception has the name of its error type, or else that of the first method with this error.
+        let mut errors = BTreeMap::new();
+        for (method_name, method) in &self.methods {
+            let Some(error) = &method.error else { continue };
+            let name = if let Shape::Named(name) = error { name } else { method_name };
+            errors.entry(error).or_insert(name.as_str());
+        }
+
+        let taken = Vec::from_iter(reserved.iter().copied().chain(identifiers.iter().map(String::as_str)));
+        let exception_name = |name: &str| pascal_case(name, "Type") + "Exception";
+        let exceptions = unique_names(errors.values().copied(), exception_name, &taken);
+
+        TypeNames {
+            types: names.zip(identifiers).collect(),
+            exceptions: errors.into_keys().zip(exceptions).collect(),
+        }
+    }
+
+    /// Returns whether `test` is true for a shape or for a part of it, also inside of named types.
+    pub(super) fn contains(&self, shape: &Shape, test: impl Fn(&Shape) -> bool) -> bool {
+        let mut is_found = false;
+        visit(&self.types, vec![shape], |shape| is_found |= test(shape));
+        is_found
+    }
+
+    /// Returns the shape behind any aliases.
+    pub(super) fn resolve<'s>(&'s self, mut shape: &'s Shape) -> &'s Shape {
+        while let Shape::Named(name) = shape
+            && let Form::Alias(target) = &self.types[name].form
+        {
+            shape = target;
+        }
+        shape
+    }
+
+    /// Returns whether the keys of a map are any strings.
+    pub(super) fn is_text_key(&self, key: &Shape) -> bool {
+        matches!(self.resolve(key), Shape::Text(_) | Shape::Char | Shape::Any)
+    }
+}
+
+fn obstacle(service: &str, name: &str, method: &PlainMethod) -> Option<&'static str> {
+    if !matches!(method.kind, CallKind::Unary | CallKind::ServerStreaming) {
+        return Some("it takes a stream, which HTTP clients cannot send");
+    }
+    [service, name]
+        .iter()
+        .any(|name| ["", ".", ".."].contains(name))
+        .then_some("a URL cannot contain its name")
+}
+
+/// Returns the name that the runtimes have for the retry rule of a method.
+pub(super) fn retry_rule(method: &PlainMethod) -> Option<&'static str> {
+    match method.idempotency {
+        Idempotency::Read | Idempotency::Idempotent => Some("idempotent"),
+        Idempotency::Keyed => Some("keyed"),
+        _ => None,
+    }
+}
+
+/// Returns whether a member can be absent in a request or in a response.
+pub(super) fn is_optional(member: &Member) -> bool {
+    !member.is_required || member.may_be_omitted
+}
+
+/// Visits the shapes and all their parts. Returns the names that it met.
+fn visit<'s>(
+    types: &'s BTreeMap<String, NamedType>,
+    mut pending: Vec<&'s Shape>,
+    mut visitor: impl FnMut(&Shape),
+) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+
+    while let Some(shape) = pending.pop() {
+        visitor(shape);
+
+        match shape {
+            Shape::Nullable(content) | Shape::List(content) => pending.push(content),
+            Shape::Tuple(elements) => pending.extend(elements),
+            Shape::Map(key, value) => pending.extend([&**key, &**value]),
+            Shape::Named(name) if names.insert(name.clone()) => match &types[name].form {
+                Form::Alias(target) => pending.push(target),
+                Form::Object { members, rest } => {
+                    pending.extend(members.iter().map(|member| &member.shape).chain(rest))
+                }
+                Form::Union { variants, .. } => pending.extend(variants),
+                Form::Strings(_) => {}
+            },
+            _ => {}
+        }
+    }
+    names
+}
