@@ -1,11 +1,13 @@
 //! Sends a call to a worker of the cluster.
 
-use std::time::Duration;
+use std::{task::Poll, time::Duration};
 
 use axum::http::header;
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use rpcnet::{
-    CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, metrics::CallTimer,
+    CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, Streaming,
+    metrics::CallTimer,
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;
@@ -13,7 +15,7 @@ use tokio::time::Instant;
 use super::headers::invalid_request;
 use crate::access::Caller;
 
-/// The shortest timeout with which a call is forwarded for a `Connect-Timeout-Ms` header. A timeout counts as a failure of the
+/// The shortest timeout with which a call is forwarded for a timeout in the headers. A timeout counts as a failure of the
 /// worker, so a shorter one would eject healthy workers. The gateway enforces a shorter timeout by cancelling the call.
 const FORWARDED_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
@@ -61,7 +63,7 @@ fn forwarded_metadata(
         .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))
 }
 
-/// Sends a call to the cluster, and applies [`FORWARDED_TIMEOUT_MIN`].
+/// Sends a call to the cluster, and applies [`FORWARDED_TIMEOUT_MIN`] to it and to its stream.
 async fn forward(
     client: &ResilientClient,
     mut request: Request,
@@ -73,14 +75,26 @@ async fn forward(
         return client.invoke(request).await;
     };
     request.options = request.options.timeout(FORWARDED_TIMEOUT_MIN);
+
     let name = request.name.clone();
-    tokio::select! {
+    let timed_out = move |failure: &str| {
+        let message = format!("{name}: {failure} within {timeout:?}, the timeout in the headers");
+        Status::new(Reason::DeadlineExceeded, Executed::Unknown, message)
+    };
+
+    let mut timer = Box::pin(tokio::time::sleep(timeout));
+    let response = tokio::select! {
         // If the runtime was blocked and both timeouts have passed, the call must still be cancelled.
         biased;
-        () = tokio::time::sleep(timeout) => {
-            let message = format!("{name}: no response within {timeout:?} (header: `Connect-Timeout-Ms`)");
-            Err(Status::new(Reason::DeadlineExceeded, Executed::Unknown, message))
-        }
-        result = client.invoke(request) => result,
-    }
+        () = &mut timer => return Err(timed_out("no response")),
+        result = client.invoke(request) => result?,
+    };
+
+    let items = response.items.map(|mut items| {
+        Streaming::from_results(stream::poll_fn(move |cx| match timer.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(Some(Err(timed_out("the stream was not complete")))),
+            Poll::Pending => items.poll_next_unpin(cx),
+        }))
+    });
+    Ok(Response { items, ..response })
 }

@@ -5,7 +5,7 @@ use rpcnet_http::HttpServer;
 use crate::test_server::{HttpResponse, TestServer, call, request};
 
 /// Calls a method of `Shop` under `/api`.
-pub(crate) async fn call_api(http: &HttpServer, method: &str, headers: &[&str], body: &str) -> HttpResponse {
+async fn call_api(http: &HttpServer, method: &str, headers: &[&str], body: &str) -> HttpResponse {
     let headers = [headers, &["Content-Type: application/json"]].concat();
     request(http, &format!("POST /api/Shop/{method}"), &headers, body.as_bytes()).await
 }

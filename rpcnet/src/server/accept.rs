@@ -79,7 +79,7 @@ impl AcceptLoop {
     pub(super) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
         let (mut shutdown, mut drain_requested) =
             (std::pin::pin!(shutdown), std::pin::pin!(signal.drain_requested()));
-        self.local_connections = Some(signal.start_serving());
+        self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut monitor_store = std::pin::pin!(self.dispatcher.monitor_store());
         let grace = loop {
             tokio::select! {
@@ -201,10 +201,14 @@ impl AcceptLoop {
 
         let finish = async {
             self.finish_connections(signal).await;
-            self.finish_detached_calls(signal).await;
+            self.accept_until(signal.local_calls_finished(), signal).await;
+            // These calls continue without their connection. Their clients may connect again to get the result.
+            let dispatcher = Arc::clone(&self.dispatcher);
+            self.accept_until(dispatcher.join_detached(), signal).await;
 
             self.stop_listening();
             self.close_replay_connections().await;
+            signal.local_calls_finished().await;
             // A retry may have started a look-up in the store.
             self.dispatcher.join_detached().await;
             signal.run_before_stop().await;
@@ -245,10 +249,9 @@ impl AcceptLoop {
         }
     }
 
-    /// Waits for the calls that continue without their connection. Their clients may connect again to get the result.
-    async fn finish_detached_calls(&mut self, signal: &ShutdownSignal) {
-        let dispatcher = Arc::clone(&self.dispatcher);
-        let mut finished = std::pin::pin!(dispatcher.join_detached());
+    /// Accepts connections and removes those that have ended, until `finished` completes.
+    async fn accept_until(&mut self, finished: impl Future<Output = ()>, signal: &ShutdownSignal) {
+        let mut finished = std::pin::pin!(finished);
 
         loop {
             tokio::select! {

@@ -39,7 +39,7 @@ use crate::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
         store::StoredResponse,
     },
-    telemetry::metrics::{self, BatchTimer},
+    telemetry::metrics::{self, BatchTimer, CallTimer},
     wire::{Limits, MethodVersions, Reservation, ServerIds},
 };
 
@@ -176,15 +176,39 @@ impl RequestDispatcher {
         async move { cache.monitor_store().await }
     }
 
-    /// Starts a call. Returns an error if it is rejected or fails immediately.
+    /// Starts and measures a call. Returns an error if it is rejected or fails immediately.
     #[inline]
     pub(crate) fn dispatch(
         self: &Arc<Self>,
         timer: &mut BatchTimer,
         request: ReceivedRequest,
     ) -> Result<StartedCall, Status> {
-        let (method, caller) = (request.context.head().method, request.context.identity());
+        let method = request.context.head().method;
         let route = self.router.find(method);
+
+        let mut started = self.start_at_route(route, request);
+        if metrics::is_enabled() {
+            measure(&mut started, timer, method, metric_name(route));
+        }
+        started
+    }
+
+    /// Like [`dispatch`](Self::dispatch), for a caller that measures the call with [`start_timer`](Self::start_timer).
+    pub(super) fn start(self: &Arc<Self>, request: ReceivedRequest) -> Result<StartedCall, Status> {
+        self.start_at_route(self.router.find(request.context.head().method), request)
+    }
+
+    pub(super) fn start_timer(&self, method: MethodId, now: Instant) -> CallTimer {
+        CallTimer::start_at_server(method, metric_name(self.router.find(method)), now)
+    }
+
+    #[inline]
+    fn start_at_route(
+        self: &Arc<Self>,
+        route: Option<&Arc<Route>>,
+        request: ReceivedRequest,
+    ) -> Result<StartedCall, Status> {
+        let (method, caller) = (request.context.head().method, request.context.identity());
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
         let mut started = match route {
             None => Err(self.router.unknown_method_error(method, caller, self.has_layers())),
@@ -202,10 +226,6 @@ impl RequestDispatcher {
             (plain_call, route.and_then(|route| route.method), &mut started)
         {
             started.add_error_details(layout, context);
-        }
-        if metrics::is_enabled() {
-            let name = route.map_or(&MethodName::Static(metrics::OTHER_METHOD), |route| &route.name);
-            measure(&mut started, timer, method, name);
         }
         started
     }
@@ -332,6 +352,11 @@ impl RequestDispatcher {
         let mut detached = std::mem::take(&mut *self.detached.lock());
         while detached.join_next().await.is_some() {}
     }
+}
+
+#[inline]
+fn metric_name(route: Option<&Arc<Route>>) -> &MethodName {
+    route.map_or(&MethodName::Static(metrics::OTHER_METHOD), |route| &route.name)
 }
 
 /// Measures a call until it has its response.

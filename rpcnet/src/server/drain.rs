@@ -13,11 +13,14 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     admission::ServerLoad,
+    dispatcher::RequestDispatcher,
+    local_calls::{LocalCalls, not_serving},
     local_transport::LocalTransport,
     router::{MethodCallers, Router},
 };
 use crate::{
-    call::DrainNotice,
+    base::Status,
+    call::{DrainNotice, Request, Response},
     client::channel::Channel,
     idempotency::KeyedCallMonitor,
     schema::{Schema, ServiceLayout},
@@ -31,6 +34,8 @@ struct DrainChannel {
     is_worker: AtomicBool,
     /// Passes connections from this process to the server. Set when it starts to serve.
     local_connections: OnceLock<mpsc::Sender<AcceptedConnection>>,
+    /// Set before `local_connections`.
+    local_calls: OnceLock<LocalCalls>,
     /// The time that accepted calls have to finish. `None` until a shutdown is requested.
     grace: watch::Sender<Option<Duration>>,
     /// True once a shutdown has finished the accepted calls. The shutdown then waits until all receivers are dropped.
@@ -75,10 +80,22 @@ impl ShutdownSignal {
     }
 
     /// Marks the server as serving. Returns the connections that its handles open.
-    pub(super) fn start_serving(&self) -> mpsc::Receiver<AcceptedConnection> {
+    pub(super) fn start_serving(
+        &self,
+        dispatcher: &Arc<RequestDispatcher>,
+    ) -> mpsc::Receiver<AcceptedConnection> {
+        self.0.local_calls.get_or_init(|| LocalCalls::new(dispatcher, self.notice()));
+
         let (sender, receiver) = mpsc::channel(1);
         self.0.local_connections.get_or_init(|| sender);
         receiver
+    }
+
+    /// Waits until no call of [`ServerHandle::invoke_for`] is running.
+    pub(super) async fn local_calls_finished(&self) {
+        if let Some(calls) = self.0.local_calls.get() {
+            calls.finished().await;
+        }
     }
 
     /// Starts the futures of [`ServerHandle::before_stop`], and waits for them.
@@ -126,6 +143,7 @@ impl Drop for ShutdownSignal {
     fn drop(&mut self) {
         // Tasks that the handlers have spawned can outlive a server that was dropped.
         self.0.request_drain(Duration::ZERO);
+        self.0.local_calls.get().into_iter().for_each(LocalCalls::stop);
         self.0.report.send_if_modified(|report| {
             let is_missing = report.is_none();
             report.get_or_insert_default();
@@ -209,7 +227,6 @@ impl ServerHandle {
     }
 
     /// Like [`channel_for`](Self::channel_for), but also returns a channel while the server answers retries during its shutdown.
-    /// For `rpcnet-http`.
     #[doc(hidden)]
     pub fn channel_for_keyed_calls(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
         let server = self.channel.local_connections.get().filter(|server| !server.is_closed())?.clone();
@@ -219,6 +236,22 @@ impl ServerHandle {
                 .transport(LocalTransport { server, peer, identity })
                 .connect_lazy(),
         )
+    }
+
+    /// Calls the server on behalf of another client, without a connection. For `rpcnet-http`.
+    ///
+    /// The layers, the access rules, the drain and the limits of the whole server apply.
+    #[doc(hidden)]
+    pub async fn invoke_for(
+        &self,
+        peer: Peer,
+        identity: Option<Identity>,
+        request: Request,
+    ) -> Result<Response, Status> {
+        let calls = self.channel.local_calls.get().ok_or_else(not_serving)?;
+        let is_listening = || self.channel.local_connections.get().is_some_and(|server| !server.is_closed());
+
+        calls.invoke(peer, identity, request, is_listening).await
     }
 
     /// Shuts the server down gracefully, and waits until it has stopped.

@@ -1,7 +1,7 @@
 //! The server: accepts connections, passes calls to their handlers and sends the responses.
 //!
 //! A call passes `accept`, `connection`, `dispatcher`, `layers`, `execution` and `routes`, in this order.
-//! `in_process` passes calls to the dispatcher without a connection.
+//! `in_process` and `local_calls` pass calls to the dispatcher without a connection.
 
 mod accept;
 mod access;
@@ -18,6 +18,7 @@ pub(crate) mod handler;
 pub(crate) mod in_process;
 #[cfg(feature = "tower")]
 pub(crate) mod layers;
+mod local_calls;
 mod local_transport;
 pub(crate) mod open_ports;
 pub(crate) mod router;

@@ -188,6 +188,10 @@ impl CallTimer {
         Self(is_measured.then(|| (Side::Client, request.method, request.name.clone(), now)))
     }
 
+    pub(crate) fn start_at_server(method: MethodId, name: &MethodName, now: Instant) -> Self {
+        Self(is_enabled().then(|| (Side::Server, method, name.clone(), now)))
+    }
+
     /// Records the duration of the call.
     #[inline]
     pub fn finish(&mut self, result: Result<&Response, &Status>) {

@@ -12,6 +12,7 @@ use std::sync::{
 };
 
 use super::{
+    head::CallHead,
     limits::Limits,
     stream_memory::{StreamMemory, StreamTotals},
 };
@@ -88,7 +89,7 @@ impl ServerMemory {
 /// The memory budgets of a connection. When the server's memory fills up, it first rejects large calls, then aborts streams, and
 /// rejects small calls last.
 #[derive(Debug)]
-pub(super) struct ConnectionMemory {
+pub(crate) struct ConnectionMemory {
     pub(super) large_calls: Arc<MemoryBudget>,
     pub(super) items: Arc<MemoryBudget>,
     pub(super) small_calls: Arc<MemoryBudget>,
@@ -98,7 +99,7 @@ pub(super) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(super) fn new(server: &Arc<ServerMemory>, limits: &Limits) -> Self {
+    pub(crate) fn new(server: &Arc<ServerMemory>, limits: &Limits) -> Self {
         let budget = |max, server_eighths: usize| {
             let (server, server_max) = (Arc::clone(server), server.max / 8 * server_eighths);
             Arc::new(MemoryBudget { used: AtomicUsize::new(0), max, server, server_max })
@@ -123,6 +124,24 @@ impl ConnectionMemory {
                 bytes: 0,
             },
         }
+    }
+
+    /// Reserves the memory of a new call. `is_complete` is false if further arguments follow.
+    #[inline]
+    pub(crate) fn reserve_call(
+        &self,
+        head: &CallHead,
+        head_len: usize,
+        payload_len: usize,
+        is_complete: bool,
+    ) -> Result<Reservation, Status> {
+        let size = call_size(head_len, payload_len);
+        let is_small = size <= SMALL_CALL_BYTES_MAX && is_complete;
+
+        let mut memory = Reservation::new(if is_small { &self.small_calls } else { &self.large_calls });
+        memory.grow(size)?;
+        memory.grow_overhead(head.metadata.as_ref().map_or(0, |metadata| metadata.iter().count()))?;
+        Ok(memory)
     }
 
     /// Frees the budgets of streams if no stream uses them.

@@ -372,7 +372,7 @@ fn needs_new_connection(status: &Status) -> bool {
 }
 
 /// Describes the earlier attempts of a keyed call. Returns `None` for the first attempt.
-fn build_retry_head(prior_attempt: Option<PriorAttempt>, now: Instant) -> Option<Box<RetryHead>> {
+pub(crate) fn build_retry_head(prior_attempt: Option<PriorAttempt>, now: Instant) -> Option<Box<RetryHead>> {
     let now = now.into_std();
     let first_sent_at = prior_attempt.map_or(now, |prior| prior.first_sent_at);
     // Also called for the first attempt, so that an earlier sleep of the machine does not count for its retries.

@@ -14,7 +14,7 @@ use super::{
     frame::{Frame, FrameKind, flags},
     head::CallHead,
     limits::{Limits, too_many_streams},
-    memory::{ConnectionMemory, Reservation, SMALL_CALL_BYTES_MAX, call_size},
+    memory::{ConnectionMemory, Reservation},
     output::{CloseReason, IncomingCall},
     partial_message::PartialMessage,
     stream_id::StreamId,
@@ -359,13 +359,12 @@ impl InboundCalls {
             return Err(too_many_streams(self.stream_count));
         }
         check_arguments_len(frame.payload.len(), limits)?;
-        let size = call_size(frame.head.len(), frame.payload.len());
-        let is_small = size <= SMALL_CALL_BYTES_MAX && frame.header.has_flag(flags::END);
-        let mut memory =
-            Reservation::new(if is_small { &self.memory.small_calls } else { &self.memory.large_calls });
-        memory.grow(size)?;
-        memory.grow_overhead(head.metadata.as_ref().map_or(0, |metadata| metadata.iter().count()))?;
-        Ok(memory)
+        self.memory.reserve_call(
+            head,
+            frame.head.len(),
+            frame.payload.len(),
+            frame.header.has_flag(flags::END),
+        )
     }
 
     /// Marks a call with complete arguments as running.
@@ -419,7 +418,7 @@ impl InboundCalls {
     }
 }
 
-fn check_arguments_len(length: usize, limits: &Limits) -> Result<(), Status> {
+pub(crate) fn check_arguments_len(length: usize, limits: &Limits) -> Result<(), Status> {
     let max = limits.message_bytes_max;
     if length <= max as usize {
         return Ok(());
