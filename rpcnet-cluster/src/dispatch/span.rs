@@ -8,15 +8,15 @@ use crate::endpoint::Endpoint;
 
 /// Creates the span of a call. Its kind is not `client`, because service graphs expect a server span in each client span.
 pub(super) fn call_span(request: &Request, deadline: Option<Instant>) -> CallSpan {
-    CallSpan::new("internal", &request.name, deadline, || request.options.current_trace())
+    CallSpan::at_client("internal", request, deadline, || request.options.current_parent())
 }
 
 impl ResilientCall<'_> {
     /// Creates the span of the attempt that starts now.
     pub(super) fn attempt_span(&self, endpoint: &Endpoint, deadline: Instant, is_hedge: bool) -> CallSpan {
         let _entered = self.span.span().enter();
-        let parent = || self.span.trace().or_else(|| self.request.options.current_trace());
-        let attempt = CallSpan::new("client", &self.request.name, Some(deadline), parent);
+        let parent = || self.span.trace().map(Into::into).or_else(|| self.request.options.current_parent());
+        let attempt = CallSpan::at_client("client", self.request, Some(deadline), parent);
         if attempt.is_enabled() {
             attempt.record_server(&endpoint.addr().into());
             attempt

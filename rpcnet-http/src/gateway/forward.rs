@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rpcnet::{
     CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, Streaming,
-    metrics::CallTimer,
+    metrics::{CallTimer, OTHER_METHOD},
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;
@@ -29,6 +29,9 @@ pub(super) async fn invoke(
 ) -> Result<Response, Status> {
     let metadata = forwarded_metadata(&request.options, caller, client)?;
     request.options = request.options.metadata(metadata);
+    if label == OTHER_METHOD {
+        request.options = request.options.unverified_name();
+    }
 
     let mut timer =
         CallTimer::start(&mut Request::untyped(label, Bytes::new(), CallOptions::new()), Instant::now());

@@ -1,14 +1,17 @@
 //! Converts the headers of a request to the options of its call.
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use axum::http::HeaderMap;
-use rpcnet::{CallOptions, Code, Executed, Metadata, Reason, Status};
+use rpcnet::{
+    CallOptions, Code, Executed, Metadata, Reason, Status, TraceContext,
+    private::{TRACE_STATE, TraceParent, parse_trace_state},
+};
 
 use crate::dialect::Dialect;
 
 /// The headers that do not become metadata. They belong to HTTP, to the browser or to this gateway.
-const TRANSPORT_HEADERS: [&str; 13] = [
+const TRANSPORT_HEADERS: [&str; 14] = [
     "accept",
     "accept-encoding",
     "connection",
@@ -20,6 +23,7 @@ const TRANSPORT_HEADERS: [&str; 13] = [
     "idempotency-key",
     "keep-alive",
     "traceparent",
+    TRACE_STATE,
     "transfer-encoding",
     "upgrade",
 ];
@@ -56,11 +60,20 @@ pub(super) fn call_options(headers: &HeaderMap, dialect: Dialect) -> Result<Call
     if let Some(timeout) = timeout(headers, dialect)? {
         options = options.timeout(timeout);
     }
-    // W3C Trace Context requires that an invalid header is ignored.
-    if let Some(trace) = text(headers, "traceparent").and_then(|trace| trace.parse().ok()) {
-        options = options.trace(trace);
+    if let Some(context) = trace(headers) {
+        let state = parse_trace_state(&joined_values(headers, TRACE_STATE));
+        options = options.parent(TraceParent { context, state });
     }
     Ok(options)
+}
+
+/// Returns the `traceparent`. W3C Trace Context requires that an invalid one is ignored, and two headers are not one valid value.
+fn trace(headers: &HeaderMap) -> Option<TraceContext> {
+    let mut values = headers.get_all("traceparent").iter();
+    match (values.next(), values.next()) {
+        (Some(value), None) => value.to_str().ok()?.parse().ok(),
+        _ => None,
+    }
 }
 
 fn timeout(headers: &HeaderMap, dialect: Dialect) -> Result<Option<Duration>, Status> {
@@ -84,14 +97,20 @@ fn metadata(headers: &HeaderMap, dialect: Dialect) -> Result<Metadata, Status> {
             || dialect == Dialect::Plain && name.starts_with(OWN_PREFIX)
     };
     for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
-        let values: Vec<_> =
-            headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
-        let inserted = metadata.insert(name.as_str(), &values.join(", ").replace('\t', " "));
+        let value = joined_values(headers, name.as_str());
+        let value = if value.contains('\t') { value.replace('\t', " ").into() } else { value };
+        let inserted = metadata.insert(name.as_str(), &value);
         inserted.map_err(|error| {
             invalid_request(format!("cannot pass the header `{name}` to the method: {error}"))
         })?;
     }
     Ok(metadata)
+}
+
+/// Returns the values of all headers with this name as one list.
+fn joined_values<'h>(headers: &'h HeaderMap, name: &str) -> Cow<'h, str> {
+    let values = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+    values.reduce(|list, value| (list.into_owned() + ", " + &value).into()).unwrap_or_default()
 }
 
 /// Returns the value of a header. Returns an empty string if the value is not ASCII.

@@ -18,3 +18,4 @@ mod readiness;
 mod retries;
 mod test_server;
 mod timeouts;
+mod traces;

@@ -13,6 +13,7 @@ mod status;
 pub mod text;
 pub(crate) mod time;
 mod trace_context;
+pub(crate) mod trace_state;
 mod write_batch;
 
 pub use self::{

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 /// The trace and the span that a call belongs to, as in the `traceparent` header of the W3C.
 ///
 /// A call that a handler makes continues the trace of the request, unless its [options](crate::CallOptions::trace) set
-/// another.
+/// another. It also gets the `tracestate` of the request, which is the metadata of this name.
 ///
 /// ```
 /// # use rpcnet::TraceContext;
@@ -34,12 +34,16 @@ pub struct InvalidTrace;
 impl TraceContext {
     const SAMPLED: u8 = 1;
 
+    /// `sampled`, and `random-trace-id` of Level 2. The W3C requires that other flags are cleared.
+    const KNOWN_FLAGS: u8 = 0b11;
+
     /// Creates a trace context. Returns `None` if one of the ids is zero, which is not a valid id.
     pub const fn new(trace_id: u128, span_id: u64, sampled: bool) -> Option<Self> {
         Self::from_parts(trace_id, span_id, if sampled { Self::SAMPLED } else { 0 })
     }
 
     pub(crate) const fn from_parts(trace_id: u128, span_id: u64, flags: u8) -> Option<Self> {
+        let flags = flags & Self::KNOWN_FLAGS;
         if trace_id == 0 || span_id == 0 { None } else { Some(Self { trace_id, span_id, flags }) }
     }
 

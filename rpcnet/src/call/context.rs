@@ -16,7 +16,10 @@ use uuid::Uuid;
 
 use super::{DrainNotice, HttpCaller, RetryHistory};
 use crate::{
-    base::{Metadata, TraceContext},
+    base::{
+        Metadata, TraceContext,
+        trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
+    },
     transport::Identity,
     wire::CallHead,
 };
@@ -327,6 +330,12 @@ impl Context {
         self.inner.head.trace.as_deref().copied()
     }
 
+    /// Returns [`trace`](Self::trace) with its `tracestate`.
+    pub(crate) fn trace_parent(&self) -> Option<TraceParent> {
+        let context = self.trace()?;
+        Some(TraceParent { context, state: self.metadata().get(TRACE_STATE).and_then(parse_trace_state) })
+    }
+
     /// Replaces the trace of a context that was just forked.
     #[cfg(feature = "otel")]
     pub(crate) fn set_trace(&mut self, trace: TraceContext) {
@@ -428,7 +437,9 @@ impl Context {
     #[inline]
     pub(crate) fn enter<T>(&self, run: impl FnOnce() -> T) -> T {
         #[cfg(feature = "otel")]
-        let _trace = self.trace().and_then(crate::base::otel::continue_trace);
+        let _trace = self
+            .trace()
+            .and_then(|trace| crate::base::otel::continue_trace(trace, self.metadata().get(TRACE_STATE)));
         CURRENT.sync_scope(self.clone(), run)
     }
 }

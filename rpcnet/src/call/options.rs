@@ -7,7 +7,11 @@ use std::{
 
 use super::{Context, DeadlineOrigin};
 use crate::{
-    base::{Metadata, Status, TraceContext, time::saturating_add},
+    base::{
+        Metadata, Status, TraceContext,
+        time::saturating_add,
+        trace_state::{TRACE_STATE, TraceParent},
+    },
     codec::Codecs,
     descriptor::Idempotency,
 };
@@ -38,6 +42,10 @@ struct ExtraOptions {
     idempotent: Option<bool>,
     metadata: Option<Arc<Metadata>>,
     trace: Option<TraceContext>,
+    /// A parent with its `tracestate`. It stays here if `trace` is replaced by a span of the same trace.
+    inherited_parent: Option<TraceParent>,
+    /// Whether the name of the method comes from the client of a gateway, and can be invented.
+    has_unverified_name: bool,
     wait_for_ready: Option<bool>,
     first_sent_at: Option<Instant>,
 }
@@ -49,6 +57,8 @@ impl ExtraOptions {
             idempotent: self.idempotent.or(base.idempotent),
             metadata: self.metadata.as_ref().or(base.metadata.as_ref()).cloned(),
             trace: self.trace.or(base.trace),
+            inherited_parent: self.inherited_parent.as_ref().or(base.inherited_parent.as_ref()).cloned(),
+            has_unverified_name: self.has_unverified_name || base.has_unverified_name,
             wait_for_ready: self.wait_for_ready.or(base.wait_for_ready),
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
         }
@@ -206,6 +216,45 @@ impl CallOptions {
         trace.or_else(|| Context::current()?.trace())
     }
 
+    /// Returns [`current_trace`](Self::current_trace) with its `tracestate`: the metadata of this name, or else the state of the
+    /// current span or call, if that is in the same trace.
+    #[doc(hidden)]
+    #[inline]
+    pub fn current_parent(&self) -> Option<TraceParent> {
+        self.current_trace().map(|context| TraceParent { context, state: self.trace_state(context) })
+    }
+
+    fn trace_state(&self, trace: TraceContext) -> Option<Arc<str>> {
+        let state = self.get_metadata().and_then(|metadata| metadata.get(TRACE_STATE)).map(Arc::from);
+        let state = state.or_else(|| self.extra(|extra| extra.inherited_parent.clone())?.state_of(trace));
+        #[cfg(feature = "otel")]
+        let state = state.or_else(|| crate::base::otel::current_parent()?.state_of(trace));
+        state.or_else(|| Context::current()?.trace_parent()?.state_of(trace))
+    }
+
+    /// Sets the trace and its state. For `rpcnet-http`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parent(mut self, parent: TraceParent) -> Self {
+        let extra = self.extra_mut();
+        extra.trace = Some(parent.context);
+        extra.inherited_parent = Some(parent);
+        self
+    }
+
+    /// Marks the name of an untyped call as the input of another client. Its spans then get the name only after a method has run.
+    /// For `rpcnet-http`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unverified_name(mut self) -> Self {
+        self.extra_mut().has_unverified_name = true;
+        self
+    }
+
+    pub(crate) fn has_unverified_name(&self) -> bool {
+        self.extra.as_ref().is_some_and(|extra| extra.has_unverified_name)
+    }
+
     /// Returns the timeout, if one is set.
     pub fn get_timeout(&self) -> Option<Duration> {
         self.timeout
@@ -248,6 +297,19 @@ impl CallOptions {
         self.extra.as_ref()?.metadata.clone()
     }
 
+    /// Returns the metadata that is sent with a call. It lacks the `tracestate` of `parent` if that exceeds the limits.
+    #[inline]
+    pub(crate) fn sent_metadata(&self, parent: Option<&TraceParent>) -> Option<Arc<Metadata>> {
+        let own = self.shared_metadata().filter(|metadata| !metadata.is_empty());
+        let Some(state) = parent.and_then(|parent| parent.state.as_deref()) else { return own };
+        if own.as_ref().is_some_and(|own| own.get(TRACE_STATE).is_some()) {
+            return own;
+        }
+
+        let extended = own.as_deref().cloned().unwrap_or_default().with(TRACE_STATE, state);
+        extended.ok().map(Arc::new).or(own)
+    }
+
     fn extra<T>(&self, get: impl FnOnce(&ExtraOptions) -> Option<T>) -> Option<T> {
         self.extra.as_deref().and_then(get)
     }
@@ -280,6 +342,16 @@ impl CallOptions {
     pub(crate) fn set_trace(&mut self, trace: Option<TraceContext>) {
         if self.get_trace() != trace {
             self.extra_mut().trace = trace;
+        }
+    }
+
+    /// Stores the trace of the current task, and its state.
+    pub(crate) fn capture_trace(&mut self) {
+        let Some(parent) = self.current_parent() else { return };
+
+        self.set_trace(Some(parent.context));
+        if parent.state.is_some() {
+            self.extra_mut().inherited_parent = Some(parent);
         }
     }
 }

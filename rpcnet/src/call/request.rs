@@ -200,14 +200,15 @@ impl Request {
     /// Returns the head of the call's first frame, without the earlier attempts.
     #[inline]
     pub(crate) fn head(&self, timeout: Option<Duration>) -> CallHead {
+        let parent = self.options.current_parent();
         CallHead {
             method: self.method,
             timeout,
             fingerprint: self.fingerprint,
             request_id: self.request_id,
             retry: None,
-            trace: self.options.current_trace().map(Box::new),
-            metadata: self.options.shared_metadata().filter(|metadata| !metadata.is_empty()),
+            trace: parent.as_ref().map(|parent| Box::new(parent.context)),
+            metadata: self.options.sent_metadata(parent.as_ref()),
             streaming: self.streaming,
             items_follow: self.items.is_some(),
             accepts_named: self.accepts_named(),

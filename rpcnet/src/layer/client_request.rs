@@ -26,7 +26,7 @@ impl ClientRequest {
     /// move the call to another task.
     pub(super) fn new(mut request: Request, defaults: &CallOptions, destination: Destination) -> Self {
         request.options = request.options.or(defaults);
-        request.options.set_trace(request.options.current_trace());
+        request.options.capture_trace();
         let (deadline, deadline_origin) = request.deadline_with_origin(Instant::now().into_std());
         let tracker = ExecutionTracker::new(Some(request.name.clone()));
         Self { request, deadline: deadline.map(Instant::from_std), deadline_origin, destination, tracker }

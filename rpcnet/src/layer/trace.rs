@@ -20,7 +20,8 @@ use crate::{
 /// | field | value |
 /// |---|---|
 /// | `otel.kind` | `client` or `server` |
-/// | `otel.name`, `rpc.method` | the name of the method, such as `Orders/count` |
+/// | `otel.name`, `rpc.method` | the name of the method, such as `Orders/count`. `rpcnet` and `_OTHER` if an untyped call has an unknown method |
+/// | `rpc.method_original` | the name of an unknown method |
 /// | `rpc.system.name` | `rpcnet` |
 /// | `rpc.status_code` | `OK`, `APP_ERROR` if the method returned an error, or the [name](crate::Code::name) of another code |
 /// | `error.type`, `otel.status_description` | the code and the message of a failed call |
@@ -92,7 +93,10 @@ impl sealed::Sealed for ClientRequest {
             return None;
         }
         let parent = self.request().options.get_trace();
-        let call = CallSpan::new("client", &self.request().name, self.deadline(), || parent);
+        let request = self.request();
+        let call = CallSpan::at_client("client", request, self.deadline(), || {
+            parent.and_then(|_| request.options.current_parent())
+        });
         if !call.is_enabled() {
             return None;
         }
@@ -112,7 +116,7 @@ impl sealed::Sealed for ServerRequest {
     fn new_span(&mut self) -> Option<CallSpan> {
         let context = self.context();
         let call =
-            CallSpan::new("server", self.method(), context.deadline().map(Into::into), || context.trace());
+            CallSpan::at_server(self.method(), context.deadline().map(Into::into), || context.trace_parent());
         if !call.is_enabled() {
             return None;
         }

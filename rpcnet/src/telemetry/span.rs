@@ -7,15 +7,18 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::{Span, field::Empty};
 
-use super::metrics::status_code;
+use super::metrics::{OTHER_METHOD, status_code};
 use crate::{
-    base::{Code, Executed, ResponseKind, Status, TraceContext},
-    call::Response,
+    base::{Code, Executed, Reason, ResponseKind, Status, TraceContext, trace_state::TraceParent},
+    call::{MethodName, Request, Response},
     transport::Address,
 };
 
 /// The target of the spans. Applications name it in their filters, so it must not change.
 const TARGET: &str = "rpcnet::span";
+
+/// The name of the system, which is also the name of a span whose method is unknown.
+const SYSTEM: &str = "rpcnet";
 
 /// The destination of the calls of an invoker.
 #[derive(Debug, Clone)]
@@ -34,26 +37,70 @@ pub struct CallSpan {
     span: Span,
     deadline: Option<Instant>,
     is_finished: bool,
+    /// Boxed, because most calls are typed.
+    untyped: Option<Box<UntypedMethod>>,
+}
+
+/// The method of an untyped call. Only the result shows whether it exists, and so whether its name may be that of a span.
+#[derive(Debug)]
+struct UntypedMethod {
+    name: MethodName,
+    /// Whether the method counts as known unless a server rejects it. False if the name is the input of another client.
+    is_trusted: bool,
 }
 
 impl CallSpan {
-    /// Creates a span inside the current one. `kind` is `client`, `server` or `internal`. `parent` returns the parent in the
-    /// trace, and is called only if the span is enabled.
+    /// Creates the span of a handler inside the current one. `parent` returns the parent in the trace, and is called only if the
+    /// span is enabled.
+    #[cfg(feature = "tower")]
     #[inline]
-    pub fn new(
-        kind: &'static str,
+    pub(crate) fn at_server(
         method: &str,
         deadline: Option<Instant>,
-        parent: impl FnOnce() -> Option<TraceContext>,
+        parent: impl FnOnce() -> Option<TraceParent>,
+    ) -> Self {
+        Self::new("server", method, Some(method), deadline, parent)
+    }
+
+    /// Creates the span of a request inside the current one. `kind` is `client` or `internal`. `parent` returns the parent in the
+    /// trace, and is called only if the span is enabled.
+    #[inline]
+    pub fn at_client(
+        kind: &'static str,
+        request: &Request,
+        deadline: Option<Instant>,
+        parent: impl FnOnce() -> Option<TraceParent>,
+    ) -> Self {
+        if let MethodName::Static(method) = request.name {
+            return Self::new(kind, method, Some(method), deadline, parent);
+        }
+
+        let is_trusted = !request.options.has_unverified_name();
+        let name = if is_trusted { &*request.name } else { SYSTEM };
+
+        let mut call = Self::new(kind, name, None, deadline, parent);
+        call.untyped =
+            call.is_enabled().then(|| Box::new(UntypedMethod { name: request.name.clone(), is_trusted }));
+        call
+    }
+
+    #[inline]
+    fn new(
+        kind: &'static str,
+        name: &str,
+        method: Option<&str>,
+        deadline: Option<Instant>,
+        parent: impl FnOnce() -> Option<TraceParent>,
     ) -> Self {
         let span = tracing::debug_span!(
             target: TARGET,
             "call",
             otel.kind = kind,
-            otel.name = method,
+            otel.name = name,
             otel.status_description = Empty,
-            rpc.system.name = "rpcnet",
+            rpc.system.name = SYSTEM,
             rpc.method = method,
+            rpc.method_original = Empty,
             rpc.status_code = Empty,
             error.type = Empty,
             server.address = Empty,
@@ -68,19 +115,19 @@ impl CallSpan {
             rpcnet.worker = Empty,
             trace_id = Empty,
         );
-        let call = Self { span, deadline, is_finished: false };
+        let call = Self { span, deadline, is_finished: false, untyped: None };
         if call.is_enabled() {
             call.join_trace(parent());
         }
         call
     }
 
-    fn join_trace(&self, parent: Option<TraceContext>) {
+    fn join_trace(&self, parent: Option<TraceParent>) {
         #[cfg(feature = "otel")]
-        if let Some(parent) = parent {
+        if let Some(parent) = &parent {
             crate::base::otel::set_parent(&self.span, parent);
         }
-        if let Some(trace) = self.trace().or(parent) {
+        if let Some(trace) = self.trace().or(parent.map(|parent| parent.context)) {
             self.span.record("trace_id", format_args!("{:032x}", trace.trace_id()));
         }
     }
@@ -127,7 +174,32 @@ impl CallSpan {
             Ok(_) => (Executed::Yes, Some("the method returned an error")),
             Err(status) => (status.executed(), Some(status.message())),
         };
+
+        let exists = match result {
+            Err(status) if status.reason() == Reason::UnknownMethod => Some(false),
+            _ => (executed == Executed::Yes).then_some(true),
+        };
+        self.record_untyped_method(exists);
         self.record_status(status_code(result), executed, error);
+    }
+
+    /// Records the method of an untyped call. `exists` is `None` if the result does not show it.
+    fn record_untyped_method(&mut self, exists: Option<bool>) {
+        let Some(method) = self.untyped.take() else { return };
+
+        let is_known = exists.unwrap_or(method.is_trusted);
+        if is_known {
+            self.span.record("rpc.method", &*method.name);
+        } else {
+            self.span.record("rpc.method", OTHER_METHOD).record("rpc.method_original", &*method.name);
+        }
+
+        if is_known != method.is_trusted {
+            let name = if is_known { &*method.name } else { SYSTEM };
+            self.span.record("otel.name", name);
+            #[cfg(feature = "otel")]
+            crate::base::otel::rename(&self.span, name);
+        }
     }
 
     /// Records that the call was dropped, unless it has a result.
@@ -135,6 +207,8 @@ impl CallSpan {
         if self.is_finished {
             return;
         }
+
+        self.record_untyped_method(None);
         if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             self.record_status(Code::DeadlineExceeded.name(), executed, Some("the deadline has passed"));
         } else {

@@ -31,9 +31,22 @@ fn tree(spans: &[Span], parent: &[u8]) -> Vec<String> {
 fn describe(span: &Span) -> String {
     let Some(Value::StringValue(code)) = attribute(span, "rpc.status_code") else { return span.name.clone() };
     assert_eq!(attribute(span, "rpc.system.name"), text("rpcnet"));
-    assert_eq!(attribute(span, "rpc.method"), text(&span.name));
+
+    let methods: Vec<_> = span.attributes.iter().filter(|attribute| attribute.key == "rpc.method").collect();
+    assert_eq!(methods.len(), 1, "{span:?}");
+    let name = match attribute(span, "rpc.method_original") {
+        Some(Value::StringValue(original)) => {
+            assert_eq!(attribute(span, "rpc.method"), text("_OTHER"));
+            format!("{} ({original})", span.name)
+        }
+        _ => {
+            assert_eq!(attribute(span, "rpc.method"), text(&span.name));
+            span.name.clone()
+        }
+    };
+
     let is_error = span.status.as_ref().is_some_and(|status| status.code() == StatusCode::Error);
     assert_eq!(attribute(span, "error.type"), text(&code).filter(|_| is_error));
     let kind = format!("{:?}", span.kind()).to_lowercase();
-    format!("{} {kind} {code}{}", span.name, if is_error { " (error)" } else { "" })
+    format!("{name} {kind} {code}{}", if is_error { " (error)" } else { "" })
 }

@@ -8,20 +8,25 @@ use std::{
     time::Duration,
 };
 
-use opentelemetry::trace::TracerProvider;
+use opentelemetry::trace::{SpanContext, TraceContextExt, TraceFlags, TracerProvider};
 use opentelemetry_sdk::{
     error::OTelSdkResult,
     trace::{SdkTracerProvider, SpanData, SpanExporter},
 };
 use rpcnet::{
-    Reason, ServerBuilder, Status, TraceContext,
+    CallInvoker, Metadata, Reason, ServerBuilder, Status, TraceContext,
     layer::{AuthorizeLayer, TraceLayer},
     prelude::*,
     transport::memory::MemoryNetwork,
 };
 use rpcnet_cluster::{Hedge, ResilientClient, WorkerRegistry};
-use tokio::time::sleep;
+use rpcnet_http::HttpServer;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::sleep,
+};
 use tracing::{Instrument, info_span};
+use tracing_opentelemetry::OpenTelemetrySpanExt;
 use tracing_subscriber::{EnvFilter, prelude::*};
 
 use crate::{Span, tree};
@@ -127,6 +132,13 @@ impl TestTrace {
         let registry = list.transport(self.network.host([10, 0, 1, 1])).build();
         sleep(Duration::from_secs(1)).await;
         ResilientClient::new(registry).with(self.options())
+    }
+
+    /// Returns the `tracestate` of each span of the trace.
+    fn trace_states(&self) -> Vec<String> {
+        let spans = SPANS.lock().expect("no test panics with the lock");
+        let spans = spans.iter().filter(|span| span.trace_id == self.parent.trace_id().to_be_bytes());
+        spans.map(|span| span.trace_state.clone()).collect()
     }
 
     /// Waits until cancellations have arrived, and compares all spans of the trace.
@@ -244,4 +256,93 @@ async fn a_call_that_fails_before_its_first_attempt_has_a_span() {
     let client = test.serve_two_workers(|| untraced(SearchService::default())).await;
     SearchClient::new(client).with(CallOptions::new().timeout(Duration::ZERO)).find().await.unwrap_err();
     test.assert_spans(&["Search/find internal DEADLINE_EXCEEDED (error)"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tracestate_reaches_the_spans_of_all_tiers_with_and_without_the_layer() {
+    let test = TestTrace::new();
+    let proxy = |backend| SearchService { backend: Some(backend), ..SearchService::default() };
+    let last = test.serve(4, traced(SearchService::default())).await;
+    let middle = test.serve(3, untraced(proxy(last))).await;
+    let client = test.serve_two_workers(|| traced(proxy(middle.clone()))).await;
+
+    let metadata = Metadata::new().with("tracestate", "rojo=1,congo=2").unwrap();
+    SearchClient::new(client).with(CallOptions::new().metadata(metadata)).find().await.unwrap();
+    test.assert_spans(&[
+        "Search/find internal OK",
+        "  Search/find client OK",
+        "    Search/find server OK",
+        "      Search/find server OK",
+    ])
+    .await;
+    assert_eq!(test.trace_states(), ["rojo=1,congo=2"; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_gets_the_tracestate_of_the_current_span() {
+    let test = TestTrace::new();
+    let channel = test.serve(1, traced(SearchService::default())).await;
+
+    let (trace_id, span_id) = (test.parent.trace_id().into(), test.parent.span_id().into());
+    let parent = SpanContext::new(trace_id, span_id, TraceFlags::SAMPLED, true, "rojo=1".parse().unwrap());
+    let checkout = info_span!("checkout");
+    checkout.set_parent(opentelemetry::Context::new().with_remote_span_context(parent)).unwrap();
+
+    SearchClient::new(channel.layer(TraceLayer::new())).find().instrument(checkout).await.unwrap();
+    test.assert_spans(&["checkout", "  Search/find client OK", "    Search/find server OK"]).await;
+    assert_eq!(test.trace_states(), ["rojo=1"; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_name_of_an_unknown_method_is_not_the_name_of_a_span() {
+    let test = TestTrace::new();
+    let server = traced(SearchService::default()).register("echo", |bytes| async move { Ok(bytes) });
+    let channel = test.serve(1, server).await.layer(TraceLayer::new());
+
+    for (name, exists) in [("echo", true), ("invented", false)] {
+        let result = channel.invoke(rpcnet::Request::untyped(name, vec![], test.options())).await;
+        assert_eq!(result.is_ok(), exists);
+    }
+    test.assert_spans(&[
+        "echo client OK",
+        "  echo server OK",
+        "rpcnet (invented) client UNIMPLEMENTED (error)",
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_names_its_spans_only_after_methods_that_have_run() {
+    let test = TestTrace::new();
+    let client = test.serve_two_workers(|| untraced(SearchService::default())).await;
+    // A paused clock would skip ahead while the sockets wait.
+    tokio::time::resume();
+    let http = HttpServer::bind("127.0.0.1:0").await.unwrap();
+    http.set_client(&client);
+
+    for (method, millis, status) in [("find", 60_000, 200), ("invented", 60_000, 501), ("late", 0, 504)] {
+        let request = format!(
+            "POST /Search/{method} HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+             Connect-Timeout-Ms: {millis}\r\ntraceparent: {}\r\ntracestate: rojo=1\r\n\r\n",
+            test.parent
+        );
+        let mut stream = tokio::net::TcpStream::connect(http.local_addr().to_string()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{response}");
+    }
+
+    tokio::time::pause();
+    test.assert_spans(&[
+        "Search/find internal OK",
+        "  Search/find client OK",
+        "rpcnet (Search/invented) internal UNIMPLEMENTED (error)",
+        "  rpcnet (Search/invented) client UNIMPLEMENTED (error)",
+        "  rpcnet (Search/invented) client UNIMPLEMENTED (error)",
+        "rpcnet (Search/late) internal DEADLINE_EXCEEDED (error)",
+    ])
+    .await;
+    assert_eq!(test.trace_states(), ["rojo=1"; 6]);
 }
