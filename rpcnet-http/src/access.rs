@@ -1,6 +1,6 @@
 //! Decides which clients can use the paths other than the health checks.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use axum::http::{HeaderMap, header, uri::Authority};
 use data_encoding::BASE64;
@@ -9,6 +9,9 @@ use rpcnet::{
     private::BearerTokens,
     transport::{IdentityPattern, Peer},
 };
+
+/// The peer of a request whose application does not report the client's address.
+pub(crate) const UNKNOWN_PEER: Peer = Peer::Socket(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0));
 
 /// The settings that [`HttpServerBuilder`](crate::HttpServerBuilder) describes.
 #[derive(Debug, Default)]
@@ -82,6 +85,12 @@ impl AccessPolicy {
         }
         let identity = by_token.flatten().or(certificate);
         if self.is_local_only() {
+            if peer == UNKNOWN_PEER {
+                let message = "the address of the client is unknown; serve the application with \
+                               `into_make_service_with_connect_info::<SocketAddr>()` to accept clients on this host, or set \
+                               `bearer_tokens` or `allow_anonymous` of `HttpServerBuilder`";
+                return reject(Reason::PermissionDenied, message);
+            }
             if !is_local(peer, headers) {
                 let message = "only clients on this host can use this path, through `localhost` or an IP address and without a \
                                proxy; to accept others, set `bearer_tokens`, `tls` or `allow_anonymous` of `HttpServerBuilder`";

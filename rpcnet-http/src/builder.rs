@@ -1,7 +1,8 @@
 //! The settings of an HTTP server, and its constructors.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use axum::http::HeaderValue;
 use rpcnet::{
     Address,
     private::BearerTokens,
@@ -9,7 +10,10 @@ use rpcnet::{
     transport::{Tcp, Transport, tls::Tls},
 };
 
-use crate::{HttpError, HttpServer, access::AccessPolicy};
+use crate::{
+    HttpError, HttpServer, access::AccessPolicy, cors, limits::HttpLimits, listener::Port, process::Process,
+    routes::Routes,
+};
 
 /// Settings of an [`HttpServer`].
 ///
@@ -36,6 +40,8 @@ pub struct HttpServerBuilder {
     tls: Option<Tls>,
     allow_plaintext: bool,
     forwarded: Option<Schema>,
+    origins: Vec<HeaderValue>,
+    limits: HttpLimits,
 }
 
 impl HttpServer {
@@ -127,6 +133,84 @@ impl HttpServerBuilder {
         self
     }
 
+    /// Allows scripts of these web sites to use the paths (CORS), for example `["https://shop.example"]`. Default: none.
+    ///
+    /// The other settings still decide whether a request is accepted. **Without tokens or certificates, these sites can call
+    /// methods through each browser that the port accepts.**
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if an origin does not have the form `scheme://host` or `scheme://host:port`. There are no wildcards.
+    pub fn allow_origins<'a>(
+        mut self,
+        origins: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Self, HttpError> {
+        self.origins = origins.into_iter().map(cors::parse_origin).collect::<Result<_, _>>()?;
+        Ok(self)
+    }
+
+    /// Sets the number of connections that run requests at the same time. Further requests wait for
+    /// [`queue_timeout`](Self::queue_timeout), and idle connections are closed to make room.
+    ///
+    /// Up to 128 more connections are open for waiting requests, health checks and `/metrics`. Default: half of the process's
+    /// limit of open files on Linux, but at most 2048; 512 on other systems.
+    pub fn connections_max(mut self, connections: usize) -> Self {
+        self.limits.connections_max = HttpLimits::clamp_count(connections);
+        self
+    }
+
+    /// Sets the number of concurrent requests of an HTTP/2 connection. Clients hold back further ones. Default: 256.
+    pub fn http2_streams_max(mut self, streams: u32) -> Self {
+        self.limits.http2_streams_max = streams.max(1);
+        self
+    }
+
+    /// Sets the maximum size of a request's body, both as it is sent and after decompression. Default: 4 MiB.
+    ///
+    /// The [limit of the RPC server](rpcnet::Limits) for a message applies too.
+    pub fn body_bytes_max(mut self, bytes: usize) -> Self {
+        self.limits.body_bytes_max = HttpLimits::clamp_count(bytes);
+        self
+    }
+
+    /// Sets the maximum size of the bodies of all running requests together. Further requests wait for
+    /// [`queue_timeout`](Self::queue_timeout). Default: 128 MiB. It is at least [`body_bytes_max`](Self::body_bytes_max).
+    pub fn all_bodies_bytes_max(mut self, bytes: usize) -> Self {
+        self.limits.all_bodies_bytes_max = bytes;
+        self
+    }
+
+    /// Sets how long a request waits for its turn, and for the memory of its body, before it gets status 429. Default: 5 s.
+    ///
+    /// A new connection has the same time for its first request before a full port can close it. A full port delays health
+    /// checks by this time if its calls are stuck, and by at most four times as long if they make progress.
+    pub fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.queue_timeout = HttpLimits::clamp_timeout(timeout);
+        self
+    }
+
+    /// Sets the time in which a new connection must send its first request, and in which each body must arrive. Default: 30 s.
+    pub fn read_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.read_timeout = HttpLimits::clamp_timeout(timeout);
+        self
+    }
+
+    /// Sets how long a client can leave a response unread before its connection is closed. Default: 30 s.
+    ///
+    /// Each progress starts the time again, so it does not limit the duration of a call or a stream.
+    pub fn write_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.write_timeout = HttpLimits::clamp_timeout(timeout);
+        self
+    }
+
+    /// Sets how long a connection stays open between two requests. Default: 75 s.
+    ///
+    /// It should exceed the idle timeout of a load balancer, which would otherwise send a request while the connection closes.
+    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.idle_timeout = HttpLimits::clamp_timeout(timeout);
+        self
+    }
+
     /// Listens on `host:port`, and serves in a new task. With port 0 the system chooses a free port.
     ///
     /// This enables [`rpcnet::metrics`], and installs a global recorder for the crate `metrics` unless the program has one.
@@ -136,14 +220,36 @@ impl HttpServerBuilder {
     /// Returns an error if the address is not available or needs encryption, or if the certificates cannot be loaded.
     pub async fn bind(self, address: impl Into<Address>) -> Result<HttpServer, HttpError> {
         let address = address.into();
-        let transport: Arc<dyn Transport> = match &self.tls {
-            Some(tls) => Arc::new(tls.for_https()?),
-            None if self.allow_plaintext || self.access.is_local_only() => Arc::new(Tcp::plaintext()),
-            None => Arc::new(Tcp::loopback()),
+        let tls = self.tls.as_ref().map(Tls::for_https).transpose()?;
+
+        let listener = match &tls {
+            Some(tls) => tls.listen_without_handshakes(&address).await,
+            None if self.allow_plaintext || self.access.is_local_only() => {
+                Tcp::plaintext().listen(&address).await
+            }
+            None => Tcp::loopback().listen(&address).await,
         };
-        match transport.listen(&address).await {
-            Ok(listener) => Ok(HttpServer::start(listener, self.access, self.forwarded)),
-            Err(cause) => Err(HttpError::Listen { address, cause }),
+        let listener = listener.map_err(|cause| HttpError::Listen { address, cause })?;
+
+        Ok(HttpServer::start(self.into_routes(), Some(Port { listener, tls })))
+    }
+
+    /// Starts an HTTP server without a port, for an application that mounts its [`service`](HttpServer::service). It enables the
+    /// metrics as [`bind`](Self::bind) does.
+    ///
+    /// The application owns the connections. It therefore provides the encryption for tokens, and the limits of connections.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if [`tls`](Self::tls) is set.
+    pub async fn build(self) -> Result<HttpServer, HttpError> {
+        if self.tls.is_some() {
+            return Err(HttpError::TlsWithoutPort);
         }
+        Ok(HttpServer::start(self.into_routes(), None))
+    }
+
+    fn into_routes(self) -> Routes {
+        Routes::new(Arc::new(Process::new(self.access, self.forwarded)), self.origins, self.limits)
     }
 }

@@ -28,6 +28,21 @@ pub enum HttpError {
     /// A pattern of [`HttpServerBuilder::allow_calls`](crate::HttpServerBuilder::allow_calls) is invalid.
     #[error(transparent)]
     Caller(#[from] InvalidIdentityPattern),
+    /// An argument of [`HttpServerBuilder::allow_origins`](crate::HttpServerBuilder::allow_origins) is not an origin.
+    #[error("invalid origin {origin:?} in `HttpServerBuilder::allow_origins`: {advice}")]
+    #[non_exhaustive]
+    Origin {
+        /// The argument.
+        origin: String,
+        /// The correct form. It is part of the message.
+        advice: String,
+    },
+    /// [`HttpServerBuilder::build`](crate::HttpServerBuilder::build) was called with TLS, which needs a port.
+    #[error(
+        "an HTTP server without a port cannot use `HttpServerBuilder::tls`; call `bind`, or serve HTTPS in the application \
+         and set `bearer_tokens`"
+    )]
+    TlsWithoutPort,
     /// The certificates cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),

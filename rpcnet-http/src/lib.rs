@@ -40,18 +40,22 @@
 //! | `/openapi.json` | an OpenAPI 3.1 document of the methods |
 //!
 //! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
-//! bearer tokens and client certificates. A server and a node share a port through an [`HttpServer`].
+//! bearer tokens and client certificates. A server and a node share a port through an [`HttpServer`]. An [`HttpService`] serves the
+//! same paths inside an existing axum application.
 //!
 //! The pages *Monitor* and *HTTP and JSON* of the book have the details.
 
 mod access;
 mod builder;
+mod connection;
+mod cors;
 mod dialect;
 mod error;
 mod event_log;
 mod ext;
 mod failure;
 mod gateway;
+mod limits;
 mod listener;
 mod openapi;
 mod page;
@@ -60,8 +64,12 @@ mod process;
 mod prometheus;
 mod routes;
 mod server;
+mod service;
+mod source;
+mod unread_body;
 
 pub use builder::HttpServerBuilder;
 pub use error::HttpError;
 pub use ext::{HttpExt, HttpPort, WithHttp};
 pub use server::HttpServer;
+pub use service::HttpService;

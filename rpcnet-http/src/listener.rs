@@ -1,135 +1,187 @@
 //! Accepts HTTP connections, limits their number, and shuts them down.
+//!
+//! A full port stops accepting, so that a burst waits in the backlog of the operating system and needs no file descriptors. Meanwhile
+//! it makes room: it evicts idle connections, and closes the others after their next response.
 
-use std::{
-    collections::VecDeque,
-    future::poll_fn,
-    pin::pin,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::HashMap, convert::Infallible, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
-use axum::{Router, http::Request};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use rpcnet::{
-    Executed, Identity, Reason, Server, Status,
-    transport::{AcceptedConnection, BoxStream, Listener, Peer},
+use axum::http::{HeaderValue, Request, Response, Version, header};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
 };
+use rpcnet::transport::{AcceptedConnection, Listener, tls::Tls};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
-    task::{AbortHandle, JoinSet},
+    task::{self, JoinSet},
+    time::{Instant, timeout},
 };
-use tower::Service;
 
-use crate::prometheus;
-
-/// The maximum number of connections of accepted clients. Together with the others, it stays below the common limit of 1 024 open
-/// files, which the RPC server needs too.
-const ADMITTED_CONNECTIONS_MAX: usize = 512;
-
-/// The maximum number of connections that are not admitted. A new one replaces the oldest, so that health checks can always
-/// connect.
-const OTHER_CONNECTIONS_MAX: usize = 128;
-
-/// The time for which the other connections can delay a shutdown. Any host can open one and send half a request.
-const OTHER_CONNECTIONS_GRACE: Duration = Duration::from_secs(1);
-
-/// The time in which the head of the next request must arrive. It is longer than the usual 60 s of load balancers, which would
-/// otherwise send a request while the server closes the connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+use crate::{
+    connection::{Capacity, Connection, Exchange, ShutdownSignal, WatchedBody, WatchedStream},
+    routes::Routes,
+    source::Source,
+};
 
 /// The size of a connection's buffers, which also limits the headers of a request.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
+const BUFFER_BYTES_MAX: u32 = 64 << 10;
 
 /// The pause after a failed accept. A cause such as a lack of file descriptors persists for a while.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-#[derive(Debug, Clone)]
-pub(crate) struct ShutdownSignal(pub(crate) watch::Receiver<Option<Duration>>);
+/// The time after which a full port looks for another connection to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(10);
 
-impl ShutdownSignal {
-    /// Waits until a shutdown is requested or all handles are dropped. Returns the grace period.
-    pub(crate) async fn requested(mut self) -> Duration {
-        let grace = self.0.wait_for(Option::is_some).await.ok().and_then(|grace| *grace);
-        grace.unwrap_or(Server::SHUTDOWN_TIMEOUT_DEFAULT)
-    }
+pub(crate) struct Port {
+    pub(crate) listener: Box<dyn Listener>,
+    /// Performs the handshakes of the listener's connections.
+    pub(crate) tls: Option<Tls>,
 }
 
-/// The connection of a request.
-#[derive(Debug)]
-pub(crate) struct Connection {
-    pub(crate) peer: Peer,
-    /// The identity in the client's certificate.
-    pub(crate) identity: Option<Identity>,
-    pub(crate) shutdown: ShutdownSignal,
-    permits: Arc<Semaphore>,
-    permit: OnceLock<OwnedSemaphorePermit>,
-}
-
-impl Connection {
-    /// Counts the connection towards [`ADMITTED_CONNECTIONS_MAX`]. New connections then do not replace it.
-    pub(crate) fn admit(&self) -> Result<(), Status> {
-        if self.permit.get().is_none() {
-            let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
-                let message = format!("{ADMITTED_CONNECTIONS_MAX} HTTP connections are already open; reuse connections, or retry later");
-                Status::new(Reason::Overloaded, Executed::No, message)
-            })?;
-            self.permit.get_or_init(|| permit);
-        }
-        Ok(())
-    }
-}
-
-pub(crate) async fn serve(mut listener: Box<dyn Listener>, router: Router, shutdown: ShutdownSignal) {
-    let permits = Arc::new(Semaphore::new(ADMITTED_CONNECTIONS_MAX));
-    let (mut tasks, mut others) = (JoinSet::new(), VecDeque::<(Arc<Connection>, AbortHandle)>::new());
-    let mut upkeep = pin!(prometheus::run_upkeep());
-    let grace = loop {
-        others.retain(|(connection, task)| connection.permit.get().is_none() && !task.is_finished());
-        others.drain(..others.len().saturating_sub(OTHER_CONNECTIONS_MAX)).for_each(|(_, task)| task.abort());
-        let accepted = tokio::select! {
-            grace = shutdown.clone().requested() => break grace,
-            never = &mut upkeep => match never {},
-            Some(_) = tasks.join_next() => continue,
-            accepted = poll_fn(|cx| listener.poll_accept(cx)) => accepted,
+impl Port {
+    pub(crate) async fn serve(mut self, routes: Arc<Routes>, shutdown: ShutdownSignal) {
+        let mut connections = Connections::default();
+        let grace = tokio::select! {
+            biased;
+            grace = shutdown.clone().requested() => grace,
+            never = self.accept(&mut connections, &routes, &shutdown) => match never {},
         };
-        match accepted {
-            Ok(AcceptedConnection { stream, peer, identity, .. }) => {
-                let (shutdown, permits) = (shutdown.clone(), Arc::clone(&permits));
-                let connection =
-                    Arc::new(Connection { peer, identity, shutdown, permits, permit: OnceLock::new() });
-                let task = tasks.spawn(serve_connection(stream, Arc::clone(&connection), router.clone()));
-                others.push_back((connection, task));
-                // Lets the connection read its request before a burst of further ones replaces it.
-                tokio::task::yield_now().await;
+
+        drop(self);
+        connections.shutdown(grace).await;
+    }
+
+    async fn accept(
+        &mut self,
+        connections: &mut Connections,
+        routes: &Arc<Routes>,
+        shutdown: &ShutdownSignal,
+    ) -> Infallible {
+        let capacity = Arc::new(Capacity::new(routes.limits));
+        loop {
+            // The one connection beyond the limit shows that room is needed.
+            while connections.tasks.len() > routes.limits.open_connections_max() {
+                capacity.set_full();
+                connections.make_room(EVICTION_INTERVAL).await;
             }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+
+            let next = poll_fn(|cx| {
+                let accepted = self.listener.poll_accept(cx);
+                if accepted.is_pending() {
+                    capacity.clear_full();
+                }
+                accepted
+            });
+            let accepted = tokio::select! {
+                biased;
+                Some(()) = connections.join_next() => continue,
+                accepted = next => accepted,
+            };
+
+            match accepted {
+                Ok(accepted) => {
+                    let connection =
+                        Arc::new(Connection::new(accepted.peer, Arc::clone(&capacity), shutdown.clone()));
+                    let serve = serve_connection(
+                        accepted,
+                        self.tls.clone(),
+                        Arc::clone(&connection),
+                        Arc::clone(routes),
+                    );
+                    connections.by_task.insert(connections.tasks.spawn(serve).id(), connection);
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept an HTTP connection");
+                    capacity.set_full();
+                    connections.make_room(ACCEPT_RETRY_DELAY).await;
+                }
             }
         }
-    };
-    drop(listener);
-    let _ = tokio::time::timeout(grace, async { while tasks.join_next().await.is_some() {} }).await;
+    }
 }
 
-async fn serve_connection(stream: BoxStream, connection: Arc<Connection>, router: Router) {
-    let service = service_fn(|mut request: Request<Incoming>| {
-        request.extensions_mut().insert(Arc::clone(&connection));
-        router.clone().call(request)
-    });
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
+/// The open connections, each with its task.
+#[derive(Default)]
+struct Connections {
+    tasks: JoinSet<()>,
+    by_task: HashMap<task::Id, Arc<Connection>>,
+}
+
+impl Connections {
+    /// Waits until a connection has ended. Returns `None` if there is none.
+    async fn join_next(&mut self) -> Option<()> {
+        let id = self.tasks.join_next_with_id().await?.map_or_else(|error| error.id(), |(id, ())| id);
+        self.by_task.remove(&id);
+        Some(())
+    }
+
+    /// Evicts the connection that has been idle for longest, and waits up to `wait` until any connection has ended.
+    async fn make_room(&mut self, wait: Duration) {
+        let now = Instant::now();
+        let idle = self
+            .by_task
+            .values()
+            .filter_map(|connection| Some((connection.evictable_since(now)?, connection)));
+        if let Some((_, connection)) = idle.min_by_key(|(since, _)| *since) {
+            connection.evict();
+        }
+
+        tokio::select! {
+            Some(()) = self.join_next() => {}
+            () = tokio::time::sleep(wait) => {}
+        }
+    }
+
+    async fn shutdown(mut self, grace: Duration) {
+        self.by_task.values().for_each(|connection| connection.close());
+        let _ = timeout(grace, async { while self.join_next().await.is_some() {} }).await;
+        self.tasks.shutdown().await;
+    }
+}
+
+async fn serve_connection(
+    mut accepted: AcceptedConnection,
+    tls: Option<Tls>,
+    connection: Arc<Connection>,
+    routes: Arc<Routes>,
+) {
+    accepted.stream =
+        Box::new(WatchedStream { stream: accepted.stream, connection: Arc::clone(&connection) });
+    if let Some(tls) = tls {
+        accepted = tokio::select! {
+            biased;
+            established = Box::pin(tls.handshake(accepted)) => match established {
+                Some(established) => established,
+                None => return,
+            },
+            () = connection.closing() => return,
+        };
+    }
+    if let Some(identity) = accepted.identity {
+        connection.identity.get_or_init(|| identity);
+    }
+
+    // The first bytes select the version, also after ALPN. `connection` has the timeouts.
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().header_read_timeout(None).max_buf_size(BUFFER_BYTES_MAX as usize);
+    builder
+        .http2()
+        .max_concurrent_streams(routes.limits.http2_streams_max)
+        .max_header_list_size(BUFFER_BYTES_MAX);
+
+    let service =
+        service_fn(|request| respond(request, Exchange::start(Arc::clone(&connection)), Arc::clone(&routes)));
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(accepted.stream), service));
+
     let result = tokio::select! {
         biased;
         result = &mut serving => result,
-        _ = connection.shutdown.clone().requested() => {
+        () = connection.closing() => {
             serving.as_mut().graceful_shutdown();
-            match tokio::time::timeout(OTHER_CONNECTIONS_GRACE, &mut serving).await {
-                Ok(result) => result,
-                Err(_) if connection.permit.get().is_some() => serving.await,
-                Err(_) => return,
+            tokio::select! {
+                biased;
+                result = serving => result,
+                () = connection.expired() => return,
             }
         }
     };
@@ -138,28 +190,23 @@ async fn serve_connection(stream: BoxStream, connection: Arc<Connection>, router
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use axum::body::Body;
+async fn respond(
+    request: Request<Incoming>,
+    exchange: Arc<Exchange>,
+    routes: Arc<Routes>,
+) -> Result<Response<WatchedBody>, Infallible> {
+    let is_http2 = request.version() == Version::HTTP_2;
+    let mut response = routes.respond(request, Source::Port(Arc::clone(&exchange))).await;
 
-    use super::*;
-    use crate::{access::AccessPolicy, routes};
-
-    #[tokio::test]
-    async fn serves_the_metrics_beyond_the_limit_of_connections() {
-        let connection = Arc::new(Connection {
-            peer: Peer::Socket(([127, 0, 0, 1], 1).into()),
-            identity: None,
-            shutdown: ShutdownSignal(watch::channel(None).1),
-            permits: Arc::new(Semaphore::new(0)),
-            permit: OnceLock::new(),
-        });
-        let mut router = routes::router(&Arc::default(), AccessPolicy::default());
-        for (path, host, status) in
-            [("/", "localhost", 429), ("/metrics", "localhost", 200), ("/metrics", "shop.example", 403)]
-        {
-            let request = Request::get(path).header("host", host).extension(Arc::clone(&connection));
-            assert_eq!(router.call(request.body(Body::empty()).unwrap()).await.unwrap().status(), status);
+    // A TCP load balancer cannot move an open connection, so the client would keep using this server until it rejects calls.
+    let is_not_ready = routes.process.check_ready().is_err();
+    if is_http2 {
+        if is_not_ready {
+            exchange.connection.close();
         }
+    } else if is_not_ready || exchange.connection.capacity.is_full() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+
+    Ok(response.map(|body| WatchedBody { body, exchange }))
 }

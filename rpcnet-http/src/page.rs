@@ -26,9 +26,9 @@ use serde_json::{Value, json};
 
 use crate::{
     event_log::{LoggedEvent, display_name},
-    listener::Connection,
     problems::ProblemFinder,
     process::Process,
+    source::Source,
 };
 
 /// The time between two updates. An event of the cluster causes an earlier one.
@@ -47,7 +47,7 @@ pub(crate) async fn html() -> impl IntoResponse {
 
 pub(crate) async fn events(
     State(process): State<Arc<Process>>,
-    Extension(connection): Extension<Arc<Connection>>,
+    Extension(source): Extension<Source>,
 ) -> impl IntoResponse {
     let ticks = stream::unfold(process.event_log.subscribe(), |mut events| async {
         let _ = tokio::time::timeout(UPDATE_INTERVAL - UPDATE_DELAY, events.changed()).await;
@@ -59,7 +59,7 @@ pub(crate) async fn events(
         stream::iter([()]).chain(ticks).then(move |()| snapshot(Arc::clone(&process), Arc::clone(&finder)));
     let events = updates.map(|update| Ok::<_, Infallible>(Event::default().data(update.to_string())));
     // The header stops nginx from buffering the events.
-    ([("x-accel-buffering", "no")], Sse::new(events.take_until(connection.shutdown.clone().requested())))
+    ([("x-accel-buffering", "no")], Sse::new(events.take_until(source.shutdown().clone().requested())))
 }
 
 async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> Value {

@@ -5,13 +5,13 @@ use std::{fmt, sync::Arc, time::Duration};
 use rpcnet::{
     Address,
     private::{OpenPort, PortKind},
-    schema::Schema,
-    transport::Listener,
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::sync::watch;
 
-use crate::{access::AccessPolicy, listener, process::Process, prometheus, routes};
+use crate::{
+    HttpService, connection::ShutdownSignal, listener::Port, process::Process, prometheus, routes::Routes,
+};
 
 /// A running HTTP server, which one RPC server and one cluster node can share.
 ///
@@ -37,33 +37,47 @@ use crate::{access::AccessPolicy, listener, process::Process, prometheus, routes
 #[must_use = "the HTTP server stops when it is dropped, unless it has a server or a node"]
 pub struct HttpServer {
     pub(crate) process: Arc<Process>,
+    routes: Arc<Routes>,
     address: Address,
-    /// The grace period, once a shutdown was requested.
+    /// The grace period, once a shutdown was requested. The port and each running request of a service have a receiver.
     shutdown: watch::Sender<Option<Duration>>,
+    /// Its sender is dropped when the port is closed.
+    stopped: watch::Receiver<()>,
 }
 
 impl HttpServer {
-    pub(crate) fn start(
-        listener: Box<dyn Listener>,
-        access: AccessPolicy,
-        forwarded: Option<Schema>,
-    ) -> Self {
+    pub(crate) fn start(routes: Routes, port: Option<Port>) -> Self {
         prometheus::install_recorder();
-        let (process, address) = (Arc::new(Process::new(access, forwarded)), listener.address());
+        let routes = Arc::new(routes);
         let (shutdown, signal) = watch::channel(None);
-        tracing::info!(%address, "serving HTTP");
+        let (running, stopped) = watch::channel(());
 
-        let open_port = OpenPort::register(&address, PortKind::Http);
-        let serve = listener::serve(listener, routes::router(&process), listener::ShutdownSignal(signal));
-        tokio::spawn(async move {
-            serve.await;
-            drop(open_port);
+        let address = port.as_ref().map(|port| port.listener.address());
+        let open_port = address.as_ref().map(|address| {
+            tracing::info!(%address, "serving HTTP");
+            OpenPort::register(address, PortKind::Http)
         });
 
-        Self { process, address, shutdown }
+        let serve = serve(port, Arc::clone(&routes), ShutdownSignal(signal));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = serve => drop((open_port, running)),
+                never = prometheus::run_upkeep() => match never {},
+            }
+        });
+
+        let address = address.unwrap_or_else(|| "0.0.0.0:0".into());
+        Self { process: Arc::clone(&routes.process), routes, address, shutdown, stopped }
     }
 
-    /// Returns the address, with the port that the system chose.
+    /// Returns the paths as a tower service, which an axum application can mount under any prefix.
+    ///
+    /// [`HttpServerBuilder::build`](crate::HttpServerBuilder::build) starts an HTTP server that has no port of its own.
+    pub fn service(&self) -> HttpService {
+        HttpService::new(Arc::clone(&self.routes), self.shutdown.clone())
+    }
+
+    /// Returns the address, with the port that the system chose. Without a port, it is `0.0.0.0:0`.
     pub fn local_addr(&self) -> Address {
         self.address.clone()
     }
@@ -95,9 +109,18 @@ impl HttpServer {
 
     /// Closes the port, and waits up to `grace` until the running HTTP requests have their responses. Then closes all connections.
     ///
-    /// Call it after the drain of the server or node, before the process exits.
+    /// Call it after the drain of the server or node, before the process exits. A [`service`](Self::service) then rejects new
+    /// requests with status 503, except for the health checks.
     pub async fn shutdown(&self, grace: Duration) {
         self.shutdown.send_replace(Some(grace));
-        self.shutdown.closed().await;
+        let _ = tokio::time::timeout(grace, self.shutdown.closed()).await;
+        let _ = self.stopped.clone().changed().await;
+    }
+}
+
+async fn serve(port: Option<Port>, routes: Arc<Routes>, shutdown: ShutdownSignal) {
+    match port {
+        Some(port) => port.serve(routes, shutdown).await,
+        None => _ = shutdown.requested().await,
     }
 }

@@ -1,49 +1,69 @@
-//! Reads the body of a request, within the limits of memory and time.
+//! Reads and decompresses the body of a request, within the limits of memory and time.
 
-use std::time::Duration;
+use std::{io::Write, time::Duration};
 
-use axum::body::Body;
+use axum::{
+    body::{Body, HttpBody},
+    http::{HeaderMap, StatusCode},
+};
+use flate2::write::MultiGzDecoder;
 use futures_util::StreamExt;
 use rpcnet::{Executed, Reason, Status};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::timeout,
+};
 
-use super::headers::invalid_request;
+use super::headers::{self, invalid_request, unsupported};
+use crate::{dialect::Dialect, failure::Failure, limits::HttpLimits};
 
-/// The maximum size of a request's body, as in gRPC.
-const BODY_BYTES_MAX: usize = 4 << 20;
-
-/// The maximum size of the bodies of all running requests together.
-const ALL_BODIES_BYTES_MAX: usize = 32 * BODY_BYTES_MAX;
-
-/// The time in which a body must arrive. It is enough for the largest one at about 1 Mbit/s.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay after which a request that found no memory should be retried.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The memory for the bodies of all running requests.
 #[derive(Debug)]
 pub(super) struct Bodies {
-    /// One permit per byte of [`ALL_BODIES_BYTES_MAX`].
+    limits: HttpLimits,
+    /// One permit per byte of `all_bodies_bytes_max`.
     bytes: Semaphore,
 }
 
+/// The memory of one body.
+pub(super) struct Reservation<'b>(Option<SemaphorePermit<'b>>);
+
 impl Bodies {
-    pub(super) fn new() -> Self {
-        Self { bytes: Semaphore::new(ALL_BODIES_BYTES_MAX) }
+    pub(super) fn new(mut limits: HttpLimits) -> Self {
+        limits.all_bodies_bytes_max =
+            limits.all_bodies_bytes_max.clamp(limits.body_bytes_max, Semaphore::MAX_PERMITS);
+        Self { limits, bytes: Semaphore::new(limits.all_bodies_bytes_max) }
     }
 
-    /// Returns the JSON of the body behind `prefix`, and the permit for its memory. An empty body stands for no arguments.
+    /// Returns the JSON of the body behind the prefix of `dialect`, and its memory. An empty body stands for no arguments.
     pub(super) async fn read_arguments(
         &self,
-        prefix: &[u8],
+        dialect: Dialect,
+        headers: &HeaderMap,
         body: Body,
-    ) -> Result<(Vec<u8>, SemaphorePermit<'_>), Status> {
-        let timed_out = |_| {
-            let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
-            Status::new(Reason::DeadlineExceeded, Executed::No, message)
-        };
-        let (mut message, permit) =
-            tokio::time::timeout(BODY_TIMEOUT, self.read(prefix, body)).await.map_err(timed_out)??;
+    ) -> Result<(Vec<u8>, Reservation<'_>), Failure> {
+        let is_gzip = is_gzip(headers)?;
 
-        let start = prefix.len();
+        // Before the first read, which would ask the client for the body with `100 Continue`.
+        let declared_bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+        self.check_size(declared_bytes)?;
+
+        let mut message = dialect.message_prefix().to_vec();
+        let mut reservation = Reservation(None);
+        let start = message.len();
+
+        let read = async {
+            if is_gzip {
+                Box::pin(self.read_gzip(body, &mut message, &mut reservation)).await
+            } else {
+                self.read(body, declared_bytes, &mut message, &mut reservation).await
+            }
+        };
+        timeout(self.limits.read_timeout, read).await.map_err(|_| self.timed_out())??;
+
         let json = rpcnet::private::text::decode(&message[start..]);
         let json = json
             .map_err(|error| invalid_request(format!("the body is not JSON: {error}")))?
@@ -54,28 +74,126 @@ impl Bodies {
         if message.len() == start {
             message.extend_from_slice(b"{}");
         }
-        Ok((message, permit))
+        Ok((message, reservation))
     }
 
-    async fn read(&self, prefix: &[u8], body: Body) -> Result<(Vec<u8>, SemaphorePermit<'_>), Status> {
-        let reserve = |bytes: usize| {
-            self.bytes.try_acquire_many(bytes as u32).map_err(|_| {
-                let message = format!("the running HTTP requests have reached their limit of {ALL_BODIES_BYTES_MAX} bytes; retry later");
-                Status::new(Reason::Overloaded, Executed::No, message)
-            })
-        };
-        let (mut message, mut permit, mut chunks) = (prefix.to_vec(), reserve(0)?, body.into_data_stream());
+    async fn read<'b>(
+        &'b self,
+        body: Body,
+        declared_bytes: usize,
+        message: &mut Vec<u8>,
+        reservation: &mut Reservation<'b>,
+    ) -> Result<(), Failure> {
+        let start = message.len();
+        let mut chunks = body.into_data_stream();
+
         while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|error| invalid_request(format!("cannot read the body: {error}")))?;
-            if permit.num_permits() + chunk.len() > BODY_BYTES_MAX {
-                let message = format!(
-                    "the body exceeds the limit of {BODY_BYTES_MAX} bytes; send larger arguments with an RpcNet client"
-                );
-                return Err(Status::new(Reason::MessageTooLarge, Executed::No, message));
-            }
-            permit.merge(reserve(chunk.len())?);
+            let chunk = chunk.map_err(unreadable)?;
+
+            // Reserves the whole body at once. Otherwise many bodies could each hold a part, and wait for each other.
+            self.reserve(reservation, declared_bytes.max(message.len() - start + chunk.len())).await?;
             message.extend_from_slice(&chunk);
         }
-        Ok((message, permit))
+        Ok(())
     }
+
+    async fn read_gzip<'b>(
+        &'b self,
+        body: Body,
+        message: &mut Vec<u8>,
+        reservation: &mut Reservation<'b>,
+    ) -> Result<(), Failure> {
+        let start = message.len();
+        let mut decoder = MultiGzDecoder::new(message);
+        let mut chunks = body.into_data_stream();
+        let mut received_bytes = 0;
+
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(unreadable)?;
+            received_bytes += chunk.len();
+            self.check_size(received_bytes)?;
+
+            // Each write decompresses at most 32 KiB.
+            let mut rest = &chunk[..];
+            while !rest.is_empty() {
+                match decoder.write(rest).map_err(invalid_gzip)? {
+                    0 => return Err(invalid_gzip(std::io::ErrorKind::InvalidData.into())),
+                    count => rest = &rest[count..],
+                }
+                self.reserve(reservation, decoder.get_ref().len() - start).await?;
+            }
+        }
+
+        let message = decoder.finish().map_err(invalid_gzip)?;
+        Ok(self.reserve(reservation, message.len() - start).await?)
+    }
+
+    /// Extends `reservation` to a body of `bytes`.
+    async fn reserve<'b>(&'b self, reservation: &mut Reservation<'b>, bytes: usize) -> Result<(), Status> {
+        self.check_size(bytes)?;
+        let missing = bytes.saturating_sub(reservation.0.as_ref().map_or(0, SemaphorePermit::num_permits));
+        if missing == 0 {
+            return Ok(());
+        }
+
+        // `body_bytes_max` fits into 32 bits.
+        let acquire = self.bytes.acquire_many(missing as u32);
+        let Ok(Ok(permit)) = timeout(self.limits.queue_timeout, acquire).await else {
+            let HttpLimits { all_bodies_bytes_max, queue_timeout, .. } = self.limits;
+            let message = format!(
+                "request rejected: the bodies of the running HTTP requests left no room within their {all_bodies_bytes_max} bytes \
+                 for {queue_timeout:?} (limits: `HttpServerBuilder::all_bodies_bytes_max`, `queue_timeout`); retry later"
+            );
+            return Err(Status::new(Reason::Overloaded, Executed::No, message).with_retry_after(RETRY_AFTER));
+        };
+
+        match &mut reservation.0 {
+            Some(reserved) => reserved.merge(permit),
+            None => reservation.0 = Some(permit),
+        }
+        Ok(())
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<(), Status> {
+        let max = self.limits.body_bytes_max;
+        if bytes > max {
+            let message = format!(
+                "the body exceeds the limit of {max} bytes (`HttpServerBuilder::body_bytes_max`); send smaller arguments, or raise \
+                 the limit"
+            );
+            return Err(Status::new(Reason::MessageTooLarge, Executed::No, message));
+        }
+        Ok(())
+    }
+
+    fn timed_out(&self) -> Failure {
+        let message = format!(
+            "the body did not arrive within {:?} (limit: `HttpServerBuilder::read_timeout`)",
+            self.limits.read_timeout
+        );
+        Failure::from(Status::new(Reason::DeadlineExceeded, Executed::No, message))
+            .with_http_status(StatusCode::REQUEST_TIMEOUT)
+    }
+}
+
+fn is_gzip(headers: &HeaderMap) -> Result<bool, Failure> {
+    match headers::text(headers, "content-encoding") {
+        None => Ok(false),
+        Some(name) if name.eq_ignore_ascii_case("identity") => Ok(false),
+        Some(name) if name.eq_ignore_ascii_case("gzip") || name.eq_ignore_ascii_case("x-gzip") => Ok(true),
+        Some(name) => {
+            let message = format!("unsupported `Content-Encoding: {name}`; use `gzip` or `identity`");
+            Err(Failure::from(unsupported(message)).with_http_status(StatusCode::UNSUPPORTED_MEDIA_TYPE))
+        }
+    }
+}
+
+fn invalid_gzip(error: std::io::Error) -> Failure {
+    let message =
+        format!("the body is not valid gzip: {error}; compress it, or send `Content-Encoding: identity`");
+    Failure::from(unsupported(message)).with_http_status(StatusCode::BAD_REQUEST)
+}
+
+fn unreadable(error: axum::Error) -> Status {
+    invalid_request(format!("cannot read the body: {error}"))
 }

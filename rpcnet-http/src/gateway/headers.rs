@@ -48,13 +48,6 @@ pub(super) fn call_options(headers: &HeaderMap, dialect: Dialect) -> Result<Call
     if let Some(version) = text(headers, "connect-protocol-version").filter(|version| *version != "1") {
         return Err(invalid_request(format!("unsupported `Connect-Protocol-Version: {version}`; use 1")));
     }
-    if let Some(encoding) =
-        text(headers, "content-encoding").filter(|name| !name.eq_ignore_ascii_case("identity"))
-    {
-        return Err(unsupported(format!(
-            "unsupported `Content-Encoding: {encoding}`; only `identity` is supported"
-        )));
-    }
 
     let mut options = CallOptions::new().metadata(metadata(headers, dialect)?);
     if let Some(timeout) = timeout(headers, dialect)? {

@@ -24,7 +24,7 @@ use rpcnet::{
 };
 
 use self::body::Bodies;
-use crate::{access::Caller, dialect::Dialect, failure::Failure, process::Process};
+use crate::{access::Caller, dialect::Dialect, failure::Failure, limits::HttpLimits, process::Process};
 
 /// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
 const NAME_BYTES_MAX: usize = 256;
@@ -49,8 +49,8 @@ pub(crate) async fn call(
 }
 
 impl Gateway {
-    pub(crate) fn new(process: &Arc<Process>) -> Arc<Self> {
-        Arc::new(Self { process: Arc::clone(process), bodies: Bodies::new() })
+    pub(crate) fn new(process: &Arc<Process>, limits: HttpLimits) -> Arc<Self> {
+        Arc::new(Self { process: Arc::clone(process), bodies: Bodies::new(limits) })
     }
 
     async fn respond(
@@ -75,7 +75,7 @@ impl Gateway {
         let options = headers::call_options(headers, dialect)?;
         let encoding = dialect.encoding(headers)?;
         let options = keys::mark_retry(options, headers, dialect)?;
-        let (payload, _permit) = self.bodies.read_arguments(dialect.message_prefix(), body).await?;
+        let (payload, _permit) = self.bodies.read_arguments(dialect, headers, body).await?;
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
 

@@ -2,16 +2,26 @@
 
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
+mod bodies;
 mod book;
+#[cfg(target_os = "linux")]
+mod burst;
 mod calls;
+mod clients;
+mod connections;
+mod cors;
 mod credentials;
 mod drain;
+mod files;
 mod forwarding;
 mod headers;
+mod http2;
 mod keys;
 mod local_calls;
+mod mounting;
 mod openapi;
 mod operations;
+mod overload;
 mod page;
 mod plain;
 mod readiness;

@@ -60,7 +60,9 @@ fn a_server_whose_runtime_runs_no_tasks_is_not_live() {
 
 #[tokio::test]
 async fn silent_connections_do_not_block_health_checks() {
-    let http = &HttpServer::bind(ANY_PORT).await.unwrap();
+    let http =
+        HttpServer::builder().connections_max(100).queue_timeout(Duration::ZERO).read_timeout(Duration::MAX);
+    let http = &http.bind(ANY_PORT).await.unwrap();
     let mut silent = Vec::new();
     for _ in 0..130 {
         silent.push(connect(http).await);

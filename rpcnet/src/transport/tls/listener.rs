@@ -102,7 +102,7 @@ async fn run_accept_loop(
 }
 
 /// Performs a handshake. Logs a failure and returns `None`.
-async fn handshake_with_timeout(
+pub(super) async fn handshake_with_timeout(
     accepted: AcceptedConnection,
     tls: Arc<TlsInner>,
 ) -> Option<AcceptedConnection> {

@@ -236,7 +236,11 @@ fn build_server_config(
     };
     let mut config =
         builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&local.certified_key))));
-    config.alpn_protocols = vec![if settings.is_https { b"http/1.1" } else { ALPN_PROTOCOL }.to_vec()];
+    config.alpn_protocols = if settings.is_https {
+        vec![b"h2".to_vec(), b"http/1.1".to_vec()]
+    } else {
+        vec![ALPN_PROTOCOL.to_vec()]
+    };
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
     Arc::new(config)

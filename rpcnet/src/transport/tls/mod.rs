@@ -42,7 +42,7 @@ use self::{
     loaded_config::{LoadedConfig, PemContents, PemSources},
     stream::EncryptedStream,
 };
-use super::{Address, BoxFuture, BoxStream, Identity, Listener, Transport};
+use super::{AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Transport};
 
 /// TLS 1.3 over TCP, for servers and clients.
 ///
@@ -184,6 +184,21 @@ impl Tls {
         let TlsInner { sources, settings, underlying_transport, .. } = &*self.inner;
         let settings = TlsSettings { is_https: true, allow_anonymous: true, ..settings.clone() };
         Self::new(sources.clone(), settings, Arc::clone(underlying_transport), SystemTime::now())
+    }
+
+    /// Returns a listener whose connections still need [`handshake`](Self::handshake). For `rpcnet-http`, whose limit of
+    /// connections includes those in their handshake.
+    #[doc(hidden)]
+    pub async fn listen_without_handshakes(&self, at: &Address) -> io::Result<Box<dyn Listener>> {
+        self.inner.start_reload_task();
+        self.inner.server_config(at)?;
+        self.inner.underlying_transport.listen(at).await
+    }
+
+    /// Performs the server's side of a handshake. Logs a failure and returns `None`.
+    #[doc(hidden)]
+    pub async fn handshake(&self, accepted: AcceptedConnection) -> Option<AcceptedConnection> {
+        listener::handshake_with_timeout(accepted, Arc::clone(&self.inner)).await
     }
 }
 

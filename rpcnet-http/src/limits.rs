@@ -1,0 +1,68 @@
+//! The limits of an HTTP server, with their defaults.
+
+use std::{fs, time::Duration};
+
+use tokio::sync::Semaphore;
+
+/// The common limit of open files. It is assumed where the actual one cannot be read.
+const OPEN_FILES_ASSUMED: usize = 1024;
+
+/// The highest default of [`HttpLimits::connections_max`]. So many connections can fill 128 MiB with unfinished headers.
+const CONNECTIONS_DEFAULT_MAX: usize = 2048;
+
+/// The settings that [`HttpServerBuilder`](crate::HttpServerBuilder) describes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HttpLimits {
+    pub(crate) connections_max: usize,
+    pub(crate) http2_streams_max: u32,
+    pub(crate) body_bytes_max: usize,
+    pub(crate) all_bodies_bytes_max: usize,
+    pub(crate) queue_timeout: Duration,
+    pub(crate) read_timeout: Duration,
+    pub(crate) write_timeout: Duration,
+    pub(crate) idle_timeout: Duration,
+}
+
+impl Default for HttpLimits {
+    fn default() -> Self {
+        Self {
+            // The RPC server and the program need files too.
+            connections_max: (open_files_max().unwrap_or(OPEN_FILES_ASSUMED) / 2)
+                .clamp(1, CONNECTIONS_DEFAULT_MAX),
+            http2_streams_max: 256,
+            // As in gRPC.
+            body_bytes_max: 4 << 20,
+            all_bodies_bytes_max: 128 << 20,
+            queue_timeout: Duration::from_secs(5),
+            // Enough for the largest body at about 1 Mbit/s.
+            read_timeout: Duration::from_secs(30),
+            write_timeout: Duration::from_secs(30),
+            // Longer than the usual 60 s of load balancers.
+            idle_timeout: Duration::from_secs(75),
+        }
+    }
+}
+
+impl HttpLimits {
+    /// Returns the number of open connections. Those beyond `connections_max` let health checks pass the running requests.
+    pub(crate) fn open_connections_max(&self) -> usize {
+        self.connections_max + (self.connections_max / 4).clamp(4, 128)
+    }
+
+    /// HttpLimits a number to the permits that a semaphore can give out at once.
+    pub(crate) fn clamp_count(count: usize) -> usize {
+        count.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize))
+    }
+
+    /// HttpLimits a timeout to ten years, so that it can be added to an instant.
+    pub(crate) fn clamp_timeout(timeout: Duration) -> Duration {
+        timeout.min(Duration::from_secs(10 * 365 * 24 * 3600))
+    }
+}
+
+/// Returns the soft limit of open files on Linux.
+fn open_files_max() -> Option<usize> {
+    let limits = fs::read_to_string("/proc/self/limits").ok()?;
+    let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    values.split_whitespace().next()?.parse().ok()
+}

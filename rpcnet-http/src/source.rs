@@ -1,0 +1,55 @@
+//! The way on which a request has arrived.
+
+use std::sync::Arc;
+
+use rpcnet::{Executed, Identity, Reason, Status, transport::Peer};
+
+use crate::connection::{Exchange, ShutdownSignal};
+
+/// An extension of each request.
+#[derive(Debug, Clone)]
+pub(crate) enum Source {
+    /// A connection of the port.
+    Port(Arc<Exchange>),
+    /// An application that mounts the paths.
+    Application { peer: Peer, shutdown: ShutdownSignal },
+}
+
+impl Source {
+    pub(crate) fn peer(&self) -> Peer {
+        match self {
+            Self::Port(exchange) => exchange.connection.peer,
+            Self::Application { peer, .. } => *peer,
+        }
+    }
+
+    /// Returns the identity in the client's certificate.
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        match self {
+            Self::Port(exchange) => exchange.connection.identity.get(),
+            Self::Application { .. } => None,
+        }
+    }
+
+    /// Waits until the request of an accepted client may run. An urgent one does not wait for its turn.
+    pub(crate) async fn admit(&self, is_urgent: bool) -> Result<(), Status> {
+        match self {
+            Self::Port(exchange) => {
+                exchange.accept();
+                if is_urgent { Ok(()) } else { exchange.wait_for_turn().await }
+            }
+            Self::Application { shutdown, .. } if shutdown.is_requested() => {
+                let message = "the HTTP server is shutting down; retry on another node";
+                Err(Status::new(Reason::Draining, Executed::No, message))
+            }
+            Self::Application { .. } => Ok(()),
+        }
+    }
+
+    pub(crate) fn shutdown(&self) -> &ShutdownSignal {
+        match self {
+            Self::Port(exchange) => &exchange.connection.shutdown,
+            Self::Application { shutdown, .. } => shutdown,
+        }
+    }
+}
