@@ -187,11 +187,13 @@ fn types_in(definition: &Definition) -> Vec<&Type> {
 }
 
 fn hash(service: &ServiceSchema) -> String {
-    let mut service = service.clone();
-    service.docs.clear();
-    service.methods.values_mut().for_each(|method| method.docs.clear());
+    // The rest of a schema has only comments and details for other languages.
+    let mut version = ServiceSchema::default();
+    version.types.clone_from(&service.types);
+    version.methods.clone_from(&service.methods);
+    version.methods.values_mut().for_each(|method| method.docs.clear());
 
-    format!("{:08x}", Uuid::new_v5(&Uuid::nil(), json::to_text(&service).as_bytes()).as_fields().0)
+    format!("{:08x}", Uuid::new_v5(&Uuid::nil(), json::to_text(&version).as_bytes()).as_fields().0)
 }
 
 pub(crate) fn returns_stream(method: &MethodSchema) -> bool {

@@ -21,6 +21,8 @@ pub(crate) struct TraitOptions {
     pub(crate) name: Option<LitStr>,
     /// The path of the crate `rpcnet`. `None` for `::rpcnet`.
     pub(crate) krate: Option<Path>,
+    /// Present if the schema includes the JSON Schemas of the types.
+    pub(crate) schemars: Option<Path>,
 }
 
 /// The arguments of `#[rpc(…)]`. Arguments without a value keep their tokens, as the position of errors about them.
@@ -44,8 +46,8 @@ pub(crate) struct MethodOptions {
 
 const TRAIT_ARGUMENTS: AttributeArguments = AttributeArguments {
     attribute: "`#[rpc_trait(…)]`",
-    names: &["name", "crate"],
-    usage: "`name = \"…\"`, `crate = path`",
+    names: &["name", "crate", "schemars"],
+    usage: "`name = \"…\"`, `crate = path`, `schemars`",
 };
 const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
     attribute: "`#[rpc(…)]`",
@@ -72,6 +74,7 @@ impl TraitOptions {
             match TRAIT_ARGUMENTS.argument_name(&meta) {
                 Some("name") => set_once(&mut options.name, parse_wire_name(&meta, errors), &meta, errors),
                 Some("crate") => set_once(&mut options.krate, parse_crate_path(&meta, errors), &meta, errors),
+                Some("schemars") => set_once(&mut options.schemars, parse_flag(&meta, errors), &meta, errors),
                 _ => TRAIT_ARGUMENTS.report_unknown(&meta, errors),
             }
         }

@@ -18,12 +18,13 @@ impl<'s> Expansion<'s> {
         }
 
         let private = &self.private;
+        let schemars = self.service.options.schemars.as_ref().map(|_| quote!(+ #private::HasJsonSchema));
         let arguments = self.generic_arguments();
         for (index, (method, ty)) in self.generic_types().enumerate() {
             let alias = alias_ident(index);
             predicates.push(match method.cfg_attrs().next() {
-                None => parse_quote!(#ty: #private::WireValue),
-                Some(_) => parse_quote!(#alias<#(#arguments),*>: #private::WireValue),
+                None => parse_quote!(#ty: #private::WireValue #schemars),
+                Some(_) => parse_quote!(#alias<#(#arguments),*>: #private::WireValue #schemars),
             });
         }
 
@@ -81,7 +82,7 @@ impl<'s> Expansion<'s> {
     }
 
     /// The types of a method's arguments, stream items and result.
-    fn sent_types(&self, method: &Method) -> Vec<TokenStream> {
+    pub(super) fn sent_types(&self, method: &Method) -> Vec<TokenStream> {
         let private = &self.private;
         let result = &method.return_type;
         let (ok, err) = match method.result_types() {

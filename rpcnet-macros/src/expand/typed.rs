@@ -21,10 +21,11 @@ impl Expansion<'_> {
             let (ok, err) = self.response_types(method);
             let method_type = self.with_alias_span(method, quote!(#private::Method<#types, #ok, #err>));
             let response = self.with_alias_span(method, self.response_marshallers(method));
+            let described = self.described_types(method);
             quote! {
                 #(#cfgs)*
                 fn #function #impl_generics() -> #method_type #where_clause {
-                    #private::Method::new(&#descriptor, #arguments, #response)
+                    #private::Method::new(&#descriptor, #arguments, #response) #described
                 }
             }
         });

@@ -204,7 +204,7 @@ const _: () = {
     }
 };
 ::core::compile_error! {
-    "unknown argument `nmae` (did you mean `name`?): `#[rpc_trait(…)]` accepts `name = \"…\"`, `crate = path`"
+    "unknown argument `nmae` (did you mean `name`?): `#[rpc_trait(…)]` accepts `name = \"…\"`, `crate = path`, `schemars`"
 }
 ::core::compile_error! {
     "an RPC method cannot be `const`: it runs in another process; remove `const`"

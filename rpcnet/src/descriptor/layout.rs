@@ -4,7 +4,7 @@ use std::{any::TypeId, fmt, sync::OnceLock};
 
 use parking_lot::Mutex;
 
-use super::MethodDescriptor;
+use super::{DescribedType, MethodDescriptor};
 use crate::{
     base::MethodId,
     codec::{CodecError, Codecs, Layout, MessageType},
@@ -29,6 +29,8 @@ pub struct MethodLayout {
     /// The value of `Ok`, or the items of the stream that the method returns.
     pub(crate) ok: Layout,
     pub(crate) err: Layout,
+    /// With `#[rpc_trait(schemars)]`: the arguments, then the result and the error.
+    pub(crate) described_types: OnceLock<&'static [DescribedType]>,
     /// Set by a server if the error type implements [`HttpStatus`](crate::HttpStatus).
     pub(crate) http_status: OnceLock<ReadHttpStatus>,
 }
@@ -50,7 +52,16 @@ impl MethodLayout {
         let streams = u32::from(descriptor.kind.has_request_stream())
             | u32::from(descriptor.kind.has_response_stream()) << 1;
         let fingerprint = ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams;
-        Self { descriptor, fingerprint, arguments, request_item, ok, err, http_status: OnceLock::new() }
+        Self {
+            descriptor,
+            fingerprint,
+            arguments,
+            request_item,
+            ok,
+            err,
+            http_status: OnceLock::new(),
+            described_types: OnceLock::new(),
+        }
     }
 
     /// Returns the layouts of all methods that this process has used.

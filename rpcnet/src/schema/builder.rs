@@ -23,6 +23,11 @@ pub(super) fn build((service, methods): &ServiceLayout) -> ServiceSchema {
         let schema = builder.describe_method(method);
         builder.schema.methods.insert(method.descriptor.name.to_owned(), schema);
     }
+
+    #[cfg(feature = "schemars")]
+    {
+        builder.schema.plain = super::plain::describe(&builder.schema, methods);
+    }
     builder.schema
 }
 

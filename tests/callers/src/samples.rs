@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::types::*;
 
 /// Has each kind of type and method. A method `echo_*` returns its argument.
-#[rpc_trait]
+#[rpc_trait(schemars)]
 pub trait Samples {
     #[rpc(read)]
     async fn echo_line(&self, value: Line) -> Result<Line>;

@@ -8,17 +8,17 @@ use super::{Graph, SlotId, Trace, sampler::Probe};
 use crate::codec::erased::{AnyVisitor, ErasedSerialize, Event, Hint, Scalar, Sink};
 
 /// The examples that identify a format.
-struct Format {
-    name: &'static str,
+pub(super) struct Format {
+    pub(super) name: &'static str,
     /// The type must accept all of these. No sample value equals the first one.
-    valid: &'static [&'static str],
+    pub(super) valid: &'static [&'static str],
     /// The type must reject this. Otherwise it could also write it.
     invalid: &'static str,
     /// Returns whether a string is the first valid one in this format, if it can be written in several ways.
     is_equivalent: fn(&str) -> bool,
 }
 
-const FORMATS: [Format; 6] = [
+pub(super) const FORMATS: [Format; 6] = [
     Format {
         name: "uuid",
         valid: &[

@@ -8,6 +8,8 @@
 //! different layouts in bincode can have the same one.
 
 mod ambiguity;
+#[cfg(feature = "schemars")]
+mod examples;
 mod formats;
 mod graph;
 mod guess;
@@ -23,6 +25,8 @@ use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 
 pub(super) use self::ambiguity::{Ambiguity, PartId};
+#[cfg(feature = "schemars")]
+pub(crate) use self::examples::{Rejection, format_examples};
 pub(crate) use self::graph::{Graph, Member, Node, SlotId};
 use self::{
     sampler::{Guesses, Probe, Run, Sampler},

@@ -36,9 +36,10 @@ impl Origin {
 }
 
 impl Draft {
-    pub(super) fn new_id(&mut self) -> String {
+    /// Returns a new id. Drafts can exchange types if they use different prefixes.
+    pub(super) fn new_id(&mut self, prefix: &str) -> String {
         self.ids_used += 1;
-        format!("part {}", self.ids_used)
+        format!("{prefix}#{}", self.ids_used)
     }
 
     /// Adds a type. An origin that was set before stays.

@@ -1,25 +1,36 @@
 //! The types of a service in plain JSON, the form under `/api` of the HTTP port. For the OpenAPI document and for generated
 //! clients.
 //!
+//! Schema files contain these types if a trait has the option `schemars`, so their serialized form must stay readable.
+//!
 //! Each representation of an enum becomes a [`Union`](Form::Union) of named objects, so that readers need no rules of serde.
 
+#[cfg(feature = "schemars")]
+mod described;
 mod draft;
 mod names;
+mod stored;
 mod traced;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::traced::{Formats, Place};
-use super::{MethodSchema, ServiceSchema};
+#[cfg(feature = "schemars")]
+pub(super) use self::described::describe;
+pub(super) use self::{
+    stored::StoredModel,
+    traced::{Formats, Place},
+};
+use super::{MethodSchema, ServiceSchema, is_default};
 use crate::descriptor::{CallKind, Idempotency};
 
 impl ServiceSchema {
     /// Returns the methods and types of the service in plain JSON.
     #[doc(hidden)]
     pub fn plain(&self) -> PlainService {
-        traced::convert(self).finish()
+        let described = self.plain.as_ref().and_then(|model| model.to_draft(self));
+        described.unwrap_or_else(|| traced::convert(self)).finish()
     }
 }
 
@@ -99,7 +110,8 @@ pub enum Shape {
 /// A type with a name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamedType {
-    /// The type's doc comment.
+    /// The type's doc comment. It ends with a list of the comments of those variants that are not objects.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub docs: String,
     /// The structure of the type.
     pub form: Form,
@@ -116,6 +128,7 @@ pub enum Form {
         /// The members in order.
         members: Vec<Member>,
         /// The values of all further members: a flattened map. With `None`, callers must send no further members.
+        #[serde(default, skip_serializing_if = "is_default")]
         rest: Option<Shape>,
     },
     /// One of these strings: an enum whose variants have no content.
@@ -125,6 +138,7 @@ pub enum Form {
         /// The variants in order. A variant that is an object is a [`Shape::Named`], such as `Figure.Circle`.
         variants: Vec<Shape>,
         /// The member that is another [`Shape::Literal`] in each variant: `#[serde(tag)]`.
+        #[serde(default, skip_serializing_if = "is_default")]
         tag: Option<String>,
     },
 }
@@ -135,12 +149,14 @@ pub struct Member {
     /// The name in JSON.
     pub name: String,
     /// The field's doc comment.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub docs: String,
     /// The type of the value.
     pub shape: Shape,
     /// Whether a caller must send the member.
     pub is_required: bool,
     /// Whether a server can leave the member out of a response: `#[serde(skip_serializing_if)]`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub may_be_omitted: bool,
 }
 

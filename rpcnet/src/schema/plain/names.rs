@@ -234,7 +234,7 @@ impl<'t> Namer<'t> {
     }
 }
 
-fn pascal_case(name: &str) -> String {
+pub(super) fn pascal_case(name: &str) -> String {
     let mut result = String::new();
     for word in name.split(|character: char| !character.is_alphanumeric()) {
         let mut characters = word.chars();

@@ -109,7 +109,7 @@ impl Converter<'_> {
             may_be_omitted: false,
         };
         let origin = Origin::Part { owner: id_of(enum_name), name: variant.name.clone() };
-        let id = self.draft.new_id();
+        let id = self.draft.new_id("traced");
         self.draft.add(id.clone(), origin, String::new(), Form::Object { members: vec![member], rest: None });
 
         // The content of a struct variant has the name that the variant needs. It sorts after its enum, so it is added later.
