@@ -1,4 +1,5 @@
 //! The services that the tests of Python, TypeScript and browser clients call.
 
+pub mod payments;
 pub mod samples;
 pub mod types;
