@@ -144,7 +144,7 @@ pub struct ServiceSchema {
     /// Not written, because programs compare the text with their committed files.
     #[serde(skip)]
     formats: plain::Formats,
-    /// The types according to `#[rpc_trait(schemars)]`. [`check`] and release `92f950c` ignore them.
+    /// The types according to `#[rpc_trait(schemars)]`. The check and release `92f950c` ignore them.
     #[serde(default, skip_serializing_if = "is_default")]
     plain: Option<plain::StoredModel>,
 }
