@@ -15,7 +15,7 @@ use rpcnet::{
 /// The form of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// `/Service/method`: the values of [`Codec::Json`], and errors as in the Connect protocol.
+    /// `/Service/method`: the values of [`Codec::Json`], and errors that resemble those of Connect.
     Connect,
     /// `/api/Service/method`: plain JSON.
     Plain,

@@ -26,7 +26,7 @@
 //! ```
 //!
 //! ```text
-//! $ curl -H 'Content-Type: application/json' -d '{"n":3}' localhost:9090/Compute/square
+//! $ curl -H 'Content-Type: application/json' -d '{"n":3}' localhost:9090/api/Compute/square
 //! 9
 //! ```
 //!
@@ -36,8 +36,9 @@
 //! | `/readyz` | 200 while the process accepts calls, is not draining, and does not report itself as [not ready](HttpServer::set_not_ready). It does not depend on other nodes |
 //! | `/metrics` | the metrics in the text format of Prometheus |
 //! | `/` | a live page with this node's view of the cluster |
-//! | `POST /Service/method` | calls a method: unary methods with the [Connect protocol](https://connectrpc.com/docs/protocol/), server streams as server-sent events |
-//! | `/openapi.json` | an OpenAPI 3.1 document of the methods |
+//! | `POST /api/Service/method` | calls a method with JSON. A response stream becomes server-sent events |
+//! | `/api/openapi.json` | an OpenAPI 3.1 document of the methods |
+//! | `POST /Service/method`, `/openapi.json` | the same with tagged values and other statuses, for the callers of release `92f950c` |
 //!
 //! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
 //! bearer tokens and client certificates. A server and a node share a port through an [`HttpServer`]. An [`HttpService`] serves the

@@ -2,11 +2,12 @@
 
 use std::{error::Error, time::Duration};
 
-use rpcnet::{prelude::*, schema::Schema};
+use rpcnet::{HttpStatus, prelude::*, schema::Schema};
 use rpcnet_cluster::prelude::*;
 use rpcnet_http::HttpServer;
+use serde::{Deserialize, Serialize};
 
-use crate::test_server::{ANY_PORT, request};
+use crate::test_server::{ANY_PORT, TestServer, request};
 
 #[rpc_trait]
 trait Compute {
@@ -20,6 +21,47 @@ impl Compute for ComputeService {
     async fn square(&self, n: u32) -> rpcnet::Result<u64> {
         Ok(u64::from(n).pow(2))
     }
+}
+
+#[derive(Serialize, Deserialize)]
+enum OrderError {
+    NotFound { id: u64 },
+    AlreadyShipped,
+}
+
+// ANCHOR: status
+impl HttpStatus for OrderError {
+    fn http_status(&self) -> u16 {
+        match self {
+            Self::NotFound { .. } => 404,
+            Self::AlreadyShipped => 409,
+        }
+    }
+}
+// ANCHOR_END: status
+
+#[rpc_trait]
+trait Orders {
+    async fn cancel(&self, id: u64) -> Result<(), OrderError>;
+}
+
+struct OrdersService;
+
+impl Orders for OrdersService {
+    async fn cancel(&self, id: u64) -> Result<(), OrderError> {
+        Err(if id == 1 { OrderError::AlreadyShipped } else { OrderError::NotFound { id } })
+    }
+}
+
+#[tokio::test]
+async fn a_typed_error_has_the_body_that_the_book_shows() {
+    let server = Server::builder().service(OrdersServer::new(OrdersService));
+    let http = &TestServer::start_with(HttpServer::builder(), server).await.http;
+
+    let response =
+        request(http, "POST /api/Orders/cancel", &["Content-Type: application/json"], b"[7]").await;
+    let page = include_str!("../../../book/src/service/http.md");
+    assert!(page.lines().any(|line| line == response.assert(404, "").body), "{response:?}");
 }
 
 #[tokio::test]
@@ -52,7 +94,7 @@ async fn a_gateway_forwards_the_calls_of_a_client_with_a_token() -> Result<(), B
     // ANCHOR_END: gateway
     node.joined().await;
     let headers = ["Authorization: Bearer a", "Content-Type: application/json"];
-    assert_eq!(request(&http, "POST /Compute/square", &headers, br#"{"n":3}"#).await.body, "9");
+    assert_eq!(request(&http, "POST /api/Compute/square", &headers, br#"{"n":3}"#).await.body, "9");
     http.shutdown(Duration::from_secs(10)).await;
     Ok(())
 }

@@ -11,6 +11,8 @@ mod output;
 mod reader;
 mod review;
 mod scalar;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 

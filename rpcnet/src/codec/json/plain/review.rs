@@ -81,11 +81,12 @@ impl<'a> Comparison<'a> {
         self.request.expect("[")?;
         decoded.expect("[")?;
 
-        // A set has fewer elements than a request with duplicates. Its last one then shows their type.
-        let mut element = "";
+        // A set has fewer elements than a request with duplicates. They are bytes if its last element is.
+        let mut further_element = "";
         let mut count = 0;
         while !self.request.take("]") {
-            element = decoded.take_value().unwrap_or(element);
+            let element = decoded.take_value().unwrap_or(further_element);
+            further_element = if Cursor::new(element).take_tag(BYTES_TAG) { r#"{"$bytes":""}"# } else { "" };
             count += 1;
 
             self.path.push((None, count));
@@ -106,7 +107,8 @@ impl<'a> Comparison<'a> {
 
         while !self.request.take("}") {
             let name = self.request.take_string()?;
-            let value = members.get(&*name).copied();
+            // Taken, so that a repeated name does not repeat the work.
+            let value = members.get_mut(&*name).map(std::mem::take);
 
             self.path.push((Some(name.clone()), 1));
             if value.is_some() {
