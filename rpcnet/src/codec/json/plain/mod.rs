@@ -6,10 +6,11 @@
 //! For `tag`, `untagged` and `flatten`, serde copies a value into a buffer before its type is known. The reader then has to
 //! guess, and [`decode`] repeats the decoding until the guesses fit the type.
 
+mod base64;
 mod error_details;
+mod members;
 mod output;
 mod reader;
-mod review;
 mod scalar;
 #[cfg(test)]
 mod tests;
@@ -18,11 +19,12 @@ use std::collections::BTreeSet;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use self::{error_details::ErrorDetails, output::Output};
 use self::{
+    base64::Contents,
+    members::Review,
     reader::{Guesses, Observations, Reader},
-    review::Review,
 };
+pub use self::{error_details::ErrorDetails, output::Output};
 use super::{Writer, arguments, cursor::Cursor};
 use crate::{
     base::time::real_now,
@@ -81,11 +83,13 @@ fn decode_into(target: &mut dyn Target, message: &[u8], names: &[&'static str]) 
     let mut decoding = Decoding { target, tuple: &tuple, names, is_missing, guesses: Guesses::default() };
     backtracking::limit(message.len(), real_now, || {
         let observed = decoding.read_with_conversions()?;
-        if observed.has_buffer || observed.first_ignored.is_some() {
-            decoding.review(observed)
-        } else {
-            Ok(())
+        if observed.has_buffer {
+            decoding.find_bytes()?;
         }
+        if observed.has_buffer || observed.first_ignored.is_some() {
+            decoding.reject_unknown_members(observed)?;
+        }
+        Ok(())
     })
 }
 
@@ -131,8 +135,22 @@ impl Decoding<'_> {
         Err(error)
     }
 
-    /// Compares the request with the decoded value. Corrects the bytes in buffers, and rejects unknown members.
-    fn review(&mut self, observed: Observations) -> Result {
+    /// Decodes the value again, with base64 for the bytes in buffers.
+    fn find_bytes(&mut self) -> Result {
+        self.guesses.contents = Contents::of(self.target.value()).unwrap_or_default();
+        if !self.guesses.contents.has_bytes() {
+            return Ok(());
+        }
+
+        let advice =
+            "a tag or name has the same text as the base64 of some bytes; send them as an array of numbers";
+        self.read().0.map_err(|_| CodecError::new(advice))?;
+
+        self.guesses.base64 = Some(Contents::of(self.target.value())?.marked_places());
+        self.read().0
+    }
+
+    fn reject_unknown_members(&mut self, observed: Observations) -> Result {
         let mut writer = Writer::new(None);
         if self.target.value().write_to(&mut writer).is_err() {
             return observed.first_ignored.map_or(Ok(()), Err);
@@ -142,7 +160,7 @@ impl Decoding<'_> {
         let written = str::from_utf8(&message[Codec::JSON_PREFIX.len()..]).map_err(CodecError::new)?;
         let review = Review::new(
             self.tuple,
-            &Output::TaggedBytes.convert(written)?,
+            &Output::Plain.convert(written)?,
             self.names,
             &skipped_fields,
             observed.ignored,
@@ -163,8 +181,7 @@ impl Decoding<'_> {
             return Err(error);
         }
 
-        self.guesses.bytes = review.bytes;
-        if is_probed || !self.guesses.bytes.is_empty() { self.read().0 } else { Ok(()) }
+        if is_probed { self.read().0 } else { Ok(()) }
     }
 
     /// Returns whether the decoded value is the same if these members have a value that no type accepts. An alias has an effect,

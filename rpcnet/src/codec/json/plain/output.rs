@@ -23,8 +23,6 @@ pub enum Output {
     Plain,
     /// Plain JSON with strings for the integers that JavaScript would round.
     LargeIntegerStrings,
-    /// Plain JSON, but bytes keep their tag.
-    TaggedBytes,
 }
 
 impl Output {
@@ -36,7 +34,7 @@ impl Output {
     pub fn convert(self, text: &str) -> Result<Cow<'_, str>> {
         let needs_conversion = match self {
             Self::Tagged => text.contains(RAW_TAG),
-            Self::Plain | Self::TaggedBytes => text.contains(r#"{"$"#),
+            Self::Plain => text.contains(r#"{"$"#),
             Self::LargeIntegerStrings => true,
         };
         if !needs_conversion {
@@ -108,9 +106,7 @@ impl Converter<'_> {
             self.text += &json;
         } else if self.output == Output::Tagged {
             return Ok(false);
-        } else if self.cursor.take_tag(SOME_TAG)
-            || self.output != Output::TaggedBytes && self.cursor.take_tag(BYTES_TAG)
-        {
+        } else if self.cursor.take_tag(SOME_TAG) || self.cursor.take_tag(BYTES_TAG) {
             self.value(depth + 1)?;
         } else if self.cursor.take_tag(FLOAT_TAG) {
             self.text += &self.cursor.take_value()?.replace("inf", "Infinity");

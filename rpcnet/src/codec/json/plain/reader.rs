@@ -4,7 +4,11 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use super::{Result, scalar};
+use super::{
+    Result,
+    base64::{self, Contents},
+    scalar,
+};
 use crate::codec::{
     CodecError,
     arguments::{locate_argument_error, unknown_name},
@@ -23,8 +27,10 @@ const JSON_KEYS: u8 = 8;
 #[derive(Default)]
 pub(super) struct Guesses {
     pub(super) conversions: u8,
-    /// The places of the strings that are base64.
-    pub(super) bytes: BTreeSet<usize>,
+    /// The contents of the value that was decoded without base64.
+    pub(super) contents: Contents,
+    /// The places of the strings that are base64. With `None`, the candidates are replaced by marks.
+    pub(super) base64: Option<BTreeSet<usize>>,
     /// The places of the values that are replaced by one that no usual type accepts.
     pub(super) poisoned: BTreeSet<usize>,
 }
@@ -81,7 +87,7 @@ impl<'t> Buffer<'t> {
         let free = match std::mem::replace(self, Self::Free(&mut [])) {
             Self::Free(free) => free,
             Self::Unused(space, len) => {
-                space.resize(len, 0);
+                *space = vec![0; len];
                 space.as_mut_slice()
             }
         };
@@ -104,8 +110,8 @@ impl<'t> Reader<'t> {
         Self {
             cursor,
             outer_cursors: Vec::new(),
-            // A string in the JSON of a key is stored twice.
-            buffer: Buffer::Unused(space, 2 * cursor.place()),
+            // A string in the JSON of a key is stored twice, and a mark can be longer than its string.
+            buffer: Buffer::Unused(space, 3 * cursor.place()),
             containers: Vec::with_capacity(8),
             is_at_key: false,
             guesses,
@@ -147,8 +153,8 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn is_at(&self, places: &BTreeSet<usize>) -> bool {
-        self.outer_cursors.is_empty() && places.contains(&self.cursor.place())
+    fn is_poisoned(&self) -> bool {
+        self.outer_cursors.is_empty() && self.guesses.poisoned.contains(&self.cursor.place())
     }
 
     /// Notes that a conversion is possible, and returns its result if it is guessed.
@@ -161,19 +167,34 @@ impl<'t> Reader<'t> {
     fn take_string(&mut self) -> Result<&'t str> {
         match self.cursor.take_string()? {
             Cow::Borrowed(string) => Ok(string),
-            Cow::Owned(string) => {
-                str::from_utf8(self.buffer.store(string.as_bytes())?).map_err(CodecError::new)
-            }
+            Cow::Owned(string) => self.store_string(&string),
         }
     }
 
+    fn store_string(&mut self, string: &str) -> Result<&'t str> {
+        str::from_utf8(self.buffer.store(string.as_bytes())?).map_err(CodecError::new)
+    }
+
+    fn store_bytes(&mut self, base64: &str) -> Result<Token<'t>> {
+        self.buffer.store(&scalar::bytes(base64)?).map(Token::Bytes)
+    }
+
     fn read_string(&mut self, hint: &Hint) -> Result<Token<'t>> {
-        if *hint == Hint::Scalar(Scalar::Bytes) || self.is_at(&self.guesses.bytes) {
-            let bytes = scalar::bytes(&self.cursor.take_string()?)?;
-            return self.buffer.store(&bytes).map(Token::Bytes);
+        if *hint == Hint::Scalar(Scalar::Bytes) {
+            let base64 = self.cursor.take_string()?;
+            return self.store_bytes(&base64);
         }
 
+        let place = self.cursor.place();
         let string = self.take_string()?;
+        if *hint == Hint::Any(AnyVisitor::Buffer) && self.guesses.contents.is_candidate(string) {
+            match &self.guesses.base64 {
+                None => return self.store_string(&base64::mark(place)).map(Token::String),
+                Some(places) if places.contains(&place) => return self.store_bytes(string),
+                Some(_) => {}
+            }
+        }
+
         let number = match hint {
             Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) => scalar::integer(string),
             Hint::Scalar(Scalar::F32 | Scalar::F64) => scalar::non_finite(string),
@@ -214,12 +235,15 @@ impl<'t> Reader<'t> {
 
         let is_json = || cursor::validate(key.as_bytes()).is_ok();
         let contains_json = match hint {
+            Hint::Any(AnyVisitor::Buffer) if self.guesses.contents.is_bytes_key(key) => {
+                return self.store_bytes(key);
+            }
             Hint::Any(AnyVisitor::Buffer) => {
                 let may_be_json =
                     key.starts_with(|first| matches!(first, '0'..='9' | '-' | '[' | '{' | 't' | 'f'));
                 self.convert(JSON_KEYS, (may_be_json && is_json()).then_some(())).is_some()
             }
-            Hint::Scalar(Scalar::Bytes) => return self.buffer.store(&scalar::bytes(key)?).map(Token::Bytes),
+            Hint::Scalar(Scalar::Bytes) => return self.store_bytes(key),
             Hint::Scalar(Scalar::String | Scalar::Char) | Hint::Any(_) | Hint::Identifier | Hint::Ignored => {
                 false
             }
@@ -250,9 +274,7 @@ impl<'t> Reader<'t> {
     fn read_value(&mut self, hint: &Hint) -> Result<Token<'t>> {
         match (self.cursor.peek(), hint) {
             (_, Hint::Ignored) => self.skip_value(),
-            _ if self.is_at(&self.guesses.poisoned) => {
-                self.cursor.take_value().map(|_| self.open(Syntax::Poison, hint))
-            }
+            _ if self.is_poisoned() => self.cursor.take_value().map(|_| self.open(Syntax::Poison, hint)),
             (Some(b'n'), _) if self.cursor.take("null") => Ok(Token::Unit),
             (_, Hint::Option) => Ok(self.open(Syntax::Transparent, hint)),
             (Some(b'"'), Hint::Enum(..)) => Ok(self.open(Syntax::UnitVariant, hint)),

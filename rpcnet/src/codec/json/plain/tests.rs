@@ -28,6 +28,7 @@ enum Node {
 enum File {
     Text { name: String, lines: BTreeMap<String, u64> },
     Binary { name: String, content: Option<Bytes> },
+    Index { name: Bytes, offsets: BTreeMap<Bytes, u8> },
 }
 
 fn text(rng: &mut Rng) -> String {
@@ -36,7 +37,8 @@ fn text(rng: &mut Rng) -> String {
 
 fn file(rng: &mut Rng) -> File {
     let name = text(rng);
-    match rng.u8(..3) {
+    match rng.u8(..4) {
+        3 => File::Index { name: vec![0, 1, 2].into(), offsets: [(vec![rng.u8(..)].into(), 0)].into() },
         0 => File::Text { name, lines: (0..rng.u8(..3)).map(|_| (text(rng), rng.u64(..))).collect() },
         1 => File::Binary { name, content: None },
         _ => File::Binary { name, content: Some((0..rng.u8(..5)).map(|_| rng.u8(..)).collect()) },
@@ -74,6 +76,21 @@ fn a_response_is_accepted_as_a_request_with_the_same_value() {
             assert_eq!(decoded.as_ref().map(|(root,)| root), Ok(&value), "{}", message.escape_ascii());
         }
     }
+}
+
+#[test]
+fn bytes_are_found_under_an_alias_and_in_a_set_of_another_order() {
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(tag = "kind", content = "value")]
+    enum Id {
+        Name(String),
+        #[serde(alias = "Hash")]
+        Digest(Bytes),
+    }
+
+    let message = [PREFIX, br#"[[{"value":"AAEC","kind":"Hash"},{"value":"AAEC","kind":"Name"}]]"#].concat();
+    let expected = BTreeSet::from([Id::Name("AAEC".to_owned()), Id::Digest(vec![0, 1, 2].into())]);
+    assert_eq!(decode(&message, &["ids"]), Ok((expected,)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Compares a request with the JSON of the value that was decoded from it.
+//! Finds the members of a request that are missing in the JSON of its decoded value.
 
 use std::{
     borrow::Cow,
@@ -9,7 +9,7 @@ use super::Result;
 use crate::codec::{
     CodecError,
     arguments::{locate_argument_error, unknown_name},
-    json::{BYTES_TAG, cursor::Cursor},
+    json::cursor::Cursor,
     position::Position,
 };
 
@@ -19,8 +19,6 @@ const ABSENT_NAMES_MAX: usize = 64;
 /// The differences between a request and its decoded value.
 #[derive(Default)]
 pub(super) struct Review {
-    /// The places of the strings that were decoded as bytes, but not from base64.
-    pub(super) bytes: BTreeSet<usize>,
     pub(super) absent: Vec<AbsentMember>,
     /// The places of the ignored members, without those that the type itself writes, such as the `tag` of a struct.
     pub(super) ignored: BTreeSet<usize>,
@@ -43,7 +41,7 @@ struct Comparison<'a> {
 }
 
 impl Review {
-    /// `decoded` is plain JSON with tagged bytes. `skipped_fields` are the names that it leaves out.
+    /// `decoded` is plain JSON. `skipped_fields` are the names that it leaves out.
     pub(super) fn new(
         request: &str,
         decoded: &str,
@@ -62,17 +60,10 @@ impl Review {
 
 impl<'a> Comparison<'a> {
     /// Compares the next value of the request. The recursion is as deep as the decoded value, whose writer limits it.
-    fn compare(&mut self, mut decoded: Cursor<'_>) -> Result {
+    fn compare(&mut self, decoded: Cursor<'_>) -> Result {
         match (self.request.peek(), decoded.peek()) {
             (Some(b'['), Some(b'[')) => self.compare_arrays(decoded),
             (Some(b'{'), Some(b'{')) => self.compare_objects(decoded),
-            (Some(b'"'), _) if decoded.take_tag(BYTES_TAG) => {
-                let place = self.request.place();
-                if self.request.take_value()? != decoded.take_value()? {
-                    self.review.bytes.insert(place);
-                }
-                Ok(())
-            }
             _ => self.request.take_value().map(drop),
         }
     }
@@ -81,12 +72,9 @@ impl<'a> Comparison<'a> {
         self.request.expect("[")?;
         decoded.expect("[")?;
 
-        // A set has fewer elements than a request with duplicates. They are bytes if its last element is.
-        let mut further_element = "";
         let mut count = 0;
         while !self.request.take("]") {
-            let element = decoded.take_value().unwrap_or(further_element);
-            further_element = if Cursor::new(element).take_tag(BYTES_TAG) { r#"{"$bytes":""}"# } else { "" };
+            let element = decoded.take_value().unwrap_or_default();
             count += 1;
 
             self.path.push((None, count));
