@@ -70,8 +70,11 @@ class BaseClient:
         self._timeout = check_timeout(timeout)
         self._backup_after = check_timeout(backup_after)
         self._headers = check_headers(headers or {})
-        self._tls = tls or httpx.create_ssl_context()
         self._pools: dict[int, httpx.AsyncClient] = {}
+
+        # Loading the trusted roots is slow, and only HTTPS needs them.
+        has_https = any(url.startswith("https:") for url in self._urls)
+        self._tls = tls or (httpx.create_ssl_context() if has_https else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
 
     def _prepare(self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]) -> Call[T]:
         token = self._token() if callable(self._token) else self._token

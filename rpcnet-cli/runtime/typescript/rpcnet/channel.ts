@@ -49,11 +49,11 @@ function baseUrl(node: string): string {
 
 /** Returns whether nothing was sent. Only Node.js provides the cause of a failed `fetch`. */
 function isConnectError(cause: unknown): boolean {
-  const { code, syscall, errors } = Object(cause);
+  const { code, syscall, message, errors } = Object(cause);
   if (Array.isArray(errors)) return errors.length > 0 && errors.every(isConnectError);
 
   const isHandshake = /^UND_ERR_CONNECT_TIMEOUT$|CERT|^UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER$/.test(code);
-  return isHandshake || syscall === "connect" || syscall === "getaddrinfo";
+  return isHandshake || syscall === "connect" || syscall === "getaddrinfo" || message === "bad port";
 }
 
 export class Channel {

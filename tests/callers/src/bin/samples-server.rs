@@ -1,4 +1,5 @@
 //! Serves `Samples` and `Basics` on ports that the system chooses. Prints `http=ADDRESS rpc=ADDRESS`, and ends when stdin closes.
+//! The arguments are the origins from which browsers may call.
 
 use rpcnet::Server;
 use rpcnet_callers::samples::{BasicsServer, SampleService, SamplesServer};
@@ -9,7 +10,9 @@ const ANY_PORT: &str = "127.0.0.1:0";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let http = HttpServer::bind(ANY_PORT).await?;
+    let origins = Vec::from_iter(std::env::args().skip(1));
+    let http =
+        HttpServer::builder().allow_origins(origins.iter().map(String::as_str))?.bind(ANY_PORT).await?;
     let server = Server::builder()
         .service(SamplesServer::new(SampleService::default()))
         .service(BasicsServer::new(SampleService::default()))

@@ -1,0 +1,67 @@
+// Makes the calls of a plan from `rules.py`, in Node.js or in a browser.
+
+import { MethodError, RpcError } from "./clients/rpcnet/index.js";
+import { SamplesClient } from "./clients/samples.js";
+
+interface Step {
+  method: string;
+  args?: Record<string, unknown>;
+  timeout?: number;
+  headers?: Record<string, string>;
+  request_id?: string;
+  take?: number;
+  block_on?: string;
+}
+
+interface Plan {
+  nodes: string[];
+  options: { timeout?: number; backup_after?: number; token?: string };
+  calls: Step[];
+}
+
+const milliseconds = (seconds?: number) => seconds && seconds * 1000;
+
+function start(client: SamplesClient, step: Step) {
+  const options = { timeoutMs: milliseconds(step.timeout), headers: step.headers, requestId: step.request_id };
+  const isWide = step.method === "pay" || step.method === "find";
+  const args = Object.entries(step.args ?? {}).map(([name, value]) => [name, isWide ? BigInt(Number(value)) : value]);
+
+  const method = Reflect.get(client, step.method === "watch_and_fail" ? "watchAndFail" : step.method);
+  return step.args ? method.call(client, Object.fromEntries(args), options) : method.call(client, options);
+}
+
+async function outcome(client: SamplesClient, step: Step): Promise<object> {
+  const items = [];
+  try {
+    if (!step.method.startsWith("watch")) {
+      const result = await start(client, step);
+      return { result: typeof result === "bigint" ? Number(result) : result };
+    }
+    for await (const item of start(client, step)) {
+      if (items.push(item.name ?? item) === step.take) break;
+    }
+    return { items };
+  } catch (error) {
+    if (!(error instanceof RpcError)) return { invalid: String(error) };
+
+    const value = error instanceof MethodError ? error.error : null;
+    return { ...error, items, value, error: error.name, message: error.message, request_id: error.requestId };
+  }
+}
+
+export async function drive(plan: Plan, blockOn?: (url: string) => void): Promise<object[]> {
+  const { timeout, backup_after, token } = plan.options;
+  const options = { timeoutMs: milliseconds(timeout), backupAfterMs: milliseconds(backup_after), token };
+  const client = new SamplesClient(plan.nodes, options);
+
+  const outcomes = [];
+  for (const step of plan.calls) {
+    if (step.block_on) {
+      // The connection returns to the pool first.
+      await new Promise((resolve) => setTimeout(resolve, 20));
+      blockOn?.(step.block_on);
+    }
+    outcomes.push(await outcome(client, step));
+  }
+  return outcomes;
+}

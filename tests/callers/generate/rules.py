@@ -1,0 +1,194 @@
+"""The rules for retries and streams, as tests against scripted servers. Each kind of client runs them."""
+
+import threading
+import uuid
+
+from scripted import (
+    PATIENCE,
+    Node,
+    close,
+    events,
+    fail,
+    hang,
+    ok,
+    respond,
+    steps,
+    stopped_node,
+)
+
+ONCE = {"method": "fail", "args": {"message": "tea"}}
+IDEMPOTENT = {"method": "ping"}
+KEYED = {"method": "pay", "args": {"cents": 5}}
+TYPED = {"method": "find", "args": {"id": 1}}
+STREAM = {"method": "watch_and_fail", "args": {"count": 1}}
+NOT_SOON = {"Retry-After": 3600}
+
+
+class Scenario:
+    def drive(self, plan):
+        """Makes the calls of `plan` with one client. Returns the `result`, or the `items` and the error, of each."""
+        raise NotImplementedError
+
+    def node(self, *script):
+        return self.enterContext(Node(*script))
+
+    def calls(self, nodes, calls, **options):
+        return self.drive({"nodes": [node.url for node in nodes], "options": options, "calls": calls})
+
+    def check(self, nodes, call, expected, **options):
+        [outcome] = self.calls(nodes, [call], **{"timeout": PATIENCE} | options)
+        self.assertEqual({name: outcome.get(name, "absent") for name in expected}, expected, outcome)
+        return outcome
+
+
+class Rules(Scenario):
+    def test_retries_a_call_that_did_not_run(self):
+        for status in [408, 429, 502, 503, 504]:
+            first, second = self.node(fail(status, "Draining", "no")), self.node(ok(None))
+            self.check([first, second], ONCE, {"result": None})
+
+    def test_fails_over_past_a_stopped_node(self):
+        self.check([self.enterContext(stopped_node()), self.node(ok(None))], ONCE, {"result": None})
+
+    def test_does_not_repeat_a_call_that_may_have_run(self):
+        redirect = respond(307, "", {"Location": "/api/Samples/fail"})
+        cut_off = steps(respond(200, "nu", {"Content-Length": 4}), close)
+        page = respond(200, "<html>", {"Content-Type": "text/html"})
+        unsure = [fail(502, "ConnectionLost", "unknown"), fail(504, "DeadlineExceeded", "yes"), respond(503, "<html>")]
+
+        for step in [close, redirect, cut_off, page, *unsure]:
+            first, second = self.node(ok(None), step), self.node()
+            outcomes = self.calls([first, second], [ONCE, ONCE], timeout=PATIENCE)
+            self.assertEqual((outcomes[1]["error"], outcomes[1]["executed"]), ("OutcomeUnknown", "unknown"))
+            self.assertEqual((len(first.requests), len(second.requests)), (2, 0))
+
+    def test_repeats_an_idempotent_call_without_a_key(self):
+        node = self.node(close, respond(502, "<html>"), fail(504, "DeadlineExceeded", "yes"), ok(None))
+        self.check([node], IDEMPOTENT, {"result": None})
+        self.assertEqual(node.header("Idempotency-Key") + node.header("Rpcnet-Retry-Age-Ms"), [None] * 8)
+
+    def test_keeps_the_key_and_marks_a_retry_once_an_attempt_may_have_run(self):
+        node = self.node(fail(503, "Draining", "no"), close, fail(429, "Overloaded", "no"), ok(7), ok(8))
+        self.assertEqual(self.calls([node], [KEYED, KEYED], timeout=PATIENCE), [{"result": 7}, {"result": 8}])
+
+        *keys, next_key = node.header("Idempotency-Key")
+        self.assertEqual((len(set(keys)), uuid.UUID(next_key).version, next_key in keys), (1, 4, False))
+        first, second, third, fourth, next_age = node.header("Rpcnet-Retry-Age-Ms")
+        self.assertEqual([first, second, next_age], [None] * 3)
+        self.assertTrue(0 < int(third) < int(fourth))
+
+    def test_accepts_and_exposes_the_request_id(self):
+        node = self.node(*[fail(500, "DedupWindowExceeded", "unknown")] * 2)
+        outcomes = self.calls([node], [KEYED | {"request_id": "order-7"}, KEYED])
+        self.assertEqual([outcome["request_id"] for outcome in outcomes], node.header("Idempotency-Key"))
+        self.assertEqual((outcomes[0]["request_id"], outcomes[0]["error"]), ("order-7", "OutcomeUnknown"))
+
+    def test_never_reports_not_executed_after_an_attempt_that_may_have_run(self):
+        refusals = [fail(503, "NoWorkers", "no", NOT_SOON), fail(401, "Unauthenticated", "no"), fail(404, "UnknownMethod", "no")]
+        for step in [*refusals, fail(422, "MethodError", "no")]:
+            self.check([self.node(close, step)], KEYED, {"error": "OutcomeUnknown", "executed": "unknown"})
+
+    def test_ends_at_once_if_retry_after_exceeds_the_deadline(self):
+        node = self.node(fail(429, "Overloaded", "no", NOT_SOON))
+        self.check([node], KEYED, {"error": "RpcError", "executed": "no", "reason": "Overloaded", "status": 429})
+
+    def test_does_not_retry_a_lasting_failure(self):
+        for status, reason, executed in [(401, "Unauthenticated", "no"), (422, "RequestIdReused", "no"), (500, "Panicked", "yes")]:
+            nodes = [self.node(fail(status, reason, executed)), self.node(ok(7))]
+            self.check(nodes, KEYED, {"error": "RpcError", "reason": reason, "executed": executed})
+
+    def test_retries_an_error_of_the_method_only_if_it_did_not_run(self):
+        node = self.node(fail(503, "MethodError", "no", error="Locked"), fail(503, "MethodError", "yes", error="Locked"))
+        self.check([node], TYPED, {"error": "FindErrorException", "value": "Locked", "executed": "yes"})
+
+    def test_keeps_an_unknown_variant_of_an_error_as_json(self):
+        node = self.node(fail(422, "MethodError", "yes", error={"Newer": 1}))
+        self.check([node], TYPED, {"error": "MethodError", "value": {"Newer": 1}})
+
+    def test_tries_an_unknown_method_once_on_each_node(self):
+        unknown = fail(404, "UnknownMethod", "no")
+        self.check([self.node(fail(400, "UndecodableArguments", "no")), self.node(ok(None))], ONCE, {"result": None})
+
+        nodes = [self.node(unknown), self.node(unknown), self.enterContext(stopped_node())]
+        self.check(nodes, ONCE, {"reason": "UnknownMethod", "executed": "no"})
+
+    def test_sends_a_backup_past_a_node_that_hangs_and_stays_with_the_next(self):
+        first = self.node(hang)
+        second = self.node(steps(lambda _: first.called.wait(PATIENCE), ok(7)), ok(None))
+        outcomes = self.calls([first, second], [KEYED, ONCE], timeout=PATIENCE, backup_after=0.3)
+
+        self.assertEqual(outcomes, [{"result": 7}, {"result": None}])
+        self.assertEqual(first.header("Idempotency-Key"), second.header("Idempotency-Key")[:1])
+        self.assertGreaterEqual(int(second.header("Rpcnet-Retry-Age-Ms")[0]), 300)
+
+    def test_waits_for_a_slow_node_if_the_backup_fails(self):
+        refused = threading.Event()
+        first = self.node(steps(lambda _: refused.wait(PATIENCE), ok(7)))
+        second = self.node(steps(fail(500, "OutcomeUnknown", "unknown"), lambda _: refused.set()))
+        self.check([first, second], KEYED, {"result": 7}, backup_after=0.05)
+
+    def test_ends_at_the_deadline_and_then_avoids_the_node(self):
+        first, second = self.node(hang), self.node(ok(None))
+        late, following = self.calls([first, second], [ONCE | {"timeout": 2}, ONCE], backup_after=0.05)
+        self.assertEqual((late["error"], late["reason"]), ("OutcomeUnknown", "DeadlineExceeded"))
+        self.assertEqual((following, len(second.requests)), ({"result": None}, 1))
+
+    def test_does_not_use_a_connection_that_the_server_has_closed(self):
+        # The program is busy, and `gate` responds only after `node` has closed the idle connection.
+        is_idle, is_closed = threading.Event(), threading.Event()
+        node = self.node(steps(ok(None), lambda _: is_idle.wait(PATIENCE), close, lambda _: is_closed.set()), ok(None))
+        gate = self.node(steps(lambda _: is_idle.set(), lambda _: is_closed.wait(PATIENCE), ok(None)))
+        self.assertEqual(self.calls([node], [ONCE, ONCE | {"block_on": gate.url}]), [{"result": None}] * 2)
+
+    def test_sends_the_timeout_the_token_and_headers(self):
+        node = self.node(ok(None), fail(500, "Panicked", "yes"), ok(None), events("event: end\ndata: {}\n\n"))
+        self.calls([node], [ONCE | {"timeout": 500, "headers": {"Tenant": "a"}}, TYPED, ONCE, STREAM], token="secret\n")
+
+        of_call, of_method, default, of_stream = node.header("Rpcnet-Timeout-Ms")
+        self.assertTrue(0 < int(of_method) <= 5000 and 0 < int(default) <= 10_000 < int(of_call) <= 500_000)
+        self.assertIsNone(of_stream)
+        self.assertEqual(node.header("Authorization"), ["Bearer secret"] * 4)
+        self.assertEqual(node.header("Tenant"), ["a", None, None, None])
+
+    def test_rejects_invalid_input_before_it_sends(self):
+        node = self.node()
+        calls = [
+            ONCE | {"args": {"message": 5}},
+            ONCE | {"args": {"message": "", "dryRun": True}},
+            ONCE | {"request_id": "order-7"},
+            ONCE | {"timeout": -1},
+            ONCE | {"headers": {"Tenant": "secret\r\nX: y"}},
+            KEYED | {"headers": {"Idempotency-Key": "order-7"}},
+        ]
+        for outcome in self.calls([node], calls):
+            self.assertNotIn("secret", outcome["invalid"])
+        self.assertEqual(node.requests, [])
+
+    def test_reports_a_response_of_another_type(self):
+        for body in ['"7"', "7.5", "07", "7 7", ""]:
+            self.check([self.node(respond(200, body))], KEYED, {"reason": "UndecodableResponse", "executed": "yes"})
+
+
+class StreamRules(Scenario):
+    def test_reads_items_between_comments(self):
+        text = ': alive\n\ndata: {"type":"uploaded","name":"é\u2028☕","content":""}\r\n\r\nevent: end\ndata: {}\n\n'
+        node = self.node(fail(503, "Draining", "no"), events(text))
+        self.check([node], {"method": "watch", "args": {"count": 1}}, {"items": ["é\u2028☕"], "error": "absent"})
+
+    def test_detects_an_incomplete_stream(self):
+        for end in ["", "data: 2", "event: end\n"]:
+            node = self.node(events(f"data: 1\n\n{end}"))
+            self.check([node], STREAM, {"items": [1], "reason": "ConnectionLost", "executed": "yes"})
+
+    def test_raises_the_error_that_ends_a_stream(self):
+        node = self.node(events('data: 1\n\nevent: error\ndata: {"reason":"StreamAborted"}\n\n'))
+        self.check([node], STREAM, {"items": [1], "reason": "StreamAborted"})
+
+    def test_ends_a_stream_at_its_deadline(self):
+        self.check([self.node(steps(events("data: 1\n\n"), hang))], STREAM, {"reason": "DeadlineExceeded"}, timeout=2)
+
+    def test_cancels_a_stream_when_the_caller_stops(self):
+        node = self.node(steps(events("data: 1\n\n"), hang))
+        node.script.append(lambda handler: ok(None if node.cancelled.wait(PATIENCE) else "running")(handler))
+        outcomes = self.calls([node], [STREAM | {"take": 1}, ONCE], timeout=2 * PATIENCE)
+        self.assertEqual(outcomes, [{"items": [1]}, {"result": None}])

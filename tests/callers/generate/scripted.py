@@ -1,0 +1,113 @@
+"""HTTP servers on the loopback interface that answer each request with the next step of a script."""
+
+import contextlib
+import http.server
+import json
+import socket
+import threading
+import types
+
+CORS = {"Access-Control-Allow-Origin": "*", "Access-Control-Allow-Headers": "*", "Access-Control-Expose-Headers": "*"}
+PATIENCE = 60
+
+
+def respond(status, body, headers=None):
+    def step(handler):
+        data = body.encode()
+        handler.start(status, {"Content-Type": "application/json", "Content-Length": len(data), **(headers or {})})
+        handler.wfile.write(data)
+
+    return step
+
+
+def ok(value):
+    return respond(200, json.dumps(value))
+
+
+def fail(status, reason, executed, headers=None, **more):
+    body = {"code": "unavailable", "reason": reason, "executed": executed, "message": "scripted", **more}
+    return respond(status, json.dumps(body), {"Rpcnet-Executed": executed, **(headers or {})})
+
+
+def echo(handler):
+    ok(handler.server.requests[-1].body["value"])(handler)
+
+
+def close(handler):
+    handler.close_connection = True
+    handler.connection.shutdown(socket.SHUT_RDWR)
+
+
+def hang(handler):
+    """Waits until the client closes the connection."""
+    with contextlib.suppress(ConnectionError):
+        handler.rfile.read(1)
+    handler.close_connection = True
+    handler.server.cancelled.set()
+
+
+def events(text):
+    """Starts a stream, which ends with the connection. Sends single bytes, to split characters and lines."""
+
+    def step(handler):
+        handler.start(200, {"Content-Type": "text/event-stream", "Connection": "close"})
+        with contextlib.suppress(ConnectionError):
+            for byte in text.encode():
+                handler.wfile.write(bytes([byte]))
+
+    return step
+
+
+def steps(*parts):
+    return lambda handler: [part(handler) for part in parts]
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def start(self, status, headers):
+        self.send_response(status)
+        for name, value in (CORS | headers).items():
+            self.send_header(name, str(value))
+        self.end_headers()
+
+    def do_OPTIONS(self):
+        self.start(204, {})
+
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        self.server.requests.append(types.SimpleNamespace(path=self.path, headers=self.headers, body=body))
+        self.server.called.set()
+
+        step = self.server.script.pop(0) if self.server.script else fail(500, "ScriptEnded", "yes")
+        step(self)
+
+    def log_message(self, *_):
+        pass
+
+
+class Node(http.server.ThreadingHTTPServer):
+    def __init__(self, *script):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.script = list(script)
+        self.requests = []
+        self.called = threading.Event()
+        self.cancelled = threading.Event()
+        threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+    def header(self, name):
+        return [request.headers[name] for request in self.requests]
+
+
+@contextlib.contextmanager
+def stopped_node():
+    """Holds a port that refuses connections."""
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        yield types.SimpleNamespace(url=f"http://127.0.0.1:{unused.getsockname()[1]}")

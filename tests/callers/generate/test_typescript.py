@@ -1,0 +1,97 @@
+"""Runs the generated TypeScript clients in Node.js against scripted servers."""
+
+import json
+import pathlib
+import subprocess
+import unittest
+import urllib.parse
+
+import names
+from rules import Rules, Scenario, StreamRules
+from scripted import PATIENCE, echo, events, hang, ok, steps
+
+# Reads a plan per line. One process for all tests saves the start of Node.js.
+DRIVER = """
+import { execFileSync } from "node:child_process";
+import { createInterface } from "node:readline";
+import { drive } from "./drive.js";
+
+const blockOn = (url) => execFileSync("curl", ["--silent", "--data", "{}", url]);
+for await (const line of createInterface(process.stdin)) console.log(JSON.stringify(await drive(JSON.parse(line), blockOn)));
+"""
+
+
+def run(script, *arguments):
+    command = ["node", "--input-type=module", "--eval", script, *arguments]
+    return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=PATIENCE).stdout)
+
+
+class NodeJs(Rules, StreamRules, unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        command = ["node", "--input-type=module", "--eval", DRIVER]
+        cls.driver = cls.enterClassContext(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+
+    def drive(self, plan):
+        print(json.dumps(plan), file=self.driver.stdin, flush=True)
+        return json.loads(self.driver.stdout.readline())
+
+    def test_a_signal_cancels_a_call_and_a_stream(self):
+        script = """
+        const { SamplesClient } = await import("./clients/samples.js");
+        const client = new SamplesClient(process.argv[1], { timeoutMs: 1e6 });
+        const controller = new AbortController();
+        const options = { signal: controller.signal };
+
+        const items = client.watchAndFail({ count: 1 }, options);
+        await items.next();
+        const waiting = [items.next(), client.ping(options)];
+        setTimeout(() => controller.abort("stop"), 50);
+        console.log(JSON.stringify(await Promise.allSettled(waiting)));
+        """
+        node = self.node(steps(events("data: 1\n\n"), hang), hang)
+        self.assertEqual(run(script, node.url), [{"status": "rejected", "reason": "stop"}] * 2)
+
+
+class Names(Scenario, unittest.TestCase):
+    def call(self, node, statements):
+        [module] = [path for path in pathlib.Path("odd").glob("*.js") if "spread" in path.read_text()]
+        start = f"const client = await new (await import('./{module}')).NamesClient(process.argv[1]);"
+        return run(start + statements, node.url, json.dumps(names.RECORD))
+
+    def test_each_method_has_its_own_path(self):
+        statements = """
+        for (const name of Object.getOwnPropertyNames(Object.getPrototypeOf(client))) {
+          if (!["constructor", "echo", "spread", "odd"].includes(name)) await client[name]();
+        }
+        console.log(0);
+        """
+        node = self.node(*[ok("") for _ in names.NAMES])
+        self.call(node, statements)
+
+        paths = [urllib.parse.unquote(request.path) for request in node.requests]
+        self.assertCountEqual(paths, [f"/api/Names/{name}" for name in names.NAMES])
+
+    def test_fields_and_arguments_keep_their_names(self):
+        statements = """
+        const value = JSON.parse(process.argv[2]);
+        await client.spread(value);
+        console.log(JSON.stringify(await client.echo({ value })));
+        """
+        node = self.node(ok(None), echo)
+        self.assertEqual(self.call(node, statements), names.RECORD)
+        self.assertEqual([request.body for request in node.requests], [names.RECORD, {"value": names.RECORD}])
+
+    def test_overlapping_variants_keep_their_values(self):
+        script = """
+        const client = new (await import("./odd/forms.js")).FormsClient(process.argv[1]);
+        for (let left = process.argv[2]; left > 0; left--) await client.echo({ value: await client.echo({ value: null }) });
+        console.log(0);
+        """
+        node = self.node(*[step for value in names.LOOSE for step in [ok(value), echo]])
+        run(script, node.url, str(len(names.LOOSE)))
+        self.assertEqual(repr([request.body["value"] for request in node.requests[1::2]]), repr(names.LOOSE))
+
+
+if __name__ == "__main__":
+    unittest.main()

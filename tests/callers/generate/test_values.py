@@ -1,0 +1,74 @@
+"""Calls `Samples` with the generated Python clients. mypy checks the annotated tests, as a user's code."""
+
+import asyncio
+import json
+import math
+import os
+import pathlib
+import unittest
+
+from clients import basics, rpcnet, samples
+
+URL = os.environ["SAMPLES_URL"]
+ECHOES = json.loads((pathlib.Path(__file__).parents[1] / "values.json").read_text())["echoes"]
+
+
+class Values(unittest.TestCase):
+    def setUp(self) -> None:
+        self.client = self.enterContext(samples.SamplesClient(URL, timeout=60))
+
+    def test_each_value_returns_unchanged(self) -> None:
+        async def check(service: str, method: str, values: list[object]) -> None:
+            module = {"Samples": samples, "Basics": basics}[service]
+            codec = getattr(module, f"_{method}").result
+            blocking = self.enterContext(getattr(module, f"{service}Client")(URL, timeout=60))
+
+            async with getattr(module, f"Async{service}Client")(URL, timeout=60) as client:
+                for data in values:
+                    value = codec.decode(data)
+                    self.assertEqual(getattr(blocking, method)(value=value), value)
+                    result = await getattr(client, method)(value=value)
+                    self.assertEqual(json.dumps(codec.encode(result), sort_keys=True), json.dumps(data, sort_keys=True))
+
+        for path, values in ECHOES.items():
+            service, method = path.split("/")
+            with self.subTest(path):
+                asyncio.run(check(service, method, values))
+
+    def test_values_have_the_types_of_python(self) -> None:
+        line = self.client.echo_line(value=samples.Line(product="tea", count=2, weight=0.25))
+        self.assertEqual((line.weight * 2, line.note), (0.5, None))
+        self.assertEqual(self.client.echo_bytes(value=bytes(range(256)) * 999), bytes(range(256)) * 999)
+        self.assertEqual(self.client.echo_tuple(value=(2**64 - 1, "", (0.5, 2))), (2**64 - 1, "", (0.5, 2.0)))
+        self.assertEqual(self.client.echo_figure(value=samples.FigureHuge(huge=2**128 - 1)), samples.FigureHuge(huge=2**128 - 1))
+        self.assertEqual(self.client.import_(from_="a", class_=1), "a 1 None")
+
+        maps = samples.Maps(by_name={"7": 1}, by_number={7: "7"}, by_id={-(2**63): 1}, by_position={(1, -2): True})
+        self.assertEqual(self.client.echo_maps(value=maps), maps)
+
+        floats = self.client.echo_floats(value=samples.Floats(single=math.nan, double=-math.inf))
+        self.assertEqual((str(floats.single), floats.double), ("nan", -math.inf))
+
+    def test_errors_are_typed(self) -> None:
+        with self.assertRaises(samples.FindErrorException) as typed:
+            self.client.find(id=2**53 + 1)
+        assert isinstance(typed.exception.error, samples.FindErrorNotFound)
+        self.assertEqual((typed.exception.error.not_found.id, typed.exception.executed), (2**53 + 1, "yes"))
+
+        with self.assertRaisesRegex(rpcnet.MethodError, "out of tea"):
+            self.client.fail(message="out of tea")
+
+    def test_a_request_id_pays_once(self) -> None:
+        receipt = self.client.pay(cents=5, request_id="order-7")
+        self.assertEqual([self.client.pay(cents=5, request_id="order-7"), self.client.pay(cents=5)], [receipt, receipt + 1])
+
+    def test_streams_end_or_fail(self) -> None:
+        self.assertEqual(len(list(self.client.watch(count=200))), 200)
+
+        numbers = self.client.watch_and_fail(count=2)
+        self.assertEqual([next(numbers), next(numbers)], [0, 1])
+        self.assertRaisesRegex(rpcnet.RpcError, "the sensor is offline", next, numbers)
+
+
+if __name__ == "__main__":
+    unittest.main()
