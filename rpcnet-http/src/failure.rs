@@ -1,6 +1,7 @@
 //! The response for a failed call: its status, its headers and its JSON.
 
 use axum::{
+    Extension,
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -9,7 +10,10 @@ use rpcnet::{Code, Executed, Reason, ResponseKind, Status, private::plain_json::
 use rpcnet_cluster::reason;
 use serde_json::{Value, json};
 
-use crate::dialect::{Dialect, Encoding};
+use crate::{
+    dialect::{Dialect, Encoding},
+    rejections::NotRejected,
+};
 
 /// The maximum length of a message that is copied from a typed error. The body also has the whole error.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
@@ -113,7 +117,10 @@ impl Failure {
         let headers = [("content-type", "application/json"), ("rpcnet-executed", self.executed_name())];
         let seconds = self.status.retry_after().map(|delay| delay.as_millis().div_ceil(1000));
         let retry_after = seconds.map(|seconds| [(header::RETRY_AFTER, seconds.to_string())]);
-        (status, headers, accept_post, retry_after, self.to_json(dialect)).into_response()
+
+        let may_have_run = self.method_error.is_some() || self.status.executed() != Executed::No;
+        let not_rejected = may_have_run.then_some(Extension(NotRejected));
+        (status, headers, accept_post, retry_after, not_rejected, self.to_json(dialect)).into_response()
     }
 
     fn reason_name(&self) -> String {

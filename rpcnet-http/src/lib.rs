@@ -63,6 +63,7 @@ mod page;
 mod problems;
 mod process;
 mod prometheus;
+mod rejections;
 mod routes;
 mod server;
 mod service;

@@ -186,6 +186,9 @@ async fn serve_connection(
         }
     };
     if let Err(error) = result {
+        if let Some(error) = error.downcast_ref() {
+            routes.process.rejections.handle_connection_error(error);
+        }
         tracing::debug!(peer = %connection.peer, %error, "HTTP connection failed");
     }
 }

@@ -14,7 +14,7 @@ use rpcnet_cluster::{
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
-use crate::{HttpError, access::AccessPolicy, event_log::EventLog};
+use crate::{HttpError, access::AccessPolicy, event_log::EventLog, rejections::Rejections};
 
 /// The time in which a working runtime runs a new task, even under high load.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,6 +30,7 @@ pub(crate) struct Process {
     pub(crate) node: OnceLock<ClusterMembership>,
     /// Why the process is not ready, as long as it has no node. A node has its own report.
     not_ready_reason: Mutex<Option<String>>,
+    pub(crate) rejections: Rejections,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
     /// Routes keys if `client` is for other workers than this one.

@@ -52,6 +52,12 @@ pub(crate) async fn render(process: &Process) -> String {
         RECORDER.as_ref().map_or_else(|| format!("# Note: {OTHER_RECORDER}\n"), PrometheusHandle::render),
     );
     out.single("rpc_ready", "1 if /readyz succeeds, otherwise 0", u8::from(process.check_ready().is_ok()));
+    out.labelled(
+        "rpc_http_rejected_requests_total",
+        "HTTP requests that have failed without running a method",
+        "status",
+        process.rejections.counts(),
+    );
     out.durations("rpc_server_call_duration_seconds", "durations of calls at the server", Side::Server);
     out.durations(
         "rpc_client_call_duration_seconds",

@@ -1,29 +1,30 @@
 //! The paths of the HTTP server.
 
-use std::{fmt::Display, sync::Arc};
+use std::{convert::Infallible, fmt::Display, sync::Arc};
 
 use axum::{
     BoxError, Extension, Router,
     body::{Body, HttpBody},
     extract::{Request, State},
-    http::{self, HeaderValue, StatusCode, Uri, header},
+    http::{self, HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
 use bytes::Bytes;
 use rpcnet::{Code, Executed, Reason, Status};
-use tower::Service;
+use tower::{Layer, Service, service_fn};
 use tower_http::{
     CompressionLevel,
     compression::{
         Compression, Predicate,
         predicate::{NotForContentType, SizeAbove},
     },
+    cors::CorsLayer,
 };
 
 use crate::{
-    access::AccessPolicy,
+    access::{AccessPolicy, Caller},
     cors,
     dialect::Dialect,
     failure::Failure,
@@ -32,6 +33,7 @@ use crate::{
     openapi, page,
     process::Process,
     prometheus,
+    rejections::NotRejected,
     source::Source,
     unread_body::DrainOnDrop,
 };
@@ -46,25 +48,24 @@ type ProcessState = State<Arc<Process>>;
 pub(crate) struct Routes {
     pub(crate) process: Arc<Process>,
     pub(crate) limits: HttpLimits,
+    gateway: Arc<Gateway>,
     router: Router,
+    cors: Option<CorsLayer>,
 }
 
 impl Routes {
     pub(crate) fn new(process: Arc<Process>, origins: Vec<HeaderValue>, limits: HttpLimits) -> Self {
-        let mut router = router(&process, limits);
-        if !origins.is_empty() {
-            // Outside of the authentication: a preflight has no credentials, and scripts must be able to read a rejection.
-            router = router.layer(cors::layer(origins));
-        }
-        Self { process, limits, router }
+        let gateway = Gateway::new(&process, limits);
+        let router = router(&process, Arc::clone(&gateway));
+        let cors = (!origins.is_empty()).then(|| cors::layer(origins));
+        Self { process, limits, gateway, router, cors }
     }
 
     pub(crate) async fn respond<B>(&self, request: http::Request<B>, source: Source) -> Response
     where
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
     {
-        let mut request = request.map(|body| DrainOnDrop::new(body, self.limits.read_timeout));
-        request.extensions_mut().insert(source);
+        let mut request = request.map(|body| Body::new(DrainOnDrop::new(body, self.limits.read_timeout)));
 
         // The authority takes precedence over the header `Host`, which HTTP/2 leaves out (RFC 9113, section 8.3.1).
         if let Some(Ok(host)) = request.uri().authority().map(|authority| authority.as_str().parse()) {
@@ -73,25 +74,64 @@ impl Routes {
         let may_withhold_body =
             request.version() == http::Version::HTTP_11 && request.headers().contains_key(header::EXPECT);
 
-        // A compressor would hold back events until it has a block of them.
-        let is_compressed = SizeAbove::new(COMPRESSED_BYTES_MIN).and(NotForContentType::SSE);
-        let mut service = Compression::new(self.router.clone())
-            .quality(CompressionLevel::Fastest)
-            .compress_when(is_compressed);
-        let Ok(mut response) = service.call(request).await;
+        let routes = service_fn(|request| self.route(request, &source));
+        let mut response = match &self.cors {
+            // Outside of the authentication: a preflight has no credentials, and scripts must be able to read a rejection.
+            Some(cors) => Box::pin(compressed(cors.layer(routes), request)).await,
+            None => compressed(routes, request).await,
+        };
+        self.process.rejections.handle_response(&response);
 
         // Without `100 Continue`, the client sends no body. The server would take its next request for that body.
         if may_withhold_body && !response.status().is_success() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response.map(Body::new)
+        response
+    }
+
+    /// Passes a request to its handler. Calls skip the router, whose boxed layers and extractors cost as much as a short method.
+    async fn route(&self, mut request: Request, source: &Source) -> Result<Response, Infallible> {
+        if request.method() != Method::POST || plain_method_name(request.uri()).is_none() {
+            request.extensions_mut().insert(source.clone());
+            return Box::pin(self.router.clone().call(request)).await;
+        }
+
+        let (head, body) = request.into_parts();
+        let caller = match admit(&self.process.access, source, &head.uri, &head.headers).await {
+            Ok(caller) => caller,
+            Err(status) => return Ok(refusal(&self.process.access, &head.uri, status)),
+        };
+
+        let name = plain_method_name(&head.uri).expect("the path was checked above");
+        Ok(self.gateway.call(caller, name, Dialect::Plain, &head.headers, body).await)
     }
 }
 
-fn router(process: &Arc<Process>, limits: HttpLimits) -> Router {
+/// Returns `Service/method` for the path `/api/Service/method`, unless it needs decoding.
+fn plain_method_name(uri: &Uri) -> Option<&str> {
+    let name = uri.path().strip_prefix("/api/").filter(|name| !name.contains('%'))?;
+    let (service, method) = name.split_once('/')?;
+    (!service.is_empty() && !method.is_empty() && !method.contains('/')).then_some(name)
+}
+
+/// Returns the response of `service`, with gzip if that helps.
+async fn compressed(
+    service: impl Service<Request, Response = Response, Error = Infallible>,
+    request: Request,
+) -> Response {
+    // A compressor would hold back events until it has a block of them.
+    let is_compressed = SizeAbove::new(COMPRESSED_BYTES_MIN).and(NotForContentType::SSE);
+    let mut service =
+        Compression::new(service).quality(CompressionLevel::Fastest).compress_when(is_compressed);
+
+    let Ok(response) = service.call(request).await;
+    response.map(Body::new)
+}
+
+fn router(process: &Arc<Process>, gateway: Arc<Gateway>) -> Router {
     let access = Arc::clone(&process.access);
     let document = get(openapi_document).with_state((Arc::clone(process), access.tokens.is_some()));
-    let call = post(gateway::call).with_state(Gateway::new(process, limits));
+    let call = post(gateway::call).with_state(gateway);
     Router::new()
         .route("/", get(page::html))
         .route("/events", get(page::events))
@@ -112,33 +152,44 @@ fn router(process: &Arc<Process>, limits: HttpLimits) -> Router {
 async fn authenticate(
     State(access): State<Arc<AccessPolicy>>,
     Extension(source): Extension<Source>,
-    dialect: Dialect,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let mut caller = access.authenticate(source.peer(), source.identity(), request.headers());
-    if caller.is_ok() {
-        // The metrics are needed most during an overload.
-        let is_urgent = request.uri().path() == "/metrics";
-        caller = source.admit(is_urgent).await.and(caller);
-    }
-
-    match caller {
+    match admit(&access, &source, request.uri(), request.headers()).await {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err(status) if status.code() == Code::Unauthenticated && access.tokens.is_some() => {
-            // `Basic` makes a browser ask for the token.
-            let challenge = if request.uri().path() == "/" { r#"Basic realm="RpcNet""# } else { "Bearer" };
-            (
-                [(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))],
-                Failure::from(status).into_response(dialect),
-            )
-                .into_response()
-        }
-        Err(status) => Failure::from(status).into_response(dialect),
+        Err(status) => refusal(&access, request.uri(), status),
     }
+}
+
+/// Authenticates the client of a request, and waits for its turn.
+async fn admit(
+    access: &AccessPolicy,
+    source: &Source,
+    uri: &Uri,
+    headers: &HeaderMap,
+) -> Result<Caller, Status> {
+    let caller = access.authenticate(source.peer(), source.identity(), headers)?;
+
+    // The metrics are needed most during an overload.
+    let is_urgent = uri.path() == "/metrics";
+    source.admit(is_urgent).await?;
+    Ok(caller)
+}
+
+/// Returns the response for an error of [`admit`].
+fn refusal(access: &AccessPolicy, uri: &Uri, status: Status) -> Response {
+    let needs_token = status.code() == Code::Unauthenticated && access.tokens.is_some();
+    let mut response = Failure::from(status).into_response(Dialect::of(uri.path()));
+
+    if needs_token {
+        // `Basic` makes a browser ask for the token.
+        let challenge = if uri.path() == "/" { r#"Basic realm="RpcNet""# } else { "Bearer" };
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+    }
+    response
 }
 
 async fn unknown_path(uri: Uri) -> Response {
@@ -163,10 +214,12 @@ async fn wrong_method(dialect: Dialect) -> Response {
     }
 }
 
-fn health(result: Result<(), impl Display>) -> (StatusCode, String) {
+fn health(result: Result<(), impl Display>) -> Response {
     match result {
-        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        Ok(()) => "ok\n".into_response(),
+        Err(reason) => {
+            (StatusCode::SERVICE_UNAVAILABLE, Extension(NotRejected), format!("{reason}\n")).into_response()
+        }
     }
 }
 

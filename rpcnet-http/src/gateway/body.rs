@@ -20,6 +20,9 @@ use crate::{dialect::Dialect, failure::Failure, limits::HttpLimits};
 /// The delay after which a request that found no memory should be retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The capacity that a body can get before its memory is reserved.
+const UNRESERVED_BYTES_MAX: usize = 4 << 10;
+
 /// The memory for the bodies of all running requests.
 #[derive(Debug)]
 pub(super) struct Bodies {
@@ -51,7 +54,10 @@ impl Bodies {
         let declared_bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
         self.check_size(declared_bytes)?;
 
-        let mut message = dialect.message_prefix().to_vec();
+        let prefix = dialect.message_prefix();
+        let mut message = Vec::with_capacity(prefix.len() + declared_bytes.min(UNRESERVED_BYTES_MAX));
+        message.extend_from_slice(prefix);
+
         let mut reservation = Reservation(None);
         let start = message.len();
 

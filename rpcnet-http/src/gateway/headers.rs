@@ -38,9 +38,10 @@ const OWN_PREFIX: &str = "rpcnet-";
 ///
 /// A browser needs a CORS preflight to send this content type to another origin, so the check also prevents cross-site requests.
 pub(super) fn is_json(headers: &HeaderMap) -> bool {
-    let content_type =
-        text(headers, "content-type").unwrap_or_default().to_ascii_lowercase().replace([' ', '"'], "");
-    matches!(&*content_type, "application/json" | "application/json;charset=utf-8")
+    let is_accepted = |name: &str| matches!(name, "application/json" | "application/json;charset=utf-8");
+    let content_type = text(headers, "content-type").unwrap_or_default();
+
+    is_accepted(content_type) || is_accepted(&content_type.to_ascii_lowercase().replace([' ', '"'], ""))
 }
 
 /// Converts the headers of a request to the timeout, the trace and the metadata of its call.

@@ -14,8 +14,8 @@ use axum::{
     Extension,
     body::Body,
     extract::{Path, State},
-    http::{HeaderMap, header},
-    response::{IntoResponse, Response},
+    http::{HeaderMap, HeaderValue, header},
+    response::Response,
 };
 use rpcnet::{
     CallKind, CallOptions, Executed, Idempotency, Identity, MethodId, Reason, Request, ResponseKind, Status,
@@ -43,14 +43,25 @@ pub(crate) async fn call(
     headers: HeaderMap,
     body: Body,
 ) -> Response {
-    let name = format!("{service}/{method}");
-    let response = gateway.respond(caller, &name, dialect, &headers, body).await;
-    response.unwrap_or_else(|failure| failure.into_response(dialect))
+    gateway.call(caller, &format!("{service}/{method}"), dialect, &headers, body).await
 }
 
 impl Gateway {
     pub(crate) fn new(process: &Arc<Process>, limits: HttpLimits) -> Arc<Self> {
         Arc::new(Self { process: Arc::clone(process), bodies: Bodies::new(limits) })
+    }
+
+    /// Calls the method `name` with the arguments in `body`.
+    pub(crate) async fn call(
+        &self,
+        caller: Caller,
+        name: &str,
+        dialect: Dialect,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Response {
+        let response = self.respond(caller, name, dialect, headers, body).await;
+        response.unwrap_or_else(|failure| failure.into_response(dialect))
     }
 
     async fn respond(
@@ -82,8 +93,9 @@ impl Gateway {
         match (response.items, response.kind) {
             (Some(items), _) => Ok(events::response(items, encoding)),
             (None, ResponseKind::Ok) => {
-                let json = encoding.json_body(&response.payload)?;
-                Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())
+                let mut json = Response::new(encoding.json_body(&response.payload)?.into());
+                json.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+                Ok(json)
             }
             (None, kind) => Err(Failure::from_method_error(kind, &response.payload, encoding)),
         }
@@ -133,7 +145,7 @@ impl Gateway {
         if routes_keys && request.request_id.is_some() {
             return Box::pin(keyed::forward(&client, &caller, request, label, caller_timeout)).await;
         }
-        forward::invoke(&client, &caller, request, label, caller_timeout).await
+        Box::pin(forward::invoke(&client, &caller, request, label, caller_timeout)).await
     }
 
     fn may_forward(&self, name: &str) -> bool {

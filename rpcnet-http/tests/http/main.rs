@@ -25,6 +25,7 @@ mod overload;
 mod page;
 mod plain;
 mod readiness;
+mod rejections;
 mod retries;
 mod test_server;
 mod timeouts;

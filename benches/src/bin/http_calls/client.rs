@@ -28,7 +28,7 @@ impl Connection {
 
         let request = format!(
             "POST {PATH} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: http-calls\r\nAccept: */*\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}",
+             Accept-Encoding: gzip\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}",
             json.len()
         );
         Ok(Self { stream: BufReader::new(stream), request, line: String::new(), body: Vec::new() })

@@ -12,6 +12,9 @@ use crate::codec::{
     erased::{Event, Sink},
 };
 
+/// The initial capacity of the text. A message of this size would otherwise be moved seven times while it grows.
+const TEXT_BYTES_INITIAL: usize = 1000;
+
 /// The sink of a value that is encoded as JSON.
 #[derive(Default)]
 pub(in crate::codec) struct Writer<'n> {
@@ -45,8 +48,11 @@ enum Container {
 
 impl<'n> Writer<'n> {
     pub(in crate::codec) fn new(names: ArgumentNames<'n>) -> Self {
+        let mut text = Vec::with_capacity(TEXT_BYTES_INITIAL);
+        text.extend_from_slice(Codec::JSON_PREFIX);
+
         Self {
-            text: Codec::JSON_PREFIX.to_vec(),
+            text,
             names: names.unwrap_or_default(),
             tuple_depth: names.map_or(0, |names| tuple_depth(names.len())),
             ..Self::default()
@@ -136,6 +142,8 @@ impl<'n> Writer<'n> {
 
     fn open_object(&mut self) {
         self.text.push(b'{');
+        // Room for 16 members.
+        self.positions.reserve(32);
         self.containers.push(Container::Object { first: self.positions.len() });
     }
 
