@@ -45,10 +45,13 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} cannot decrypt or decode gossip
 
+      # Any client can call an unknown method, and all such calls fail. They have their own alert.
       - alert: RpcNetServerErrors
         expr: |
-          sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_count{job=~"rpcnet.*", rpc_status_code!~"OK|APP_ERROR|CANCELLED"}[5m]))
-            / sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_count[5m])) > 0.05
+          sum by (job, rpc_method) (
+            rate(rpc_server_call_duration_seconds_count{job=~"rpcnet.*", rpc_status_code!~"OK|APP_ERROR|CANCELLED"}[5m])
+              unless rate(rpc_server_call_duration_seconds_count{rpc_method="_OTHER", rpc_status_code="UNIMPLEMENTED"}[5m])
+          ) / sum by (job, rpc_method) (rate(rpc_server_call_duration_seconds_count[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -56,12 +59,30 @@ groups:
 
       - alert: RpcNetClientErrors
         expr: |
-          sum by (job, rpc_method) (rate(rpc_client_call_duration_seconds_count{job=~"rpcnet.*", rpc_status_code!~"OK|APP_ERROR|CANCELLED"}[5m]))
-            / sum by (job, rpc_method) (rate(rpc_client_call_duration_seconds_count[5m])) > 0.05
+          sum by (job, rpc_method) (
+            rate(rpc_client_call_duration_seconds_count{job=~"rpcnet.*", rpc_status_code!~"OK|APP_ERROR|CANCELLED"}[5m])
+              unless rate(rpc_client_call_duration_seconds_count{rpc_method="_OTHER", rpc_status_code="UNIMPLEMENTED"}[5m])
+          ) / sum by (job, rpc_method) (rate(rpc_client_call_duration_seconds_count[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: Over 5 % of the calls of {{ $labels.rpc_method }} fail at the clients
+
+      - alert: RpcNetUnknownMethods
+        expr: |
+          sum by (job) (rate(rpc_server_call_duration_seconds_count{job=~"rpcnet.*", rpc_method="_OTHER", rpc_status_code="UNIMPLEMENTED"}[5m])) > 0.1
+            or sum by (job) (rate(rpc_client_call_duration_seconds_count{job=~"rpcnet.*", rpc_method="_OTHER", rpc_status_code="UNIMPLEMENTED"}[5m])) > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Over 6 calls per minute in {{ $labels.job }} have an unknown method
+
+      - alert: RpcNetHttpRejections
+        expr: sum by (job, status) (rate(rpc_http_rejected_requests_total{job=~"rpcnet.*", status!="429"}[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The HTTP ports of {{ $labels.job }} reject over 6 requests per minute with status {{ $labels.status }}
 
       - alert: RpcNetSlowCalls
         expr: |
@@ -75,6 +96,7 @@ groups:
       - alert: RpcNetOverloaded
         expr: |
           rate(rpc_server_shed_calls_total{job=~"rpcnet.*"}[2m]) > 0
+            or rate(rpc_http_rejected_requests_total{job=~"rpcnet.*", status="429"}[2m]) > 0
             or rate(calls_shed_total{job=~"rpcnet.*"}[2m]) > 0
             or rate(calls_held_back_total{job=~"rpcnet.*"}[2m]) > 0
             or rate(calls_budget_exhausted_total{job=~"rpcnet.*"}[2m]) > 0

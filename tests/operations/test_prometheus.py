@@ -15,6 +15,8 @@ from pods import DEPLOY, RUN, SECRETS, TestCluster, run, start, wait_for
 
 RULES = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]
 
+UNKNOWN_METHOD = 'rpc_method="_OTHER", rpc_status_code="UNIMPLEMENTED"'
+
 # For each alert: a metric, its labels, and its values per minute in a healthy and in a faulty cluster.
 ALERT_CASES = {
     "RpcNetNoNodeReady": ("rpc_ready", "", "1x20", "0x20"),
@@ -25,6 +27,8 @@ ALERT_CASES = {
     "RpcNetGossipRejected": ("gossip_decode_errors_total", "", "0x18 1 1", "0+1x20"),
     "RpcNetServerErrors": ("rpc_server_call_duration_seconds_count", 'rpc_status_code="INTERNAL"', "0+4x20", "0+6x20"),
     "RpcNetClientErrors": ("rpc_client_call_duration_seconds_count", 'rpc_status_code="UNAVAILABLE"', "0+4x20", "0+6x20"),
+    "RpcNetUnknownMethods": ("rpc_server_call_duration_seconds_count", UNKNOWN_METHOD, "0+5x20", "0+7x20"),
+    "RpcNetHttpRejections": ("rpc_http_rejected_requests_total", 'status="401"', "0+5x20", "0+7x20"),
     "RpcNetSlowCalls": ("rpc_server_call_duration_seconds_bucket", 'le="5"', "0+100x20", "0+98x20"),
     "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
     "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
@@ -36,6 +40,24 @@ OTHER_SERIES = [
     ("rpc_client_call_duration_seconds_count", 'rpc_status_code="APP_ERROR"', "0+100x20"),
     ("rpc_server_call_duration_seconds_bucket", 'le="10"', "0+100x20"),
     ("rpc_server_call_duration_seconds_bucket", 'le="+Inf"', "0+100x20"),
+]
+
+# Requests to the HTTP port: a metric, its labels, its increase per minute, and the alerts that must fire.
+HTTP_CASES = [
+    *(
+        (f"rpc_{side}_call_duration_seconds_count", labels, per_minute, alerts)
+        for side, errors in [("server", "RpcNetServerErrors"), ("client", "RpcNetClientErrors")]
+        for labels, per_minute, alerts in [
+            (UNKNOWN_METHOD, 1, []),
+            (UNKNOWN_METHOD, 600, ["RpcNetUnknownMethods"]),
+            ('rpc_method="Shop/pay", rpc_status_code="DEADLINE_EXCEEDED"', 1, [errors]),
+            ('rpc_method="Shop/pay", rpc_status_code="UNIMPLEMENTED"', 1, [errors]),
+            ('rpc_method="_OTHER", rpc_status_code="DEADLINE_EXCEEDED"', 1, [errors]),
+        ]
+    ),
+    ("rpc_http_rejected_requests_total", 'status="404"', 1, []),
+    ("rpc_http_rejected_requests_total", 'status="413"', 60, ["RpcNetHttpRejections"]),
+    ("rpc_http_rejected_requests_total", 'status="429"', 60, ["RpcNetOverloaded"]),
 ]
 
 
@@ -51,10 +73,20 @@ def query(expression):
 def alert_test(alert):
     """Returns a test for promtool, in which only the metric of this alert is faulty, and only this alert must fire."""
     series = [(metric, labels, faulty if name == alert else healthy) for name, (metric, labels, healthy, faulty) in ALERT_CASES.items()]
-    series = [{"series": f'{metric}{{job="rpcnet", {labels}}}', "values": values} for metric, labels, values in series + OTHER_SERIES]
-    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}]
+    return rules_test(series + OTHER_SERIES, [alert])
+
+
+def rules_test(series, alerts):
+    """Returns a test for promtool, in which exactly these alerts must fire after 20 minutes."""
+    series = [{"series": f'{metric}{{job="rpcnet", {labels}}}', "values": values} for metric, labels, values in series]
+    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]
     check = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "20m", "exp_samples": expected}
     return {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
+
+
+def http_test(metric, labels, per_minute, alerts):
+    """Returns a test for promtool, in which a ready process gets only these requests."""
+    return rules_test([("rpc_ready", "", "1x20"), (metric, labels, f"0+{per_minute}x20")], alerts)
 
 
 class Prometheus(unittest.TestCase):
@@ -92,6 +124,11 @@ class Prometheus(unittest.TestCase):
         tests = {"rule_files": ["alerts.yml"], "tests": [alert_test(rule["alert"]) for rule in RULES]}
         (RUN / "alert_tests.yml").write_text(yaml.safe_dump(tests))
         run("promtool", "test", "rules", RUN / "alert_tests.yml")
+
+    def test_timeouts_and_rejections_fire_alerts_but_single_unknown_methods_do_not(self):
+        tests = {"rule_files": ["alerts.yml"], "tests": [http_test(*case) for case in HTTP_CASES]}
+        (RUN / "http_alert_tests.yml").write_text(yaml.safe_dump(tests))
+        run("promtool", "test", "rules", RUN / "http_alert_tests.yml")
 
     def test_alerts_use_existing_metrics_and_are_inactive_in_a_healthy_cluster(self):
         for rule in RULES:
