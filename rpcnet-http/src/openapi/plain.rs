@@ -128,8 +128,8 @@ fn success_response(types: &Types<'_>, kind: CallKind, result: &Shape) -> Value 
         return json!({ "description": "The result of the method.", "content": { "application/json": { "schema": result } } });
     }
 
-    // `schema` describes the whole body. With the type of the items there, generated clients would fail to parse it.
-    let events = json!({ "schema": { "type": "string" }, "x-rpcnet-item": result });
+    // Generators apply `schema` to the whole text, and validators to each event. Only an open schema is right for both.
+    let events = json!({ "schema": {}, "x-rpcnet-item": result });
     json!({ "description": STREAM, "content": { "text/event-stream": events } })
 }
 

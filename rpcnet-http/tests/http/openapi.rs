@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rpcnet::{prelude::*, schema::Schema};
-use rpcnet_http::HttpServer;
+use rpcnet_http::{HttpExt, HttpServer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -61,6 +61,19 @@ trait Depot {
         shelves: BTreeMap<Shelf, bool>,
         pairs: BTreeMap<(bool, Zone), bool>,
     ) -> rpcnet::Result<()>;
+}
+
+#[rpc_trait]
+trait Stock {
+    async fn count(&self, shelves: BTreeMap<(i8, Shelf, Uuid, String), bool>) -> rpcnet::Result<usize>;
+}
+
+struct StockService;
+
+impl Stock for StockService {
+    async fn count(&self, shelves: BTreeMap<(i8, Shelf, Uuid, String), bool>) -> rpcnet::Result<usize> {
+        Ok(shelves.len())
+    }
 }
 
 mod reordered {
@@ -178,6 +191,30 @@ async fn maps_are_objects_with_a_pattern_for_their_keys() {
 }
 
 #[tokio::test]
+async fn the_port_accepts_a_nested_key_in_the_form_of_its_pattern() {
+    let http = &HttpServer::bind(ANY_PORT).await.unwrap();
+    let server =
+        Server::builder().service(StockServer::new(StockService)).http(http).bind(ANY_PORT).await.unwrap();
+    tokio::spawn(server.serve());
+
+    let document = get(http, "/api/openapi.json").await.json();
+    let pattern =
+        arguments(&document, "Stock/count")["properties"]["shelves"]["propertyNames"]["pattern"].as_str();
+    assert!(
+        pattern
+            .unwrap()
+            .contains(r#"|128)),\{"zone":(?:"North"|"South"),"is_cold":(?:true|false)\},"[0-9a-f]{8}"#)
+    );
+
+    for (number, status) in [(-128, 200), (-129, 400)] {
+        let key = format!(r#"[{number},{{"zone":"North","is_cold":true}},"{}","a\n"]"#, Uuid::max());
+        let body = json!({ "shelves": { key: true } }).to_string();
+        let headers = ["Content-Type: application/json"];
+        request(http, "POST /api/Stock/count", &headers, body.as_bytes()).await.assert(status, "");
+    }
+}
+
+#[tokio::test]
 async fn operations_state_what_may_be_retried_and_their_headers() {
     let document = shop().await;
     for (method, idempotency) in
@@ -219,10 +256,10 @@ async fn all_failures_share_one_schema_to_which_a_method_adds_its_error() {
 }
 
 #[tokio::test]
-async fn a_response_stream_is_text_with_typed_items_and_a_request_stream_is_left_out() {
+async fn a_response_stream_has_typed_items_and_a_request_stream_is_left_out() {
     let document = shop().await;
     let events = &operation(&document, "Shop/orders")["responses"]["200"]["content"]["text/event-stream"];
-    assert_eq!(events["schema"], json!({ "type": "string" }));
+    assert_eq!(events["schema"], json!({}));
     assert_eq!(events["x-rpcnet-item"]["format"], "uint32");
     assert!(operation(&document, "Shop/import").is_null());
 }
