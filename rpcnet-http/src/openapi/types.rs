@@ -116,7 +116,7 @@ impl Types<'_> {
         match elements {
             [] => array["items"] = json!({}),
             [first, rest @ ..] if rest.iter().all(|element| element == first) => {
-                array["items"] = self.shape(first)
+                array["items"] = self.shape(first);
             }
             _ => array["prefixItems"] = elements.iter().map(|element| self.shape(element)).collect(),
         }

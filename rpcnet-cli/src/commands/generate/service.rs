@@ -146,7 +146,7 @@ fn visit<'s>(
             Shape::Named(name) if names.insert(name.clone()) => match &types[name].form {
                 Form::Alias(target) => pending.push(target),
                 Form::Object { members, rest } => {
-                    pending.extend(members.iter().map(|member| &member.shape).chain(rest))
+                    pending.extend(members.iter().map(|member| &member.shape).chain(rest));
                 }
                 Form::Union { variants, .. } => pending.extend(variants),
                 Form::Strings(_) => {}

@@ -57,7 +57,7 @@ impl Sink for Contents {
     fn write(&mut self, event: Event<'_>) {
         match event {
             Event::Bytes(bytes) if !self.collects_texts && !bytes.is_empty() => {
-                _ = self.bytes.insert(bytes.to_vec())
+                _ = self.bytes.insert(bytes.to_vec());
             }
             Event::String(text) | Event::Field(text) | Event::Variant(_, text)
                 if self.collects_texts && self.is_candidate(text) =>

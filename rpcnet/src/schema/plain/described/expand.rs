@@ -115,7 +115,7 @@ fn merge(mut left: Alternative, right: Alternative) -> Alternative {
             (None, value) => _ = left.keywords.insert(keyword, value),
             (Some(Value::Array(names)), Value::Array(more)) if keyword == "required" => names.extend(more),
             (Some(Value::Object(members)), Value::Object(more)) if keyword == "properties" => {
-                members.extend(more)
+                members.extend(more);
             }
             (Some(_), _) => {}
         }

@@ -79,7 +79,7 @@ impl Finder<'_> {
             Form::Alias(shape) => self.visit_shape(shape, Some(id), test),
             Form::Strings(_) => {}
             Form::Union { variants, .. } => {
-                variants.iter_mut().for_each(|variant| self.visit_shape(variant, Some(id), test))
+                variants.iter_mut().for_each(|variant| self.visit_shape(variant, Some(id), test));
             }
             Form::Object { members, rest } => {
                 let sample = self.samples.of_object(members).unwrap_or_default();
