@@ -44,7 +44,7 @@
 //! bearer tokens and client certificates. A server and a node share a port through an [`HttpServer`]. An [`HttpService`] serves the
 //! same paths inside an existing axum application.
 //!
-//! The pages *Monitor* and *HTTP and JSON* of the book have the details.
+//! The pages *HTTP and JSON*, *The HTTP port* and *Monitor* of the book have the details.
 
 mod access;
 mod builder;

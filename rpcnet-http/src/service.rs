@@ -25,7 +25,7 @@ use crate::{access::UNKNOWN_PEER, connection::ShutdownSignal, routes::Routes, so
 /// The paths of an [`HttpServer`](crate::HttpServer) as a tower service, for an existing axum application.
 ///
 /// The settings for access, origins and bodies apply as on a port. Without `bearer_tokens` or `allow_anonymous`, the service accepts
-/// only clients on this host. It needs their address as [`ConnectInfo<SocketAddr>`](ConnectInfo) for this, and otherwise serves only
+/// only clients on this host. It needs their address as [`ConnectInfo<SocketAddr>`] for this, and otherwise serves only
 /// the health checks. Methods see an unknown address as `0.0.0.0:0`.
 ///
 /// Cloning is cheap. The service keeps its HTTP server running.
@@ -77,9 +77,12 @@ where
         let routes = Arc::clone(&self.routes);
         let shutdown = ShutdownSignal(self.shutdown.subscribe());
         Box::pin(async move {
-            // A shutdown waits until `shutdown` is dropped.
             let source = Source::Application { peer, shutdown: shutdown.clone() };
-            Ok(routes.respond(request, source).await)
+            let response = routes.respond(request, source).await;
+
+            // A shutdown waits for this.
+            drop(shutdown);
+            Ok(response)
         })
     }
 }
