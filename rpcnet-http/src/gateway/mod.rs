@@ -13,9 +13,9 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Extension,
     body::Body,
-    extract::{Path, State},
+    extract::{Path, State, rejection::PathRejection},
     http::{HeaderMap, HeaderValue, header},
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use rpcnet::{
     CallKind, CallOptions, Executed, Idempotency, Identity, MethodId, Reason, Request, ResponseKind, Status,
@@ -38,12 +38,20 @@ pub(crate) struct Gateway {
 pub(crate) async fn call(
     State(gateway): State<Arc<Gateway>>,
     Extension(caller): Extension<Caller>,
-    Path((service, method)): Path<(String, String)>,
+    path: Result<Path<(String, String)>, PathRejection>,
     dialect: Dialect,
     headers: HeaderMap,
     body: Body,
 ) -> Response {
-    gateway.call(caller, &format!("{service}/{method}"), dialect, &headers, body).await
+    match path {
+        Ok(Path((service, method))) => {
+            gateway.call(caller, &format!("{service}/{method}"), dialect, &headers, body).await
+        }
+        Err(rejection) if dialect == Dialect::Connect => rejection.into_response(),
+        Err(rejection) => {
+            Failure::from(headers::invalid_request(rejection.body_text())).into_response(dialect)
+        }
+    }
 }
 
 impl Gateway {

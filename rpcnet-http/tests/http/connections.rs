@@ -182,5 +182,6 @@ async fn unknown_paths_and_http_methods_under_api_have_the_body_of_an_error() {
         assert_eq!(get(http, path).await.assert(status, "rpcnet-executed: no").json()["executed"], "no");
     }
     get(http, "/api/Files/owner").await.assert(405, "allow: POST");
+    request(http, "POST /api/Files/%FF", &[JSON], b"").await.assert(400, "rpcnet-executed: no");
     get(http, "/apis").await.assert(404, "text/plain");
 }
