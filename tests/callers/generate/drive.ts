@@ -9,6 +9,9 @@ interface Step {
   timeout?: number;
   headers?: Record<string, string>;
   request_id?: string;
+  first_sent_at?: number;
+  /** The index of an earlier step, whose error has the request id. */
+  repeats?: number;
   take?: number;
   block_on?: string;
 }
@@ -19,10 +22,15 @@ interface Plan {
   calls: Step[];
 }
 
-const milliseconds = (seconds?: number) => seconds && seconds * 1000;
+const milliseconds = (seconds?: number) => (typeof seconds === "number" ? seconds * 1000 : seconds);
 
 function start(client: SamplesClient, step: Step) {
-  const options = { timeoutMs: milliseconds(step.timeout), headers: step.headers, requestId: step.request_id };
+  const options = {
+    timeoutMs: milliseconds(step.timeout),
+    headers: step.headers,
+    requestId: step.request_id,
+    firstSentAt: milliseconds(step.first_sent_at),
+  };
   const isWide = step.method === "pay" || step.method === "find";
   const args = Object.entries(step.args ?? {}).map(([name, value]) => [name, isWide ? BigInt(Number(value)) : value]);
 
@@ -45,7 +53,9 @@ async function outcome(client: SamplesClient, step: Step): Promise<object> {
     if (!(error instanceof RpcError)) return { invalid: String(error) };
 
     const value = error instanceof MethodError ? error.error : null;
-    return { ...error, items, value, error: error.name, message: error.message, request_id: error.requestId };
+    const { firstSentAt } = Object(error);
+    const request = { request_id: error.requestId, first_sent_at: firstSentAt && firstSentAt / 1000 };
+    return { ...error, ...request, items, value, error: error.name, message: error.message };
   }
 }
 
@@ -54,8 +64,9 @@ export async function drive(plan: Plan, blockOn?: (url: string) => void): Promis
   const options = { timeoutMs: milliseconds(timeout), backupAfterMs: milliseconds(backup_after), token };
   const client = new SamplesClient(plan.nodes, options);
 
-  const outcomes = [];
+  const outcomes: object[] = [];
   for (const step of plan.calls) {
+    if (step.repeats !== undefined) step.request_id = Object(outcomes[step.repeats]).request_id;
     if (step.block_on) {
       // The connection returns to the pool first.
       await new Promise((resolve) => setTimeout(resolve, 20));

@@ -5,7 +5,7 @@ import json
 CODE = ['"""', "'''", '\\"', "a\\", "*/ throw 1; /*", "a\nb", "a\rb", "\0", "\u2028", "\u202e", "`${1}`", "#", "@ts-nocheck"]
 KEYWORDS = ["class", "from", "None", "import", "await", "new", "delete", "self", "this", "match", "type"]
 INHERITED = ["__proto__", "constructor", "then", "toString", "__init__", "__class__", "__dict__", "mro", "close", "_call"]
-RUNTIME = ["codec", "rpcnet", "typing", "dataclasses", "builtins", "options", "args", "timeout", "headers", "request_id", "extra"]
+RUNTIME = ["codec", "rpcnet", "typing", "dataclasses", "builtins", "options", "args", "timeout", "headers", "request_id", "first_sent_at", "extra"]
 TYPES = ["int", "str", "list", "dict", "bytes", "Map", "Promise", "Uint8Array", "Error", "Generator", "NamesClient", "l", "I"]
 SIMILAR = ["dry_run", "dryRun", "dry-run", "dry_run_", "DryRun", "2fa", "_", "größe", "名前", "\ufb01", "fi", "a/b?c", "%2F", "😀"]
 NAMES = CODE + KEYWORDS + INHERITED + RUNTIME + TYPES + SIMILAR

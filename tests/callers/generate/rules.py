@@ -1,6 +1,7 @@
 """The rules for retries and streams, as tests against scripted servers. Each kind of client runs them."""
 
 import threading
+import time
 import uuid
 
 from scripted import (
@@ -21,7 +22,9 @@ IDEMPOTENT = {"method": "ping"}
 KEYED = {"method": "pay", "args": {"cents": 5}}
 TYPED = {"method": "find", "args": {"id": 1}}
 STREAM = {"method": "watch_and_fail", "args": {"count": 1}}
+ORDER = KEYED | {"request_id": "order-7"}
 NOT_SOON = {"Retry-After": 3600}
+REFUSED = fail(401, "Unauthenticated", "no")
 
 
 class Scenario:
@@ -87,6 +90,67 @@ class Rules(Scenario):
         refusals = [fail(503, "NoWorkers", "no", NOT_SOON), fail(401, "Unauthenticated", "no"), fail(404, "UnknownMethod", "no")]
         for step in [*refusals, fail(422, "MethodError", "no")]:
             self.check([self.node(close, step)], KEYED, {"error": "OutcomeUnknown", "executed": "unknown"})
+
+    def test_marks_a_later_call_with_the_id_of_an_unknown_outcome(self):
+        first, second = self.node(close), self.node(REFUSED, ok(7))
+        failure, result = self.calls([first, second], [KEYED, KEYED | {"repeats": 0}], timeout=PATIENCE)
+
+        self.assertEqual((failure["error"], result), ("OutcomeUnknown", {"result": 7}))
+        self.assertEqual(second.header("Idempotency-Key"), [failure["request_id"]] * 2)
+        earlier, later = second.header("Rpcnet-Retry-Age-Ms")
+        self.assertIsNotNone(later)
+        self.assertGreaterEqual(int(later), int(earlier))
+
+    def test_remembers_an_id_after_each_outcome_that_may_have_run(self):
+        errors = [fail(500, "OutcomeUnknown", "unknown"), fail(500, "Panicked", "yes"), fail(422, "MethodError", "yes")]
+        for step in [ok(7), respond(200, "seven"), *errors]:
+            node = self.node(step, REFUSED, REFUSED, ok(8))
+            outcomes = self.calls([node], [ORDER, ORDER, ORDER, KEYED | {"request_id": "Order-7"}], timeout=PATIENCE)
+
+            self.assertEqual([age is not None for age in node.header("Rpcnet-Retry-Age-Ms")], [False, True, True, False])
+            self.assertEqual([(later["error"], later["executed"]) for later in outcomes[1:3]], [("OutcomeUnknown", "unknown")] * 2)
+            self.assertTrue(all(outcome["first_sent_at"] for outcome in outcomes if "error" in outcome))
+
+    def test_remembers_an_id_after_the_deadline(self):
+        node = self.node(hang, ok(7))
+        self.calls([node], [ORDER | {"timeout": 2}, ORDER], timeout=PATIENCE)
+        self.assertGreaterEqual(int(node.header("Rpcnet-Retry-Age-Ms")[1] or 0), 1000)
+
+    def test_recognizes_a_uuid_in_upper_case(self):
+        node, key = self.node(ok(7), ok(7)), "0f8fad5b-d9cb-469f-a165-70867728950e"
+        self.calls([node], [KEYED | {"request_id": key}, KEYED | {"request_id": key.upper()}], timeout=PATIENCE)
+        self.assertIsNotNone(node.header("Rpcnet-Retry-Age-Ms")[1])
+
+    def test_forgets_an_id_that_did_not_run(self):
+        node = self.node(REFUSED, REFUSED)
+        outcomes = self.calls([node], [ORDER, ORDER], timeout=PATIENCE)
+        self.assertEqual([(outcome["executed"], outcome.get("first_sent_at")) for outcome in outcomes], [("no", None)] * 2)
+        self.assertEqual(node.header("Rpcnet-Retry-Age-Ms"), [None] * 2)
+
+    def test_marks_the_retry_of_another_client_with_the_time_of_the_error(self):
+        node = self.node(fail(500, "OutcomeUnknown", "unknown"), REFUSED)
+        started_at = time.time()
+        sent_at = self.check([node], ORDER, {"error": "OutcomeUnknown"})["first_sent_at"]
+        self.assertTrue(started_at - PATIENCE < sent_at <= time.time())
+
+        self.check([node], ORDER | {"first_sent_at": sent_at}, {"error": "OutcomeUnknown", "reason": "Unauthenticated"})
+        self.assertIsNotNone(node.header("Rpcnet-Retry-Age-Ms")[1])
+
+    def test_keeps_the_earliest_time_of_an_id(self):
+        node, now = self.node(*[REFUSED] * 4), time.time()
+        calls = [ORDER | {"first_sent_at": now + seconds} for seconds in [30, -3600, -5]]
+        *_, last = self.calls([node], [*calls, ORDER], timeout=PATIENCE)
+
+        ahead, *ages = map(int, node.header("Rpcnet-Retry-Age-Ms"))
+        self.assertTrue(0 <= ahead < 3_000_000 and all(3_599_000 < age < 4_000_000 for age in ages), (ahead, ages))
+        self.assertAlmostEqual(last["first_sent_at"], now - 3600, delta=PATIENCE)
+
+    def test_rejects_an_invalid_time_of_the_first_attempt(self):
+        node = self.node()
+        calls = [ORDER | {"first_sent_at": value} for value in ["yesterday", True, -1, time.time() * 1000]]
+        for outcome in self.calls([node], [*calls, KEYED | {"first_sent_at": 1}, ONCE | {"first_sent_at": 1}]):
+            self.assertRegex(outcome.get("invalid", ""), "first_sent_at|firstSentAt")
+        self.assertEqual(node.requests, [])
 
     def test_ends_at_once_if_retry_after_exceeds_the_deadline(self):
         node = self.node(fail(429, "Overloaded", "no", NOT_SOON))

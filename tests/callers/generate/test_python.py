@@ -5,6 +5,7 @@ import dataclasses
 import importlib
 import inspect
 import itertools
+import math
 import multiprocessing
 import pathlib
 import pickle
@@ -15,16 +16,22 @@ import httpx
 import names
 from clients import rpcnet
 from clients.samples import AsyncSamplesClient, SamplesClient
-from rules import Rules, Scenario, StreamRules
-from scripted import PATIENCE, echo, fail, ok
+from rules import ORDER, REFUSED, Rules, Scenario, StreamRules
+from scripted import PATIENCE, echo, fail, hang, ok
 
 
 def start(client, call):
     if "block_on" in call:
         httpx.post(call["block_on"], json={}, timeout=PATIENCE)
 
-    options = {name: call[name] for name in ["timeout", "headers", "request_id"] if name in call}
+    options = {name: call[name] for name in ["timeout", "headers", "request_id", "first_sent_at"] if name in call}
     return getattr(client, call["method"])(**call.get("args", {}), **options)
+
+
+def steps_of(plan, outcomes):
+    """Gives a call that `repeats` an earlier one the request id of its error."""
+    for call in plan["calls"]:
+        yield call | {"request_id": outcomes[call["repeats"]]["request_id"]} if "repeats" in call else call
 
 
 def describe(error):
@@ -39,7 +46,10 @@ def describe(error):
 class Blocking(Rules, StreamRules, unittest.TestCase):
     def drive(self, plan):
         with SamplesClient(plan["nodes"], **plan["options"]) as client:
-            return [self.outcome(client, call) for call in plan["calls"]]
+            outcomes = []
+            for call in steps_of(plan, outcomes):
+                outcomes.append(self.outcome(client, call))
+            return outcomes
 
     def outcome(self, client, call):
         outcome = {}
@@ -69,7 +79,10 @@ class Async(Rules, StreamRules, unittest.TestCase):
     def drive(self, plan):
         async def drive():
             async with AsyncSamplesClient(plan["nodes"], **plan["options"]) as client:
-                return [await self.outcome(client, call) for call in plan["calls"]]
+                outcomes = []
+                for call in steps_of(plan, outcomes):
+                    outcomes.append(await self.outcome(client, call))
+                return outcomes
 
         return asyncio.run(drive())
 
@@ -85,6 +98,45 @@ class Async(Rules, StreamRules, unittest.TestCase):
         except (rpcnet.RpcError, TypeError, ValueError) as error:
             outcome |= describe(error)
         return outcome
+
+    def test_marks_a_call_during_and_after_a_cancelled_one(self):
+        async def drive(node, is_concurrent):
+            async with AsyncSamplesClient(node.url, timeout=PATIENCE) as client:
+                first = asyncio.create_task(start(client, ORDER))
+                await asyncio.to_thread(node.called.wait, PATIENCE)
+                if not is_concurrent:
+                    first.cancel()
+                    await asyncio.wait([first])
+
+                outcome = await self.outcome(client, ORDER)
+                first.cancel()
+                await asyncio.wait([first])
+                return outcome
+
+        for is_concurrent in [True, False]:
+            node = self.node(hang, REFUSED)
+            self.assertEqual(asyncio.run(drive(node, is_concurrent))["error"], "OutcomeUnknown")
+            self.assertIsNotNone(node.header("Rpcnet-Retry-Age-Ms")[1])
+
+
+class Table(unittest.TestCase):
+    def test_keeps_the_latest_ids_of_each_method_and_those_in_use(self):
+        history = importlib.import_module("clients.rpcnet.history")
+        table = history.Histories()
+
+        def use(path, key, since=math.inf):
+            with table.open(path, key) as found:
+                found.add_doubt(since)
+                return found.first_sent_at()
+
+        with table.open("pay", "running") as running:
+            running.running.append(5)
+            for number in range(history.IDS_MAX + 1):
+                use("pay", str(number), since=7)
+            use("pay", "refused")
+
+            found = [use("pay", "0"), use("pay", "1"), use("refund", "1"), use("pay", "running")]
+            self.assertEqual(found, [math.inf, 7, math.inf, 5])
 
 
 class Names(Scenario, unittest.TestCase):

@@ -7,7 +7,7 @@ import unittest
 import urllib.parse
 
 import names
-from rules import Rules, Scenario, StreamRules
+from rules import REFUSED, Rules, Scenario, StreamRules
 from scripted import PATIENCE, echo, events, hang, ok, steps
 
 # Reads a plan per line. One process for all tests saves the start of Node.js.
@@ -51,6 +51,50 @@ class NodeJs(Rules, StreamRules, unittest.TestCase):
         """
         node = self.node(steps(events("data: 1\n\n"), hang), hang)
         self.assertEqual(run(script, node.url), [{"status": "rejected", "reason": "stop"}] * 2)
+
+    def test_marks_a_call_during_and_after_a_cancelled_one(self):
+        script = """
+        const { SamplesClient } = await import("./clients/samples.js");
+        const [url, gate, order] = process.argv.slice(1);
+        const client = new SamplesClient(url, { timeoutMs: 1e6 });
+        const pay = (signal) => client.pay({ cents: 5n }, { requestId: "order-7", signal }).catch((error) => error.name);
+
+        const controller = new AbortController();
+        const first = pay(controller.signal);
+        await fetch(gate, { method: "POST", body: "{}" });
+        if (order === "after") await Promise.all([controller.abort(), first]);
+
+        console.log(JSON.stringify(await pay()));
+        controller.abort();
+        """
+        for order in ["during", "after"]:
+            node = self.node(hang, REFUSED)
+            gate = self.node(steps(lambda _, node=node: node.called.wait(PATIENCE), ok(None)))
+            self.assertEqual(run(script, node.url, gate.url, order), "OutcomeUnknown")
+            self.assertIsNotNone(node.header("Rpcnet-Retry-Age-Ms")[1])
+
+
+class Table(unittest.TestCase):
+    def test_keeps_the_latest_ids_of_each_method_and_those_in_use(self):
+        script = """
+        const { Histories, IDS_MAX } = await import("./clients/rpcnet/history.js");
+        const table = new Histories();
+        const use = (path, key, since = Infinity) =>
+          table.open(path, key, async (history) => {
+            history.addDoubt(since);
+            return String(history.firstSentAt());
+          });
+
+        await table.open("pay", "running", async ({ running }) => {
+          running.push(5);
+          for (let number = 0; number <= IDS_MAX; number++) await use("pay", `${number}`, 7);
+          await use("pay", "refused");
+
+          const found = [await use("pay", "0"), await use("pay", "1"), await use("refund", "1"), await use("pay", "running")];
+          console.log(JSON.stringify(found));
+        });
+        """
+        self.assertEqual(run(script), ["Infinity", "7", "Infinity", "5"])
 
 
 class Names(Scenario, unittest.TestCase):

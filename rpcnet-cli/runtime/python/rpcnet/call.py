@@ -2,7 +2,9 @@
 
 import contextlib
 import json
+import math
 import re
+import time
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,11 +12,13 @@ from typing import Any, Generic, Literal, TypedDict, TypeVar
 
 from .codec import Codec, Mismatch, to_json
 from .errors import Executed, MethodError, RpcError
+from .history import History
 
 T = TypeVar("T")
 
 _EXECUTED: dict[object, Executed] = {"no": "no", "yes": "yes"}
 _OWN_HEADERS = {"content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms"}
+_CLOCK_SKEW_MAX = 60
 
 
 class Options(TypedDict, total=False):
@@ -31,6 +35,8 @@ class KeyedOptions(Options, total=False):
 
     request_id: str | uuid.UUID | None
     """The idempotency key. Default: a new UUID."""
+    first_sent_at: float | None
+    """Marks a retry of a `request_id` that another client has sent: the `time.time()` of its first attempt."""
 
 
 @dataclass(frozen=True)
@@ -59,6 +65,14 @@ def check_timeout(seconds: float | None) -> float | None:
     return seconds
 
 
+def _to_monotonic(first_sent_at: float) -> float:
+    now, wall_time = time.monotonic(), time.time()
+    is_number = isinstance(first_sent_at, int | float) and not isinstance(first_sent_at, bool)
+    if not is_number or not 0 <= first_sent_at <= wall_time + _CLOCK_SKEW_MAX:
+        raise ValueError(f"invalid `first_sent_at` {first_sent_at!r}: use a past value of `time.time()`")
+    return now - max(wall_time - first_sent_at, 0)
+
+
 class Call(Generic[T]):
     def __init__(
         self,
@@ -68,6 +82,7 @@ class Call(Generic[T]):
         timeout: float | None = None,
         headers: Mapping[str, str] | None = None,
         request_id: str | uuid.UUID | None = None,
+        first_sent_at: float | None = None,
     ) -> None:
         self.method = method
         self.body = to_json(method.arguments.encode(arguments)).encode()
@@ -79,15 +94,25 @@ class Call(Generic[T]):
 
         self.request_id = None
         if method.retry == "keyed":
-            self.request_id = str(uuid.uuid4() if request_id is None else request_id)
+            self.request_id = str(uuid.uuid4() if request_id is None else request_id).strip(" ")
             self.headers |= check_headers({"idempotency-key": self.request_id})
         elif request_id is not None:
             raise TypeError(f"{method.path} is not keyed, so it takes no `request_id`")
 
+        if first_sent_at is not None and request_id is None:
+            raise TypeError("`first_sent_at` needs the `request_id` of the keyed call that was sent then")
+        self.sent_elsewhere_at = math.inf if first_sent_at is None else _to_monotonic(first_sent_at)
+        self.history = History()
+
+    def first_sent_at(self) -> float | None:
+        """Returns the wall-clock time of the first attempt that may have run with the request id."""
+        since = self.history.first_sent_at()
+        if self.request_id is None or since == math.inf:
+            return None
+        return time.time() - (time.monotonic() - since)
+
     def error(self, message: str, code: str, reason: str, executed: Executed) -> RpcError:
-        error = RpcError(f"{self.method.path}: {message}", code, reason, executed)
-        error.request_id = self.request_id
-        return error
+        return self._identify(RpcError(f"{self.method.path}: {message}", code, reason, executed))
 
     def decode_result(self, body: bytes) -> T:
         try:
@@ -117,7 +142,11 @@ class Call(Generic[T]):
             _EXECUTED.get(executed, "unknown"),
             status,
         )
-        error.request_id = self.request_id
         if isinstance(error, MethodError):
             error.error = value
+        return self._identify(error)
+
+    def _identify(self, error: RpcError) -> RpcError:
+        error.request_id = self.request_id
+        error.first_sent_at = None if error.executed == "no" else self.first_sent_at()
         return error

@@ -15,6 +15,7 @@ import httpx
 from .call import Call, Method, check_headers, check_timeout
 from .errors import RpcError
 from .events import read_items
+from .history import Histories
 from .retries import Retries, is_transient
 
 T = TypeVar("T")
@@ -71,6 +72,7 @@ class BaseClient:
         self._backup_after = check_timeout(backup_after)
         self._headers = check_headers(headers or {})
         self._pools: dict[int, httpx.AsyncClient] = {}
+        self._histories = Histories()
 
         # Loading the trusted roots is slow, and only HTTPS needs them.
         has_https = any(url.startswith("https:") for url in self._urls)
@@ -110,11 +112,18 @@ class BaseClient:
                 yield item
 
     async def _respond(self, call: Call[T], accept: str) -> httpx.Response:
+        with self._histories.open(call.method.path, call.request_id) as history:
+            history.add_doubt(call.sent_elsewhere_at)
+            call.history = history
+            return await self._attempt(call, accept)
+
+    async def _attempt(self, call: Call[T], accept: str) -> httpx.Response:
         """Makes attempts until one succeeds."""
         first = self._urls.index(self._preferred)
         timeout = call.timeout or _TIMEOUT_DEFAULT
         retries = Retries(
             self._urls[first:] + self._urls[:first],
+            call.history,
             now=time.monotonic(),
             timeout=timeout,
             is_repeatable=call.method.retry is not None,
@@ -146,8 +155,10 @@ class BaseClient:
             for url in running.values():
                 self._avoid(url)
             message = f"no response within {timeout} s"
-            raise retries.outcome(call.error(message, "deadline_exceeded", "DeadlineExceeded", "no"))
+            timed_out = call.error(message, "deadline_exceeded", "DeadlineExceeded", "no")
+            raise retries.outcome(timed_out, call.first_sent_at())
         finally:
+            retries.handle_end()
             for task in running:
                 task.cancel()
             for unused in await asyncio.gather(*running, return_exceptions=True):

@@ -28,6 +28,8 @@ class RpcError(Exception):
         """The HTTP status, if the failure has one."""
         self.request_id: str | None = None
         """The request id of a keyed call."""
+        self.first_sent_at: float | None = None
+        """If a keyed call may have run: the `time.time()` of the first such attempt."""
 
 
 class OutcomeUnknown(RpcError):

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from .errors import MethodError, OutcomeUnknown, RpcError
+from .history import History
 
 _TRANSIENT_STATUSES = {None, 408, 429, 502, 503, 504}
 _PAUSE_MIN = 0.05
@@ -30,6 +31,7 @@ class Retries:
     def __init__(
         self,
         urls: list[str],
+        history: History,
         *,
         now: float,
         timeout: float,
@@ -39,6 +41,7 @@ class Retries:
     ) -> None:
         self.deadline = now + timeout
         self._nodes = {url: _Node() for url in urls}
+        self._history = history
         self._is_repeatable = is_repeatable
         self._backup_after = backup_after
         self._random = random
@@ -46,7 +49,6 @@ class Retries:
         # A later attempt would be cut off, and turn a call that did not run into an unknown one.
         self._last_start = self.deadline - min(timeout / 4, 1)
         self._backup_at = math.inf
-        self._doubt_since = math.inf
         self._error: RpcError | None = None
         self._refusal: RpcError | None = None
         self._is_final = False
@@ -64,9 +66,10 @@ class Retries:
 
     def handle_start(self, url: str, now: float) -> float | None:
         """Returns the age of the first attempt that may have run."""
-        since = min([self._doubt_since, *self._running()])
+        since = self._history.first_sent_at()
 
         self._nodes[url].sent_at = now
+        self._history.running.append(now)
         if self._is_repeatable:
             self._backup_at = now + (self._backup_after or (self.deadline - now) / 2)
         return None if since == math.inf else now - since
@@ -78,10 +81,8 @@ class Retries:
             raise error
 
         node = self._nodes[url]
-        if error.executed != "no" and node.sent_at is not None:
-            self._doubt_since = min(self._doubt_since, node.sent_at)
+        self._end_attempt(node, may_have_run=error.executed != "no")
 
-        node.sent_at = None
         node.ready_at = now + max(retry_after, node.pause * (1 + self._random()) / 2)
         node.pause = min(node.pause * 2, _PAUSE_MAX)
         self._error = error
@@ -94,20 +95,35 @@ class Retries:
         elif not is_transient(error) or (error.executed != "no" and not self._is_repeatable):
             self._refusal = None
             self._is_final = True
-        elif self._refusal and self._doubt_since == math.inf:
+        elif self._refusal and self._history.doubt_since == math.inf:
             node.ready_at = math.inf
 
-    def outcome(self, timed_out: RpcError) -> RpcError:
+    def handle_end(self) -> None:
+        """Records that the attempts without a failure may have run: they have an outcome, or are cancelled."""
+        for node in self._nodes.values():
+            self._end_attempt(node, may_have_run=True)
+
+    def outcome(self, timed_out: RpcError, first_sent_at: float | None) -> RpcError:
         """Returns the error of a call that makes no further attempt."""
         error = timed_out if self._running() or self._error is None else self._error
-        if self._doubt_since == math.inf and not self._running():
+        if self._history.first_sent_at() == math.inf:
             return self._refusal or error
 
         unknown = OutcomeUnknown(f"{error} (the call may have run)", error.code, error.reason)
         unknown.status = error.status
         unknown.request_id = error.request_id
+        unknown.first_sent_at = first_sent_at
         unknown.__cause__ = error
         return unknown
+
+    def _end_attempt(self, node: _Node, *, may_have_run: bool) -> None:
+        if node.sent_at is None:
+            return
+
+        if may_have_run:
+            self._history.add_doubt(node.sent_at)
+        self._history.running.remove(node.sent_at)
+        node.sent_at = None
 
     def _running(self) -> list[float]:
         return [node.sent_at for node in self._nodes.values() if node.sent_at is not None]

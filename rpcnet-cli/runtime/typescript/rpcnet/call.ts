@@ -2,9 +2,11 @@
 
 import { type Codec, unknown } from "./codec.js";
 import { type Details, type Executed, MethodError, RpcError } from "./errors.js";
+import { History } from "./history.js";
 import { parse, stringify } from "./json.js";
 
 const OWN_HEADERS = ["content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms"];
+const CLOCK_SKEW_MAX = 60_000;
 
 /** The options of a call. */
 export interface Options {
@@ -20,6 +22,8 @@ export interface Options {
 export interface KeyedOptions extends Options {
   /** The idempotency key. Default: a new UUID. */
   requestId?: string | undefined;
+  /** Marks a retry of a `requestId` that another client has sent: the `Date.now()` of its first attempt. */
+  firstSentAt?: number | undefined;
 }
 
 /** The description of a method. */
@@ -53,13 +57,23 @@ function randomUuid(): string {
   return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
+function toMonotonic(firstSentAt: number): number {
+  const age = Date.now() - firstSentAt;
+  if (!Number.isFinite(firstSentAt) || firstSentAt < 0 || age < -CLOCK_SKEW_MAX) {
+    throw new RangeError(`invalid \`firstSentAt\` ${firstSentAt}: use a past value of \`Date.now()\``);
+  }
+  return performance.now() - Math.max(age, 0);
+}
+
 export class Call {
   readonly method: Method;
   readonly body: string;
   readonly headers = new Headers();
   readonly requestId: string | undefined;
   readonly signal: AbortSignal | undefined;
+  readonly sentElsewhereAt: number;
   timeoutMs: number | undefined;
+  history = new History();
 
   constructor(method: Method, args: object, options: KeyedOptions) {
     this.method = method;
@@ -80,10 +94,22 @@ export class Call {
     } else if (options.requestId !== undefined) {
       throw new TypeError(`${method.path} is not keyed, so it takes no \`requestId\``);
     }
+
+    if (options.firstSentAt !== undefined && !options.requestId) {
+      throw new TypeError("`firstSentAt` needs the `requestId` of the keyed call that was sent then");
+    }
+    this.sentElsewhereAt = options.firstSentAt === undefined ? Infinity : toMonotonic(options.firstSentAt);
+  }
+
+  /** Returns the wall-clock time of the first attempt that may have run with the request id. */
+  firstSentAt(): number | undefined {
+    const since = this.history.firstSentAt();
+    if (this.requestId === undefined || since === Infinity) return undefined;
+    return Math.floor(Date.now() - (performance.now() - since));
   }
 
   error(message: string, code: string, reason: string, executed: Executed, cause?: unknown): RpcError {
-    const details = { code, reason, executed, cause, requestId: this.requestId };
+    const details = this.#identify({ code, reason, executed, cause });
     return new RpcError(`${this.method.path}: ${message}`, details);
   }
 
@@ -107,13 +133,12 @@ export class Call {
 
     const textOr = (value: unknown, fallback: string) => (typeof value === "string" ? value : fallback);
     const message = `${this.method.path}: ${textOr(fields.message, `unexpected response with status ${status}`)}`;
-    const details: Details = {
+    const details = this.#identify({
       code: textOr(fields.code, "unknown"),
       reason: textOr(fields.reason, "Unspecified"),
       executed: executed === "no" || executed === "yes" ? executed : "unknown",
       status,
-      requestId: this.requestId,
-    };
+    });
     if (details.reason !== "MethodError") return new RpcError(message, details);
 
     try {
@@ -125,5 +150,10 @@ export class Call {
       // A variant of a newer server stays JSON, in a plain `MethodError`.
     }
     return new MethodError(message, details, unknown.decode(fields.error));
+  }
+
+  #identify(details: Details): Details {
+    const firstSentAt = details.executed === "no" ? undefined : this.firstSentAt();
+    return { ...details, requestId: this.requestId, firstSentAt };
   }
 }

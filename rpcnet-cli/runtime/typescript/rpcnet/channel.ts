@@ -3,6 +3,7 @@
 import { Call, checkTimeout, type KeyedOptions, type Method, setHeader } from "./call.js";
 import type { RpcError } from "./errors.js";
 import { readItems } from "./events.js";
+import { Histories } from "./history.js";
 import { isTransient, type Node, Retries } from "./retries.js";
 import { firstWithin, noticeClosedConnections } from "./wait.js";
 
@@ -59,6 +60,7 @@ function isConnectError(cause: unknown): boolean {
 export class Channel {
   readonly #urls: string[];
   readonly #options: ClientOptions;
+  readonly #histories = new Histories();
   #preferred = 0;
 
   constructor(nodes: string | readonly string[], options: ClientOptions = {}) {
@@ -108,11 +110,21 @@ export class Channel {
     return call;
   }
 
+  #respond(call: Call, accept: Attempt["accept"]): Promise<Success> {
+    // `Headers` has removed the spaces around the id.
+    const key = call.headers.get("idempotency-key") ?? undefined;
+    return this.#histories.open(call.method.path, key, (history) => {
+      history.addDoubt(call.sentElsewhereAt);
+      call.history = history;
+      return this.#attempt(call, accept);
+    });
+  }
+
   /** Makes attempts until one succeeds. */
-  async #respond(call: Call, accept: Attempt["accept"]): Promise<Success> {
+  async #attempt(call: Call, accept: Attempt["accept"]): Promise<Success> {
     const urls = [...this.#urls.slice(this.#preferred), ...this.#urls.slice(0, this.#preferred)];
     const timeout = Math.min(call.timeoutMs ?? TIMEOUT_DEFAULT, 2e9);
-    const retries = new Retries(urls, performance.now(), {
+    const retries = new Retries(urls, call.history, performance.now(), {
       timeout,
       isRepeatable: call.method.retry !== undefined,
       backupAfter: this.#options.backupAfterMs,
@@ -149,8 +161,9 @@ export class Channel {
 
       for (const { node } of running.keys()) this.#avoid(node);
       const message = `no response within ${timeout} ms`;
-      throw retries.outcome(call.error(message, "deadline_exceeded", "DeadlineExceeded", "no"));
+      throw retries.outcome(call.error(message, "deadline_exceeded", "DeadlineExceeded", "no"), call.firstSentAt());
     } finally {
+      retries.handleEnd();
       for (const { controller } of running.keys()) controller.abort();
     }
   }

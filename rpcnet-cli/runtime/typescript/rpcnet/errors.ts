@@ -8,6 +8,7 @@ export interface Details {
   executed: Executed;
   status?: number | undefined;
   requestId?: string | undefined;
+  firstSentAt?: number | undefined;
   cause?: unknown;
 }
 
@@ -23,6 +24,8 @@ export class RpcError extends Error {
   readonly status: number | undefined;
   /** The request id of a keyed call. */
   readonly requestId: string | undefined;
+  /** If a keyed call may have run: the `Date.now()` of the first such attempt. */
+  readonly firstSentAt: number | undefined;
 
   constructor(message: string, details: Details) {
     super(message, details);
@@ -32,6 +35,7 @@ export class RpcError extends Error {
     this.executed = details.executed;
     this.status = details.status;
     this.requestId = details.requestId;
+    this.firstSentAt = details.firstSentAt;
   }
 }
 

@@ -1,6 +1,7 @@
 // Decides when a call makes an attempt, on which node, and how it ends. Contains no I/O.
 
 import { MethodError, OutcomeUnknown, type RpcError } from "./errors.js";
+import type { History } from "./history.js";
 
 const TRANSIENT_STATUSES = [undefined, 408, 429, 502, 503, 504];
 const PAUSE_MIN = 50;
@@ -30,17 +31,18 @@ interface Settings {
 export class Retries {
   readonly deadline: number;
   readonly #nodes: Node[];
+  readonly #history: History;
   readonly #settings: Settings;
   readonly #lastStart: number;
   #backupAt = Infinity;
-  #doubtSince = Infinity;
   #error: RpcError | undefined;
   #refusal: RpcError | undefined;
   #isFinal = false;
 
-  constructor(urls: string[], now: number, settings: Settings) {
+  constructor(urls: string[], history: History, now: number, settings: Settings) {
     this.deadline = now + settings.timeout;
     this.#nodes = urls.map((url) => ({ url, readyAt: now, pause: PAUSE_MIN }));
+    this.#history = history;
     this.#settings = settings;
 
     // A later attempt would be cut off, and turn a call that did not run into an unknown one.
@@ -60,9 +62,10 @@ export class Retries {
 
   /** Returns the age of the first attempt that may have run. */
   handleStart(node: Node, now: number): number | undefined {
-    const since = Math.min(this.#doubtSince, ...this.#running());
+    const since = this.#history.firstSentAt();
 
     node.sentAt = now;
+    this.#history.running.push(now);
     if (this.#settings.isRepeatable) {
       this.#backupAt = now + (this.#settings.backupAfter ?? (this.deadline - now) / 2);
     }
@@ -74,9 +77,8 @@ export class Retries {
     const isOutcome = error.executed === "yes" || (error instanceof MethodError && error.executed !== "no");
     if (isOutcome && !isTransient(error)) throw error;
 
-    if (error.executed !== "no") this.#doubtSince = Math.min(this.#doubtSince, node.sentAt ?? now);
+    this.#endAttempt(node, error.executed !== "no");
 
-    node.sentAt = undefined;
     node.readyAt = now + Math.max(retryAfter, (node.pause * (1 + this.#settings.random())) / 2);
     node.pause = Math.min(node.pause * 2, PAUSE_MAX);
     this.#error = error;
@@ -89,18 +91,32 @@ export class Retries {
     } else if (!isTransient(error) || (error.executed !== "no" && !this.#settings.isRepeatable)) {
       this.#refusal = undefined;
       this.#isFinal = true;
-    } else if (this.#refusal && this.#doubtSince === Infinity) {
+    } else if (this.#refusal && this.#history.doubtSince === Infinity) {
       node.readyAt = Infinity;
     }
   }
 
+  /** Records that the attempts without a failure may have run: they have an outcome, or are cancelled. */
+  handleEnd(): void {
+    for (const node of this.#nodes) this.#endAttempt(node, true);
+  }
+
   /** Returns the error of a call that makes no further attempt. */
-  outcome(timedOut: RpcError): RpcError {
+  outcome(timedOut: RpcError, firstSentAt: number | undefined): RpcError {
     const isRunning = this.#running().length > 0;
     const error = isRunning ? timedOut : (this.#error ?? timedOut);
-    if (this.#doubtSince === Infinity && !isRunning) return this.#refusal ?? error;
+    if (this.#history.firstSentAt() === Infinity) return this.#refusal ?? error;
 
-    return new OutcomeUnknown(`${error.message} (the call may have run)`, { ...error, cause: error });
+    return new OutcomeUnknown(`${error.message} (the call may have run)`, { ...error, firstSentAt, cause: error });
+  }
+
+  #endAttempt(node: Node, mayHaveRun: boolean): void {
+    if (node.sentAt === undefined) return;
+
+    const { running } = this.#history;
+    if (mayHaveRun) this.#history.addDoubt(node.sentAt);
+    running.splice(running.indexOf(node.sentAt), 1);
+    node.sentAt = undefined;
   }
 
   #running(): number[] {

@@ -25,6 +25,7 @@ pub(super) const LANGUAGE: Language = Language {
         ("codec", include_str!("../../../runtime/python/rpcnet/codec.py")),
         ("errors", include_str!("../../../runtime/python/rpcnet/errors.py")),
         ("events", include_str!("../../../runtime/python/rpcnet/events.py")),
+        ("history", include_str!("../../../runtime/python/rpcnet/history.py")),
         ("retries", include_str!("../../../runtime/python/rpcnet/retries.py")),
     ],
     package_file: Some("__init__.py"),
@@ -363,8 +364,11 @@ fn member_names(members: &[Member], taken: &[&str]) -> Vec<String> {
 }
 
 fn argument_names(method: &PlainMethod) -> Vec<String> {
-    let request_id = (method.idempotency == Idempotency::Keyed).then_some("request_id");
-    member_names(&method.arguments, &[&["timeout", "headers"], request_id.as_slice()].concat())
+    let options: &[&str] = match method.idempotency {
+        Idempotency::Keyed => &["timeout", "headers", "request_id", "first_sent_at"],
+        _ => &["timeout", "headers"],
+    };
+    member_names(&method.arguments, options)
 }
 
 /// Returns the indented body of a class or function, with blank lines between its parts.

@@ -21,6 +21,7 @@ pub(super) const LANGUAGE: Language = Language {
         ("codec", include_str!("../../../runtime/typescript/rpcnet/codec.ts")),
         ("errors", include_str!("../../../runtime/typescript/rpcnet/errors.ts")),
         ("events", include_str!("../../../runtime/typescript/rpcnet/events.ts")),
+        ("history", include_str!("../../../runtime/typescript/rpcnet/history.ts")),
         ("index", include_str!("../../../runtime/typescript/rpcnet/index.ts")),
         ("json", include_str!("../../../runtime/typescript/rpcnet/json.ts")),
         ("retries", include_str!("../../../runtime/typescript/rpcnet/retries.ts")),
