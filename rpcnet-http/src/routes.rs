@@ -1,6 +1,6 @@
 //! The paths of the HTTP server.
 
-use std::{convert::Infallible, fmt::Display, sync::Arc};
+use std::{convert::Infallible, fmt::Display, future::ready, sync::Arc};
 
 use axum::{
     BoxError, Extension, Router,
@@ -12,6 +12,7 @@ use axum::{
     routing::{get, post},
 };
 use bytes::Bytes;
+use futures_util::FutureExt;
 use rpcnet::{Code, Executed, Reason, Status};
 use tower::{Layer, Service, service_fn};
 use tower_http::{
@@ -74,12 +75,20 @@ impl Routes {
         let may_withhold_body =
             request.version() == http::Version::HTTP_11 && request.headers().contains_key(header::EXPECT);
 
-        let routes = service_fn(|request| self.route(request, &source));
+        let encodings = accepted_encodings(request.headers());
+
         let mut response = match &self.cors {
             // Outside of the authentication: a preflight has no credentials, and scripts must be able to read a rejection.
-            Some(cors) => Box::pin(compressed(cors.layer(routes), request)).await,
-            None => compressed(routes, request).await,
+            Some(cors) => {
+                let routes = service_fn(|request| self.route(request, &source).map(Ok::<_, Infallible>));
+                let Ok(response) = Box::pin(cors.layer(routes).call(request)).await;
+                response
+            }
+            None => self.route(request, &source).await,
         };
+        if is_worth_compressing().should_compress(&response) {
+            response = Box::pin(compress(response, encodings)).await;
+        }
         self.process.rejections.handle_response(&response);
 
         // Without `100 Continue`, the client sends no body. The server would take its next request for that body.
@@ -90,20 +99,21 @@ impl Routes {
     }
 
     /// Passes a request to its handler. Calls skip the router, whose boxed layers and extractors cost as much as a short method.
-    async fn route(&self, mut request: Request, source: &Source) -> Result<Response, Infallible> {
+    async fn route(&self, mut request: Request, source: &Source) -> Response {
         if request.method() != Method::POST || plain_method_name(request.uri()).is_none() {
             request.extensions_mut().insert(source.clone());
-            return Box::pin(self.router.clone().call(request)).await;
+            let Ok(response) = Box::pin(self.router.clone().call(request)).await;
+            return response;
         }
 
         let (head, body) = request.into_parts();
         let caller = match admit(&self.process.access, source, &head.uri, &head.headers).await {
             Ok(caller) => caller,
-            Err(status) => return Ok(refusal(&self.process.access, &head.uri, status)),
+            Err(status) => return refusal(&self.process.access, &head.uri, status),
         };
 
         let name = plain_method_name(&head.uri).expect("the path was checked above");
-        Ok(self.gateway.call(caller, name, Dialect::Plain, &head.headers, body).await)
+        self.gateway.call(caller, name, Dialect::Plain, &head.headers, body).await
     }
 }
 
@@ -114,15 +124,29 @@ fn plain_method_name(uri: &Uri) -> Option<&str> {
     (!service.is_empty() && !method.is_empty() && !method.contains('/')).then_some(name)
 }
 
-/// Returns the response of `service`, with gzip if that helps.
-async fn compressed(
-    service: impl Service<Request, Response = Response, Error = Infallible>,
-    request: Request,
-) -> Response {
+/// Returns the header `Accept-Encoding`, which can have several lines.
+fn accepted_encodings(headers: &HeaderMap) -> Option<HeaderValue> {
+    let join = |first: HeaderValue, second: HeaderValue| {
+        HeaderValue::try_from([first.as_bytes(), b",", second.as_bytes()].concat()).unwrap_or(first)
+    };
+    headers.get_all(header::ACCEPT_ENCODING).iter().cloned().reduce(join)
+}
+
+fn is_worth_compressing() -> impl Predicate {
     // A compressor would hold back events until it has a block of them.
-    let is_compressed = SizeAbove::new(COMPRESSED_BYTES_MIN).and(NotForContentType::SSE);
+    SizeAbove::new(COMPRESSED_BYTES_MIN).and(NotForContentType::SSE)
+}
+
+/// Compresses a response if `encodings` allow it. As a layer around the routes, [`Compression`] would slow down small calls too.
+async fn compress(response: Response, encodings: Option<HeaderValue>) -> Response {
+    let mut request = http::Request::new(());
+    request.headers_mut().extend(encodings.map(|encodings| (header::ACCEPT_ENCODING, encodings)));
+
+    let mut response = Some(response);
+    let service =
+        service_fn(move |_| ready(Ok::<_, Infallible>(response.take().expect("there is one request"))));
     let mut service =
-        Compression::new(service).quality(CompressionLevel::Fastest).compress_when(is_compressed);
+        Compression::new(service).quality(CompressionLevel::Fastest).compress_when(is_worth_compressing());
 
     let Ok(response) = service.call(request).await;
     response.map(Body::new)

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, time::Duration};
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, header::AsHeaderName};
 use rpcnet::{
     CallOptions, Code, Executed, Metadata, Reason, Status, TraceContext,
     private::{TRACE_STATE, TraceParent, parse_trace_state},
@@ -72,7 +72,7 @@ fn trace(headers: &HeaderMap) -> Option<TraceContext> {
 
 fn timeout(headers: &HeaderMap, dialect: Dialect) -> Result<Option<Duration>, Status> {
     let name = match dialect {
-        Dialect::Plain if headers.contains_key("rpcnet-timeout-ms") => "Rpcnet-Timeout-Ms",
+        Dialect::Plain if text(headers, "rpcnet-timeout-ms").is_some() => "Rpcnet-Timeout-Ms",
         _ => "Connect-Timeout-Ms",
     };
     let Some(value) = text(headers, name) else { return Ok(None) };
@@ -91,7 +91,7 @@ fn metadata(headers: &HeaderMap, dialect: Dialect) -> Result<Metadata, Status> {
             || dialect == Dialect::Plain && name.starts_with(OWN_PREFIX)
     };
     for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
-        let value = joined_values(headers, name.as_str());
+        let value = joined_values(headers, name);
         let value = if value.contains('\t') { value.replace('\t', " ").into() } else { value };
         let inserted = metadata.insert(name.as_str(), &value);
         inserted.map_err(|error| {
@@ -102,14 +102,16 @@ fn metadata(headers: &HeaderMap, dialect: Dialect) -> Result<Metadata, Status> {
 }
 
 /// Returns the values of all headers with this name as one list.
-fn joined_values<'h>(headers: &'h HeaderMap, name: &str) -> Cow<'h, str> {
+fn joined_values(headers: &HeaderMap, name: impl AsHeaderName) -> Cow<'_, str> {
     let values = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     values.reduce(|list, value| (list.into_owned() + ", " + &value).into()).unwrap_or_default()
 }
 
 /// Returns the value of a header. Returns an empty string if the value is not ASCII.
 pub(super) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
-    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+    // Most of the names are absent, and a scan of a few headers is faster than `get`, which validates and hashes the name.
+    let (_, value) = headers.iter().find(|(key, _)| key.as_str().eq_ignore_ascii_case(name))?;
+    Some(value.to_str().unwrap_or_default())
 }
 
 pub(super) fn invalid_request(message: impl Into<String>) -> Status {

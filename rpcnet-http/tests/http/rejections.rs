@@ -78,3 +78,11 @@ async fn health_checks_and_calls_that_have_run_are_not_rejections() {
     request(http, "POST /api/Shop/stall", &[JSON, "Rpcnet-Timeout-Ms: 1"], b"{}").await.assert(504, "");
     assert_eq!(rejections(http).await, []);
 }
+
+#[tokio::test]
+async fn a_name_with_escapes_is_not_rejected() {
+    let http = &TestServer::start().await.http;
+
+    request(http, "POST /api/Sh%6Fp/pric%65", &[JSON], b"[3]").await.assert(200, "9");
+    assert_eq!(rejections(http).await, []);
+}

@@ -149,17 +149,20 @@ impl LocalCalls {
             return Err(Status::new(Reason::DeadlineExceeded, Executed::No, message));
         }
 
-        let response = if Handle::current().id() != self.runtime.id() {
-            let call = Box::pin(async move { dispatcher.start(request)?.response().await });
-            self.run_in_task(call, &mut lifetime, name).await?
-        } else {
-            let started = dispatcher.start(request);
+        let started = if Handle::current().id() == self.runtime.id() {
+            let started = dispatcher.start(request)?;
+            // A gateway that no longer polls this call must not keep the services alive.
             drop(dispatcher);
-            match started? {
-                StartedCall::Completed(response) => response,
-                StartedCall::Pending { response, .. } => {
-                    self.run_in_task(response, &mut lifetime, name).await?
-                }
+            started
+        } else {
+            let response = Box::pin(async move { dispatcher.start(request)?.response().await });
+            StartedCall::Pending { response, may_block: false, polled: None }
+        };
+        let response = match started {
+            StartedCall::Completed(response) => response,
+            // Boxed, so that short calls do not pay for the size of this future.
+            StartedCall::Pending { response, .. } => {
+                Box::pin(self.run_in_task(response, &mut lifetime, name)).await?
             }
         };
 
