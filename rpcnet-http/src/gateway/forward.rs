@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use rpcnet::{
     CallInvoker, CallOptions, Executed, Metadata, Reason, Request, Response, Status, Streaming,
     metrics::{CallTimer, OTHER_METHOD},
+    private::HttpCaller,
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;
@@ -50,7 +51,8 @@ pub(super) fn has_token(client: &ResilientClient) -> bool {
     options.get_metadata().is_some_and(|metadata| metadata.get(header::AUTHORIZATION.as_str()).is_some())
 }
 
-/// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority.
+/// Returns the metadata of a request without the token of this port. The metadata of `client`, such as its own token, has priority,
+/// but cannot name the HTTP client.
 fn forwarded_metadata(
     options: &CallOptions,
     caller: &Caller,
@@ -61,7 +63,7 @@ fn forwarded_metadata(
         [options, &defaults].map(|options| options.get_metadata().into_iter().flat_map(Metadata::iter));
     from_caller
         .filter(|(name, _)| !(caller.has_token && *name == header::AUTHORIZATION))
-        .chain(from_client)
+        .chain(from_client.filter(|(name, _)| *name != HttpCaller::METADATA_NAME))
         .try_fold(Metadata::new(), |metadata, (name, value)| metadata.with(name, value))
         .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))
 }

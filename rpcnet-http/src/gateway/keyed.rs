@@ -85,10 +85,8 @@ pub(super) async fn forward(
 
 fn add_caller(request: &mut Request, caller: &Caller, route: KeyRoute) -> Result<(), Status> {
     let caller = HttpCaller { identity: caller.identity.clone(), route };
-    let metadata = caller
-        .add_to(request.options.get_metadata().cloned().unwrap_or_default())
+    request.options = caller
+        .add_to(std::mem::take(&mut request.options))
         .map_err(|error| invalid_request(format!("cannot pass the headers to the method: {error}")))?;
-
-    request.options = std::mem::take(&mut request.options).metadata(metadata);
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! The HTTP client for which a node sends a keyed call.
+//!
+//! It travels as metadata, and counts only with a mark in the head of the call. Any RPC client can send the metadata to a server of
+//! release `92f950c`, whose handler may pass it on with the identity of that server. No handler can pass the mark on.
 
-use crate::{
-    base::{InvalidMetadata, Metadata},
-    transport::Identity,
-};
+use std::sync::Arc;
 
-/// The HTTP ports of all releases drop headers with the prefix `proxy-`, so an HTTP client cannot set this metadata.
-const METADATA_NAME: &str = "proxy-rpcnet-caller";
+use super::CallOptions;
+use crate::{base::InvalidMetadata, transport::Identity, wire::CallHead};
 
 /// The HTTP client for which a node sends a keyed call. The server verifies it, and finds the same record on each route.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,29 +41,43 @@ impl KeyRoute {
 }
 
 impl HttpCaller {
-    /// Adds the caller to the metadata of a call.
+    /// The HTTP ports of all releases drop headers with the prefix `proxy-`, so an HTTP client cannot set this metadata.
+    pub const METADATA_NAME: &str = "proxy-rpcnet-caller";
+
+    /// Adds the caller to the metadata of a call, and marks the head of the call.
     ///
     /// # Errors
     ///
     /// Returns an error if the metadata has no room for it.
-    pub fn add_to(&self, metadata: Metadata) -> Result<Metadata, InvalidMetadata> {
-        match &self.identity {
-            Some(identity) => metadata.with(METADATA_NAME, &format!("{} {identity}", self.route.name())),
-            None => metadata.with(METADATA_NAME, self.route.name()),
-        }
+    pub fn add_to(&self, options: CallOptions) -> Result<CallOptions, InvalidMetadata> {
+        let value = match &self.identity {
+            Some(identity) => format!("{} {identity}", self.route.name()),
+            None => self.route.name().to_owned(),
+        };
+
+        let metadata = options.get_metadata().cloned().unwrap_or_default();
+        let metadata = metadata.with(Self::METADATA_NAME, &value)?;
+        Ok(options.metadata(metadata).mark_http_caller())
     }
 
-    /// Returns the caller in the metadata of a call, and the other metadata.
-    pub(crate) fn split_from(metadata: &Metadata) -> Option<(Self, Metadata)> {
-        let value = metadata.get(METADATA_NAME)?;
+    /// Removes the caller from the metadata of a call. Returns it only if the head has the mark.
+    #[inline]
+    pub(crate) fn take_from(head: &mut CallHead) -> Option<Self> {
+        let metadata = head.metadata.as_mut()?;
+        let value = metadata.get(Self::METADATA_NAME)?;
+        let caller = Self::parse(value).filter(|_| head.names_http_caller);
+
+        Arc::make_mut(metadata).remove(Self::METADATA_NAME);
+        caller
+    }
+
+    fn parse(value: &str) -> Option<Self> {
         let (route, identity) = match value.split_once(' ') {
             Some((route, identity)) => (route, Some(Identity::new(identity))),
             None => (value, None),
         };
-        let route = KeyRoute::ALL.into_iter().find(|known| known.name() == route)?;
 
-        let mut others = metadata.clone();
-        others.remove(METADATA_NAME);
-        Some((Self { identity, route }, others))
+        let route = KeyRoute::ALL.into_iter().find(|known| known.name() == route)?;
+        Some(Self { identity, route })
     }
 }

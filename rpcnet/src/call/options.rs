@@ -46,6 +46,8 @@ struct ExtraOptions {
     inherited_parent: Option<TraceParent>,
     /// Whether the name of the method comes from the client of a gateway, and can be invented.
     has_unverified_name: bool,
+    /// Whether [`HttpCaller::add_to`](super::HttpCaller::add_to) has written the HTTP client in the metadata.
+    names_http_caller: bool,
     wait_for_ready: Option<bool>,
     first_sent_at: Option<Instant>,
 }
@@ -59,6 +61,12 @@ impl ExtraOptions {
             trace: self.trace.or(base.trace),
             inherited_parent: self.inherited_parent.as_ref().or(base.inherited_parent.as_ref()).cloned(),
             has_unverified_name: self.has_unverified_name || base.has_unverified_name,
+            // The mark stays with the metadata for which it was set.
+            names_http_caller: if self.metadata.is_some() {
+                self.names_http_caller
+            } else {
+                base.names_http_caller
+            },
             wait_for_ready: self.wait_for_ready.or(base.wait_for_ready),
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
         }
@@ -253,6 +261,15 @@ impl CallOptions {
 
     pub(crate) fn has_unverified_name(&self) -> bool {
         self.extra.as_ref().is_some_and(|extra| extra.has_unverified_name)
+    }
+
+    pub(super) fn mark_http_caller(mut self) -> Self {
+        self.extra_mut().names_http_caller = true;
+        self
+    }
+
+    pub(super) fn names_http_caller(&self) -> bool {
+        self.extra.as_ref().is_some_and(|extra| extra.names_http_caller)
     }
 
     /// Returns the timeout, if one is set.

@@ -212,6 +212,7 @@ impl Request {
             streaming: self.streaming,
             items_follow: self.items.is_some(),
             accepts_named: self.accepts_named(),
+            names_http_caller: self.options.names_http_caller(),
         }
     }
 

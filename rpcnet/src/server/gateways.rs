@@ -35,12 +35,9 @@ impl TrustedGateways {
         peer: &PeerInfo,
         router: &Router,
     ) -> Result<Option<Arc<PeerInfo>>, Status> {
-        let Some((caller, metadata)) = head.metadata.as_deref().and_then(HttpCaller::split_from) else {
+        let (Some(caller), Some(metadata)) = (HttpCaller::take_from(head), &head.metadata) else {
             return Ok(None);
         };
-
-        // Also in calls that are not keyed: a handler can pass its metadata on, with the identity of this node.
-        let metadata = head.metadata.insert(Arc::new(metadata));
 
         // The error for an unknown method sends the node to the next worker.
         if head.request_id.is_none() || router.find(head.method).is_none() {

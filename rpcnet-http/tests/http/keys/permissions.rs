@@ -1,16 +1,20 @@
 //! The identity and the records of an HTTP client whose key is routed.
 
 use rpcnet::{
-    CallOptions, Metadata, Reason, Server, ServerBuilder,
+    CallOptions, Channel, Identity, Metadata, Reason, Server, ServerBuilder,
     layer::AuthorizeLayer,
+    private::{HttpCaller, KeyRoute},
     transport::tls::{Tls, development::CertificateAuthority},
 };
-use rpcnet_http::HttpServer;
+use rpcnet_http::{HttpExt, HttpServer};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::cluster::{ANN, BankClient, KEY_COUNT, TestCluster, pay, with_ann};
-use crate::test_server::{ANY_PORT, with_tokens};
+use super::cluster::{ANN, BankClient, KEY, KEY_COUNT, TestCluster, pay, wait_until, with_ann};
+use crate::{
+    clients::JSON,
+    test_server::{ANY_PORT, request, with_tokens},
+};
 
 const BOB: &str = "Authorization: Bearer b";
 
@@ -21,6 +25,11 @@ fn mutual_tls(authority: &CertificateAuthority, name: &str) -> Tls {
 
 fn with_metadata(name: &str, value: &str) -> CallOptions {
     CallOptions::new().metadata(Metadata::new().with(name, value).unwrap())
+}
+
+/// Names an HTTP client as the port of a worker does.
+fn with_marked_caller(name: &str, options: CallOptions) -> CallOptions {
+    HttpCaller { identity: Some(Identity::new(name)), route: KeyRoute::Worker }.add_to(options).unwrap()
 }
 
 /// Checks that Ann and Bob each pay once with the same keys, at all ports.
@@ -84,13 +93,76 @@ async fn an_rpc_client_cannot_name_a_caller_without_a_token_that_may_call() {
     let worker = cluster.worker(with_tokens().allow_calls(["ann"]).unwrap(), Server::builder()).await;
     let bank = BankClient::connect(worker.rpc).await.unwrap();
 
-    for (caller, token) in [("worker ann", "none"), ("worker ann", "Bearer b"), ("worker bob", "Bearer b")] {
-        let metadata =
-            Metadata::new().with("proxy-rpcnet-caller", caller).unwrap().with("authorization", token);
-        let bank = bank.with(CallOptions::new().metadata(metadata.unwrap()));
+    for (caller, token) in [("ann", "none"), ("ann", "Bearer b"), ("bob", "Bearer b")] {
+        let bank = bank.with(with_marked_caller(caller, with_metadata("authorization", token)));
         assert_eq!(bank.pay(Uuid::new_v4(), 5).await.unwrap_err().reason(), Some(Reason::PermissionDenied));
     }
     assert_eq!(cluster.payments(), 0);
+}
+
+#[tokio::test]
+async fn a_caller_in_the_metadata_of_a_trusted_node_counts_only_with_the_mark() {
+    let tls = mutual_tls(&CertificateAuthority::new().unwrap(), "bank");
+    let mut cluster = TestCluster::default();
+    cluster.tls = Some(tls.clone());
+    let worker = cluster.worker(with_tokens(), Server::builder().transport(tls.clone())).await;
+    let bank = BankClient::new(Channel::builder(worker.rpc).transport(tls).connect_lazy());
+
+    let id = Uuid::new_v4();
+    let marked = bank.with(with_marked_caller("ann", CallOptions::new()));
+    assert_eq!(marked.pay(id, 5).await.unwrap(), (1, Some("ann".to_owned()), String::new()));
+
+    // A handler of release `92f950c` sends these if it passes its metadata on. They get neither Ann's identity nor her record.
+    for caller in ["worker ann", "gateway ann", "gateway-with-token ann", "worker", "other ann"] {
+        let receipt = bank.with(with_metadata(HttpCaller::METADATA_NAME, caller)).pay(id, 5).await.unwrap();
+        assert_eq!(receipt, (2, Some("spiffe://prod/bank".to_owned()), String::new()), "{caller}");
+    }
+}
+
+#[rpcnet::rpc_trait]
+trait Shop {
+    /// Pays with metadata that names Bob. Returns the identities that the shop and the bank see.
+    async fn buy(&self, ctx: rpcnet::Context, request_id: Uuid) -> rpcnet::Result<[Option<String>; 2]>;
+}
+
+struct ShopService(BankClient);
+
+impl Shop for ShopService {
+    async fn buy(&self, ctx: rpcnet::Context, id: Uuid) -> rpcnet::Result<[Option<String>; 2]> {
+        let metadata = ctx.metadata().clone().with(HttpCaller::METADATA_NAME, "worker bob").unwrap();
+        let (_, payer, _) = self.0.with(CallOptions::new().metadata(metadata)).pay(id, 5).await.unwrap();
+        Ok([ctx.identity().map(ToString::to_string), payer])
+    }
+}
+
+#[tokio::test]
+async fn the_calls_of_a_handler_do_not_inherit_the_mark() {
+    let tls = mutual_tls(&CertificateAuthority::new().unwrap(), "bank");
+    let mut cluster = TestCluster::default();
+    cluster.tls = Some(tls.clone());
+    let bank = cluster.worker(with_tokens(), Server::builder().transport(tls.clone())).await;
+
+    let shop = ShopServer::new(ShopService(BankClient::new(
+        Channel::builder(bank.rpc).transport(tls).connect_lazy(),
+    )));
+    let http = with_ann().bind(ANY_PORT).await.unwrap();
+    let server = Server::builder().service(shop).http(&http).bind(ANY_PORT).await.unwrap();
+    let handle = server.handle();
+    tokio::spawn(server.serve());
+    wait_until(|| handle.is_serving()).await;
+
+    let response = request(&http, "POST /api/Shop/buy", &[ANN, KEY, JSON], b"{}").await;
+    assert_eq!(response.assert(200, "").json(), json!(["ann", "spiffe://prod/bank"]));
+}
+
+#[tokio::test]
+async fn the_metadata_of_a_gateway_does_not_replace_the_http_client() {
+    let mut cluster = TestCluster::default();
+    let worker = cluster.worker(with_tokens(), Server::builder()).await;
+    let gateway = with_tokens().bind(ANY_PORT).await.unwrap();
+    gateway.set_client(&worker.client.with(with_metadata(HttpCaller::METADATA_NAME, "gateway bob")));
+
+    assert_separate_records(&cluster, &[&worker.http, &gateway]).await;
 }
 
 #[tokio::test]
