@@ -9,6 +9,7 @@ use rpcnet::{
     private::BearerTokens,
     transport::{IdentityPattern, Peer},
 };
+use tokio::time::Instant;
 
 /// The peer of a request whose application does not report the client's address.
 pub(crate) const UNKNOWN_PEER: Peer = Peer::Socket(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0));
@@ -32,6 +33,8 @@ pub(crate) struct Caller {
     pub(crate) may_call: bool,
     /// Whether the header `Authorization` contains a token of this port.
     pub(crate) has_token: bool,
+    /// See [`Source::arrived_at`](crate::source::Source::arrived_at).
+    pub(crate) arrived_at: Option<Instant>,
     /// Whether the client was accepted only because it seems to be on this host, as each client behind a local proxy does.
     is_unverified: bool,
 }
@@ -109,6 +112,7 @@ impl AccessPolicy {
             identity: identity.cloned(),
             may_call,
             has_token: by_token.is_some(),
+            arrived_at: None,
             is_unverified: self.is_local_only(),
         })
     }

@@ -195,7 +195,8 @@ async fn admit(
     uri: &Uri,
     headers: &HeaderMap,
 ) -> Result<Caller, Status> {
-    let caller = access.authenticate(source.peer(), source.identity(), headers)?;
+    let mut caller = access.authenticate(source.peer(), source.identity(), headers)?;
+    caller.arrived_at = source.arrived_at();
 
     // The metrics are needed most during an overload.
     let is_urgent = uri.path() == "/metrics";

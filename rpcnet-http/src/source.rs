@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rpcnet::{Executed, Identity, Reason, Status, transport::Peer};
+use tokio::time::Instant;
 
 use crate::connection::{Exchange, ShutdownSignal};
 
@@ -27,6 +28,14 @@ impl Source {
     pub(crate) fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Port(exchange) => exchange.connection.identity.get(),
+            Self::Application { .. } => None,
+        }
+    }
+
+    /// Returns when the request has arrived, if it can have waited for its turn since.
+    pub(crate) fn arrived_at(&self) -> Option<Instant> {
+        match self {
+            Self::Port(exchange) => Some(exchange.arrived_at),
             Self::Application { .. } => None,
         }
     }

@@ -118,14 +118,16 @@ impl Connection {
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub(crate) connection: Arc<Connection>,
+    pub(crate) arrived_at: Instant,
     id: u64,
     turn: OnceLock<Arc<OwnedSemaphorePermit>>,
 }
 
 impl Exchange {
     pub(crate) fn start(connection: Arc<Connection>) -> Arc<Self> {
-        let id = connection.activity.lock().handle_request(Instant::now());
-        Arc::new(Self { connection, id, turn: OnceLock::new() })
+        let arrived_at = Instant::now();
+        let id = connection.activity.lock().handle_request(arrived_at);
+        Arc::new(Self { connection, arrived_at, id, turn: OnceLock::new() })
     }
 
     /// Records that the client is accepted. The connection is then not evicted during this request.

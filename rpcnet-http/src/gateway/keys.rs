@@ -17,11 +17,13 @@ pub(super) fn key(headers: &HeaderMap) -> Option<&str> {
     headers::text(headers, "idempotency-key")
 }
 
-/// Marks the call as a retry if the headers do. Called before the body is read, so that a slow upload counts for the age.
+/// Marks the call as a retry if the headers do. The age in the header is that at the arrival of the request, so the wait for its turn
+/// and a slow upload add to it.
 pub(super) fn mark_retry(
     options: CallOptions,
     headers: &HeaderMap,
     dialect: Dialect,
+    arrived_at: Option<Instant>,
 ) -> Result<CallOptions, Status> {
     let Some(age) = headers::text(headers, "rpcnet-retry-age-ms").filter(|_| dialect == Dialect::Plain)
     else {
@@ -33,7 +35,8 @@ pub(super) fn mark_retry(
         )));
     };
 
-    let Some(first_sent_at) = Instant::now().checked_sub(Duration::from_millis(millis)) else {
+    let arrived_at = arrived_at.unwrap_or_else(Instant::now);
+    let Some(first_sent_at) = arrived_at.checked_sub(Duration::from_millis(millis)) else {
         let message = format!(
             "`Rpcnet-Retry-Age-Ms: {age}` is older than the clock of this host; retry on another node, or check the data that \
              the method changes"

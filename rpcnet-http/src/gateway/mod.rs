@@ -93,7 +93,7 @@ impl Gateway {
 
         let options = headers::call_options(headers, dialect)?;
         let encoding = dialect.encoding(headers)?;
-        let options = keys::mark_retry(options, headers, dialect)?;
+        let options = keys::mark_retry(options, headers, dialect, caller.arrived_at)?;
         let (payload, _permit) = self.bodies.read_arguments(dialect, headers, body).await?;
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;

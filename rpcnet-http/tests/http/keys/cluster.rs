@@ -113,7 +113,7 @@ impl TestCluster {
         *self.ledger.lock().last().unwrap()
     }
 
-    async fn serve(&self, http: &HttpServer, server: ServerBuilder) -> (Address, ServerHandle) {
+    pub(super) async fn serve(&self, http: &HttpServer, server: ServerBuilder) -> (Address, ServerHandle) {
         let service = BankService { worker: self.worker_count, ledger: Arc::clone(&self.ledger) };
         let server = server.service(BankServer::new(service)).http(http).bind(ANY_PORT).await.unwrap();
         let (address, handle) = (server.local_addr(), server.handle());

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod permissions;
+mod retry_age;
 
 use std::time::Duration;
 
