@@ -63,12 +63,11 @@ impl Failure {
             Dialect::Plain => &json[..json.floor_char_boundary(MESSAGE_BYTES_MAX)],
         };
         let message = error.as_str().or_else(|| error["message"].as_str()).unwrap_or(whole);
-        let executed = if details.is_not_executed { Executed::No } else { Executed::Yes };
 
         let chosen = details.http_status.filter(|status| (400..600).contains(status));
         let default = if kind == ResponseKind::AppError { 500 } else { 422 };
         Self {
-            status: Status::new(Reason::Unspecified, executed, message),
+            status: Status::new(Reason::Unspecified, details.executed, message),
             http_status: StatusCode::from_u16(chosen.unwrap_or(default)).ok(),
             method_error: Some((kind, json)),
         }

@@ -3,8 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use rpcnet::{
-    Code, Executed, Idempotency, Reason, Request, Response, Status,
-    private::{CallSpan, DeadlineOrigin, ReplayableBody, service_of, text::Printable},
+    Code, Executed, Idempotency, Reason, Request, Response, ResponseKind, Status,
+    private::{
+        CallSpan, DeadlineOrigin, ReplayableBody,
+        plain_json::{self, ErrorDetails},
+        service_of,
+        text::Printable,
+    },
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -158,7 +163,16 @@ impl<'a> ResilientCall<'a> {
         }
     }
 
-    fn finish(&mut self, result: Result<Response, Status>) -> Result<Response, Status> {
+    fn finish(&mut self, mut result: Result<Response, Status>) -> Result<Response, Status> {
+        // Only the errors of calls in plain JSON state whether the method has run, and a worker knows only its own attempt.
+        if let Ok(response) = &mut result
+            && response.kind != ResponseKind::Ok
+            && self.schedule.executed() != Executed::No
+            && self.request.payload.starts_with(plain_json::PREFIX)
+        {
+            response.payload = ErrorDetails::after_possible_run(std::mem::take(&mut response.payload));
+        }
+
         let result = self.deadline_origin.explain_result(result);
         self.span.span().record("rpcnet.attempts", i64::from(self.attempt_count));
         self.span.finish(&result);

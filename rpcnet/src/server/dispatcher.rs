@@ -118,7 +118,8 @@ impl StartedCall {
 
             let read_status = || layout.http_status.get()?(&layout.err, &response.payload);
             let http_status = catch_unwind(AssertUnwindSafe(read_status)).ok().flatten();
-            let details = ErrorDetails { http_status, is_not_executed: context.is_marked_not_executed() };
+            let executed = if context.is_marked_not_executed() { Executed::No } else { Executed::Yes };
+            let details = ErrorDetails { http_status, executed };
             response.payload = details.append_to(std::mem::take(&mut response.payload));
         };
 

@@ -32,6 +32,9 @@ pub(super) trait Bank {
     async fn tip_slowly(&self) -> rpcnet::Result<()>;
     #[rpc(read)]
     async fn balance(&self) -> rpcnet::Result<usize>;
+    /// Makes the first payment and never returns. After that, fails as not executed.
+    #[rpc(idempotent)]
+    async fn open_account(&self, ctx: Context) -> rpcnet::Result<()>;
 }
 
 struct BankService {
@@ -62,6 +65,13 @@ impl Bank for BankService {
 
     async fn balance(&self) -> rpcnet::Result<usize> {
         Ok(self.ledger.lock().len())
+    }
+
+    async fn open_account(&self, ctx: Context) -> rpcnet::Result<()> {
+        if self.balance().await? > 0 {
+            return Err(ctx.not_executed(rpcnet::AppError::msg("the bank is closed")));
+        }
+        self.tip_slowly().await
     }
 }
 

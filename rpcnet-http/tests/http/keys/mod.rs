@@ -9,6 +9,7 @@ use std::time::Duration;
 use rpcnet::{Server, schema::Schema};
 use rpcnet_cluster::ClusterMembership;
 use rpcnet_http::{HttpExt, HttpServer};
+use serde_json::json;
 use uuid::Uuid;
 
 use self::cluster::{ANN, BankClient, KEY, KEY_COUNT, TestCluster, pay, post, wait_until, with_ann};
@@ -171,6 +172,33 @@ async fn a_worker_that_dies_during_a_call_causes_a_server_error_and_no_second_ru
         response.assert(response.status, "rpcnet-executed: unknown");
         assert_eq!(cluster.payments(), 1);
     }
+}
+
+#[tokio::test]
+async fn an_error_that_was_not_executed_does_not_hide_an_earlier_attempt() {
+    let mut cluster = TestCluster::default();
+    let workers = [
+        cluster.worker(HttpServer::builder(), Server::builder()).await,
+        cluster.worker(HttpServer::builder(), Server::builder()).await,
+    ];
+    let gateway = cluster.gateway(HttpServer::builder().forwarded_services(Schema::of::<BankClient>())).await;
+
+    let kill = async {
+        wait_until(|| cluster.payments() == 1).await;
+        workers[cluster.last_worker()].handle.drain(Duration::ZERO).await;
+    };
+    let (response, ()) = tokio::join!(post(&gateway, "open_account", &[], "{}"), kill);
+    response.assert(500, "rpcnet-executed: unknown");
+    assert_eq!(
+        response.json(),
+        json!({"code": "unknown", "reason": "MethodError", "executed": "unknown", "message": "the bank is closed"})
+    );
+
+    // No attempt of this call runs.
+    post(&gateway, "open_account", &[], "{}")
+        .await
+        .assert(500, "the bank is closed")
+        .assert(500, "rpcnet-executed: no");
 }
 
 #[tokio::test]
