@@ -31,6 +31,13 @@ enum Event {
         ratio: f64,
         by_hour: BTreeMap<u8, u32>,
     },
+    Scored {
+        id: u64,
+        label: String,
+        extra: Value,
+        totals: BTreeMap<String, u64>,
+        slots: BTreeMap<Slot, f32>,
+    },
     Login {
         #[serde(alias = "login")]
         user: String,
@@ -40,6 +47,8 @@ enum Event {
         remember_me: Option<bool>,
         #[serde(default)]
         labels: HashMap<String, String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cursor: Option<PageCursor>,
     },
 }
 
@@ -232,6 +241,11 @@ async fn rejects_an_unknown_field_in_each_kind_of_type() {
             r#"{"kind":"Login","login":"ann","password":"a","rememberMe":true,"labels":{"a":"","b":"","c":""}}"#,
             "`remember_me`",
         ),
+        (
+            "event",
+            r#"{"kind":"Login","user":"","remember_me":null,"cursor":{"remember_me":true}}"#,
+            "`value.cursor.remember_me`",
+        ),
         ("page", r#"{"size":1,"aftr":"AAEC"}"#, "`aftr` (the nearest name is `after`)"),
     ];
     for (method, value, error) in table {
@@ -325,6 +339,26 @@ async fn a_tagged_enum_accepts_the_same_numbers_and_keys() {
     ports
         .assert_unchanged("event", r#"{"kind":"Login","user":"9007199254740993","labels":{"7":"NaN"}}"#)
         .await;
+}
+
+#[tokio::test]
+async fn a_conversion_in_a_tagged_enum_leaves_the_other_values_unchanged() {
+    let ports = TestPorts::start().await;
+    let scored = |large: Value| {
+        let totals = Value::from_iter((0..100).map(|index| (index.to_string(), large.clone())));
+        let extra = json!({"id": "9007199254740993", "ratio": "NaN", "count": 5.0, "7": 1});
+        let slots = json!({r#"{"Hour":7}"#: "NaN", "Any": 0.5});
+        json!({"kind": "Scored", "id": large, "label": "9007199254740993", "extra": extra, "totals": totals, "slots": slots})
+    };
+
+    let response = ports.call("event", &scored(json!("9007199254740993")).to_string()).await;
+    assert_eq!(response.json(), scored(json!(9_007_199_254_740_993_u64)));
+}
+
+#[tokio::test]
+async fn a_map_with_the_key_of_a_raw_value_stays_a_map() {
+    let login = r#"{"kind":"Login","user":"","labels":{"$serde_json::private::RawValue":"1"}}"#;
+    TestPorts::start().await.assert_unchanged("event", login).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,10 @@
 //! The error of encoding and decoding.
 
-use std::{cell::Cell, fmt::Display};
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    fmt::Display,
+};
 
 use serde::{de, ser};
 
@@ -36,7 +40,43 @@ pub(super) enum FieldError {
     UnknownVariant(&'static [&'static str]),
 }
 
+/// A value that a `Deserialize` has rejected because of its type.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum RejectedValue {
+    /// serde's buffers borrow their strings, so the address identifies a string of the message.
+    String {
+        address: usize,
+        len: usize,
+    },
+    Float(f64),
+}
+
+impl RejectedValue {
+    /// An `untagged` enum rejects a value once per variant.
+    const KEPT_MAX: usize = 32;
+
+    pub(super) fn string(string: &str) -> Self {
+        Self::String { address: string.as_ptr().addr(), len: string.len() }
+    }
+
+    /// Also returns the last values that `decode` has rejected.
+    pub(super) fn observe<T>(decode: impl FnOnce() -> T) -> (T, Vec<Self>) {
+        let outer = REJECTED_VALUES.replace(Some(VecDeque::new()));
+        (decode(), REJECTED_VALUES.replace(outer).unwrap_or_default().into())
+    }
+
+    fn record(self) {
+        let _ = REJECTED_VALUES.try_with(|values| {
+            if let Some(values) = &mut *values.borrow_mut() {
+                values.truncate(Self::KEPT_MAX - 1);
+                values.push_front(self);
+            }
+        });
+    }
+}
+
 thread_local! {
+    static REJECTED_VALUES: RefCell<Option<VecDeque<RejectedValue>>> = const { RefCell::new(None) };
     static LAST_FIELD_ERROR: Cell<Option<FieldError>> = const { Cell::new(None) };
 }
 
@@ -101,6 +141,15 @@ impl de::Error for CodecError {
         Self::mismatch(message, None)
     }
 
+    fn invalid_type(found: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        match found {
+            de::Unexpected::Str(string) => RejectedValue::string(string).record(),
+            de::Unexpected::Float(float) => RejectedValue::Float(float).record(),
+            _ => {}
+        }
+        Self::mismatch(format_args!("invalid type: {found}, expected {expected}"), None)
+    }
+
     fn missing_field(field: &'static str) -> Self {
         Self::mismatch(format_args!("missing field `{field}`"), Some(FieldError::Missing(field)))
     }
@@ -111,6 +160,7 @@ impl de::Error for CodecError {
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+        RejectedValue::string(variant).record();
         let message = de::value::Error::unknown_variant(variant, expected);
         Self::mismatch(message, Some(FieldError::UnknownVariant(expected)))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use data_encoding::BASE64;
 use serde::Serialize;
 
-use super::{BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG, TAGS, cursor::plain_len, number};
+use super::{BYTES_TAG, FLOAT_TAG, MAP_TAG, RAW_TAG, SOME_TAG, TAGS, cursor::plain_len, number};
 use crate::codec::{
     Codec,
     arguments::{ArgumentNames, tuple_depth},
@@ -43,6 +43,7 @@ enum Container {
     /// An object whose keys and values are at `positions[first..]`.
     Object {
         first: usize,
+        is_map: bool,
     },
 }
 
@@ -108,7 +109,7 @@ impl<'n> Writer<'n> {
         match self.containers.last_mut() {
             Some(Container::Array { is_empty: is_empty @ true }) => *is_empty = false,
             Some(Container::Array { .. }) => self.text.push(b','),
-            Some(Container::Object { first }) => {
+            Some(Container::Object { first, .. }) => {
                 match self.positions.len() - *first {
                     0 => {}
                     count if count.is_multiple_of(2) => self.text.push(b','),
@@ -140,18 +141,18 @@ impl<'n> Writer<'n> {
         self.text.push(b'}');
     }
 
-    fn open_object(&mut self) {
+    fn open_object(&mut self, is_map: bool) {
         self.text.push(b'{');
         // Room for 16 members.
         self.positions.reserve(32);
-        self.containers.push(Container::Object { first: self.positions.len() });
+        self.containers.push(Container::Object { first: self.positions.len(), is_map });
     }
 
     fn close(&mut self) {
         match self.containers.pop() {
             Some(Container::Some { start }) => self.close_some(start),
             Some(Container::Array { .. }) => self.text.push(b']'),
-            Some(Container::Object { first }) => self.close_object(first),
+            Some(Container::Object { first, is_map }) => self.close_object(first, is_map),
             Some(Container::Arguments) | None => {}
         }
     }
@@ -167,11 +168,11 @@ impl<'n> Writer<'n> {
     }
 
     /// Rewrites the object as a list of pairs if a key is not a string, or could be read as a tag.
-    fn close_object(&mut self, first: usize) {
+    fn close_object(&mut self, first: usize, is_map: bool) {
         self.text.push(b'}');
+        let tags = || TAGS.iter().chain(is_map.then_some(&RAW_TAG));
         let is_plain = |key: &[u8]| {
-            key.starts_with(b"\"")
-                && (key[1] != b'$' || !TAGS.iter().any(|tag| key.starts_with(tag.as_bytes())))
+            key.starts_with(b"\"") && (key[1] != b'$' || !tags().any(|tag| key.starts_with(tag.as_bytes())))
         };
         if self.positions[first..].iter().step_by(2).all(|key| is_plain(&self.text[*key..])) {
             self.positions.truncate(first);
@@ -231,9 +232,10 @@ impl Sink for Writer<'_> {
                 self.text.push(b'[');
                 self.containers.push(Container::Array { is_empty: true });
             }
-            Event::Map { .. } | Event::Struct => self.open_object(),
+            Event::Map { .. } => self.open_object(true),
+            Event::Struct => self.open_object(false),
             Event::Variant(_, name) => {
-                self.open_object();
+                self.open_object(false);
                 self.write_separator();
                 self.write_string(name);
             }

@@ -13,7 +13,7 @@ use crate::codec::{
     position::Position,
 };
 
-/// The number of different names in [`Review::absent`]. The error of each compares it with all known names.
+/// The number of different paths in [`Review::absent`]. The error of each compares it with all known names.
 const ABSENT_NAMES_MAX: usize = 64;
 
 /// The differences between a request and its decoded value.
@@ -24,9 +24,9 @@ pub(super) struct Review {
     pub(super) ignored: BTreeSet<usize>,
 }
 
-/// The members of the request with one name that the decoded value does not have.
+/// The members of the request with one path, without the indices of lists, that the decoded value does not have.
 pub(super) struct AbsentMember {
-    name: String,
+    path: Vec<Option<String>>,
     pub(super) places: BTreeSet<usize>,
     /// The error if the name is not an alias.
     pub(super) error: CodecError,
@@ -101,7 +101,7 @@ impl<'a> Comparison<'a> {
             self.path.push((Some(name.clone()), 1));
             if value.is_some() {
                 self.review.ignored.remove(&self.request.place());
-            } else if !self.skipped_fields.contains(&*name) {
+            } else if !(self.skipped_fields.contains(&*name) && self.request.starts_with("null")) {
                 self.add_absent(&name, members.keys().map(|known| &**known));
             }
             self.compare(Cursor::new(value.unwrap_or_default()))?;
@@ -113,8 +113,13 @@ impl<'a> Comparison<'a> {
     fn add_absent<'k>(&mut self, name: &str, known: impl Iterator<Item = &'k str>) {
         let place = self.request.place();
         let absent = &mut self.review.absent;
+        let path = self.path.iter().map(|(key, _)| key.as_deref());
+        let has_path = |member: &AbsentMember| {
+            member.path.len() == path.len()
+                && member.path.iter().zip(path.clone()).all(|(a, b)| a.as_deref() == b)
+        };
 
-        if let Some(member) = absent.iter_mut().find(|member| member.name == name) {
+        if let Some(member) = absent.iter_mut().find(|member| has_path(member)) {
             member.places.insert(place);
         } else if absent.len() < ABSENT_NAMES_MAX {
             let positions: Vec<_> =
@@ -122,7 +127,8 @@ impl<'a> Comparison<'a> {
 
             let error = unknown_name("field", name, known.chain(self.skipped_fields.iter().copied()));
             let error = locate_argument_error(self.argument_names, |_| false, &positions, error);
-            absent.push(AbsentMember { name: name.to_owned(), places: BTreeSet::from([place]), error });
+            let path = path.map(|key| key.map(str::to_owned)).collect();
+            absent.push(AbsentMember { path, places: BTreeSet::from([place]), error });
         }
     }
 }

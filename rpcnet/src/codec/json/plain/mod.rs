@@ -7,6 +7,7 @@
 //! guess, and [`decode`] repeats the decoding until the guesses fit the type.
 
 mod base64;
+mod conversions;
 mod error_details;
 mod members;
 mod output;
@@ -34,7 +35,7 @@ use crate::{
         backtracking,
         canonical::CanonicalWriter,
         erased::{ErasedDeserializer, ErasedSerialize},
-        error::FieldError,
+        error::{FieldError, RejectedValue},
     },
 };
 
@@ -44,7 +45,7 @@ type Result<T = ()> = std::result::Result<T, CodecError>;
 pub const PREFIX: &[u8] = b"\xffJSON\r\t";
 
 /// The number of member names for which one message is decoded again. Aliases and misspellings need one decoding each.
-const PROBES_MAX: usize = 8;
+const PROBES_MAX: usize = 16;
 
 /// Decodes the arguments of a method. Rejects the members that the types would ignore.
 #[inline(never)]
@@ -115,24 +116,20 @@ impl Decoding<'_> {
         (result, reader.observed)
     }
 
-    /// Reads the values in buffers as they are written. If that fails, tries each combination of the possible conversions.
+    /// Reads the values in buffers as they are written. Repeats this as long as a conversion of a rejected value can help.
     fn read_with_conversions(&mut self) -> Result<Observations> {
-        let (result, observed) = self.read();
-        let Err(error) = result else { return Ok(observed) };
+        let mut known_groups = None;
+        loop {
+            let ((result, observed), rejected) = RejectedValue::observe(|| self.read());
+            let Err(error) = result else { return Ok(observed) };
 
-        // An attempt that gets further can find more conversions.
-        let mut possible = observed.conversions;
-        let mut tried = 1_u16;
-        while let Some(next) = (1..16).find(|set| set & !possible == 0 && tried & 1 << set == 0) {
-            tried |= 1 << next;
-            self.guesses.conversions = next;
-
-            match self.read() {
-                (Ok(()), observed) => return Ok(observed),
-                (Err(_), observed) => possible |= observed.conversions,
+            let conversions = self.guesses.conversions.get_mut();
+            let groups = conversions.group_count();
+            if !observed.has_buffer || rejected.is_empty() || known_groups.replace(groups) == Some(groups) {
+                return Err(error);
             }
+            conversions.rejected = rejected;
         }
-        Err(error)
     }
 
     /// Decodes the value again, with base64 for the bytes in buffers.

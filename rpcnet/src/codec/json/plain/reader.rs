@@ -2,31 +2,27 @@
 //!
 //! The place of a value is the number of bytes from its start to the end of the text.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, cell::RefCell, collections::BTreeSet};
 
 use super::{
     Result,
     base64::{self, Contents},
+    conversions::Conversions,
     scalar,
 };
 use crate::codec::{
     CodecError,
     arguments::{locate_argument_error, unknown_name},
     erased::{AnyVisitor, Hint, Scalar, Source, Token},
+    error::RejectedValue,
     json::cursor::{self, Cursor},
     position::Position,
 };
 
-// The conversions of values in serde's buffers, as bits of a set.
-const LARGE_INTEGER_STRINGS: u8 = 1;
-const WHOLE_FLOATS: u8 = 2;
-const NON_FINITE_STRINGS: u8 = 4;
-const JSON_KEYS: u8 = 8;
-
 /// The meaning of values whose type the reader cannot see, because serde copies them into a buffer.
 #[derive(Default)]
 pub(super) struct Guesses {
-    pub(super) conversions: u8,
+    pub(super) conversions: RefCell<Conversions>,
     /// The contents of the value that was decoded without base64.
     pub(super) contents: Contents,
     /// The places of the strings that are base64. With `None`, the candidates are replaced by marks.
@@ -39,8 +35,6 @@ pub(super) struct Guesses {
 #[derive(Default)]
 pub(super) struct Observations {
     pub(super) has_buffer: bool,
-    /// The conversions that would change a value.
-    pub(super) conversions: u8,
     /// The places of the values that a struct has ignored.
     pub(super) ignored: BTreeSet<usize>,
     /// The error for the first of them.
@@ -157,11 +151,14 @@ impl<'t> Reader<'t> {
         self.outer_cursors.is_empty() && self.guesses.poisoned.contains(&self.cursor.place())
     }
 
-    /// Notes that a conversion is possible, and returns its result if it is guessed.
-    fn convert<T>(&mut self, conversion: u8, converted: Option<T>) -> Option<T> {
-        let converted = converted?;
-        self.observed.conversions |= conversion;
-        (self.guesses.conversions & conversion != 0).then_some(converted)
+    /// Returns whether a value in a buffer may have to be converted.
+    fn may_convert(&self, hint: &Hint) -> bool {
+        *hint == Hint::Any(AnyVisitor::Buffer) && self.guesses.conversions.borrow().is_active()
+    }
+
+    fn converts(&self, is_key: bool, is_rejected: impl Fn(&RejectedValue) -> bool) -> bool {
+        let positions = self.containers.iter().map(|(_, position)| *position);
+        self.guesses.conversions.borrow_mut().includes(positions, is_key, is_rejected)
     }
 
     fn take_string(&mut self) -> Result<&'t str> {
@@ -198,9 +195,10 @@ impl<'t> Reader<'t> {
         let number = match hint {
             Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) => scalar::integer(string),
             Hint::Scalar(Scalar::F32 | Scalar::F64) => scalar::non_finite(string),
-            Hint::Any(AnyVisitor::Buffer) => self
-                .convert(LARGE_INTEGER_STRINGS, scalar::large_integer(string))
-                .or_else(|| self.convert(NON_FINITE_STRINGS, scalar::non_finite(string))),
+            _ if self.may_convert(hint) => scalar::integer(string)
+                .filter(scalar::fits_64_bits)
+                .or_else(|| scalar::non_finite(string))
+                .filter(|_| self.converts(false, |rejected| *rejected == RejectedValue::string(string))),
             _ => None,
         };
         Ok(number.unwrap_or(Token::String(string)))
@@ -210,10 +208,13 @@ impl<'t> Reader<'t> {
         let text = self.cursor.take_literal()?;
         let number = scalar::number(text, hint)?;
 
-        let is_buffered_float = *hint == Hint::Any(AnyVisitor::Buffer) && matches!(number, Token::Float(_));
-        let whole =
-            if is_buffered_float { scalar::whole_float(text).filter(scalar::fits_64_bits) } else { None };
-        Ok(self.convert(WHOLE_FLOATS, whole).unwrap_or(number))
+        let whole = match number {
+            Token::Float(float) if self.may_convert(hint) => scalar::whole_float(text)
+                .filter(scalar::fits_64_bits)
+                .filter(|_| self.converts(false, |rejected| *rejected == RejectedValue::Float(float))),
+            _ => None,
+        };
+        Ok(whole.unwrap_or(number))
     }
 
     /// Reads a key. A key whose type is not a string contains its JSON.
@@ -238,10 +239,13 @@ impl<'t> Reader<'t> {
             Hint::Any(AnyVisitor::Buffer) if self.guesses.contents.is_bytes_key(key) => {
                 return self.store_bytes(key);
             }
-            Hint::Any(AnyVisitor::Buffer) => {
-                let may_be_json =
-                    key.starts_with(|first| matches!(first, '0'..='9' | '-' | '[' | '{' | 't' | 'f'));
-                self.convert(JSON_KEYS, (may_be_json && is_json()).then_some(())).is_some()
+            _ if self.may_convert(hint) => {
+                // A key with escapes is a copy, which has another address in each decoding.
+                let is_rejected = |rejected: &RejectedValue| match rejected {
+                    RejectedValue::String { len, .. } if key.contains('"') => *len == key.len(),
+                    _ => *rejected == RejectedValue::string(key),
+                };
+                is_json() && self.converts(true, is_rejected)
             }
             Hint::Scalar(Scalar::Bytes) => return self.store_bytes(key),
             Hint::Scalar(Scalar::String | Scalar::Char) | Hint::Any(_) | Hint::Identifier | Hint::Ignored => {
