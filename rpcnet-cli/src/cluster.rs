@@ -314,7 +314,8 @@ async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result
         ),
         (None, ConnectError::Handshake { .. }) if !connector.has_tls() => {
             format!(
-                "{error}\nIf this is a secured port of RpcNet, pass --security FILE or set RPCNET_SECURITY."
+                "{error}\nIf this is a secured port of RpcNet, pass --security FILE or set RPCNET_SECURITY. If it is \
+                 the HTTP port, pass the RPC port or the gossip port instead."
             )
         }
         (None, ConnectError::Dial { .. }) if error.to_string().contains("allow_plaintext") => {

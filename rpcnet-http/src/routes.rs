@@ -221,6 +221,7 @@ async fn unknown_path(uri: Uri) -> Response {
     let message =
         "unknown path; use /, /livez, /readyz, /metrics, /api/openapi.json, or POST /api/Service/method";
     if uri.path().split('/').nth(1) == Some("api") {
+        let message = format!("{:.256}: {message}", uri.path());
         return Failure::from(Status::new(Reason::UnknownMethod, Executed::No, message))
             .into_response(Dialect::Plain);
     }

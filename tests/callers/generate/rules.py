@@ -176,6 +176,9 @@ class Rules(Scenario):
         nodes = [self.node(unknown), self.node(unknown), self.enterContext(stopped_node())]
         self.check(nodes, ONCE, {"reason": "UnknownMethod", "executed": "no"})
 
+    def test_a_call_with_a_wrong_prefix_has_not_run(self):
+        self.check([self.node(respond(404, ""))], ONCE, {"reason": "UnknownMethod", "executed": "no"})
+
     def test_sends_a_backup_past_a_node_that_hangs_and_stays_with_the_next(self):
         first = self.node(hang)
         second = self.node(steps(lambda _: first.called.wait(PATIENCE), ok(7)), ok(None))

@@ -135,8 +135,10 @@ class Call(Generic[T]):
             with contextlib.suppress(Mismatch):
                 kind, value = self.method.error[0], self.method.error[1].decode(value)
 
+        prefix = f"{self.method.path}: "
+        message = str(fields.get("message", f"unexpected response with status {status}"))
         error = kind(
-            f"{self.method.path}: {fields.get('message', f'unexpected response with status {status}')}",
+            prefix + message.removeprefix(prefix),
             str(fields.get("code", "unknown")),
             str(fields.get("reason", "Unspecified")),
             _EXECUTED.get(executed, "unknown"),

@@ -197,6 +197,10 @@ class BaseClient:
             retry_after = response.headers.get("retry-after", "")
             executed = response.headers.get("rpcnet-executed")
             error = call.decode_error(response.content, response.status_code, executed)
+            if error.status == 404 and error.reason == "Unspecified" and executed is None:
+                message = f"status 404 from {request.url}: check the port and the prefix of the node"
+                error = call.error(message, "unimplemented", "UnknownMethod", "no")
+                error.status = 404
         except (httpx.ConnectError, httpx.ConnectTimeout) as cause:
             error = call.error(f"cannot connect to {url}: {cause!r}", "unavailable", "ConnectFailed", "no")
         except (httpx.RequestError, OSError) as cause:

@@ -113,6 +113,12 @@ export class Call {
     return new RpcError(`${this.method.path}: ${message}`, details);
   }
 
+  /** Returns the error for a response of another web server. */
+  notFound(url: string): RpcError {
+    const details = this.#identify({ code: "unimplemented", reason: "UnknownMethod", executed: "no", status: 404 });
+    return new RpcError(`${this.method.path}: status 404 from ${url}: check the port and the prefix of the node`, details);
+  }
+
   decodeResult(body: string): unknown {
     try {
       return this.method.result.decode(parse(body));
@@ -132,7 +138,9 @@ export class Call {
     }
 
     const textOr = (value: unknown, fallback: string) => (typeof value === "string" ? value : fallback);
-    const message = `${this.method.path}: ${textOr(fields.message, `unexpected response with status ${status}`)}`;
+    const prefix = `${this.method.path}: `;
+    const text = textOr(fields.message, `unexpected response with status ${status}`);
+    const message = text.startsWith(prefix) ? text : prefix + text;
     const details = this.#identify({
       code: textOr(fields.code, "unknown"),
       reason: textOr(fields.reason, "Unspecified"),

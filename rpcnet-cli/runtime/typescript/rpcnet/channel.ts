@@ -193,13 +193,19 @@ export class Channel {
       const body = isResult && accept === "text/event-stream" ? "" : await response.text();
       if (isResult) return { attempt, response, body };
 
-      const error = call.decodeError(body, response.status, response.headers.get("rpcnet-executed"));
+      const executed = response.headers.get("rpcnet-executed");
+      const decoded = call.decodeError(body, response.status, executed);
+      const isOtherServer = decoded.status === 404 && decoded.reason === "Unspecified" && executed === null;
+      const error = isOtherServer ? call.notFound(response.url) : decoded;
       return { attempt, error, retryAfter: Number(response.headers.get("retry-after")) * 1000 || 0 };
     } catch (thrown) {
       const cause: unknown = Object(thrown).cause ?? thrown;
+      // A browser hides the cause of a failure.
+      const hint = "origin" in globalThis ? "; is this page in `allow_origins` of the port?" : "";
+      const lost = `lost the connection to ${node.url}: ${cause}${hint}`;
       const error = isConnectError(cause)
         ? call.error(`cannot connect to ${node.url}: ${cause}`, "unavailable", "ConnectFailed", "no", cause)
-        : call.error(`lost the connection to ${node.url}: ${cause}`, "unavailable", "ConnectionLost", "unknown", cause);
+        : call.error(lost, "unavailable", "ConnectionLost", "unknown", cause);
       return { attempt, error, retryAfter: 0 };
     }
   }

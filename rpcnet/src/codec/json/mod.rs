@@ -90,6 +90,11 @@ pub(super) fn decode_with(
     })
 }
 
+/// Returns whether a message contains the key of a `RawValue`. The named codec cannot tell such a value from a map with this key.
+pub(super) fn has_raw_key(message: &[u8]) -> bool {
+    message.contains(&b'$') && String::from_utf8_lossy(message).contains(RAW_TAG)
+}
+
 /// Returns the source of a valid JSON text without escapes.
 pub(super) fn source(text: &str) -> impl Source<'_> {
     Reader::new(Cursor::new(text), &mut [])

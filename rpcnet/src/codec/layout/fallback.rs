@@ -149,6 +149,7 @@ impl Layout {
         }
 
         let json = is_unchanged.then(|| named::to_json(&out[start..]).ok()).flatten();
+        let json = json.filter(|json| !json::has_raw_key(json));
         out.truncate(start);
         Ok(json.map(|json| out.extend_from_slice(&json)).is_some())
     }
