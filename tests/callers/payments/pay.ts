@@ -1,4 +1,4 @@
-// Pays the orders on stdin with the generated client. The program `payments` describes the lines.
+// Pays the orders on stdin with the generated client. The program `check-payments` describes the lines.
 
 import { createInterface } from "node:readline";
 

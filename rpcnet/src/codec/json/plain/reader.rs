@@ -31,7 +31,7 @@ pub(super) struct Guesses {
     pub(super) poisoned: BTreeSet<usize>,
 }
 
-/// What the reader has seen besides the value.
+/// The findings of a reader besides the value.
 #[derive(Default)]
 pub(super) struct Observations {
     pub(super) has_buffer: bool,
