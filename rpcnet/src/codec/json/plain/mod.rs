@@ -4,7 +4,7 @@
 //! [`Codec::Json`](crate::Codec::Json), as in the records of keyed calls, and the port removes the tags.
 //!
 //! For `tag`, `untagged` and `flatten`, serde copies a value into a buffer before its type is known. The reader then has to
-//! guess, and [`decode`] repeats the decoding until the guesses fit the type.
+//! guess, and `decode` repeats the decoding until the guesses fit the type.
 
 mod base64;
 mod conversions;
