@@ -6,10 +6,9 @@
 //! A keyed call continues if its client disconnects, so that a retry finds the result.
 
 use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{Arc, OnceLock},
-    task::{Context as TaskContext, Poll, Waker},
+    task::{Context as TaskContext, Poll},
 };
 
 use parking_lot::Mutex;
@@ -23,17 +22,15 @@ use super::{
     admission::Admission,
     execution::Execution,
     gateways::TrustedGateways,
-    handler::{HandlerFuture, ReceivedRequest},
+    handler::ReceivedRequest,
     router::{Route, Router},
     settings::ServerSettings,
+    started_call::StartedCall,
 };
 use crate::{
     base::{Executed, MethodId, Reason, ResponseKind, Status},
     call::{Context, MethodName, Response},
-    codec::{
-        Codecs, original_message,
-        plain_json::{self, ErrorDetails},
-    },
+    codec::{Codecs, original_message, plain_json},
     descriptor::{Idempotency, MethodLayout},
     idempotency::{
         AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
@@ -63,86 +60,6 @@ pub(crate) struct RequestDispatcher {
     detached: Mutex<JoinSet<()>>,
     /// Set by the first keyed call.
     has_keyed_calls: OnceLock<()>,
-}
-
-/// A call after it was dispatched.
-pub(crate) enum StartedCall {
-    Completed(Response),
-    /// Dropping the future cancels the call. `may_block` is true if the handler may occupy its thread for long.
-    Pending {
-        response: HandlerFuture,
-        may_block: bool,
-        /// The method, if the call was polled already because it is usually fast.
-        polled: Option<Arc<Route>>,
-    },
-}
-
-impl StartedCall {
-    /// Polls a call once if its method is usually fast. This saves a task if the call completes.
-    #[inline]
-    fn poll_if_cheap(
-        route: &Arc<Route>,
-        mut call: impl Future<Output = Result<Response, Status>> + Send + Unpin + 'static,
-    ) -> Result<Self, Status> {
-        let is_cheap = route.cost.is_cheap();
-        if is_cheap
-            && let Poll::Ready(result) = Pin::new(&mut call).poll(&mut TaskContext::from_waker(Waker::noop()))
-        {
-            return result.map(Self::Completed);
-        }
-
-        let polled = is_cheap.then(|| Arc::clone(route));
-        Ok(Self::Pending { response: Box::pin(call), may_block: route.cost.may_block(), polled })
-    }
-
-    /// Ends a pending call with the status of `timeout`, if that completes first.
-    fn fail_at(&mut self, timeout: impl Future<Output = Status> + Send + 'static) {
-        let Self::Pending { response, .. } = self else { return };
-
-        let call = std::mem::replace(response, Box::pin(std::future::pending()));
-        *response = Box::pin(async move {
-            tokio::select! {
-                biased;
-                result = call => result,
-                status = timeout => Err(status),
-            }
-        });
-    }
-
-    /// Appends the [`ErrorDetails`] to an error of the method. Layers and records get the error without them.
-    fn add_error_details(&mut self, layout: &'static MethodLayout, context: Context) {
-        let add = move |response: &mut Response| {
-            if response.kind == ResponseKind::Ok {
-                return;
-            }
-
-            let read_status = || layout.http_status.get()?(&layout.err, &response.payload);
-            let http_status = catch_unwind(AssertUnwindSafe(read_status)).ok().flatten();
-            let executed = if context.is_marked_not_executed() { Executed::No } else { Executed::Yes };
-            let details = ErrorDetails { http_status, executed };
-            response.payload = details.append_to(std::mem::take(&mut response.payload));
-        };
-
-        match self {
-            Self::Completed(response) => add(response),
-            Self::Pending { response, .. } => {
-                let call = std::mem::replace(response, Box::pin(std::future::pending()));
-                *response = Box::pin(async move {
-                    let mut response = call.await?;
-                    add(&mut response);
-                    Ok(response)
-                });
-            }
-        }
-    }
-
-    /// Waits for the response.
-    pub(crate) async fn response(self) -> Result<Response, Status> {
-        match self {
-            Self::Completed(response) => Ok(response),
-            Self::Pending { response, .. } => response.await,
-        }
-    }
 }
 
 impl RequestDispatcher {
@@ -371,10 +288,9 @@ fn measure(
     match started {
         Ok(StartedCall::Completed(response)) => timer.add_completed(method, name, Ok(response)),
         Err(status) => timer.add_completed(method, name, Err(status)),
-        Ok(StartedCall::Pending { response, .. }) => {
+        Ok(pending @ StartedCall::Pending { .. }) => {
             let mut timer = timer.add_pending(method, name);
-            let call = std::mem::replace(response, Box::pin(std::future::pending()));
-            *response = Box::pin(async move {
+            pending.wrap_pending(|call| async move {
                 let result = call.await;
                 timer.finish(result.as_ref());
                 result

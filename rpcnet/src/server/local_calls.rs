@@ -15,9 +15,10 @@ use futures_core::Stream;
 use tokio::{runtime::Handle, sync::watch, task::JoinSet, time::Instant};
 
 use super::{
-    dispatcher::{RequestDispatcher, StartedCall},
+    dispatcher::RequestDispatcher,
     execution::panicked_status,
     handler::{CallPermits, ReceivedRequest},
+    started_call::StartedCall,
 };
 use crate::{
     base::{Executed, Reason, Status},

@@ -25,6 +25,7 @@ pub(crate) mod router;
 pub(crate) mod routes;
 mod self_check;
 pub(crate) mod settings;
+mod started_call;
 mod waiting_calls;
 
 #[cfg(test)]
