@@ -36,16 +36,16 @@ impl RecordTransaction<'_> {
         let record = oldest.map(|(key, _)| key.value().2).ok_or_else(RedbError::inconsistent)?;
         let mut row = self.row(record)?.ok_or_else(RedbError::inconsistent)?;
         self.remove_response(record, &row)?;
-        (row.0, row.5) = (STATE_RESPONSE_DISCARDED, Vec::new());
-        self.records.insert(record, row)?;
+        (row.state, row.response) = (STATE_RESPONSE_DISCARDED, Vec::new());
+        self.records.insert(record, row.into_stored())?;
         Ok(())
     }
 
     fn remove_response(&mut self, record: u128, row: &RecordRow) -> Result<(), RedbError> {
-        if row.0 == STATE_RESPONDED {
-            self.responses.remove((row.2, row.4, record))?;
-            self.header.response_bytes -= row.5.len() as u64;
-            self.update_caller_usage(row.2, 0, -(row.5.len() as i64))?;
+        if row.state == STATE_RESPONDED {
+            self.responses.remove((row.caller, row.ended_at, record))?;
+            self.header.response_bytes -= row.response.len() as u64;
+            self.update_caller_usage(row.caller, 0, -(row.response.len() as i64))?;
         }
         Ok(())
     }
@@ -108,11 +108,11 @@ impl RecordTransaction<'_> {
     fn forget_record(&mut self, ended: u64, record: u128) -> Result<(), RedbError> {
         self.ended.remove((ended, record))?;
         if let Some(row) = self.row(record)? {
-            self.ended_by_caller.remove((row.2, ended, record))?;
+            self.ended_by_caller.remove((row.caller, ended, record))?;
             self.remove_response(record, &row)?;
             self.remove_record(record)?;
             self.header.entries -= 1;
-            self.update_caller_usage(row.2, -1, 0)?;
+            self.update_caller_usage(row.caller, -1, 0)?;
         }
         self.header.forgotten_until = self.header.forgotten_until.max(ended);
         Ok(())

@@ -4,7 +4,7 @@ use redb::TableDefinition;
 
 use super::StoreError;
 
-pub(super) const RECORDS: TableDefinition<'_, u128, RecordRow> = TableDefinition::new("rpcnet.records");
+pub(super) const RECORDS: TableDefinition<'_, u128, StoredRow> = TableDefinition::new("rpcnet.records");
 /// The fingerprints of the records for which they differ: record to (fingerprint, fingerprint of the decoded arguments). Earlier
 /// releases ignore this table.
 pub(super) const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
@@ -25,8 +25,31 @@ pub(super) const CALLERS_BY_BYTES: TableDefinition<'_, (u64, u64), ()> =
     TableDefinition::new("rpcnet.keepers");
 pub(super) const HEADER: TableDefinition<'_, &str, u128> = TableDefinition::new("rpcnet.facts");
 
-/// State, fingerprint, caller (0 without an identity), fence, end time, response.
-pub(super) type RecordRow = (u8, u128, u64, u64, u64, Vec<u8>);
+/// The fields of a [`RecordRow`], in the order of the file.
+pub(super) type StoredRow = (u8, u128, u64, u64, u64, Vec<u8>);
+
+/// The record of one request.
+#[derive(Debug)]
+pub(super) struct RecordRow {
+    pub(super) state: u8,
+    pub(super) fingerprint: u128,
+    /// 0 for a caller without an identity.
+    pub(super) caller: u64,
+    pub(super) fence: u64,
+    /// The end of the request by the clock of the store, in milliseconds.
+    pub(super) ended_at: u64,
+    pub(super) response: Vec<u8>,
+}
+
+impl RecordRow {
+    pub(super) fn from_stored((state, fingerprint, caller, fence, ended_at, response): StoredRow) -> Self {
+        Self { state, fingerprint, caller, fence, ended_at, response }
+    }
+
+    pub(super) fn into_stored(self) -> StoredRow {
+        (self.state, self.fingerprint, self.caller, self.fence, self.ended_at, self.response)
+    }
+}
 
 pub(super) const STATE_RUNNING: u8 = 0;
 pub(super) const STATE_RESPONDED: u8 = 1;

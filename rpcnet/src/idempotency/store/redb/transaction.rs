@@ -13,7 +13,7 @@ use super::{
     tables::{
         CALLERS, CALLERS_BY_BYTES, ENDED, ENDED_BY_CALLER, FORMAT_VERSION, HEADER, RECORDS, RESPONSES,
         RUNNING, RecordRow, RedbError, STATE_OUTCOME_UNKNOWN, STATE_RESPONDED, STATE_RESPONSE_DISCARDED,
-        STATE_RUNNING, StoreHeader, VALUES,
+        STATE_RUNNING, StoreHeader, StoredRow, VALUES,
     },
 };
 use crate::idempotency::{limits::CacheLimits, outcome::StoredResponse};
@@ -57,7 +57,7 @@ fn recover(transaction: &WriteTransaction) -> Result<StoreHeader, StoreError> {
         .collect();
     for record in running.map_err(RedbError::from)? {
         if let Some(row) = records.row(record)? {
-            records.finish(record, row.3, &RequestOutcome::Unknown)?;
+            records.finish(record, row.fence, &RequestOutcome::Unknown)?;
         }
     }
     let header = records.header;
@@ -75,13 +75,16 @@ pub(super) fn look_up_ended(database: &Database, claim: &Claim) -> Result<Option
             records => records?,
         };
 
-        let Some(row) = records.get(claim.record.to_bits())?.map(|row| row.value()) else { return Ok(None) };
+        let Some(row) = records.get(claim.record.to_bits())?.map(|row| RecordRow::from_stored(row.value()))
+        else {
+            return Ok(None);
+        };
         let is_same = has_same_arguments(&transaction.open_table(VALUES)?, &row, claim)?;
         Ok(Some((row, is_same)))
     };
     match found()? {
         Some((row, _))
-            if row.0 == STATE_RUNNING || row.0 == STATE_OUTCOME_UNKNOWN && claim.rerun_on_unknown =>
+            if row.state == STATE_RUNNING || row.state == STATE_OUTCOME_UNKNOWN && claim.rerun_on_unknown =>
         {
             Ok(None)
         }
@@ -96,23 +99,24 @@ fn has_same_arguments(
     row: &RecordRow,
     claim: &Claim,
 ) -> Result<bool, RedbError> {
-    if row.1 == claim.fingerprint.to_bits() || has_former_fingerprint(row, claim) {
+    if row.fingerprint == claim.fingerprint.to_bits() || has_former_fingerprint(row, claim) {
         return Ok(true);
     }
 
-    let value_fingerprint = values.get(claim.record.to_bits())?.map_or(row.1, |entry| entry.value().1);
+    let value_fingerprint =
+        values.get(claim.record.to_bits())?.map_or(row.fingerprint, |entry| entry.value().1);
     Ok(value_fingerprint == claim.value_fingerprint.to_bits())
 }
 
 fn has_former_fingerprint(row: &RecordRow, claim: &Claim) -> bool {
-    claim.former_fingerprint.is_some_and(|former| row.1 == former.to_bits())
+    claim.former_fingerprint.is_some_and(|former| row.fingerprint == former.to_bits())
 }
 
 fn claim_result(row: &RecordRow) -> Result<ClaimResult, StoreError> {
-    match row.0 {
-        STATE_RESPONDED => {
-            StoredResponse::from_bytes(&row.5).map(ClaimResult::Responded).ok_or(StoreError::UnknownFormat)
-        }
+    match row.state {
+        STATE_RESPONDED => StoredResponse::from_bytes(&row.response)
+            .map(ClaimResult::Responded)
+            .ok_or(StoreError::UnknownFormat),
         STATE_RESPONSE_DISCARDED => Ok(ClaimResult::ResponseDiscarded),
         STATE_OUTCOME_UNKNOWN | STATE_RUNNING => Ok(ClaimResult::OutcomeUnknown),
         _ => Err(StoreError::UnknownFormat),
@@ -121,7 +125,7 @@ fn claim_result(row: &RecordRow) -> Result<ClaimResult, StoreError> {
 
 /// The open tables of a write transaction.
 pub(super) struct RecordTransaction<'t> {
-    pub(super) records: Table<'t, u128, RecordRow>,
+    pub(super) records: Table<'t, u128, StoredRow>,
     values: Table<'t, u128, (u128, u128)>,
     running: Table<'t, u128, ()>,
     pub(super) ended: Table<'t, (u64, u128), ()>,
@@ -212,7 +216,8 @@ impl<'t> RecordTransaction<'t> {
                 return Ok(ClaimResult::ArgumentsMismatch);
             }
 
-            let runs_again = matches!(row.0, STATE_RUNNING | STATE_OUTCOME_UNKNOWN) && claim.rerun_on_unknown;
+            let runs_again =
+                matches!(row.state, STATE_RUNNING | STATE_OUTCOME_UNKNOWN) && claim.rerun_on_unknown;
             if !runs_again {
                 // The row exists, but in an unknown format. The request may have run.
                 return Ok(claim_result(&row).unwrap_or(ClaimResult::OutcomeUnknown));
@@ -221,14 +226,14 @@ impl<'t> RecordTransaction<'t> {
 
             // The record keeps the fingerprint of the first call, by which `92f950c` recognizes its retries.
             let fingerprint =
-                if has_former_fingerprint(&row, claim) { self.insert_value(claim)? } else { row.1 };
+                if has_former_fingerprint(&row, claim) { self.insert_value(claim)? } else { row.fingerprint };
             return self.insert_running(claim, fingerprint, true);
         }
         for &record in &claim.former_records {
             if let Some(row) = self.row(record.to_bits())? {
                 return Ok(ClaimResult::FormerRecord {
                     record,
-                    response: StoredResponse::from_bytes(&row.5),
+                    response: StoredResponse::from_bytes(&row.response),
                 });
             }
         }
@@ -258,8 +263,8 @@ impl<'t> RecordTransaction<'t> {
         fence: u64,
         outcome: &RequestOutcome,
     ) -> Result<bool, RedbError> {
-        let Some(mut row) = self.row(record)?.filter(|row| row.3 == fence) else { return Ok(false) };
-        match row.0 {
+        let Some(mut row) = self.row(record)?.filter(|row| row.fence == fence) else { return Ok(false) };
+        match row.state {
             STATE_RUNNING => drop(self.running.remove(record)?),
             // The outcome is now known after all.
             STATE_OUTCOME_UNKNOWN => self.remove_from_ended(record, &row)?,
@@ -269,13 +274,13 @@ impl<'t> RecordTransaction<'t> {
         if *outcome == RequestOutcome::NotExecuted {
             self.remove_record(record)?;
             self.header.entries -= 1;
-            self.update_caller_usage(row.2, -1, 0)?;
+            self.update_caller_usage(row.caller, -1, 0)?;
             return Ok(true);
         }
-        row.4 = self.now;
+        row.ended_at = self.now;
         self.ended.insert((self.now, record), ())?;
-        self.ended_by_caller.insert((row.2, self.now, record), ())?;
-        (row.0, row.5) = match outcome {
+        self.ended_by_caller.insert((row.caller, self.now, record), ())?;
+        (row.state, row.response) = match outcome {
             RequestOutcome::Responded(response)
                 if response.len() <= self.limits.stored_response_bytes_max() =>
             {
@@ -284,8 +289,8 @@ impl<'t> RecordTransaction<'t> {
             RequestOutcome::Responded(_) => (STATE_RESPONSE_DISCARDED, Vec::new()),
             RequestOutcome::Unknown | RequestOutcome::NotExecuted => (STATE_OUTCOME_UNKNOWN, Vec::new()),
         };
-        let (caller, bytes) = (row.2, row.5.len() as u64);
-        self.records.insert(record, row)?;
+        let (caller, bytes) = (row.caller, row.response.len() as u64);
+        self.records.insert(record, row.into_stored())?;
         if bytes > 0 {
             self.responses.insert((caller, self.now, record), bytes)?;
             self.header.response_bytes += bytes;
@@ -305,7 +310,7 @@ impl<'t> RecordTransaction<'t> {
         for entry in self.ended.iter()? {
             let (ended, record) = entry?.0.value();
             if let Some(row) = self.row(record)? {
-                self.ended_by_caller.insert((row.2, ended, record), ())?;
+                self.ended_by_caller.insert((row.caller, ended, record), ())?;
             }
         }
         Ok(())
@@ -316,7 +321,7 @@ impl<'t> RecordTransaction<'t> {
         let mut stale = Vec::new();
         for entry in self.values.iter()? {
             let (record, fingerprints) = entry?;
-            if self.row(record.value())?.is_none_or(|row| row.1 != fingerprints.value().0) {
+            if self.row(record.value())?.is_none_or(|row| row.fingerprint != fingerprints.value().0) {
                 stale.push(record.value());
             }
         }
@@ -344,8 +349,8 @@ impl<'t> RecordTransaction<'t> {
 
     /// Removes an ended request from the lists by end time.
     fn remove_from_ended(&mut self, record: u128, row: &RecordRow) -> Result<(), RedbError> {
-        self.ended.remove((row.4, record))?;
-        self.ended_by_caller.remove((row.2, row.4, record))?;
+        self.ended.remove((row.ended_at, record))?;
+        self.ended_by_caller.remove((row.caller, row.ended_at, record))?;
         Ok(())
     }
 
@@ -358,13 +363,15 @@ impl<'t> RecordTransaction<'t> {
         self.header.last_fence += 1;
         let (record, fence) = (claim.record.to_bits(), self.header.last_fence);
         let caller = caller_key(claim.caller.to_bits());
-        self.records.insert(record, (STATE_RUNNING, fingerprint, caller, fence, 0, Vec::new()))?;
+        let row =
+            RecordRow { state: STATE_RUNNING, fingerprint, caller, fence, ended_at: 0, response: Vec::new() };
+        self.records.insert(record, row.into_stored())?;
         self.running.insert(record, ())?;
         Ok(ClaimResult::Run { fence, is_rerun })
     }
 
     pub(super) fn row(&self, record: u128) -> Result<Option<RecordRow>, RedbError> {
-        Ok(self.records.get(record)?.map(|row| row.value()))
+        Ok(self.records.get(record)?.map(|row| RecordRow::from_stored(row.value())))
     }
 }
 
