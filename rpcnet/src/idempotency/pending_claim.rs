@@ -60,13 +60,13 @@ impl IdempotencyCache {
         let mut state = self.state.lock();
         match state.running_with_store.entry(claim.record) {
             Entry::Occupied(running) if !running.get().matches(claim.fingerprints()) => {
-                KeyedCallAction::Reject(statuses::request_id_reused(call.key.request_id))
+                KeyedCallAction::Return(Err(statuses::request_id_reused(call.key.request_id)))
             }
             Entry::Occupied(_) => self.attach(&mut state, claim.record),
             Entry::Vacant(vacant) => {
                 vacant.insert(claim.fingerprints());
                 let store_lease = StoreLease { store: Arc::clone(store), fence: None };
-                let lease = self.create_lease_with_store(claim.record, call, false, Some(store_lease));
+                let lease = self.create_lease(claim.record, call, false, Some(store_lease));
                 KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None }))
             }
         }
@@ -110,10 +110,10 @@ impl PendingClaim {
         self.legacy = Some(LegacyLookup { method, message: message.clone(), has_same_identity });
     }
 
-    /// Claims the request in the store.
+    /// Claims the request in the store. Returns the right to run it, or else the result of the call.
     ///
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
-    pub(crate) async fn resolve(self) -> KeyedCallAction {
+    pub(crate) async fn resolve(self) -> Result<ExecutionLease, SharedResult> {
         let Self { lease, mut claim, legacy } = self;
         loop {
             let store_lease = lease.store_lease.as_ref().expect("a pending claim has a store");
@@ -128,7 +128,11 @@ impl PendingClaim {
                     lease.cache.state.lock().waiting_for_lease.insert(lease.record);
                     tokio::time::sleep(retry_after).await;
                 }
-                Ok(claim_result) => return lease.handle_claim_result(claim_result),
+                Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
+                Ok(found) => {
+                    let result = statuses::without_running(found, lease.request_id, None);
+                    return Err(lease.finish_without_running(result));
+                }
                 Err(error) => {
                     tracing::warn!(%error, "keyed call rejected: cannot look up its record");
                     lease.cache.store_health.record_failure(&error);
@@ -136,7 +140,7 @@ impl PendingClaim {
                     let may_have_run = claim.first_attempt_age().is_some();
                     let executed = if may_have_run { Executed::Unknown } else { Executed::No };
                     let status = statuses::records_unavailable(&error, executed, lease.cache.is_shared());
-                    return lease.finish_without_running(Err(status), true);
+                    return Err(lease.finish_without_running(Err(status)));
                 }
             }
         }
@@ -144,45 +148,18 @@ impl PendingClaim {
 }
 
 impl ExecutionLease {
-    /// Converts the response of the store to an action.
-    fn handle_claim_result(mut self, claim_result: ClaimResult) -> KeyedCallAction {
-        let id = self.request_id;
-        match claim_result {
-            ClaimResult::Run { fence, is_rerun } => {
-                self.cache.state.lock().waiting_for_lease.remove(&self.record);
-                self.is_rerun = is_rerun;
-                self.store_lease.iter_mut().for_each(|store_lease| store_lease.fence = Some(fence));
-                KeyedCallAction::Run(self)
-            }
-            ClaimResult::Responded(stored) => self.finish_without_running(Ok(stored), false),
-            ClaimResult::ResponseDiscarded => {
-                self.finish_without_running(Err(statuses::already_completed(id)), false)
-            }
-            // `resolve` has already waited for `InFlight`, and examined each former record.
-            ClaimResult::OutcomeUnknown | ClaimResult::InFlight { .. } | ClaimResult::FormerRecord { .. } => {
-                self.finish_without_running(Err(statuses::outcome_unknown(id)), false)
-            }
-            ClaimResult::ArgumentsMismatch => {
-                self.finish_without_running(Err(statuses::request_id_reused(id)), true)
-            }
-            ClaimResult::MaybeForgotten => {
-                self.finish_without_running(Err(statuses::dedup_window_exceeded(id)), true)
-            }
-            ClaimResult::Full { retry_after, caller_limit_reached } => {
-                let status = statuses::store_full(caller_limit_reached, retry_after);
-                self.finish_without_running(Err(status), true)
-            }
-        }
+    /// Records that the store has granted the claim.
+    fn granted(mut self, fence: u64, is_rerun: bool) -> Self {
+        self.cache.state.lock().waiting_for_lease.remove(&self.record);
+        self.is_rerun = is_rerun;
+        self.store_lease.iter_mut().for_each(|store_lease| store_lease.fence = Some(fence));
+        self
     }
 
-    /// Sends the result to the waiting callers, and returns it for this one. `rejected` is true for an error of this
-    /// call, and false for a recorded outcome.
-    fn finish_without_running(mut self, result: SharedResult, rejected: bool) -> KeyedCallAction {
+    /// Sends the result to the waiting callers, and returns it for this one.
+    fn finish_without_running(mut self, result: SharedResult) -> SharedResult {
         self.close(now(), RequestOutcome::NotExecuted, &result);
-        match result {
-            Err(status) if rejected => KeyedCallAction::Reject(status),
-            result => KeyedCallAction::Replay(result),
-        }
+        result
     }
 
     /// Returns the record for a handler that completes it itself, or `None` if it is not in a store.

@@ -4,10 +4,35 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{limits::CacheLimits, store::StoreError, store_health::CHECK_INTERVAL};
+use super::{
+    cache::SharedResult,
+    limits::CacheLimits,
+    store::{ClaimResult, StoreError},
+    store_health::CHECK_INTERVAL,
+};
 use crate::base::{Executed, Reason, Status};
 
-pub(super) fn already_completed(id: Uuid) -> Status {
+/// Returns the result of a call that does not run its request, given what the look-up has found. `limits` are those of the table in
+/// memory, or `None` for a store.
+pub(super) fn without_running(found: ClaimResult, id: Uuid, limits: Option<&CacheLimits>) -> SharedResult {
+    Err(match found {
+        ClaimResult::Responded(response) => return Ok(response),
+        ClaimResult::ResponseDiscarded => already_completed(id),
+        ClaimResult::ArgumentsMismatch => request_id_reused(id),
+        ClaimResult::MaybeForgotten => dedup_window_exceeded(id),
+        ClaimResult::Full { retry_after, caller_limit_reached } => match limits {
+            Some(limits) => overloaded(limits, caller_limit_reached, retry_after),
+            None => store_full(caller_limit_reached, retry_after),
+        },
+        // The look-up runs the request after `Run`, waits after `InFlight`, and examines each former record.
+        ClaimResult::OutcomeUnknown
+        | ClaimResult::Run { .. }
+        | ClaimResult::InFlight { .. }
+        | ClaimResult::FormerRecord { .. } => outcome_unknown(id),
+    })
+}
+
+fn already_completed(id: Uuid) -> Status {
     let message = format!(
         "request {id} has completed, but its response is no longer recorded (limits: `CacheLimits::response_bytes_max`, \
          `bytes_max`), or an earlier release has recorded it without its caller or with other types; it was not run again: \
@@ -33,7 +58,7 @@ pub(super) fn commit_unresolved(id: Uuid) -> Status {
     Status::new(Reason::StoreUnavailable, Executed::Unknown, message)
 }
 
-pub(super) fn dedup_window_exceeded(id: Uuid) -> Status {
+fn dedup_window_exceeded(id: Uuid) -> Status {
     let message = format!(
         "request {id} is a retry without a record on this server: its first attempt may have run in another process, or \
          before the oldest record; it was not run now: check the data that the method changes before you send a new request \
@@ -51,7 +76,7 @@ pub(super) fn request_id_reused(id: Uuid) -> Status {
     Status::new(Reason::RequestIdReused, Executed::No, message)
 }
 
-pub(super) fn overloaded(limits: &CacheLimits, caller_limit_reached: bool, retry_after: Duration) -> Status {
+fn overloaded(limits: &CacheLimits, caller_limit_reached: bool, retry_after: Duration) -> Status {
     let CacheLimits { entries_max, caller_percent, .. } = limits;
     let limit = if caller_limit_reached {
         format!(
@@ -64,7 +89,7 @@ pub(super) fn overloaded(limits: &CacheLimits, caller_limit_reached: bool, retry
 }
 
 /// Rejects a call because its store has no room for a record. The limits are those of the store, not of the server.
-pub(super) fn store_full(caller_limit_reached: bool, retry_after: Duration) -> Status {
+fn store_full(caller_limit_reached: bool, retry_after: Duration) -> Status {
     records_full(
         match caller_limit_reached {
             true => {

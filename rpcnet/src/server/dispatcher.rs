@@ -2,8 +2,6 @@
 //!
 //! The layers run before the record of a keyed call is looked up. They can therefore reject a client before
 //! it gets the response of another one.
-//!
-//! A keyed call continues if its client disconnects, so that a retry finds the result.
 
 use std::{
     pin::Pin,
@@ -23,21 +21,19 @@ use super::{
     execution::Execution,
     gateways::TrustedGateways,
     handler::ReceivedRequest,
+    keyed::not_keyed_error,
     router::{Route, Router},
     settings::ServerSettings,
     started_call::StartedCall,
 };
 use crate::{
-    base::{Executed, MethodId, Reason, ResponseKind, Status},
+    base::{Executed, MethodId, Reason, Status},
     call::{Context, MethodName, Response},
-    codec::{Codecs, original_message, plain_json},
-    descriptor::{Idempotency, MethodLayout},
-    idempotency::{
-        AttachedCall, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, PendingClaim, RequestKey,
-        store::StoredResponse,
-    },
+    codec::plain_json,
+    descriptor::Idempotency,
+    idempotency::IdempotencyCache,
     telemetry::metrics::{self, BatchTimer, CallTimer},
-    wire::{Limits, MethodVersions, Reservation, ServerIds},
+    wire::{Limits, MethodVersions, ServerIds},
 };
 
 /// The services, records and limits of a server, shared by all its connections.
@@ -59,7 +55,7 @@ pub(crate) struct RequestDispatcher {
     /// when the server is dropped.
     detached: Mutex<JoinSet<()>>,
     /// Set by the first keyed call.
-    has_keyed_calls: OnceLock<()>,
+    pub(super) has_keyed_calls: OnceLock<()>,
 }
 
 impl RequestDispatcher {
@@ -175,71 +171,8 @@ impl RequestDispatcher {
         }
     }
 
-    /// Starts a keyed call, unless the same request is running or has run.
-    fn dispatch_keyed(
-        &self,
-        route: &Arc<Route>,
-        mut request: ReceivedRequest,
-    ) -> Result<StartedCall, Status> {
-        let context = &request.context;
-        let request_id = require_request_id(context)?;
-        let owner = self.gateways.record_owner(context)?;
-        self.has_keyed_calls.get_or_init(|| ());
-        if !context.is_in_process() {
-            self.cache.warn_if_not_shared(&route.name);
-        }
-        let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
-        let arguments = original_message(&request.payload);
-        let keyed = KeyedCall {
-            key: RequestKey { caller: owner.as_ref(), method: route.id, request_id },
-            arguments: &arguments,
-            canonical_arguments: canonical.as_deref(),
-            retry: context.retry(),
-            rerun_on_unknown: route.rerun_on_unknown,
-        };
-        // A stored response can be replayed by a server of another version, which could not convert it from bincode.
-        if self.cache.has_store() {
-            request.response_codecs = Codecs::ONLY_JSON;
-        }
-        let convert_with = route.method.map(|method| (method, request.response_codecs));
-        let deadline = context.deadline().filter(|_| self.cache.is_shared());
-        let lease_timeout = deadline.map(|deadline| self.cache.lease_timeout(keyed.key, deadline));
-
-        let mut started = match self.cache.begin(now(), &keyed) {
-            // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
-            KeyedCallAction::ClaimFromStore(mut claim) => {
-                if let Some(method) = route.method {
-                    claim.include_legacy_records(
-                        keyed.key,
-                        context.connection_identity(),
-                        method,
-                        &request.payload,
-                    );
-                }
-                let (context, admission) = (remove_deadline(&mut request), Arc::clone(&self.admission));
-                self.detach(route, context, claim_and_run(claim, Arc::clone(route), request, admission))
-            }
-            KeyedCallAction::Run(lease) => {
-                let context = remove_deadline(&mut request);
-                self.detach(route, context, run_keyed(admit_keyed(route, request, &self.admission), lease))
-            }
-            KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
-                response: Box::pin(await_attached(response, convert_with, request.permits.memory)),
-                may_block: false,
-                polled: None,
-            }),
-            KeyedCallAction::Replay(result) => replay(&result?, convert_with).map(StartedCall::Completed),
-            KeyedCallAction::Reject(status) => Err(status),
-        }?;
-
-        if let Some(timeout) = lease_timeout {
-            started.fail_at(timeout);
-        }
-        Ok(started)
-    }
-
     /// Starts a call that continues if the client gives up.
-    fn detach(
+    pub(super) fn detach(
         &self,
         route: &Arc<Route>,
         context: Context,
@@ -326,139 +259,9 @@ impl Drop for DetachedResponse {
     }
 }
 
-/// Waits for the response of a request that another call has started.
-async fn await_attached(
-    response: AttachedCall,
-    convert_with: Option<(&MethodLayout, Codecs)>,
-    _memory: Reservation,
-) -> Result<Response, Status> {
-    let aborted = |_| {
-        let message = "the request was aborted while it ran, and it is not known what it did; check the data that the method \
-                       changes before you send a new request id";
-        Err(Status::new(Reason::OutcomeUnknown, Executed::Unknown, message))
-    };
-    replay(&response.await.unwrap_or_else(aborted)?, convert_with)
-}
-
-/// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come
-/// from a client of another version.
-fn replay(
-    recorded: &StoredResponse,
-    convert_with: Option<(&MethodLayout, Codecs)>,
-) -> Result<Response, Status> {
-    let response = recorded.to_response();
-    let Some((method, codecs)) = convert_with else { return Ok(response) };
-    let layout = if response.kind == ResponseKind::Ok { &method.ok } else { &method.err };
-    let payload = layout.convert(&response.payload, codecs, false).map_err(|error| {
-        Status::new(
-            Reason::Unencodable,
-            Executed::Yes,
-            format!("cannot convert the recorded response for this client: {error}"),
-        )
-    })?;
-    Ok(Response::new(response.kind, payload))
-}
-
-/// Looks up a request in the store, and runs it if it is new.
-async fn claim_and_run(
-    claim: Box<PendingClaim>,
-    route: Arc<Route>,
-    request: ReceivedRequest,
-    admission: Arc<Admission>,
-) -> Result<Response, Status> {
-    match claim.resolve().await {
-        KeyedCallAction::Run(lease) => run_keyed(admit_keyed(&route, request, &admission), lease).await,
-        KeyedCallAction::Replay(result) => result.map(|stored| stored.to_response()),
-        KeyedCallAction::Reject(status) => Err(status),
-        KeyedCallAction::Wait(response) => await_attached(response, None, request.permits.memory).await,
-        KeyedCallAction::ClaimFromStore(_) => unreachable!("`resolve` has already asked the store"),
-    }
-}
-
-/// Admits a keyed request that has no recorded result, unless its connection was accepted during the shutdown.
-fn admit_keyed(
-    route: &Arc<Route>,
-    request: ReceivedRequest,
-    admission: &Arc<Admission>,
-) -> Result<Execution, Status> {
-    if request.context.is_replay_only() {
-        let message = "the server is draining and accepts no new calls: it has no result for this request id";
-        return Err(Status::new(Reason::Draining, Executed::No, message));
-    }
-    Execution::admit(route, request, admission)
-}
-
-/// Runs a keyed request, and records its response before returning it.
-///
-/// A request that did not run, because it was not admitted or its callers gave up while it was queued, leaves no record.
-async fn run_keyed(
-    execution: Result<Execution, Status>,
-    mut lease: ExecutionLease,
-) -> Result<Response, Status> {
-    let result = match execution {
-        Err(status) => Err(status),
-        Ok(mut execution) => {
-            execution.request.context.set_running_request(lease.running_request());
-            let result = tokio::select! {
-                biased;
-                result = &mut execution => result,
-                () = lease.renew_periodically() => unreachable!("the renewal never completes"),
-            };
-
-            let result = lease.apply_report(&execution.request.context, result);
-            if execution.request.context.is_marked_not_executed() {
-                lease.mark_not_executed();
-            }
-            result
-        }
-    };
-    let result = result.map_err(|status| match status.reason() {
-        // Unchanged, so that the client continues with another server.
-        Reason::Draining => status,
-        _ => lease.rejected_status(status),
-    });
-    lease.finish(result.as_ref().map(StoredResponse::new)).await;
-    result
-}
-
-fn now() -> std::time::Instant {
-    Instant::now().into_std()
-}
-
 /// Removes the deadline of a call that continues if its client gives up. Otherwise the calls that its handler makes would inherit
 /// the client's deadline. Returns the new context.
-fn remove_deadline(request: &mut ReceivedRequest) -> Context {
+pub(super) fn remove_deadline(request: &mut ReceivedRequest) -> Context {
     request.context = request.context.fork(None);
     request.context.clone()
-}
-
-/// The part of a message by which a gateway without a schema recognizes a method that is not keyed. Earlier releases send it too.
-pub const NOT_KEYED: &str = "the method is not keyed on the server";
-
-/// Rejects a call with a request id for a method that is not keyed: the client expects that the server recognizes a retry, and
-/// this method would run again.
-fn not_keyed_error() -> Status {
-    let message = format!(
-        "call rejected: it has a request id, but {NOT_KEYED}, and a retry would run again; send it without a request id, or add \
-         the parameter `request_id` to the server's method"
-    );
-    Status::new(Reason::RequestIdReused, Executed::No, message)
-}
-
-/// Returns the request id of a keyed call. Rejects the nil and the max UUID: they are defaults that programs forget to replace,
-/// and the second request with such an id would get the response of the first.
-fn require_request_id(context: &Context) -> Result<Uuid, Status> {
-    let rejected = |message: String| {
-        Status::new(Reason::UndecodableArguments, Executed::No, format!("call rejected: {message}"))
-    };
-    match context.request_id() {
-        None => Err(rejected(
-            "the method is keyed, but the call has no request id; send one, or compare both ends with `rpcnet schema check`"
-                .to_owned(),
-        )),
-        Some(id) if id.is_nil() || id.is_max() => Err(rejected(format!(
-            "the request id {id} is a placeholder; create an id for each request, such as `Uuid::new_v4()`"
-        ))),
-        Some(id) => Ok(id),
-    }
 }

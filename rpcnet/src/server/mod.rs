@@ -16,6 +16,7 @@ pub(crate) mod execution;
 mod gateways;
 pub(crate) mod handler;
 pub(crate) mod in_process;
+pub(crate) mod keyed;
 #[cfg(feature = "tower")]
 pub(crate) mod layers;
 mod local_calls;

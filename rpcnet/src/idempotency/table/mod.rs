@@ -27,6 +27,7 @@ use super::{
     key::{CallerId, Fingerprints, RecordId},
     limits::{CacheLimits, WhenFull},
     outcome::{RequestOutcome, StoredResponse},
+    store::ClaimResult,
 };
 
 #[cfg(test)]
@@ -45,26 +46,12 @@ pub(super) struct KeyedLookup {
     pub(super) rerun_on_unknown: bool,
 }
 
-/// The result of a look-up.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum LookupResult {
-    /// There is no record. The request is now recorded as running.
-    New,
-    /// The request may have run before, and may run again. It is now recorded as running.
-    Rerun,
-    InFlight,
-    Responded(StoredResponse),
-    ResponseDiscarded,
-    OutcomeUnknown,
-    ArgumentsMismatch,
-    /// There is no record, but the first attempt is old enough that its record may have been removed.
-    MaybeForgotten,
-    /// There is no record, and no room for a new one.
-    Full {
-        retry_after: Duration,
-        caller_limit_reached: bool,
-    },
-}
+/// The results for a request that is now recorded as running. A table in memory needs no fence: only one server uses it.
+const NEW: ClaimResult = ClaimResult::Run { fence: 0, is_rerun: false };
+const RERUN: ClaimResult = ClaimResult::Run { fence: 0, is_rerun: true };
+
+/// The result for a running request. The caller waits for its end instead of asking again.
+const IN_FLIGHT: ClaimResult = ClaimResult::InFlight { retry_after: Duration::ZERO };
 
 /// The records and their limits.
 #[derive(Debug)]
@@ -96,14 +83,14 @@ impl RecordTable {
 
     /// Looks up a request, and records it as running if it is new. Both happen in one step, because two duplicates
     /// could otherwise both run between the check and the insertion.
-    pub(super) fn begin(&mut self, now: Instant, lookup: &KeyedLookup) -> LookupResult {
+    pub(super) fn begin(&mut self, now: Instant, lookup: &KeyedLookup) -> ClaimResult {
         self.expire_old_entries(now);
         if let Some(index) = self.find(lookup.record) {
             return self.look_up_existing(index, lookup);
         }
         let may_have_run = lookup.first_attempt_at.is_some_and(|time| self.may_have_forgotten(time));
         if may_have_run && !lookup.rerun_on_unknown {
-            return LookupResult::MaybeForgotten;
+            return ClaimResult::MaybeForgotten;
         }
         if let Some(full) = self.make_room(now, lookup.caller) {
             return full;
@@ -114,7 +101,7 @@ impl RecordTable {
         let entries = &self.entries;
         self.index
             .insert_unique(index_hash(lookup.record), index, |index| index_hash(entries[*index].record));
-        if may_have_run { LookupResult::Rerun } else { LookupResult::New }
+        if may_have_run { RERUN } else { NEW }
     }
 
     /// Records how a request ended. Does nothing if the request is not recorded as running.
@@ -157,21 +144,21 @@ impl RecordTable {
         self.index.find(index_hash(record), |index| self.entries[*index].record == record).copied()
     }
 
-    fn look_up_existing(&mut self, index: SlabIndex, lookup: &KeyedLookup) -> LookupResult {
+    fn look_up_existing(&mut self, index: SlabIndex, lookup: &KeyedLookup) -> ClaimResult {
         let entry = &self.entries[index];
         if !entry.fingerprints.matches(lookup.fingerprints) {
-            return LookupResult::ArgumentsMismatch;
+            return ClaimResult::ArgumentsMismatch;
         }
         match &entry.state {
-            RecordState::InFlight => LookupResult::InFlight,
-            RecordState::Responded(response) => LookupResult::Responded(response.clone()),
-            RecordState::ResponseDiscarded => LookupResult::ResponseDiscarded,
+            RecordState::InFlight => IN_FLIGHT,
+            RecordState::Responded(response) => ClaimResult::Responded(response.clone()),
+            RecordState::ResponseDiscarded => ClaimResult::ResponseDiscarded,
             RecordState::OutcomeUnknown if lookup.rerun_on_unknown => {
                 self.callers.unlink(&mut self.entries, index);
                 self.entries[index].state = RecordState::InFlight;
-                LookupResult::Rerun
+                RERUN
             }
-            RecordState::OutcomeUnknown => LookupResult::OutcomeUnknown,
+            RecordState::OutcomeUnknown => ClaimResult::OutcomeUnknown,
         }
     }
 
@@ -204,7 +191,7 @@ impl RecordTable {
     }
 
     /// Makes room for one more record. Returns `Some` if this is not possible.
-    fn make_room(&mut self, now: Instant, caller: CallerId) -> Option<LookupResult> {
+    fn make_room(&mut self, now: Instant, caller: CallerId) -> Option<ClaimResult> {
         let share = self.limits.caller_share(self.limits.entries_max);
         let caller_index = self.callers.find(caller);
         if share < self.limits.entries_max
@@ -217,7 +204,7 @@ impl RecordTable {
 
     /// Removes the oldest record of `caller`, or of all callers, if it has expired or the table is `BestEffort`.
     /// Returns `Some` if no record can be removed.
-    fn evict_oldest(&mut self, now: Instant, caller: Option<u32>) -> Option<LookupResult> {
+    fn evict_oldest(&mut self, now: Instant, caller: Option<u32>) -> Option<ClaimResult> {
         let oldest = match caller {
             Some(caller) => self.callers[caller].oldest(),
             None => self.callers.oldest(),
@@ -235,7 +222,7 @@ impl RecordTable {
                 // If all requests are still running, it is not known when there will be room.
                 let wait = expires_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
                 let retry_after = wait.max(Duration::from_millis(1));
-                Some(LookupResult::Full { retry_after, caller_limit_reached: caller.is_some() })
+                Some(ClaimResult::Full { retry_after, caller_limit_reached: caller.is_some() })
             }
         }
     }

@@ -77,9 +77,10 @@ async fn waiting_for_the_store_does_not_make_a_retry_look_younger(open_cache: Op
     let mut action = cache.begin(now(), &KeyedCall { retry, ..keyed_call(1, b"") });
     if let KeyedCallAction::ClaimFromStore(pending_claim) = action {
         tokio::time::advance(Duration::from_millis(5)).await;
-        action = pending_claim.resolve().await;
+        action = pending_claim.resolve().await.map_or_else(KeyedCallAction::Return, KeyedCallAction::Run);
     }
-    assert!(matches!(action, KeyedCallAction::Reject(_)), "{action:?}");
+    let is_forgotten = |status: &crate::Status| status.reason() == Reason::DedupWindowExceeded;
+    assert!(matches!(&action, KeyedCallAction::Return(Err(status)) if is_forgotten(status)), "{action:?}");
 }
 
 async fn best_effort_removes_the_callers_own_oldest_record(open_cache: OpenCache<'_>) {

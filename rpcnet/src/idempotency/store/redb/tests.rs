@@ -140,8 +140,8 @@ async fn error_for_a_full_store_names_the_limits_of_the_store() {
         let error = loop {
             match begin_call(&cache, &keyed_call(next_id, b"")).await {
                 KeyedCallAction::Run(lease) => lease.finish(Ok(response(1))).await,
-                KeyedCallAction::Reject(status) => break status.to_string(),
-                other => panic!("expected Run or Reject, got {other:?}"),
+                KeyedCallAction::Return(Err(status)) => break status.to_string(),
+                other => panic!("expected Run or an error, got {other:?}"),
             }
             next_id += 1;
         };

@@ -212,7 +212,7 @@ async fn repeat_waits_for_a_request_that_runs_on_another_server() {
         () = wait_for_pending_commands(&one) => {}
     }
     lease.finish(Ok(response(3))).await;
-    assert!(matches!(waiting.await, KeyedCallAction::Replay(Ok(replayed)) if replayed == response(3)));
+    assert!(matches!(waiting.await, Err(Ok(replayed)) if replayed == response(3)));
 }
 
 #[tokio::test(start_paused = true)]

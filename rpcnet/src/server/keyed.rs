@@ -1,0 +1,218 @@
+//! Serves a keyed call: joins the running request with its id, or claims the id, runs the method and records the result.
+//!
+//! The method continues if its client disconnects, so that a retry finds the result.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{
+    admission::Admission,
+    dispatcher::{RequestDispatcher, remove_deadline},
+    execution::Execution,
+    handler::ReceivedRequest,
+    router::Route,
+    started_call::StartedCall,
+};
+use crate::{
+    base::{Executed, Reason, ResponseKind, Status},
+    call::{Context, Response},
+    codec::{Codecs, original_message},
+    descriptor::MethodLayout,
+    idempotency::{
+        AttachedCall, ExecutionLease, KeyedCall, KeyedCallAction, RequestKey, store::StoredResponse,
+    },
+    wire::Reservation,
+};
+
+impl RequestDispatcher {
+    /// Starts a keyed call, unless the same request is running or has run.
+    pub(super) fn dispatch_keyed(
+        &self,
+        route: &Arc<Route>,
+        mut request: ReceivedRequest,
+    ) -> Result<StartedCall, Status> {
+        let context = &request.context;
+        let request_id = require_request_id(context)?;
+        let owner = self.gateways.record_owner(context)?;
+        let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
+
+        self.has_keyed_calls.get_or_init(|| ());
+        if !context.is_in_process() {
+            self.cache.warn_if_not_shared(&route.name);
+        }
+
+        // A stored response can be replayed by a server of another version, which could not convert it from bincode.
+        if self.cache.has_store() {
+            request.response_codecs = Codecs::ONLY_JSON;
+        }
+        let convert_with = route.method.map(|method| (method, request.response_codecs));
+        let deadline = context.deadline().filter(|_| self.cache.is_shared());
+
+        let mut started = match self.look_up(route, key, &request) {
+            // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
+            KeyedCallAction::ClaimFromStore(claim) => {
+                let context = remove_deadline(&mut request);
+                let (claimed_route, admission) = (Arc::clone(route), Arc::clone(&self.admission));
+
+                self.detach(route, context, async move {
+                    match claim.resolve().await {
+                        Ok(lease) => execute(admit(&claimed_route, request, &admission), lease).await,
+                        Err(recorded) => replay(&recorded?, None),
+                    }
+                })
+            }
+            KeyedCallAction::Run(lease) => {
+                let context = remove_deadline(&mut request);
+                self.detach(route, context, execute(admit(route, request, &self.admission), lease))
+            }
+            KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
+                response: Box::pin(await_attached(response, convert_with, request.permits.memory)),
+                may_block: false,
+                polled: None,
+            }),
+            KeyedCallAction::Return(recorded) => replay(&recorded?, convert_with).map(StartedCall::Completed),
+        }?;
+
+        if let Some(deadline) = deadline {
+            started.fail_at(self.cache.lease_timeout(key, deadline));
+        }
+        Ok(started)
+    }
+
+    /// Looks up the record of a request, and claims its id if it has none.
+    fn look_up(&self, route: &Route, key: RequestKey<'_>, request: &ReceivedRequest) -> KeyedCallAction {
+        let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
+        let arguments = original_message(&request.payload);
+        let call = KeyedCall {
+            key,
+            arguments: &arguments,
+            canonical_arguments: canonical.as_deref(),
+            retry: request.context.retry(),
+            rerun_on_unknown: route.rerun_on_unknown,
+        };
+
+        let mut action = self.cache.begin(Instant::now().into_std(), &call);
+        if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, route.method) {
+            claim.include_legacy_records(
+                key,
+                request.context.connection_identity(),
+                method,
+                &request.payload,
+            );
+        }
+        action
+    }
+}
+
+/// Admits a request that has no recorded result, unless its connection was accepted during the shutdown.
+fn admit(
+    route: &Arc<Route>,
+    request: ReceivedRequest,
+    admission: &Arc<Admission>,
+) -> Result<Execution, Status> {
+    if request.context.is_replay_only() {
+        let message = "the server is draining and accepts no new calls: it has no result for this request id";
+        return Err(Status::new(Reason::Draining, Executed::No, message));
+    }
+    Execution::admit(route, request, admission)
+}
+
+/// Runs a request, and records its response before returning it.
+///
+/// A request that did not run, because it was not admitted or its callers gave up while it was queued, leaves no record.
+async fn execute(
+    execution: Result<Execution, Status>,
+    mut lease: ExecutionLease,
+) -> Result<Response, Status> {
+    let result = match execution {
+        Err(status) => Err(status),
+        Ok(mut execution) => {
+            execution.request.context.set_running_request(lease.running_request());
+            let result = tokio::select! {
+                biased;
+                result = &mut execution => result,
+                () = lease.renew_periodically() => unreachable!("the renewal never completes"),
+            };
+
+            let result = lease.apply_report(&execution.request.context, result);
+            if execution.request.context.is_marked_not_executed() {
+                lease.mark_not_executed();
+            }
+            result
+        }
+    };
+
+    let result = result.map_err(|status| match status.reason() {
+        // Unchanged, so that the client continues with another server.
+        Reason::Draining => status,
+        _ => lease.rejected_status(status),
+    });
+    lease.finish(result.as_ref().map(StoredResponse::new)).await;
+    result
+}
+
+/// Waits for the response of a request that another call has started.
+async fn await_attached(
+    response: AttachedCall,
+    convert_with: Option<(&MethodLayout, Codecs)>,
+    _memory: Reservation,
+) -> Result<Response, Status> {
+    let aborted = |_| {
+        let message = "the request was aborted while it ran, and it is not known what it did; check the data that the method \
+                       changes before you send a new request id";
+        Err(Status::new(Reason::OutcomeUnknown, Executed::Unknown, message))
+    };
+    replay(&response.await.unwrap_or_else(aborted)?, convert_with)
+}
+
+/// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come
+/// from a client of another version.
+fn replay(
+    recorded: &StoredResponse,
+    convert_with: Option<(&MethodLayout, Codecs)>,
+) -> Result<Response, Status> {
+    let response = recorded.to_response();
+    let Some((method, codecs)) = convert_with else { return Ok(response) };
+    let layout = if response.kind == ResponseKind::Ok { &method.ok } else { &method.err };
+    let payload = layout.convert(&response.payload, codecs, false).map_err(|error| {
+        Status::new(
+            Reason::Unencodable,
+            Executed::Yes,
+            format!("cannot convert the recorded response for this client: {error}"),
+        )
+    })?;
+    Ok(Response::new(response.kind, payload))
+}
+
+/// The part of a message by which a gateway without a schema recognizes a method that is not keyed. Earlier releases send it too.
+pub const NOT_KEYED: &str = "the method is not keyed on the server";
+
+/// Rejects a call with a request id for a method that is not keyed: the client expects that the server recognizes a retry, and
+/// this method would run again.
+pub(super) fn not_keyed_error() -> Status {
+    let message = format!(
+        "call rejected: it has a request id, but {NOT_KEYED}, and a retry would run again; send it without a request id, or add \
+         the parameter `request_id` to the server's method"
+    );
+    Status::new(Reason::RequestIdReused, Executed::No, message)
+}
+
+/// Returns the request id of a keyed call. Rejects the nil and the max UUID: they are defaults that programs forget to replace,
+/// and the second request with such an id would get the response of the first.
+fn require_request_id(context: &Context) -> Result<Uuid, Status> {
+    let rejected = |message: String| {
+        Status::new(Reason::UndecodableArguments, Executed::No, format!("call rejected: {message}"))
+    };
+    match context.request_id() {
+        None => Err(rejected(
+            "the method is keyed, but the call has no request id; send one, or compare both ends with `rpcnet schema check`"
+                .to_owned(),
+        )),
+        Some(id) if id.is_nil() || id.is_max() => Err(rejected(format!(
+            "the request id {id} is a placeholder; create an id for each request, such as `Uuid::new_v4()`"
+        ))),
+        Some(id) => Ok(id),
+    }
+}
