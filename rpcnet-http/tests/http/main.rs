@@ -27,6 +27,7 @@ mod plain;
 mod readiness;
 mod rejections;
 mod retries;
+mod streams;
 mod test_server;
 mod timeouts;
 mod traces;

@@ -236,7 +236,13 @@ async fn send_items(mut items: Streaming<Bytes>, sender: StreamSender<ItemQueue>
     let send_all = async {
         loop {
             let mut batch = ItemQueue::default();
-            let end = poll_fn(|cx| items.poll_fill(cx, &mut batch, BATCH_BYTES)).await;
+            let end = poll_fn(|cx| match items.poll_fill(cx, &mut batch, BATCH_BYTES) {
+                // The next item can take arbitrarily long.
+                Poll::Pending if !batch.is_empty() => Poll::Ready(None),
+                poll => poll,
+            });
+            let end = end.await;
+
             if !batch.is_empty() && sender.send(batch).await.is_err() {
                 return Ok(());
             }
