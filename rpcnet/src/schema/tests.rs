@@ -8,13 +8,15 @@ use super::Schema;
 const RELEASED_SCHEMA: &str = include_str!("../../fixtures/92f950c/schema.json");
 
 #[test]
-fn method_fingerprints_equal_those_of_92f950c() {
+fn method_fingerprints_equal_those_of_the_releases() {
+    assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/f9a3adc4/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/92f950c/fingerprints.txt"));
 }
 
 #[test]
-fn schema_file_is_written_and_read_as_by_92f950c() {
+fn schema_file_is_written_and_read_as_by_the_releases() {
     let schema = catalog::schema();
+    assert_eq!(schema.to_json(), include_str!("../../fixtures/f9a3adc4/schema.json"));
     assert_eq!(schema.to_json(), RELEASED_SCHEMA);
     assert_eq!(Schema::from_json(RELEASED_SCHEMA).unwrap(), schema);
     assert_eq!(Schema::from_json(&format!("\u{feff}{RELEASED_SCHEMA}")).unwrap(), schema);

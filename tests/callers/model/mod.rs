@@ -4,6 +4,7 @@
 
 mod described;
 mod formats;
+mod released;
 mod traced;
 
 use rpcnet::schema::{

@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Caller, Case, Encoding, limits, request_id, start_server, with_each_store};
+use super::{Caller, Case, Encoding, limits, order, request_id, start_server, with_each_store};
 use crate::{
     CallInvoker, CallOptions, Codec, InProcessChannel, Reason, Request, Server, ServerBuilder, rpc_trait,
 };
@@ -92,7 +92,7 @@ async fn equal_arguments_are_a_retry_in_each_store() {
 /// The bincode of `Some(0)` is that of `None` after the byte 1, which `2b7d8f3` has put in front of the arguments.
 #[tokio::test]
 async fn json_matches_only_the_old_records_of_equal_arguments() {
-    for release in ["2b7d8f3", "92f950c"] {
+    for release in ["2b7d8f3", "92f950c", "f9a3adc4"] {
         with_each_store(release, limits(), async |store| {
             let server = start_server(Arc::clone(&store)).await;
             let channel = server.channel(Caller::Anonymous).connect_lazy();
@@ -108,4 +108,24 @@ async fn json_matches_only_the_old_records_of_equal_arguments() {
         })
         .await;
     }
+}
+
+/// The order contains a map, so only the value fingerprint of the record matches its JSON.
+#[tokio::test]
+async fn equal_arguments_match_the_value_fingerprints_of_f9a3adc4() {
+    with_each_store("f9a3adc4", limits(), async |store| {
+        let server = start_server(store).await;
+        let channel = server.channel(Caller::Anonymous).connect_lazy();
+        let id = request_id(Encoding::Bincode, Caller::Anonymous, Case::Ok);
+
+        let pay = async |cents| {
+            let message = Codec::Json.encode(&(order(cents), 30)).unwrap();
+            let text = str::from_utf8(&message[Codec::JSON_PREFIX.len()..]).unwrap();
+            call_with_json(&channel, "Payments/pay", id, text).await
+        };
+        assert!(pay(5000).await.unwrap().contains(r#""cents":5030"#));
+        assert_eq!(pay(5001).await, Err(Reason::RequestIdReused));
+        assert_eq!(server.executions(), 0);
+    })
+    .await;
 }

@@ -13,7 +13,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use uuid::Uuid;
 
 use self::payments::{
-    Caller, Case, Encoding, PaymentsClient, TOKEN, TestServer, call, calls, describe, order, request_id,
+    Caller, Case, Encoding, PaymentsClient, TOKEN, TestServer, call, calls, describe, order, recorded_result,
+    request_id,
 };
 use super::{
     Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture, redis::tests::TestRedis,
@@ -49,18 +50,6 @@ fn client(server: &TestServer, caller: Caller) -> PaymentsClient {
     PaymentsClient::new(server.channel(caller).connect_lazy())
 }
 
-fn recorded_result(case: Case) -> Result<String, Reason> {
-    match case {
-        Case::Ok => Ok(format!("{:?}", order(5030))),
-        Case::TypedError => Ok("error: declined with code 402".to_owned()),
-        Case::AppError => Ok("error: no amount".to_owned()),
-        Case::Renamed => Ok("900".to_owned()),
-        Case::Discarded => Err(Reason::AlreadyCompleted),
-        Case::Panicked | Case::Unfinished => Err(Reason::OutcomeUnknown),
-        Case::UnfinishedRerun => Ok("true".to_owned()),
-    }
-}
-
 /// Repeats the recorded calls of `callers` twice. Only an unfinished call with `on_unknown = "rerun"` may run, and only once.
 async fn repeat_calls(
     server: &TestServer,
@@ -92,13 +81,15 @@ const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsN
 const NEW_IDENTITY: [Caller; 3] = [Caller::Token, Caller::CommonName, Caller::TokenAndUri];
 
 #[tokio::test]
-async fn records_of_92f950c_are_replayed() {
-    with_each_store("92f950c", limits(), async |store| {
-        let server = start_server(store).await;
-        repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;
-        repeat_calls(&server, &[Encoding::Bincode], NEW_IDENTITY, recorded_result).await;
-    })
-    .await;
+async fn records_of_92f950c_and_f9a3adc4_are_replayed() {
+    for release in ["92f950c", "f9a3adc4"] {
+        with_each_store(release, limits(), async |store| {
+            let server = start_server(store).await;
+            repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;
+            repeat_calls(&server, &[Encoding::Bincode], NEW_IDENTITY, recorded_result).await;
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -67,18 +67,36 @@ fn dump(database: &Database) -> [BTreeSet<String>; 9] {
     ]
 }
 
-#[tokio::test]
-async fn same_calls_write_the_same_tables_as_92f950c() {
-    let folder = TempDir::new().unwrap();
-    let secret = restore(&folder, "92f950c", limits()).secret();
+/// Returns a database in which this release has recorded the calls of the fixtures, and that of `release`.
+async fn record_beside(folder: &TempDir, release: &str) -> (Arc<Database>, Database) {
+    let secret = restore(folder, release, limits()).secret();
     let database = Arc::new(Database::create(folder.path().join("new")).unwrap());
     insert(&database, HEADER, "secret", u128::from_le_bytes(secret));
 
     let store = RedbStore::with_database(Arc::clone(&database), limits()).unwrap();
     start_server(Arc::new(store)).await.record(Encoding::Bincode, &|channel| channel).await;
 
-    fs::write(folder.path().join("released"), unpack("92f950c")).unwrap();
-    assert_eq!(dump(&database), dump(&Database::open(folder.path().join("released")).unwrap()));
+    fs::write(folder.path().join("released"), unpack(release)).unwrap();
+    (database, Database::open(folder.path().join("released")).unwrap())
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_tables_as_92f950c() {
+    let folder = TempDir::new().unwrap();
+    let (written, released) = record_beside(&folder, "92f950c").await;
+    assert_eq!(dump(&written), dump(&released));
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_tables_and_value_fingerprints_as_f9a3adc4() {
+    let folder = TempDir::new().unwrap();
+    let (written, released) = record_beside(&folder, "f9a3adc4").await;
+    assert_eq!(dump(&written), dump(&released));
+
+    let values =
+        |database| rows::<u128, (u128, u128)>(database, VALUES.name(), |id, row| format!("{id} {row:?}"));
+    assert_eq!(values(&released).len(), 3, "only the orders contain a map");
+    assert_eq!(values(&written), values(&released));
 }
 
 #[test]

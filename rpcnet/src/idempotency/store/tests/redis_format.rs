@@ -71,15 +71,35 @@ fn comparable_entries(dump: &str) -> Vec<String> {
     entries(dump).into_iter().map(format).collect()
 }
 
-#[tokio::test]
-async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
-    // The store keeps the secret of the fixture.
-    let store = restore(&redis, "92f950c", limits()).await;
+/// Returns the entries that this release writes for the calls of the fixtures, with the secret of `release`.
+async fn record_like(redis: &TestRedis, release: &str) -> Vec<String> {
+    let store = restore(redis, release, limits()).await;
     query::<()>(&redis.url(), &["FLUSHALL"]);
     start_server(Arc::new(store)).await.record(Encoding::Bincode, &|channel| channel).await;
 
-    let mut written = comparable_entries(&dump(&redis.url()));
+    comparable_entries(&dump(&redis.url()))
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_keys_as_f9a3adc4() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+
+    // These fields describe the instance of Redis, which the test has flushed.
+    let of_instance = [" history ", " evictions ", " lost_at ", " loss "];
+    let of_records = |mut entries: Vec<String>| {
+        entries.retain(|entry| !of_instance.iter().any(|field| entry.contains(field)));
+        entries
+    };
+
+    let released = comparable_entries(&read_text("f9a3adc4", "records.redis"));
+    assert_eq!(of_records(record_like(&redis, "f9a3adc4").await), of_records(released));
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+
+    let mut written = record_like(&redis, "92f950c").await;
     let version: Vec<_> = written.extract_if(.., |entry| entry.contains(" version ")).collect();
     // Only the orders contain a map.
     assert_eq!(written.extract_if(.., |entry| entry.contains(" v ")).count(), 3);
@@ -90,20 +110,26 @@ async fn same_calls_write_the_same_keys_as_92f950c_with_further_fields() {
 }
 
 #[tokio::test]
-async fn script_of_92f950c_shares_the_keys_with_this_release() {
-    let Some(redis) = TestRedis::start(&[]) else { return };
-    let new = redis.connect_store(settings(limits())).await;
-    let old = redis.connect_store(settings(limits())).await.with_script(&read_text("92f950c", "records.lua"));
-    let new = start_server(Arc::new(new)).await;
-    let old = start_server(Arc::new(old)).await;
+async fn scripts_of_92f950c_and_f9a3adc4_share_the_keys_with_this_release() {
+    for release in ["92f950c", "f9a3adc4"] {
+        let Some(redis) = TestRedis::start(&[]) else { return };
+        let new = redis.connect_store(settings(limits())).await;
+        let old =
+            redis.connect_store(settings(limits())).await.with_script(&read_text(release, "records.lua"));
+        let new = start_server(Arc::new(new)).await;
+        let old = start_server(Arc::new(old)).await;
 
-    for servers in [[&old, &new], [&new, &old]] {
-        let id = Uuid::new_v4();
-        for server in servers {
-            assert_eq!(call(&client(server, Caller::Token), id, Case::Ok).await, recorded_result(Case::Ok));
+        for servers in [[&old, &new], [&new, &old]] {
+            let id = Uuid::new_v4();
+            for server in servers {
+                assert_eq!(
+                    call(&client(server, Caller::Token), id, Case::Ok).await,
+                    recorded_result(Case::Ok)
+                );
+            }
         }
+        assert_eq!((old.executions(), new.executions()), (1, 1), "{release}");
     }
-    assert_eq!((old.executions(), new.executions()), (1, 1));
 }
 
 #[tokio::test]

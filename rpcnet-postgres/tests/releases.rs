@@ -1,0 +1,98 @@
+//! Tests with the databases that releases have written. They skip without PostgreSQL, unless the variable `CI` is set.
+
+#![cfg(unix)]
+#![expect(clippy::unwrap_used, reason = "a panic reports its location")]
+
+#[path = "../../rpcnet/fixtures/payments.rs"]
+#[expect(dead_code, reason = "only `2b7d8f3` has further encodings")]
+mod payments;
+
+use std::time::Duration;
+
+// `payments` is also compiled inside of `rpcnet`, so it refers to it as `crate`.
+use rpcnet::*;
+use rpcnet_cluster::lease::{LeaseRequest, LeaseStore};
+use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
+
+use self::payments::{
+    Case, Encoding, PaymentsClient, TOKEN, TestServer, call, calls, recorded_result, request_id,
+};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn restore() -> Option<TestPostgres> {
+    let postgres = TestPostgres::start()?;
+    postgres.sql(include_str!("../fixtures/f9a3adc4/database.sql"));
+    Some(postgres)
+}
+
+async fn start_server(postgres: &TestPostgres) -> TestServer {
+    let mut settings = PostgresSettings::default();
+    (settings.lease, settings.timeout) = (HOUR, Duration::from_secs(120));
+    let store = PostgresStore::connect(&postgres.url(), settings).await.unwrap();
+
+    let builder = || Server::builder().store(store.clone());
+    let bearer = layer::AuthorizeLayer::bearer([("shop", TOKEN)]).unwrap();
+    TestServer::start(builder(), builder().layer(bearer), Context::is_rerun).await
+}
+
+#[tokio::test]
+async fn records_of_f9a3adc4_are_replayed() {
+    let Some(postgres) = restore() else { return };
+    // The leases of the unfinished calls have ended, whatever the clock of this host shows.
+    postgres
+        .sql("UPDATE rpcnet.records SET ends_at = now() WHERE state = 'running'; TRUNCATE rpcnet.renewals");
+    let server = start_server(&postgres).await;
+
+    for (caller, cases) in calls(Encoding::Bincode) {
+        let client = PaymentsClient::new(server.channel(caller).connect_lazy());
+        for &case in cases {
+            let executions = server.executions() + usize::from(case == Case::UnfinishedRerun);
+            for _ in 0..2 {
+                let result = call(&client, request_id(Encoding::Bincode, caller, case), case).await;
+                assert_eq!(
+                    (result, server.executions()),
+                    (recorded_result(case), executions),
+                    "{caller:?} {case:?}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn same_calls_write_the_same_rows_as_f9a3adc4() {
+    const ROWS: &str = "SELECT id, fingerprint, value_fingerprint, is_rerun, state, response FROM rpcnet.records ORDER BY id";
+
+    let Some(postgres) = restore() else { return };
+    let released = postgres.sql(ROWS);
+    postgres.sql("TRUNCATE rpcnet.records, rpcnet.renewals");
+
+    let server = start_server(&postgres).await;
+    server.record(Encoding::Bincode, &|channel| channel).await;
+    assert_eq!(postgres.sql(ROWS), released);
+}
+
+#[tokio::test]
+async fn leases_of_f9a3adc4_keep_their_holders_and_tokens() {
+    let Some(postgres) = restore() else { return };
+    let token = |name| postgres.sql(&format!("SELECT token FROM rpcnet.leases WHERE name = '{name}'"));
+    let (held, released) = (token("report"), token("cleanup"));
+    postgres.sql("UPDATE rpcnet.leases SET expires_at = least(expires_at, now()) WHERE name = 'cleanup'");
+
+    let store = PostgresLeases::connect(&postgres.url()).await.unwrap();
+    let acquire = async |name| store.acquire(&LeaseRequest::new(name, "worker-2", HOUR)).await.unwrap();
+
+    assert!(acquire("report").await.is_none());
+    // The fence would otherwise take the duration of the lease, a century, as this timeout.
+    postgres.sql(&format!(
+        "SET idle_in_transaction_session_timeout = '1h'; SELECT rpcnet.fence('report', {held})"
+    ));
+    assert!(acquire("cleanup").await.unwrap().token() > released.parse().unwrap());
+}
+
+#[test]
+fn the_schema_of_leases_starts_with_the_statements_of_f9a3adc4() {
+    let steps = include_str!("../fixtures/f9a3adc4/leases.sql").strip_suffix("END $rpcnet$;\n").unwrap();
+    assert!(PostgresLeases::schema_sql().starts_with(steps));
+}
