@@ -8,7 +8,8 @@ use axum::{
 use data_encoding::BASE64_NOPAD;
 use rpcnet::{Code, Executed, Reason, ResponseKind, Status, private::plain_json::ErrorDetails};
 use rpcnet_cluster::reason;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::{
     dialect::{Dialect, Encoding},
@@ -57,12 +58,12 @@ impl Failure {
             Err(status) => return status.into(),
         };
 
-        let error: Value = serde_json::from_str(&json).unwrap_or_default();
+        let own_message = own_message(&json);
         let whole = match encoding.dialect {
             Dialect::Connect => &json,
             Dialect::Plain => &json[..json.floor_char_boundary(MESSAGE_BYTES_MAX)],
         };
-        let message = error.as_str().or_else(|| error["message"].as_str()).unwrap_or(whole);
+        let message = own_message.as_deref().unwrap_or(whole);
 
         let chosen = details.http_status.filter(|status| (400..600).contains(status));
         let default = if kind == ResponseKind::AppError { 500 } else { 422 };
@@ -181,6 +182,22 @@ fn status_of_code(code: Code) -> StatusCode {
         _ => 500,
     };
     StatusCode::from_u16(number).expect("all numbers have three digits")
+}
+
+/// Returns the error of a method if it is a string, or else its member `message`.
+///
+/// The other members are skipped without recursion, because they can contain JSON of any depth from the client.
+fn own_message(json: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct WithMessage {
+        message: String,
+    }
+
+    if json.trim_start().starts_with('{') {
+        serde_json::from_str(json).map(|WithMessage { message }| message).ok()
+    } else {
+        serde_json::from_str(json).ok()
+    }
 }
 
 #[cfg(test)]

@@ -90,6 +90,12 @@ impl HttpStatus for OrderError {
     }
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+struct Invalid {
+    message: String,
+    document: Box<RawValue>,
+}
+
 #[rpc_trait]
 trait Values {
     async fn delete(&self, id: u32, dry_run: Option<bool>) -> rpcnet::Result<Option<bool>>;
@@ -99,6 +105,7 @@ trait Values {
     async fn maps(&self, value: Maps) -> rpcnet::Result<Maps>;
     async fn any(&self, value: Value) -> rpcnet::Result<Value>;
     async fn raw(&self, value: Box<RawValue>) -> rpcnet::Result<Vec<Box<RawValue>>>;
+    async fn validate(&self, value: Invalid) -> Result<(), Invalid>;
     async fn lines(&self, value: Vec<Line>) -> rpcnet::Result<Vec<Line>>;
     async fn event(&self, value: Event) -> rpcnet::Result<Event>;
     async fn password(&self, value: Event) -> rpcnet::Result<String>;
@@ -137,6 +144,10 @@ impl Values for ValuesService {
 
     async fn raw(&self, value: Box<RawValue>) -> rpcnet::Result<Vec<Box<RawValue>>> {
         Ok(vec![value])
+    }
+
+    async fn validate(&self, value: Invalid) -> Result<(), Invalid> {
+        Err(value)
     }
 
     async fn lines(&self, value: Vec<Line>) -> rpcnet::Result<Vec<Line>> {
@@ -383,6 +394,53 @@ async fn values_and_raw_values_pass_unchanged() {
     let raw = r#"{"b": 1.10, "$some": [100000000000000000000000000000000000000001]}"#;
     assert_eq!(ports.call("raw", raw).await.body, format!("[{raw}]"));
     assert_eq!(ports.post("/Values/raw", &[], &format!("[{raw}]")).await.body, format!("[{raw}]"));
+}
+
+#[tokio::test]
+async fn an_unknown_field_beside_a_deep_raw_value_is_rejected() {
+    let ports = TestPorts::start().await;
+
+    for [start, end] in [["[", "]"], [r#"{"a":"#, "}"]] {
+        let deep = format!("{}1{}", start.repeat(20_000), end.repeat(20_000));
+        assert_eq!(ports.call("raw", &deep).await.body, format!("[{deep}]"));
+
+        let value = format!(r#"{{"message":"","document":{deep},"mesage":1}}"#);
+        ports.call("validate", &value).await.assert(400, "mesage");
+    }
+}
+
+/// Returns 10 000 nested arrays in 100 strings. serde_json parses each of them with a new limit for the depth.
+fn json_in_raw_keys() -> String {
+    let (start, end) = ("[".repeat(100), "]".repeat(100));
+
+    (0..100).fold("1".to_owned(), |json, _| {
+        let escaped = json.replace('\\', r"\u005c").replace('"', r"\u0022");
+        format!(r#"{{"\u0024serde_json::private::RawValue":"{start}{escaped}{end}"}}"#)
+    })
+}
+
+#[tokio::test]
+async fn a_value_with_nested_keys_of_raw_values_is_rejected() {
+    let ports = TestPorts::start().await;
+    let deep = json_in_raw_keys();
+    let scored =
+        format!(r#"{{"kind":"Scored","id":1,"label":"","extra":{deep},"totals":{{}},"slots":{{}}}}"#);
+
+    for (method, value) in [("any", &deep), ("event", &scored)] {
+        ports.call(method, value).await.assert(400, "RawValue");
+        ports.post(&format!("/Values/{method}"), &[], &format!("[{value}]")).await.assert(400, "RawValue");
+    }
+}
+
+#[tokio::test]
+async fn a_raw_value_with_nested_keys_of_raw_values_passes_as_a_result_and_as_an_error() {
+    let ports = TestPorts::start().await;
+    let deep = json_in_raw_keys();
+    assert_eq!(ports.call("raw", &deep).await.body, format!("[{deep}]"));
+
+    let response = ports.call("validate", &format!(r#"{{"message":"too deep","document":{deep}}}"#)).await;
+    response.assert(422, r#""message":"too deep""#);
+    assert!(response.body.contains(&deep));
 }
 
 #[tokio::test]

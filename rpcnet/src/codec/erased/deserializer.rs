@@ -13,6 +13,7 @@ use crate::codec::{
     CodecError, NESTING_DEPTH_MAX, backtracking,
     budget::MemoryBudget,
     bulk::{self, NumberSource, NumberType},
+    json::{RAW_KEY, reject_nested_raw_key},
 };
 
 type Result<T> = std::result::Result<T, CodecError>;
@@ -35,6 +36,10 @@ pub(crate) struct ErasedDeserializer<'s, 'de> {
     outer_size: usize,
     /// Whether the source is in front of an element that has not been read.
     has_unread_element: bool,
+    /// Whether the last string was the key of a `RawValue`.
+    follows_raw_key: bool,
+    /// Whether a `RawValue` is being read, which does not parse its content recursively.
+    is_in_raw_value: bool,
 }
 
 impl<'s, 'de> ErasedDeserializer<'s, 'de> {
@@ -48,6 +53,8 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
             buffer_depth: None,
             outer_size: 0,
             has_unread_element: false,
+            follows_raw_key: false,
+            is_in_raw_value: false,
         }
     }
 
@@ -95,6 +102,15 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
 
     fn try_read_str(&mut self, size: usize) -> Option<&'de str> {
         self.try_read(size, |source| source.try_read_str())
+    }
+
+    /// Returns a string that a visitor may get. Each string passes here, because the type behind a buffer is not known.
+    #[inline]
+    fn check_string(&mut self, string: &'de str) -> Result<&'de str> {
+        if std::mem::replace(&mut self.follows_raw_key, string == RAW_KEY) && !self.is_in_raw_value {
+            reject_nested_raw_key(string)?;
+        }
+        Ok(string)
     }
 
     fn try_read_f64(&mut self, size: usize) -> Option<f64> {
@@ -172,7 +188,9 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
             Token::Negative(value) if value < i64::MIN.into() => return visitor.visit_i128(value),
             Token::Negative(value) => return visitor.visit_i64(value as i64),
             Token::Float(value) => return visitor.visit_f64(value),
-            Token::String(value) => return visitor.visit_borrowed_str(value),
+            Token::String(value) => {
+                return visitor.visit_borrowed_str(container.deserializer.check_string(value)?);
+            }
             Token::Bytes(value) => return visitor.visit_borrowed_bytes(value),
             Token::Wrapper => visitor.visit_some(&mut *container.deserializer),
             Token::List => visitor.visit_seq(&mut container),
@@ -245,7 +263,7 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.try_read_str(size_of::<V::Value>()) {
-            Some(string) => visitor.visit_borrowed_str(string),
+            Some(string) => visitor.visit_borrowed_str(self.check_string(string)?),
             None => self.read_any(&Hint::Scalar(Scalar::String), visitor),
         }
     }
@@ -282,7 +300,7 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let name = self.try_read_str(0).map_or_else(|| self.read_identifier(), Ok)?;
-        visitor.visit_borrowed_str(name)
+        visitor.visit_borrowed_str(self.check_string(name)?)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -300,8 +318,13 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
         // This type requests a newtype, but writes and reads a struct.
-        if name == "$serde_json::private::RawValue" {
-            let Some(json) = self.source.read_raw_json()? else { return self.deserialize_map(visitor) };
+        if name == RAW_KEY {
+            let Some(json) = self.source.read_raw_json()? else {
+                self.is_in_raw_value = true;
+                let result = self.read_map(&Hint::Map, visitor);
+                self.is_in_raw_value = false;
+                return result;
+            };
 
             self.start_value(size_of::<V::Value>(), 0)?;
             return visitor.visit_map(MapDeserializer::new([(name, json)].into_iter()));

@@ -21,6 +21,18 @@ pub(super) fn unquote(literal: &str) -> Result<Cow<'_, str>, CodecError> {
     }
 }
 
+/// Returns whether a text has a string literal with this content, however it is escaped. The text can be invalid.
+pub(super) fn has_string(mut text: &str, content: &str) -> bool {
+    while let Some(start) = text.find('"') {
+        let (literal, rest) = text[start..].split_at(string_len(&text.as_bytes()[start..]));
+        if unquote(literal).is_ok_and(|string| string == content) {
+            return true;
+        }
+        text = rest;
+    }
+    false
+}
+
 /// The unread part of a text. The syntax was checked before, so commas and colons are skipped like whitespace.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cursor<'t> {

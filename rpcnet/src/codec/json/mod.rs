@@ -36,6 +36,8 @@ const MAP_TAG: &str = r#""$map""#;
 const SOME_TAG: &str = r#""$some""#;
 /// The only field that a `RawValue` of serde_json writes. It contains the JSON as a string.
 const RAW_TAG: &str = r#""$serde_json::private::RawValue""#;
+/// [`RAW_TAG`] without its quotes, which is also the name of the type.
+pub(super) const RAW_KEY: &str = "$serde_json::private::RawValue";
 const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
 
 /// Appends a message to `out`, and returns the names of the fields that it leaves out. Leaves `out` unchanged if this fails.
@@ -93,6 +95,18 @@ pub(super) fn decode_with(
 /// Returns whether a message contains the key of a `RawValue`. The named codec cannot tell such a value from a map with this key.
 pub(super) fn has_raw_key(message: &[u8]) -> bool {
     message.contains(&b'$') && String::from_utf8_lossy(message).contains(RAW_TAG)
+}
+
+/// Checks the string that follows the key of a `RawValue` in another type.
+///
+/// A `serde_json::Value` parses this string as JSON, with a new limit for the depth. With further such keys inside, the depth
+/// would have no limit.
+#[cold]
+pub(super) fn reject_nested_raw_key(json: &str) -> Result<(), CodecError> {
+    if cursor::has_string(json, RAW_KEY) {
+        return Err(CodecError::new(format_args!("the value of the key {RAW_TAG} contains this key again")));
+    }
+    Ok(())
 }
 
 /// Returns the source of a valid JSON text without escapes.

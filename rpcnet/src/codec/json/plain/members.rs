@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::Result;
+use super::{Result, output::DEPTH_MAX};
 use crate::codec::{
     CodecError,
     arguments::{locate_argument_error, unknown_name},
@@ -59,9 +59,11 @@ impl Review {
 }
 
 impl<'a> Comparison<'a> {
-    /// Compares the next value of the request. The recursion is as deep as the decoded value, whose writer limits it.
+    /// Compares the next value of the request.
     fn compare(&mut self, decoded: Cursor<'_>) -> Result {
         match (self.request.peek(), decoded.peek()) {
+            // Only the content of a `RawValue` is this deep, and it keeps all its members.
+            _ if self.path.len() > DEPTH_MAX => self.request.take_value().map(drop),
             (Some(b'['), Some(b'[')) => self.compare_arrays(decoded),
             (Some(b'{'), Some(b'{')) => self.compare_objects(decoded),
             _ => self.request.take_value().map(drop),

@@ -12,7 +12,7 @@ use crate::codec::{
 };
 
 /// A level of a value is at most two levels of JSON: a variant and its struct.
-const DEPTH_MAX: usize = 2 * NESTING_DEPTH_MAX + 2;
+pub(super) const DEPTH_MAX: usize = 2 * NESTING_DEPTH_MAX + 2;
 
 /// The form of the JSON in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
