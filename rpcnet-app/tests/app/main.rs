@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
 mod environment;
+mod gossip_keys;
 mod keys;
 mod mistakes;
 mod separate_builders;

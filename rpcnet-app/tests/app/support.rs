@@ -128,6 +128,10 @@ impl Secrets {
         Self { folder, authority }
     }
 
+    pub(crate) fn replace_gossip_key(&self) {
+        fs::write(self.folder.path().join("gossip.keys"), "7b2f".repeat(16)).unwrap();
+    }
+
     /// Returns the path of a new file for `spiffe://test/GROUP/1`.
     pub(crate) fn file(&self, group: &str) -> String {
         let [chain, key] = self.issue(group);

@@ -218,7 +218,6 @@ impl ClusterMembershipBuilder {
     /// Servers of this process are configured separately: pass [`Security::tls`](super::Security::tls) to their builder.
     #[cfg(feature = "tls")]
     pub fn security(self, security: &super::Security) -> Self {
-        security.watch_key_file();
         self.keyring(security.keyring()).transport(security.tls())
     }
 
@@ -315,6 +314,10 @@ impl ClusterMembershipBuilder {
         let is_encrypted = self.keyring.is_some();
         if !is_encrypted && !self.allow_plaintext && !network.is_plaintext_safe(bind) {
             return Err(JoinError::PlaintextNotAllowed { addr: bind });
+        }
+        #[cfg(feature = "tls")]
+        if let Some(file) = self.keyring.as_ref().and_then(Keyring::file) {
+            file.watch();
         }
         let encryption = GossipEncryption::new(self.config.cluster_name(), self.keyring.clone());
         let counters = Arc::default();

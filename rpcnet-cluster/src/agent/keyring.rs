@@ -10,6 +10,8 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use rpcnet::private::text;
 use zeroize::Zeroizing;
 
+#[cfg(feature = "tls")]
+use super::key_file::KeyFile;
 use super::seal::{Key, KeyError, KeyId, KeySet};
 
 /// The newest version of the format of key lists that this release reads.
@@ -42,12 +44,15 @@ const FORMAT_VERSION: u32 = 1;
 #[derive(Clone)]
 pub struct Keyring {
     key_set: Arc<RwLock<KeySet>>,
+    /// The file from which the keys of a [`Security`](super::Security) are reloaded.
+    #[cfg(feature = "tls")]
+    file: Option<Arc<KeyFile>>,
 }
 
 impl Keyring {
     /// Creates a keyring with one key, which is the primary key.
     pub fn new(primary: Key) -> Self {
-        Self { key_set: Arc::new(RwLock::new(KeySet::new(primary))) }
+        Self::from_key_set(KeySet::new(primary))
     }
 
     /// Reads the keys from a file with one key per line, in a format that [`Key`]'s `FromStr` accepts. The first key is the
@@ -105,6 +110,24 @@ impl Keyring {
         self.key_set.read().ids()
     }
 
+    fn from_key_set(key_set: KeySet) -> Self {
+        Self {
+            key_set: Arc::new(RwLock::new(key_set)),
+            #[cfg(feature = "tls")]
+            file: None,
+        }
+    }
+
+    #[cfg(feature = "tls")]
+    pub(super) fn with_file(self, file: KeyFile) -> Self {
+        Self { file: Some(Arc::new(file)), ..self }
+    }
+
+    #[cfg(feature = "tls")]
+    pub(super) fn file(&self) -> Option<&Arc<KeyFile>> {
+        self.file.as_ref()
+    }
+
     /// Replaces the keys by those of `other`.
     #[cfg(feature = "tls")]
     pub(super) fn replace_keys(&self, other: &Self) {
@@ -115,7 +138,7 @@ impl Keyring {
     /// Returns a keyring with the same keys that is independent of this one.
     #[cfg(feature = "tls")]
     pub(super) fn deep_clone(&self) -> Self {
-        Self { key_set: Arc::new(RwLock::new(self.key_set.read().clone())) }
+        Self::from_key_set(self.key_set.read().clone())
     }
 
     pub(super) fn key_set(&self) -> RwLockReadGuard<'_, KeySet> {
@@ -148,7 +171,7 @@ impl FromStr for Keyring {
             }
         }
         let key_set = key_set.ok_or(KeyError::Empty)?;
-        Ok(Self { key_set: Arc::new(RwLock::new(key_set)) })
+        Ok(Self::from_key_set(key_set))
     }
 }
 

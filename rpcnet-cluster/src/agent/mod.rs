@@ -24,6 +24,8 @@ mod handle;
 mod icmp_errors;
 mod join_error;
 mod join_progress;
+#[cfg(feature = "tls")]
+mod key_file;
 mod keyring;
 mod leader_query;
 mod quorum;

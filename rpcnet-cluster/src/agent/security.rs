@@ -1,13 +1,10 @@
 //! The security configuration of a cluster in one file: TLS certificates for calls, and keys for gossip.
 
 use std::{
-    fmt, io,
+    io,
     path::{Path, PathBuf},
-    sync::{Arc, Weak},
-    time::Duration,
 };
 
-use parking_lot::Mutex;
 use rpcnet::private::text::{self, is_blank, is_quote};
 use rpcnet::transport::{
     InvalidIdentityPattern,
@@ -15,12 +12,8 @@ use rpcnet::transport::{
 };
 use serde::Deserialize;
 use thiserror::Error;
-use tokio::task::JoinHandle;
 
-use super::{keyring::Keyring, seal::KeyError};
-
-/// The interval at which the key file is checked for changes. TLS checks its own files at the same interval.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+use super::{key_file::KeyFile, keyring::Keyring, seal::KeyError};
 
 /// The newest version of the format of the configuration file that this release reads.
 const FORMAT_VERSION: u32 = 1;
@@ -43,9 +36,9 @@ const FORMAT_VERSION: u32 = 1;
 ///
 /// **Give clients identities that `servers` does not match.** Otherwise each of them could act as a worker.
 ///
-/// Paths are relative to the file. Certificates and keys are reloaded when their files change. The configuration file
-/// itself is read only once. `version = N` before the sections sets the version of its format. The default is 1, and later ones
-/// are rejected.
+/// Paths are relative to the file. Certificates and keys are reloaded when their files change, as long as a server, a channel or
+/// a node uses them. You can drop the `Security`. The configuration file itself is read only once. `version = N` before the sections
+/// sets the version of its format. The default is 1, and later ones are rejected.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -62,23 +55,10 @@ const FORMAT_VERSION: u32 = 1;
 ///     .await?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Security {
-    inner: Arc<Inner>,
-}
-
-struct Inner {
     tls: Tls,
     keyring: Keyring,
-    /// The file of the keys. `None` if the program created the keyring itself.
-    source: Option<KeyFile>,
-}
-
-struct KeyFile {
-    path: PathBuf,
-    /// The keys that were read last, or the error.
-    last_read: Mutex<Result<Keyring, String>>,
-    watch_task: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// An error in the security configuration.
@@ -221,26 +201,23 @@ impl Security {
         for pattern in file.tls.servers {
             tls = tls.server_identity(pattern.parse()?);
         }
-        let key_path = resolve(&file.gossip.keys);
-        let keyring = Keyring::from_file(&key_path)?;
-        let last_read = Mutex::new(Ok(keyring.deep_clone()));
-        let source = KeyFile { path: key_path, last_read, watch_task: Mutex::new(None) };
-        Ok(Self { inner: Arc::new(Inner { tls: tls.build()?, keyring, source: Some(source) }) })
+        let keyring = KeyFile::load(resolve(&file.gossip.keys))?;
+        Ok(Self { tls: tls.build()?, keyring })
     }
 
     /// Creates a configuration without a file.
     pub fn new(tls: Tls, keyring: Keyring) -> Self {
-        Self { inner: Arc::new(Inner { tls, keyring, source: None }) }
+        Self { tls, keyring }
     }
 
     /// Returns the TLS transport for the servers and clients of this process.
     pub fn tls(&self) -> Tls {
-        self.inner.tls.clone()
+        self.tls.clone()
     }
 
     /// Returns the keyring for the gossip of this process.
     pub fn keyring(&self) -> Keyring {
-        self.inner.keyring.clone()
+        self.keyring.clone()
     }
 
     /// Reloads certificates and keys immediately instead of within ten seconds. Returns whether something has changed.
@@ -249,77 +226,7 @@ impl Security {
     ///
     /// Returns an error if a file cannot be read or is invalid. The previous certificates or keys then stay in use.
     pub fn reload(&self) -> Result<bool, SecurityError> {
-        Ok(self.inner.reload_keys()? | self.inner.tls.reload()?)
-    }
-
-    /// Starts the task that reloads the key file when it changes, unless it is already running.
-    pub(super) fn watch_key_file(&self) {
-        let Some(source) = &self.inner.source else { return };
-        let mut task = source.watch_task.lock();
-        // The task ends with its runtime, and the program may have started a new runtime since.
-        if task.as_ref().is_none_or(JoinHandle::is_finished) {
-            *task = Some(tokio::spawn(reload_keys_periodically(Arc::downgrade(&self.inner))));
-        }
-    }
-}
-
-impl fmt::Debug for Security {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Security")
-            .field("tls", &self.inner.tls)
-            .field("keyring", &self.inner.keyring)
-            .finish()
-    }
-}
-
-impl Inner {
-    /// Reads the key file and replaces the keyring if the keys in the file have changed. Returns whether they have.
-    ///
-    /// Keys that the program has added or removed itself are kept until the file changes.
-    fn reload_keys(&self) -> Result<bool, KeyError> {
-        let Some(source) = &self.source else { return Ok(false) };
-        let mut last = source.last_read.lock();
-        let read = Keyring::from_file(&source.path);
-        let changed = match (&*last, &read) {
-            (Ok(last), Ok(read)) => last.keys() != read.keys(),
-            _ => true,
-        };
-        match read {
-            Ok(read) => {
-                if changed {
-                    self.keyring.replace_keys(&read);
-                }
-                *last = Ok(read);
-                Ok(changed)
-            }
-            Err(error) => {
-                *last = Err(error.to_string());
-                Err(error)
-            }
-        }
-    }
-
-    /// Reloads the keys and logs the result. An error that repeats is logged once.
-    fn reload_and_log_keys(&self) {
-        let last_error =
-            self.source.as_ref().and_then(|source| source.last_read.lock().as_ref().err().cloned());
-        match self.reload_keys() {
-            Ok(true) => tracing::info!(keys = ?self.keyring, "gossip keys reloaded"),
-            Ok(false) => {}
-            Err(error) if last_error.is_some_and(|last| last == error.to_string()) => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot reload gossip keys; the previous keys stay in use");
-            }
-        }
-    }
-}
-
-async fn reload_keys_periodically(security: Weak<Inner>) {
-    loop {
-        tokio::time::sleep(RELOAD_INTERVAL).await;
-        let Some(security) = security.upgrade() else { return };
-        // Reading a file on a network volume can block for a long time.
-        let _ = tokio::task::spawn_blocking(move || security.reload_and_log_keys()).await;
+        Ok(self.keyring.file().map_or(Ok(false), |file| file.reload())? | self.tls.reload()?)
     }
 }
 
