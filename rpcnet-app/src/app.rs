@@ -43,10 +43,21 @@ struct Task(BoxFuture<'static, ()>);
 #[derive(Debug)]
 pub(crate) struct Worker {
     server: Server,
-    /// Whether only programs on this host can connect.
-    is_private: bool,
+    clients: Clients,
     drain_timeout: Duration,
     _membership: LeaveOnDrop,
+}
+
+/// The identities that the ports of a worker give to their clients.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Clients {
+    /// The RPC port has TLS.
+    WithCertificates,
+    /// Only the HTTP port has tokens or TLS.
+    IdentifiedByHttp,
+    /// There are no identities, and only programs on this host can connect.
+    AnonymousOnThisHost,
+    Anonymous,
 }
 
 /// Ends a node with its server. The HTTP port would otherwise keep the node running, and clients would call a closed port.
@@ -113,8 +124,10 @@ impl App {
     /// [`ServerBuilder::allow`](rpcnet::ServerBuilder::allow) for the patterns. **A method without a rule is open to every client
     /// with a valid certificate.**
     ///
-    /// Without TLS, clients have no identity. If all ports are on the loopback interface, as during development, the worker then
-    /// ignores the rules and logs a warning. Otherwise, and with `RPCNET_ALLOW_PLAINTEXT`, [`run`](Self::run) returns an error.
+    /// Without TLS, the rules apply to the names of the HTTP port's [tokens](rpcnet_http::HttpServerBuilder::bearer_tokens), or else to
+    /// the identity that a layer sets. A restricted method rejects callers without an identity, with one exception for development:
+    /// all ports are on the loopback interface, and have neither TLS nor tokens besides the monitoring token. The worker then logs a
+    /// warning. If such a worker has other addresses or `RPCNET_ALLOW_PLAINTEXT`, [`run`](Self::run) returns an error.
     pub fn allow<'a>(mut self, methods: &str, callers: impl IntoIterator<Item = &'a str>) -> Self {
         let callers = callers.into_iter().map(|caller| caller.trim().to_owned());
         self.access_rules.push((methods.trim().to_owned(), callers.collect()));
@@ -191,36 +204,30 @@ impl Worker {
     pub(crate) fn new(
         server: Server,
         node: &ClusterMembership,
-        is_private: bool,
+        clients: Clients,
         drain_timeout: Duration,
     ) -> Self {
-        Self { server, is_private, drain_timeout, _membership: LeaveOnDrop(node.clone()) }
+        Self { server, clients, drain_timeout, _membership: LeaveOnDrop(node.clone()) }
     }
 
     fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {
-        let is_enforced = self.server.identity().is_some();
-
-        // A misspelled rule must also fail during development.
         for (methods, callers) in rules {
-            let callers = callers.iter().map(String::as_str);
-            let result = if is_enforced {
-                self.server.allow(methods, callers)
-            } else {
-                self.server.check_rule(methods, callers)
-            };
-            result.map_err(StartError::Server)?;
+            self.server.allow(methods, callers.iter().map(String::as_str)).map_err(StartError::Server)?;
         }
 
-        if is_enforced || rules.is_empty() {
-            return Ok(());
+        match self.clients {
+            _ if rules.is_empty() => {}
+            Clients::WithCertificates => {}
+            Clients::IdentifiedByHttp => self.server.apply_rules_after_layers(false),
+            Clients::AnonymousOnThisHost => {
+                self.server.apply_rules_after_layers(true);
+                warn!(
+                    "the access rules are off for callers without an identity, so all programs on this host can call all \
+                     methods unless a layer rejects them; set RPCNET_SECURITY"
+                );
+            }
+            Clients::Anonymous => return Err(StartError::RulesWithoutTls),
         }
-        if !self.is_private {
-            return Err(StartError::RulesWithoutTls);
-        }
-
-        warn!(
-            "the access rules are off, and all programs on this host can call all methods; set RPCNET_SECURITY"
-        );
         Ok(())
     }
 

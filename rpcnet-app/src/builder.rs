@@ -11,7 +11,7 @@ use rpcnet_cluster::{
 use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
 
 use crate::{
-    app::{App, Worker},
+    app::{App, Clients, Worker},
     environment::Environment,
     error::StartError,
     process, store,
@@ -168,7 +168,9 @@ impl AppBuilder {
     pub async fn bind(mut self) -> Result<App, StartError> {
         self.start_logs();
         let http = self.bind_http().await?;
-        let server = self.bind_server(&http).await?;
+        let server = self.server_builder().await?;
+        let requires_certificates = server.requires_credentials();
+        let server = server.http(&http).bind(&self.environment.rpc_address).await?;
 
         // Before the join, so that a worker that fails at each start does not disturb the cluster.
         if let Some(security) = &self.security {
@@ -180,8 +182,17 @@ impl AppBuilder {
         let node = node.http(&http).join().await?;
 
         let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);
-        let is_private = is_local && !self.environment.allow_plaintext;
-        let worker = Worker::new(server, &node, is_private, self.environment.drain_timeout);
+        let clients = if requires_certificates || server.identity().is_some() {
+            Clients::WithCertificates
+        } else if http.has_identities_besides(MONITORING) {
+            Clients::IdentifiedByHttp
+        } else if is_local && !self.environment.allow_plaintext {
+            Clients::AnonymousOnThisHost
+        } else {
+            Clients::Anonymous
+        };
+
+        let worker = Worker::new(server, &node, clients, self.environment.drain_timeout);
         Ok(self.into_app(Some(worker), node, http))
     }
 
@@ -225,7 +236,7 @@ impl AppBuilder {
         Ok(http.bind(&self.environment.http_address).await?)
     }
 
-    async fn bind_server(&mut self, http: &HttpServer) -> Result<Server, StartError> {
+    async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
         let mut server = Server::builder().serve_schema();
 
         if let Some(security) = &self.security {
@@ -238,8 +249,7 @@ impl AppBuilder {
             server = store::add_store(server, url).await?;
         }
 
-        let server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
-        Ok(server.http(http).bind(&self.environment.rpc_address).await?)
+        Ok(self.server_settings.drain(..).fold(server, |server, configure| configure(server)))
     }
 
     fn node_builder(&mut self) -> ClusterMembershipBuilder {

@@ -56,8 +56,8 @@ pub enum StartError {
     NoServer,
     /// The worker has access rules and is open to other hosts, but its clients have no identity.
     #[error(
-        "the access rules would reject all calls, because clients have no identity without TLS; set RPCNET_SECURITY, or \
-         remove `allow`"
+        "the access rules would reject all calls, because clients have no identity without TLS; set RPCNET_SECURITY, give \
+         the HTTP port `bearer_tokens`, or remove `allow`"
     )]
     RulesWithoutTls,
     /// The handlers for SIGTERM and Ctrl-C cannot be installed.

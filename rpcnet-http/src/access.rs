@@ -71,6 +71,12 @@ impl AccessPolicy {
         self.tokens.is_none() && !self.has_tls && !self.allow_anonymous
     }
 
+    /// Returns whether clients can have another identity than that of the token `name`.
+    pub(crate) fn has_identities_besides(&self, name: &str) -> bool {
+        self.has_tls
+            || self.tokens.iter().flat_map(BearerTokens::callers).any(|caller| caller.as_str() != name)
+    }
+
     /// Accepts or rejects a request. `certificate` is the identity in the client's certificate.
     pub(crate) fn authenticate(
         &self,

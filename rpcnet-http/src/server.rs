@@ -82,6 +82,12 @@ impl HttpServer {
         self.address.clone()
     }
 
+    /// Returns whether clients can have another identity than that of the token `name`, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn has_identities_besides(&self, name: &str) -> bool {
+        self.process.access.has_identities_besides(name)
+    }
+
     /// Sets the client that forwards calls, and whose workers the page and the metrics show.
     ///
     /// Pass the client that your program uses, because load, latency and circuit breakers belong to its registry. Without this, a

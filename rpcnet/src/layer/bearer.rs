@@ -190,6 +190,11 @@ impl BearerTokens {
         Ok(Self { key, accepted: accepted.collect::<Result<_, _>>()? })
     }
 
+    /// Returns the caller of each token.
+    pub fn callers(&self) -> impl Iterator<Item = &Identity> {
+        self.accepted.iter().map(|(_, caller)| caller)
+    }
+
     /// Returns the caller of an accepted token.
     pub fn caller(&self, token: &str) -> Option<&Identity> {
         let hash = hash_token(self.key, text::trim(token));

@@ -9,6 +9,18 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct AccessRules {
     rules: Vec<AccessRule>,
+    pub(super) anonymous_calls: AnonymousCalls,
+}
+
+/// What happens to a call of a restricted method that arrives without an identity.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AnonymousCalls {
+    #[default]
+    Rejected,
+    /// The rules apply to the identity that a layer sets. Without one, the call is rejected.
+    RejectedAfterLayers,
+    /// The rules apply to the identity that a layer sets. Without one, the call runs.
+    Accepted,
 }
 
 /// A rule that allows some clients to call some methods.

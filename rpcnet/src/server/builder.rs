@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::layers::{RouterService, ServerRequest};
 use super::{
     accept::AcceptLoop,
-    access::AccessRule,
+    access::{AccessRule, AnonymousCalls},
     admission::ServerLoad,
     bind_error::BindError,
     drain::{ServerHandle, ShutdownSignal},
@@ -176,22 +176,20 @@ impl Server {
         add_access_rule(&mut self.router, methods.to_owned(), AccessRule::new(methods, callers))
     }
 
-    /// Returns the error of [`allow`](Self::allow), without adding the rule. For `rpcnet-app`.
+    /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
+    /// that also gets none from the layers runs only with `accepts_anonymous`.
     #[doc(hidden)]
-    pub fn check_rule<'a>(
-        &self,
-        methods: &str,
-        callers: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), BindError> {
-        let rule = AccessRule::new(methods, callers);
-        let methods = methods.to_owned();
-        match rule {
-            Ok(rule) => self
-                .router
-                .check_rule(&rule)
-                .map_err(|available| BindError::NoSuchMethod { methods, available }),
-            Err(cause) => Err(BindError::InvalidCaller { methods, cause }),
-        }
+    pub fn apply_rules_after_layers(&mut self, accepts_anonymous: bool) {
+        #[cfg(feature = "tower")]
+        let has_layers = !self.settings.layers.is_empty();
+        #[cfg(not(feature = "tower"))]
+        let has_layers = false;
+
+        self.router.set_anonymous_calls(match (accepts_anonymous, has_layers) {
+            (true, _) => AnonymousCalls::Accepted,
+            (false, true) => AnonymousCalls::RejectedAfterLayers,
+            (false, false) => AnonymousCalls::Rejected,
+        });
     }
 
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.

@@ -36,6 +36,10 @@ impl Layers {
         self.0.push(Box::new(move |inner| RouterService::from_service(layer.layer(inner))));
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Estimates the memory that a call needs for the futures of the layers. Measured with `TraceLayer` and tower's `TimeoutLayer`.
     pub(crate) fn bytes_per_call(&self) -> usize {
         if self.0.is_empty() { 0 } else { (3 << 10) + 512 * self.0.len() }

@@ -85,7 +85,8 @@ impl ServerRequest {
     /// [`Context::identity`] returns it in the inner layers and in the handler. The request ids of keyed calls belong to this
     /// identity: the same id from another caller is another request. So use a name that stays the same when the caller renews its
     /// credentials, such as the subject of a token and not the token. [Access rules](crate::ServerBuilder::allow) are checked
-    /// earlier, and apply to the identity from the transport.
+    /// earlier, and apply to the identity from the transport. Only an `App` without TLS applies them to this identity, if the call
+    /// has no other.
     ///
     /// ```
     /// use rpcnet::{Executed, Identity, Reason, Server, Status, layer::AuthorizeLayer};
@@ -134,6 +135,10 @@ impl ServerRequest {
     /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.
     pub(super) async fn run(self) -> Result<Response, Status> {
         let Self { dispatcher, route, mut request, memory, shown_payload, tracker } = self;
+        if request.context.connection_identity().is_none() {
+            route.check_access_after_layers(request.context.identity())?;
+        }
+
         request.permits.memory = memory.into_inner();
         if let Some(converted) = shown_payload.into_inner() {
             converted.map(|converted| *converted).transpose()?;
