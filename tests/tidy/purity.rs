@@ -29,7 +29,7 @@ const PURE_PATHS: [&str; 27] = [
     "rpcnet-cluster/src/endpoint/eligibility.rs",
     "rpcnet-cluster/src/dispatch/hedge.rs",
     "rpcnet-cluster/src/dispatch/latency_histogram.rs",
-    "rpcnet-cluster/src/dispatch/failure_class.rs",
+    "rpcnet-cluster/src/dispatch/verdict.rs",
     "rpcnet-cluster/src/dispatch/retry",
 ];
 

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{Code, MethodLayout, MethodName, Reason, Request, Response, ResponseKind, Status};
+use rpcnet::{Code, MethodLayout, MethodName, Request, Response, ResponseKind, Status};
 
-use super::failure_class::{FailureClass, has_waited_for_lease};
+use super::verdict::Verdict;
 use crate::{
     balance::AttemptOutcome,
     endpoint::{Endpoint, InFlightGuard},
@@ -120,10 +120,17 @@ impl AttemptRecorder {
 
     /// Records the failure of the call or of its response stream.
     pub(super) fn handle_failed(&mut self, status: &Status) {
-        match Response::from_not_executed(status) {
-            Some(response) => self.handle_error(&response),
-            None => self.end(ending_of(status), Some(status), || (status.code().name(), status.to_string())),
+        if let Some(response) = Response::from_not_executed(status) {
+            return self.handle_error(&response);
         }
+
+        let verdict = match self.stage {
+            Stage::Receiving => Verdict::of_stream_end(status),
+            _ => Verdict::of(status),
+        };
+        let penalty =
+            verdict.is_penalized.then(|| AttemptOutcome::Failed { retry_after: status.retry_after() });
+        self.end(verdict.health, penalty, || (status.code().name(), status.to_string()));
     }
 
     /// Records a failure if the client cannot decode this value of the method.
@@ -155,7 +162,7 @@ impl AttemptRecorder {
         self.stage = if has_stream { Stage::Receiving } else { Stage::Ended };
     }
 
-    fn end(&mut self, ending: Ending, status: Option<&Status>, error: impl FnOnce() -> ErrorSummary) {
+    fn end(&mut self, ending: Ending, penalty: Option<AttemptOutcome>, error: impl FnOnce() -> ErrorSummary) {
         // A stream can continue after an undecodable item.
         if self.stage == Stage::Ended {
             return;
@@ -177,7 +184,7 @@ impl AttemptRecorder {
 
         // The time since the start is a response time only if the attempt was waiting for the response.
         let is_waiting = self.stage == Stage::Waiting;
-        let outcome = match (ending, status) {
+        let outcome = match (ending, penalty) {
             (Ending::Succeeded, _) => AttemptOutcome::Ignored,
             (Ending::Cancelled | Ending::TimedOut, _) if !is_waiting => AttemptOutcome::Ignored,
             (Ending::Cancelled, _) => AttemptOutcome::Cancelled,
@@ -185,10 +192,8 @@ impl AttemptRecorder {
                 AttemptOutcome::Cancelled
             }
             (Ending::TimedOut, _) => AttemptOutcome::TimedOut,
-            (_, Some(status)) if is_penalized(status, self.stage) => {
-                AttemptOutcome::Failed { retry_after: status.retry_after() }
-            }
-            _ => as_usual_call(usual, elapsed),
+            (_, Some(penalty)) => penalty,
+            (_, None) => as_usual_call(usual, elapsed),
         };
 
         self.update_load(now, elapsed, outcome);
@@ -225,44 +230,6 @@ impl Drop for AttemptRecorder {
     }
 }
 
-fn ending_of(status: &Status) -> Ending {
-    match (status.reason(), FailureClass::from_status(status)) {
-        _ if has_waited_for_lease(status) => Ending::Unrelated,
-        (Reason::DeadlineExceeded, _) => Ending::TimedOut,
-        (Reason::ConnectionLost, _) => Ending::ConnectionLost,
-        (Reason::Draining, _) => Ending::Unrelated,
-        // These describe the record of a request id. A new worker rejects many retries, because it has no records.
-        (
-            Reason::DedupWindowExceeded
-            | Reason::OutcomeUnknown
-            | Reason::AlreadyCompleted
-            | Reason::RequestIdReused,
-            _,
-        ) => Ending::Unrelated,
-        (_, class) if !class.was_sent() => Ending::Unrelated,
-        (_, FailureClass::Rejected) if status.code() == Code::ResourceExhausted => Ending::Overloaded,
-        _ => Ending::Failed,
-    }
-}
-
-/// Returns whether a failure shows a problem of the worker by itself, without a comparison with other workers.
-///
-/// A handler can end its stream with any status, such as "not found".
-fn is_penalized(status: &Status, stage: Stage) -> bool {
-    if stage == Stage::Receiving {
-        return matches!(status.reason(), Reason::ConnectionLost | Reason::Panicked);
-    }
-
-    let class = FailureClass::from_status(status);
-    matches!(
-        class,
-        FailureClass::Rejected
-            | FailureClass::StoreUnavailable
-            | FailureClass::Unknown
-            | FailureClass::ServerError
-    )
-}
-
 /// Returns the outcome with which an error costs its worker as much as a successful call.
 fn as_usual_call(usual: Option<UsualTimes>, elapsed: Duration) -> AttemptOutcome {
     AttemptOutcome::Errored {
@@ -277,42 +244,4 @@ fn no_response() -> ErrorSummary {
 
 fn now() -> Instant {
     tokio::time::Instant::now().into_std()
-}
-
-#[cfg(test)]
-mod tests {
-    use rpcnet::Executed::{No, Unknown, Yes};
-
-    use super::*;
-
-    #[test]
-    fn each_status_has_its_effect_on_health_and_load() {
-        let table = [
-            (Reason::ConnectFailed, No, Ending::Unrelated, false),
-            (Reason::Draining, No, Ending::Unrelated, false),
-            (Reason::TooManyCalls, No, Ending::Unrelated, false),
-            (Reason::UnknownMethod, No, Ending::Unrelated, false),
-            (Reason::DedupWindowExceeded, Unknown, Ending::Unrelated, false),
-            (Reason::UndecodableArguments, No, Ending::Failed, false),
-            (Reason::PermissionDenied, No, Ending::Failed, false),
-            (Reason::MessageTooLarge, No, Ending::Failed, false),
-            (Reason::StoreUnavailable, No, Ending::Failed, true),
-            (Reason::DeadlineExceeded, Unknown, Ending::TimedOut, true),
-            (Reason::Overloaded, No, Ending::Overloaded, true),
-            (Reason::ConnectionLost, Unknown, Ending::ConnectionLost, true),
-            (Reason::Panicked, Yes, Ending::Failed, true),
-        ];
-        for (reason, executed, ending, has_penalty) in table {
-            let status = Status::new(reason, executed, "");
-            let effect = (ending_of(&status), is_penalized(&status, Stage::Waiting));
-            assert_eq!(effect, (ending, has_penalty), "{reason:?}");
-        }
-    }
-
-    #[test]
-    fn timeout_that_waited_for_a_lease_has_no_effect_on_health_and_load() {
-        let status =
-            Status::new(Reason::DeadlineExceeded, Unknown, "").with_retry_after(Duration::from_millis(100));
-        assert_eq!((ending_of(&status), is_penalized(&status, Stage::Waiting)), (Ending::Unrelated, false));
-    }
 }

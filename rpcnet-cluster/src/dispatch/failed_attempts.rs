@@ -4,7 +4,10 @@ use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use rpcnet::{Executed, Reason, Status, private::text::Printable};
 
-use super::{failure_class::FailureClass, retry::GiveUpReason};
+use super::{
+    retry::GiveUpReason,
+    verdict::{Cost, Verdict},
+};
 use crate::{base::NodeId, endpoint::Endpoint};
 
 /// The attempts of a failed call, in order.
@@ -109,8 +112,7 @@ impl FailedAttempts {
 impl FailedAttempts {
     fn message_prefix(&self, reason: GiveUpReason) -> String {
         let attempts = self.count();
-        let is_at_capacity =
-            |attempt: &FailedAttempt| FailureClass::from_status(&attempt.status) == FailureClass::AtCapacity;
+        let is_at_capacity = |attempt: &FailedAttempt| Verdict::of(&attempt.status).cost == Cost::AtCapacity;
         match reason {
             GiveUpReason::NotRetryable if attempts == 1 => String::new(),
             GiveUpReason::NotRetryable => format!("after {attempts} attempts: "),

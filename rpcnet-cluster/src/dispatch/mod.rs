@@ -4,7 +4,7 @@
 //!
 //! | module | decides |
 //! |---|---|
-//! | `failure_class`, `refusals` | whether a failed attempt can be retried, and on which worker |
+//! | `verdict`, `refusals` | whether a failed attempt is retried, and what it shows about its worker |
 //! | `selection`, `load_shedding` | which workers can get the call |
 //! | `retry` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
@@ -19,7 +19,6 @@ mod attempt_recorder;
 mod broadcast;
 mod call_report;
 mod failed_attempts;
-mod failure_class;
 mod hedge;
 mod latency_histogram;
 mod load_shedding;
@@ -34,6 +33,7 @@ mod span;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod verdict;
 
 pub use broadcast::Broadcast;
 pub use call_report::{AttemptEnd, AttemptReport, CallReport};

@@ -139,6 +139,16 @@ struct EndpointState {
     last_reported_at: Option<Instant>,
 }
 
+/// What a failed attempt shows about its endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    ConnectionLost,
+    Draining,
+    MissingMethod,
+    /// An error of the worker, which only the dashboard shows.
+    Error,
+}
+
 /// A running connection attempt. If its task ends without a result, dropping the guard permits the next attempt.
 #[derive(Debug)]
 struct ConnectGuard {
@@ -311,11 +321,6 @@ impl Endpoint {
         metrics::record_circuit_change(&self.label, self.addr, circuit);
     }
 
-    /// Records the error of a failed attempt, for the dashboard.
-    pub(crate) fn record_error(&self, error: &Status) {
-        self.state.lock().last_error = Some(error.to_string().into());
-    }
-
     /// Returns whether the current process of the worker has rejected the method as unknown.
     pub(crate) fn lacks_method(&self, method: MethodId) -> bool {
         self.missing_methods.rejected_by(method).is_some_and(|rejected_by| {
@@ -327,14 +332,21 @@ impl Endpoint {
         })
     }
 
-    /// Records a lost connection, a draining server or a missing method. `process_id` is that of the server when the call started.
-    pub(crate) fn handle_call_failed(&self, method: MethodId, process_id: Option<Uuid>, error: &Status) {
-        match (error.reason(), error.executed(), process_id) {
-            (Reason::ConnectionLost, _, _) => self.handle_connection_lost(error),
+    /// Records the fault that a failed attempt has shown. `process_id` is that of the server when the attempt started.
+    pub(crate) fn handle_fault(
+        &self,
+        fault: Fault,
+        method: MethodId,
+        process_id: Option<Uuid>,
+        error: &Status,
+    ) {
+        match (fault, process_id) {
+            (Fault::ConnectionLost, _) => self.handle_connection_lost(error),
             // The DNS name of a static list may already lead to its successor.
-            (Reason::Draining, _, _) => self.report_failure(&mut self.state.lock()),
-            (Reason::UnknownMethod, Executed::No, Some(id)) => self.missing_methods.insert(method, id),
-            _ => {}
+            (Fault::Draining, _) => self.report_failure(&mut self.state.lock()),
+            (Fault::MissingMethod, Some(id)) => self.missing_methods.insert(method, id),
+            (Fault::MissingMethod, None) => {}
+            (Fault::Error, _) => self.state.lock().last_error = Some(error.to_string().into()),
         }
     }
 

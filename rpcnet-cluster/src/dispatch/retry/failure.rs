@@ -7,13 +7,13 @@ use rpcnet::{Executed, Idempotency, Status};
 use super::{AttemptNotBefore, Budget, GiveUpReason, RetrySchedule};
 use crate::{
     base::{Backoff, Instance},
-    dispatch::failure_class::{FailureClass, RetryTarget, combine_executed, retry_target},
+    dispatch::verdict::{Cost, Retry, Verdict},
 };
 
 /// A failed attempt, as the schedule sees it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AttemptFailure {
-    pub(crate) class: FailureClass,
+    pub(crate) verdict: Verdict,
     pub(crate) executed: Executed,
     pub(crate) retry_after: Option<Duration>,
     /// Whether the attempt has read from the request stream.
@@ -25,7 +25,7 @@ pub(crate) struct AttemptFailure {
 impl From<&Status> for AttemptFailure {
     fn from(status: &Status) -> Self {
         Self {
-            class: FailureClass::from_status(status),
+            verdict: Verdict::of(status),
             executed: status.executed(),
             retry_after: status.retry_after(),
             stream_consumed: false,
@@ -52,26 +52,26 @@ impl RetrySchedule {
         self.executed = combine_executed(self.executed, failure.executed);
         self.in_flight = self.in_flight.saturating_sub(1);
         self.at_capacity.remove(&instance);
-        self.was_refused = failure.class.is_refusal();
-        match retry_target(failure.class, self.idempotency) {
-            RetryTarget::Never => return self.stop_retrying(failure.class),
-            RetryTarget::SameInstance => self.pinned_to = Some(instance),
-            // A draining process rejects only calls for which it has no result, and a shared store has the results of all.
-            RetryTarget::AnyWorker
-                if matches!(failure.class, FailureClass::Draining | FailureClass::StoreUnavailable) =>
-            {
-                self.pinned_to = None;
-            }
-            RetryTarget::AnyWorker => {}
+        self.was_refused = failure.verdict.cost == Cost::Refusal;
+
+        let is_keyed = self.idempotency == Idempotency::Keyed;
+        match failure.verdict.retry {
+            Retry::Always => {}
+            Retry::Elsewhere => self.pinned_to = None,
+            Retry::UnlessKeyed if !is_keyed => {}
+            Retry::IfSafe if is_keyed => self.pinned_to = Some(instance),
+            Retry::IfSafe | Retry::IfIdempotent if self.idempotency.is_idempotent() => {}
+            Retry::IfSafe | Retry::IfIdempotent if !is_keyed => return self.stop(GiveUpReason::MayHaveRun),
+            _ => return self.stop(GiveUpReason::NotRetryable),
         }
-        if failure.stream_consumed {
-            self.give_up_reason = Some(GiveUpReason::StreamConsumed);
-        } else if failure.class.is_refusal() {
-            self.handle_refusal(now, failure.is_refusal_common);
-        } else if failure.class.was_sent() {
-            self.handle_sent_failure(now, failure.retry_after, budget, random);
-        } else {
-            self.handle_unsent_failure(now, instance, failure.class, random);
+
+        match failure.verdict.cost {
+            _ if failure.stream_consumed => self.stop(GiveUpReason::StreamConsumed),
+            Cost::Refusal => self.handle_refusal(now, failure.is_refusal_common),
+            Cost::Budget => self.handle_sent_failure(now, failure.retry_after, budget, random),
+            cost @ (Cost::Unsent | Cost::AtCapacity) => {
+                self.handle_unsent_failure(now, instance, cost, random)
+            }
         }
     }
 
@@ -91,10 +91,10 @@ impl RetrySchedule {
         self.not_before.untried_worker = if self.sent_failures == 1 { now } else { now + delay };
         self.not_before.tried_worker = now + Backoff::apply_retry_after(delay, retry_after);
         if self.sent_failures >= self.policy.attempts_max {
-            self.give_up_reason = Some(GiveUpReason::AttemptsExhausted);
+            self.stop(GiveUpReason::AttemptsExhausted);
         } else if self.in_flight == 0 && now < self.deadline && !budget.withdraw(now) {
             // While a parallel attempt runs, it is the retry and is already paid for.
-            self.give_up_reason = Some(GiveUpReason::BudgetExhausted);
+            self.stop(GiveUpReason::BudgetExhausted);
         }
     }
 
@@ -106,15 +106,15 @@ impl RetrySchedule {
         self.not_before.untried_worker = now;
 
         if is_common || self.pinned_to.is_some() || self.sent_failures >= self.policy.attempts_max {
-            self.give_up_reason = Some(GiveUpReason::NotRetryable);
+            self.stop(GiveUpReason::NotRetryable);
         }
     }
 
     /// Handles a failure that caused no load on a worker: the next worker is tried immediately. The delay before trying the
     /// same worker again grows with its number of attempts.
-    fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, class: FailureClass, random: f64) {
+    fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, cost: Cost, random: f64) {
         // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
-        self.reached_worker = class == FailureClass::AtCapacity;
+        self.reached_worker = cost == Cost::AtCapacity;
         if self.reached_worker {
             self.at_capacity.insert(instance);
             self.unavailable_since = None;
@@ -126,12 +126,16 @@ impl RetrySchedule {
         };
     }
 
-    fn stop_retrying(&mut self, class: FailureClass) {
-        self.give_up_reason = Some(match class {
-            // The server of a keyed call has recorded the failure, and no other attribute would allow a retry.
-            _ if self.idempotency == Idempotency::Keyed => GiveUpReason::NotRetryable,
-            FailureClass::Unknown | FailureClass::ServerError => GiveUpReason::MayHaveRun,
-            _ => GiveUpReason::NotRetryable,
-        });
+    fn stop(&mut self, reason: GiveUpReason) {
+        self.give_up_reason = Some(reason);
+    }
+}
+
+/// Returns whether the call ran in any of two attempts.
+pub(super) fn combine_executed(before: Executed, attempt: Executed) -> Executed {
+    match (before, attempt) {
+        (Executed::Yes, _) | (_, Executed::Yes) => Executed::Yes,
+        (Executed::Unknown, _) | (_, Executed::Unknown) => Executed::Unknown,
+        (Executed::No, Executed::No) => Executed::No,
     }
 }

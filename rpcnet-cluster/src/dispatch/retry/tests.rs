@@ -6,7 +6,10 @@ use proptest::prelude::*;
 use rpcnet::{Reason, Status};
 
 use super::*;
-use crate::{dispatch::failure_class::FailureClass, registry::testing::instance};
+use crate::{
+    dispatch::verdict::{Cost, Verdict},
+    registry::testing::instance,
+};
 
 mod hedging;
 mod retry_budget;
@@ -201,6 +204,23 @@ fn a_refused_keyed_retry_does_not_leave_its_process() {
         TestCall::with_workers(2, Keyed).run_script(&[CONNECTION_LOST, (Reason::PermissionDenied, No)]),
         ["0ns try [0, 1]", "1ms wait 25ms", "26ms try [0]", "27ms give up: NotRetryable"]
     );
+}
+
+#[test]
+fn a_keyed_call_that_a_worker_cannot_decode_is_not_retried() {
+    assert_eq!(
+        TestCall::with_workers(2, Keyed).run_script(&[(Reason::UndecodableArguments, No)]),
+        ["0ns try [0, 1]", "1ms give up: NotRetryable"]
+    );
+}
+
+#[test]
+fn a_call_ran_if_any_of_its_attempts_ran() {
+    for (earlier, attempt, combined) in
+        [(No, No, No), (No, Unknown, Unknown), (Unknown, No, Unknown), (Unknown, Yes, Yes), (Yes, No, Yes)]
+    {
+        assert_eq!(failure::combine_executed(earlier, attempt), combined);
+    }
 }
 
 #[test]
@@ -486,7 +506,7 @@ proptest! {
                     let elapsed = ms(millis).min(deadline - call.now);
                     call.now += elapsed;
                     let status = Status::new(reason, executed, "");
-                    let was_sent = FailureClass::from_status(&status).was_sent();
+                    let was_sent = Verdict::of(&status).was_sent();
                     sent_attempts += u32::from(was_sent);
                     is_unreachable = executed == No && (is_unreachable || !was_sent);
                     if executed != No {

@@ -159,7 +159,7 @@ proptest! {
             }
             let instance = running.remove(pick.index(running.len()));
             let status = Status::new(reason, executed, "");
-            sent_attempts += u32::from(FailureClass::from_status(&status).was_sent());
+            sent_attempts += u32::from(Verdict::of(&status).was_sent());
             possible_executions += u32::from(executed != No);
             prop_assert!(sent_attempts <= attempts_max);
             call.schedule.handle_failure(call.now, instance, (&status).into(), &mut call.budget, 0.5);

@@ -46,8 +46,7 @@ impl TestClient {
             self.now += ms(*duration);
             let Some((reason, executed)) = failure else { break };
             let status = Status::new(*reason, *executed, "");
-            let class = FailureClass::from_status(&status);
-            sent_attempts += usize::from(class.was_sent() && !class.is_refusal());
+            sent_attempts += usize::from(Verdict::of(&status).cost == Cost::Budget);
             schedule.handle_failure(self.now, running.remove(0), (&status).into(), &mut self.budget, 0.9);
         }
         self.retries += (sent_attempts + running.len()).saturating_sub(1);
