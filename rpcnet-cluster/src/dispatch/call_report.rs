@@ -2,10 +2,9 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use rpcnet::{Request, Status, private::text::Printable};
-use tokio::time::Instant;
+use rpcnet::{Status, private::text::Printable};
 
-use crate::{base::NodeId, endpoint::Endpoint};
+use crate::base::NodeId;
 
 /// A report about one call, successful or not: the workers it was sent to, how each attempt ended, and how long it waited.
 ///
@@ -120,63 +119,6 @@ impl fmt::Display for CallReport {
             write!(f, "{} at {}{hedge} {end} after {elapsed:?}, ", Printable(&attempt.label), attempt.addr)?;
         }
         write!(f, "{:?} in total, {:?} waiting", self.elapsed, self.wait_time)
-    }
-}
-
-/// Collects the report of a running call.
-#[derive(Debug)]
-pub(super) struct ReportBuilder {
-    started_at: Instant,
-    report: CallReport,
-}
-
-impl ReportBuilder {
-    pub(super) fn new(request: &Request) -> Self {
-        let report = CallReport {
-            method: request.name.to_string(),
-            attempts: Vec::new(),
-            attempts_omitted: 0,
-            elapsed: Duration::ZERO,
-            wait_time: Duration::ZERO,
-            failure: None,
-        };
-        Self { started_at: Instant::now(), report }
-    }
-
-    pub(super) fn add_wait(&mut self, wait: Duration) {
-        self.report.wait_time += wait;
-    }
-
-    /// Adds an attempt that started at `started_at` and ends now.
-    pub(super) fn add_attempt(
-        &mut self,
-        endpoint: &Endpoint,
-        started_at: Instant,
-        is_hedge: bool,
-        end: AttemptEnd,
-    ) {
-        let attempt = AttemptReport {
-            worker: endpoint.instance().id,
-            label: Arc::clone(endpoint.label()),
-            addr: endpoint.addr(),
-            started_after: started_at - self.started_at,
-            elapsed: started_at.elapsed(),
-            is_hedge,
-            end,
-        };
-        if self.report.attempts.len() == CallReport::ATTEMPTS_MAX {
-            self.report.attempts_omitted += 1;
-            self.report.attempts.pop();
-        }
-        self.report.attempts.push(attempt);
-    }
-
-    pub(super) fn finish(mut self, failure: Option<&Status>) -> CallReport {
-        self.report.elapsed = self.started_at.elapsed();
-        self.report.failure = failure.cloned();
-        // Attempts were added in the order of their end.
-        self.report.attempts.sort_by_key(|attempt| attempt.started_after);
-        self.report
     }
 }
 

@@ -5,10 +5,11 @@ use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 use rpcnet::{Executed, Reason, Status, private::text::Printable};
 
 use super::{
+    CallReport,
     retry::GiveUpReason,
     verdict::{Cost, Verdict},
 };
-use crate::{base::NodeId, endpoint::Endpoint};
+use crate::base::NodeId;
 
 /// The attempts of a failed call, in order.
 ///
@@ -28,8 +29,8 @@ use crate::{base::NodeId, endpoint::Endpoint};
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct FailedAttempts {
-    attempts: Vec<FailedAttempt>,
-    omitted: usize,
+    pub(super) attempts: Vec<FailedAttempt>,
+    pub(super) omitted: usize,
 }
 
 /// One failed attempt.
@@ -62,7 +63,7 @@ pub struct FailedAttempt {
 impl FailedAttempts {
     /// The maximum number of attempts that are stored. It bounds the error of a call that finds a thousand workers
     /// unreachable.
-    pub const ATTEMPTS_MAX: usize = 16;
+    pub const ATTEMPTS_MAX: usize = CallReport::ATTEMPTS_MAX;
 
     /// Returns the failed attempts of a call, or `None` if no attempt was made or the call did not go through a
     /// [`ResilientClient`](crate::ResilientClient).
@@ -79,15 +80,6 @@ impl FailedAttempts {
     /// Returns the number of failed attempts, including those that are not stored.
     pub fn count(&self) -> usize {
         self.attempts.len() + self.omitted
-    }
-
-    pub(crate) fn push(&mut self, endpoint: &Endpoint, elapsed: Duration, status: Status) {
-        if self.attempts.len() == Self::ATTEMPTS_MAX {
-            self.attempts.pop();
-            self.omitted += 1;
-        }
-        let (label, addr) = (Arc::clone(endpoint.label()), endpoint.addr());
-        self.attempts.push(FailedAttempt { worker: endpoint.instance().id, label, addr, elapsed, status });
     }
 
     /// Returns the status of the call: the status of its last attempt, with a message that states why there is no further
@@ -107,9 +99,7 @@ impl FailedAttempts {
         };
         Status::new(Reason::DeadlineExceeded, executed, message).caused_by(self)
     }
-}
 
-impl FailedAttempts {
     fn message_prefix(&self, reason: GiveUpReason) -> String {
         let attempts = self.count();
         let is_at_capacity = |attempt: &FailedAttempt| Verdict::of(&attempt.status).cost == Cost::AtCapacity;

@@ -16,6 +16,7 @@
 
 mod attempt;
 mod attempt_recorder;
+mod attempts;
 mod broadcast;
 mod call_report;
 mod failed_attempts;

@@ -15,8 +15,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     attempt_recorder::Routing,
-    call_report::ReportBuilder,
-    failed_attempts::FailedAttempts,
+    attempts::AttemptLog,
     load_shedding::is_below_max_load,
     resilient_client::ClientShared,
     retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule},
@@ -40,7 +39,7 @@ pub(super) struct ResilientCall<'a> {
     deadline_origin: DeadlineOrigin,
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
-    pub(super) failed_attempts: FailedAttempts,
+    pub(super) log: AttemptLog,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     pub(super) not_executed_error: Option<Response>,
     pub(super) streaming: Option<StreamingParts>,
@@ -49,7 +48,6 @@ pub(super) struct ResilientCall<'a> {
     pub(super) attempt_count: u32,
     /// When the first attempt started that ended without a response.
     pub(super) unresponsive_since: Option<Instant>,
-    pub(super) report_builder: Option<&'a mut ReportBuilder>,
 }
 
 /// The additional state of a call with streams.
@@ -92,7 +90,7 @@ impl<'a> ResilientCall<'a> {
         request: &'a mut Request,
         started_at: Instant,
         policy: &'a CallPolicy,
-        report_builder: Option<&'a mut ReportBuilder>,
+        is_reported: bool,
     ) -> Self {
         if request.options.get_wait_for_ready() {
             // The channel of a stopped worker would keep the call until its deadline.
@@ -114,8 +112,6 @@ impl<'a> ResilientCall<'a> {
         let first_target = request.tracking_id().and_then(|id| shared.request_ids.first_target(id));
         let schedule = RetrySchedule::new(started_at.into_std(), deadline, request.idempotency, retry_policy)
             .pin_to(first_target);
-        shared.budget.lock().deposit(started_at.into_std());
-        let failed_attempts = FailedAttempts::default();
         let span = span::call_span(request, Some(deadline.into()));
         Self {
             shared,
@@ -124,19 +120,23 @@ impl<'a> ResilientCall<'a> {
             deadline_origin,
             policy,
             schedule,
-            failed_attempts,
+            log: AttemptLog::new(started_at, is_reported),
             not_executed_error: None,
             streaming,
             span,
             attempt_count: 0,
             unresponsive_since: None,
-            report_builder,
         }
     }
 
     /// Runs the call to its end.
     pub(super) async fn run(&mut self) -> Result<Response, Status> {
         let mut now = self.started_at;
+        if !self.shared.throttle_admits(now) {
+            return self.finish_throttled();
+        }
+        self.shared.budget.lock().deposit(now.into_std());
+
         loop {
             // Read for each step: the registry may have changed since the last one.
             let snapshot = self.shared.registry.snapshot();
@@ -150,9 +150,7 @@ impl<'a> ResilientCall<'a> {
                 }
                 CallStep::Wait { until } => {
                     wait_for_change(self.shared.registry.watch(), snapshot, until).await;
-                    if let Some(report) = &mut self.report_builder {
-                        report.add_wait(now.elapsed());
-                    }
+                    self.log.add_wait(now.elapsed());
                 }
                 CallStep::Fail(status) => {
                     let result = self.not_executed_error.take().ok_or(status);
@@ -161,6 +159,19 @@ impl<'a> ResilientCall<'a> {
             }
             now = Instant::now();
         }
+    }
+
+    #[cold]
+    fn finish_throttled(&mut self) -> Result<Response, Status> {
+        metrics::record_throttled();
+        let message = format!(
+            "{}: throttled by this client, because workers reject most of its calls (`Resilience::throttle`)",
+            self.request.name
+        );
+
+        let result = Err(Status::new(Reason::Overloaded, Executed::No, message));
+        self.span.finish(&result);
+        result
     }
 
     fn finish(&mut self, mut result: Result<Response, Status>) -> Result<Response, Status> {
@@ -378,10 +389,10 @@ impl<'a> ResilientCall<'a> {
     }
 
     /// Returns the error of a call that is not sent, or not retried, because all workers have reached `load_max`.
-    fn shed_error(&mut self, worker_count: usize, ejected_count: usize) -> Status {
+    fn shed_error(&self, worker_count: usize, ejected_count: usize) -> Status {
         metrics::record_load_shed();
         let load_max = self.policy.load_max.unwrap_or_default();
-        let failed = std::mem::take(&mut self.failed_attempts);
+        let failed = self.log.failed_attempts();
         let each_has = if ejected_count > 0 { "is ejected or has" } else { "has" };
         let tried = if failed.count() > 0 { format!("; tried before: {failed}") } else { String::new() };
         let message = format!(
@@ -420,7 +431,7 @@ impl<'a> ResilientCall<'a> {
         }
     }
 
-    fn give_up_error(&mut self, reason: GiveUpReason, snapshot: &Snapshot) -> Status {
+    fn give_up_error(&self, reason: GiveUpReason, snapshot: &Snapshot) -> Status {
         let (call, executed) = (&self.request.name, self.schedule.executed());
         if reason == GiveUpReason::BudgetExhausted {
             metrics::record_budget_exhausted();
@@ -428,7 +439,7 @@ impl<'a> ResilientCall<'a> {
         if self.schedule.was_refused_by_all() {
             self.shared.common_refusals.lock().insert(now(), self.request.method);
         }
-        let failed = std::mem::take(&mut self.failed_attempts);
+        let failed = self.log.failed_attempts();
         if reason == GiveUpReason::DeadlineExceeded && now() >= self.schedule.deadline() {
             return failed.into_deadline_status(call, executed);
         }

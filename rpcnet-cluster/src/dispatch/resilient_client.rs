@@ -5,27 +5,25 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::{
-    CallError, CallInvoker, CallOptions, Executed, Reason, Request, RequestIdTracker, Response, Status,
+    CallError, CallInvoker, CallOptions, Request, RequestIdTracker, Response, Status,
     metrics::CallTimer,
     private::{Codecs, Destination, MethodLayout},
 };
 use tokio::time::Instant;
 
 use super::{
-    call_report::{CallReport, ReportBuilder, ReportCallback},
+    call_report::{CallReport, ReportCallback},
     hedge::{Hedge, HedgeController},
     refusals::CommonRefusals,
     resilient_call::ResilientCall,
     retry::Budget,
     selection::WorkerSelection,
     settings::{CallPolicy, Resilience},
-    span,
     throttle::Throttle,
 };
 use crate::{
     balance::hash_key,
     base::{Instance, NodeId},
-    metrics,
     registry::{Selector, SelectorError, WorkerRegistry},
 };
 
@@ -359,19 +357,15 @@ impl ResilientClient {
     }
 
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
-        let mut report_builder = ReportBuilder::new(&request);
         let now = Instant::now();
         let mut timer = CallTimer::start(&mut request, now);
-        let result = match self.admit_call(&mut request, now) {
-            Ok(()) => {
-                ResilientCall::new(&self.shared, &mut request, now, &self.policy, Some(&mut report_builder))
-                    .run()
-                    .await
-            }
-            Err(status) => Err(status),
-        };
+        let method = request.name.to_string();
+
+        let mut call = self.new_call(&mut request, now, true);
+        let result = call.run().await;
         timer.finish(result.as_ref());
-        let report = report_builder.finish(result.as_ref().err());
+
+        let report = call.log.into_report(method, result.as_ref().err());
         (result, report)
     }
 
@@ -385,15 +379,16 @@ impl ResilientClient {
         result
     }
 
-    /// Adds the options of this client to a call. Returns an error if the call is throttled.
-    fn admit_call(&self, request: &mut Request, now: Instant) -> Result<(), Status> {
+    /// Creates a call with the options of this client.
+    #[inline]
+    fn new_call<'a>(
+        &'a self,
+        request: &'a mut Request,
+        now: Instant,
+        is_reported: bool,
+    ) -> ResilientCall<'a> {
         request.options = std::mem::take(&mut request.options).or(&self.options);
-        if self.shared.throttle_admits(now) {
-            return Ok(());
-        }
-        let status = throttled_error(request);
-        span::call_span(request, None).finish(&Err(status.clone()));
-        Err(status)
+        ResilientCall::new(&self.shared, request, now, &self.policy, is_reported)
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {
@@ -430,18 +425,9 @@ impl ClientShared {
         }
     }
 
-    fn throttle_admits(&self, now: Instant) -> bool {
+    pub(super) fn throttle_admits(&self, now: Instant) -> bool {
         !self.settings.throttle || self.throttle.lock().admits(now.into_std(), fastrand::f64())
     }
-}
-
-fn throttled_error(request: &Request) -> Status {
-    metrics::record_throttled();
-    let message = format!(
-        "{}: throttled by this client, because workers reject most of its calls (`Resilience::throttle`)",
-        request.name
-    );
-    Status::new(Reason::Overloaded, Executed::No, message)
 }
 
 impl CallInvoker for ResilientClient {
@@ -458,8 +444,7 @@ impl CallInvoker for ResilientClient {
             }
             let now = Instant::now();
             let mut timer = CallTimer::start(&mut request, now);
-            self.admit_call(&mut request, now).inspect_err(|status| timer.finish(Err(status)))?;
-            let result = ResilientCall::new(&self.shared, &mut request, now, &self.policy, None).run().await;
+            let result = self.new_call(&mut request, now, false).run().await;
             timer.finish(result.as_ref());
             result
         }

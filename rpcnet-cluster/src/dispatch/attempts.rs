@@ -1,0 +1,94 @@
+//! The log of the attempts of a call. [`FailedAttempts`] and [`CallReport`] are views of it.
+
+use std::{sync::Arc, time::Duration};
+
+use rpcnet::Status;
+use tokio::time::Instant;
+
+use super::{AttemptEnd, AttemptReport, CallReport, FailedAttempt, FailedAttempts};
+use crate::endpoint::Endpoint;
+
+/// The attempts of a call that have ended, in the order of their end.
+#[derive(Debug)]
+pub(super) struct AttemptLog {
+    started_at: Instant,
+    /// Whether the call gets a report. Otherwise only failures are stored, so that a successful call allocates no memory.
+    is_reported: bool,
+    /// At most [`CallReport::ATTEMPTS_MAX`]. A further attempt replaces the last one.
+    attempts: Vec<AttemptReport>,
+    omitted_count: usize,
+    failure_count: usize,
+    wait_time: Duration,
+}
+
+impl AttemptLog {
+    pub(super) fn new(started_at: Instant, is_reported: bool) -> Self {
+        Self {
+            started_at,
+            is_reported,
+            attempts: Vec::new(),
+            omitted_count: 0,
+            failure_count: 0,
+            wait_time: Duration::ZERO,
+        }
+    }
+
+    /// Adds an attempt that started at `started_at` and ends now.
+    #[inline]
+    pub(super) fn add_attempt(
+        &mut self,
+        endpoint: &Endpoint,
+        started_at: Instant,
+        is_hedge: bool,
+        end: AttemptEnd,
+    ) {
+        let has_failed = matches!(end, AttemptEnd::Failed(_));
+        if !has_failed && !self.is_reported {
+            return;
+        }
+
+        self.failure_count += usize::from(has_failed);
+        if self.attempts.len() == CallReport::ATTEMPTS_MAX {
+            self.attempts.pop();
+            self.omitted_count += 1;
+        }
+
+        self.attempts.push(AttemptReport {
+            worker: endpoint.instance().id,
+            label: Arc::clone(endpoint.label()),
+            addr: endpoint.addr(),
+            started_after: started_at - self.started_at,
+            elapsed: started_at.elapsed(),
+            is_hedge,
+            end,
+        });
+    }
+
+    /// Adds a time without a running attempt.
+    pub(super) fn add_wait(&mut self, wait: Duration) {
+        self.wait_time += wait;
+    }
+
+    pub(super) fn failed_attempts(&self) -> FailedAttempts {
+        let failed = |attempt: &AttemptReport| {
+            let AttemptReport { worker, label, addr, elapsed, end, .. } = attempt.clone();
+            let AttemptEnd::Failed(status) = end else { return None };
+            Some(FailedAttempt { worker, label, addr, elapsed, status })
+        };
+
+        let attempts: Vec<_> = self.attempts.iter().filter_map(failed).collect();
+        FailedAttempts { omitted: self.failure_count - attempts.len(), attempts }
+    }
+
+    pub(super) fn into_report(mut self, method: String, failure: Option<&Status>) -> CallReport {
+        self.attempts.sort_by_key(|attempt| attempt.started_after);
+        CallReport {
+            method,
+            attempts: self.attempts,
+            attempts_omitted: self.omitted_count,
+            elapsed: self.started_at.elapsed(),
+            wait_time: self.wait_time,
+            failure: failure.cloned(),
+        }
+    }
+}
