@@ -3,7 +3,7 @@
 use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
-const PURE_PATHS: [&str; 27] = [
+const PURE_PATHS: [&str; 28] = [
     "rpcnet/src/idempotency/table/",
     "rpcnet/src/server/connection_table.rs",
     "rpcnet/src/transport/connect_schedule.rs",
@@ -25,6 +25,7 @@ const PURE_PATHS: [&str; 27] = [
     "rpcnet-cluster/src/circuit_breaker/state_machine.rs",
     "rpcnet-cluster/src/circuit_breaker/success_rate.rs",
     "rpcnet-cluster/src/dispatch/load_shedding.rs",
+    "rpcnet-cluster/src/dispatch/methods.rs",
     "rpcnet-cluster/src/dispatch/throttle.rs",
     "rpcnet-cluster/src/endpoint/eligibility.rs",
     "rpcnet-cluster/src/dispatch/hedge.rs",

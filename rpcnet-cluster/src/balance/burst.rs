@@ -2,12 +2,7 @@
 //!
 //! System calls are the largest cost of a short call. Calls on one connection share them, and calls to different workers do not.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
-
-use rpcnet::MethodId;
+use std::time::{Duration, Instant};
 
 /// Decides whether a call goes to the worker of the previous call.
 ///
@@ -16,7 +11,6 @@ use rpcnet::MethodId;
 #[derive(Debug, Default)]
 pub(crate) struct Bursts {
     current: Option<Burst>,
-    methods: BTreeMap<MethodId, MethodSpeed>,
 }
 
 #[derive(Debug)]
@@ -26,9 +20,9 @@ struct Burst {
     calls: u32,
 }
 
-/// Measures the responses of a method, in periods of [`Bursts::PERIOD_RESPONSES`] responses.
+/// Measures the responses of a method, in periods of [`PERIOD_RESPONSES`](Self::PERIOD_RESPONSES) responses.
 #[derive(Debug)]
-struct MethodSpeed {
+pub(crate) struct MethodSpeed {
     /// The method has no bursts if the period is not complete by this time.
     period_deadline: Instant,
     responses: u32,
@@ -38,26 +32,15 @@ struct MethodSpeed {
 }
 
 impl Bursts {
-    /// The maximum number of calls of a burst.
-    const CALLS_MAX: u32 = 32;
     /// The maximum duration of a burst. After it, the connection has usually written the first calls.
     const DURATION_MAX: Duration = Duration::from_micros(100);
-    /// The limit for the calls of a burst times the mean latency. Bursts get shorter if they make calls wait for each other.
-    const TOTAL_LATENCY_MAX: Duration = Duration::from_millis(20);
-    /// With `PERIOD_MAX`: 5000 responses per second. At lower rates, bursts would save little processor time.
-    const PERIOD_RESPONSES: u32 = 250;
-    const PERIOD_MAX: Duration = Duration::from_millis(50);
-    /// The maximum number of measured methods. Untyped calls can have any number of names.
-    const METHODS_MAX: usize = 256;
 
-    /// Adds a call to the current burst and returns the index of its worker, or `None` if the call cannot join it.
-    pub(crate) fn join(&mut self, now: Instant, method: MethodId) -> Option<usize> {
-        let burst = self.current.as_mut().filter(|burst| now < burst.ends_at)?;
-        let speed = self.methods.get(&method)?;
-        (now < speed.period_deadline && burst.calls < speed.calls_max).then(|| {
-            burst.calls += 1;
-            burst.worker_index
-        })
+    /// Adds a call to the current burst and returns the index of its worker, or `None` if the call cannot join it. `calls_max` is
+    /// the [length](MethodSpeed::burst_length) that the method of the call permits.
+    pub(crate) fn join(&mut self, now: Instant, calls_max: u32) -> Option<usize> {
+        let burst = self.current.as_mut().filter(|burst| now < burst.ends_at && burst.calls < calls_max)?;
+        burst.calls += 1;
+        Some(burst.worker_index)
     }
 
     /// Starts a burst with a call to this worker.
@@ -69,26 +52,40 @@ impl Bursts {
     pub(crate) fn end(&mut self) {
         self.current = None;
     }
+}
 
-    /// Records a response of a method.
-    pub(crate) fn handle_responded(&mut self, now: Instant, method: MethodId, latency: Duration) {
-        if self.methods.len() >= Self::METHODS_MAX {
-            self.methods.clear();
-        }
-        let new_period = |calls_max| MethodSpeed {
+impl MethodSpeed {
+    /// The maximum number of calls of a burst.
+    const CALLS_MAX: u32 = 32;
+    /// The limit for the calls of a burst times the mean latency. Bursts get shorter if they make calls wait for each other.
+    const TOTAL_LATENCY_MAX: Duration = Duration::from_millis(20);
+    /// With `PERIOD_MAX`: 5000 responses per second. At lower rates, bursts would save little processor time.
+    const PERIOD_RESPONSES: u32 = 250;
+    const PERIOD_MAX: Duration = Duration::from_millis(50);
+
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
             period_deadline: now + Self::PERIOD_MAX,
             responses: 0,
             latency_sum: Duration::ZERO,
-            calls_max,
-        };
-        let speed = self.methods.entry(method).or_insert_with(|| new_period(1));
-        speed.responses += 1;
-        speed.latency_sum += latency;
-        if now >= speed.period_deadline {
-            *speed = new_period(1);
-        } else if speed.responses == Self::PERIOD_RESPONSES {
-            let calls = Self::TOTAL_LATENCY_MAX.div_duration_f64(speed.latency_sum / speed.responses);
-            *speed = new_period((calls as u32).min(Self::CALLS_MAX));
+            calls_max: 1,
+        }
+    }
+
+    /// Returns the maximum number of calls of a burst that a call of the method can complete.
+    pub(crate) fn burst_length(&self, now: Instant) -> u32 {
+        if now < self.period_deadline { self.calls_max } else { 1 }
+    }
+
+    pub(crate) fn handle_responded(&mut self, now: Instant, latency: Duration) {
+        self.responses += 1;
+        self.latency_sum += latency;
+
+        if now >= self.period_deadline {
+            *self = Self::new(now);
+        } else if self.responses == Self::PERIOD_RESPONSES {
+            let calls = Self::TOTAL_LATENCY_MAX.div_duration_f64(self.latency_sum / self.responses);
+            *self = Self { calls_max: (calls as u32).min(Self::CALLS_MAX), ..Self::new(now) };
         }
     }
 }
@@ -97,20 +94,20 @@ impl Bursts {
 mod tests {
     use super::*;
 
-    const GET: MethodId = MethodId::from_name("Cache/get");
-
-    fn bursts_after_responses(interval_micros: u64, latency_micros: u64) -> (Bursts, Instant) {
-        let (mut bursts, mut now) = (Bursts::default(), Instant::now());
+    fn speed_after_responses(interval_micros: u64, latency_micros: u64) -> (MethodSpeed, Instant) {
+        let mut now = Instant::now();
+        let mut speed = MethodSpeed::new(now);
         for _ in 0..1_000 {
             now += Duration::from_micros(interval_micros);
-            bursts.handle_responded(now, GET, Duration::from_micros(latency_micros));
+            speed.handle_responded(now, Duration::from_micros(latency_micros));
         }
-        (bursts, now)
+        (speed, now)
     }
 
-    fn burst_length(bursts: &mut Bursts, now: Instant, method: MethodId) -> usize {
+    fn burst_length(speed: &MethodSpeed, now: Instant) -> usize {
+        let mut bursts = Bursts::default();
         bursts.start(now, 7);
-        1 + (0..100).filter(|_| bursts.join(now, method) == Some(7)).count()
+        1 + (0..100).filter(|_| bursts.join(now, speed.burst_length(now)) == Some(7)).count()
     }
 
     #[test]
@@ -118,17 +115,17 @@ mod tests {
         for (interval, latency, expected) in
             [(0, 0, 32), (10, 300, 32), (10, 4_000, 5), (10, 11_000, 1), (300, 300, 1)]
         {
-            let (mut bursts, now) = bursts_after_responses(interval, latency);
-            assert_eq!(burst_length(&mut bursts, now, GET), expected, "every {interval} µs, in {latency} µs");
-            assert_eq!(burst_length(&mut bursts, now, MethodId::from_name("Images/resize")), 1);
-            assert_eq!(burst_length(&mut bursts, now + Bursts::PERIOD_MAX, GET), 1, "after a pause");
+            let (speed, now) = speed_after_responses(interval, latency);
+            assert_eq!(burst_length(&speed, now), expected, "every {interval} µs, in {latency} µs");
+            assert_eq!(burst_length(&MethodSpeed::new(now), now), 1, "without responses");
+            assert_eq!(burst_length(&speed, now + MethodSpeed::PERIOD_MAX), 1, "after a pause");
         }
     }
 
     #[test]
     fn a_later_call_does_not_join_a_burst() {
-        let (mut bursts, now) = bursts_after_responses(10, 300);
+        let (mut bursts, now) = (Bursts::default(), Instant::now());
         bursts.start(now, 7);
-        assert_eq!(bursts.join(now + Bursts::DURATION_MAX, GET), None);
+        assert_eq!(bursts.join(now + Bursts::DURATION_MAX, MethodSpeed::CALLS_MAX), None);
     }
 }

@@ -1,11 +1,6 @@
 //! Hedging: sends a slow call to a second worker as well, within a budget.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
-
-use rpcnet::MethodId;
+use std::time::{Duration, Instant};
 
 use super::latency_histogram::LatencyHistogram;
 
@@ -22,7 +17,7 @@ pub enum Hedge {
     AtP95,
 }
 
-/// Decides when a client hedges. Holds the hedging budget, the response times of each method, and pauses after an overload.
+/// Decides when the calls of a method are hedged. Holds the hedging budget and the response times, and pauses after an overload.
 ///
 /// Hedging after the 95th percentile is from Dean and Barroso, "The Tail at Scale", CACM 56 (2013): it reduced the 99.9th
 /// percentile of a read from 1800 to 74 ms with 2 % more requests. The budget is a token bucket like that of gRPC's proposal
@@ -32,7 +27,7 @@ pub(crate) struct HedgeController {
     /// The balance of the budget. One hedge costs [`RESPONSES_PER_HEDGE`](Self::RESPONSES_PER_HEDGE).
     tokens: u32,
     paused_until: Option<Instant>,
-    latencies: BTreeMap<MethodId, LatencyHistogram>,
+    latencies: Option<LatencyHistogram>,
 }
 
 impl HedgeController {
@@ -46,20 +41,17 @@ impl HedgeController {
     /// The minimum pause after a worker reported an overload. Hedges would then only add load. The queue of a healthy server
     /// is processed in less than a second.
     const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
-    /// The maximum number of methods with a histogram, at 13 KiB each. Calls of other methods are hedged only after a fixed
-    /// time ([`Hedge::After`]).
-    const METHODS_MAX: usize = 256;
 
     pub(crate) fn new() -> Self {
         let tokens = Self::HEDGES_SAVED_MAX * Self::RESPONSES_PER_HEDGE;
-        Self { tokens, paused_until: None, latencies: BTreeMap::new() }
+        Self { tokens, paused_until: None, latencies: None }
     }
 
     /// Returns how long the first attempt of a call may take before it is hedged, or `None` if the call is not hedged.
-    pub(crate) fn delay(&mut self, now: Instant, method: MethodId, hedge: Hedge) -> Option<Duration> {
+    pub(crate) fn delay(&mut self, now: Instant, hedge: Hedge) -> Option<Duration> {
         let delay = match hedge {
             Hedge::After(delay) => delay,
-            Hedge::AtP95 => self.latencies.get_mut(&method)?.p95(now)?,
+            Hedge::AtP95 => self.latencies.as_mut()?.p95(now)?,
             _ => return None,
         };
         Some(delay.max(Self::DELAY_MIN))
@@ -76,28 +68,9 @@ impl HedgeController {
     }
 
     /// Records the response time of an attempt of a hedgeable call.
-    pub(crate) fn handle_responded(
-        &mut self,
-        now: Instant,
-        method: MethodId,
-        hedge: Hedge,
-        elapsed: Duration,
-    ) {
+    pub(crate) fn handle_responded(&mut self, now: Instant, hedge: Hedge, elapsed: Duration) {
         self.tokens = (self.tokens + 1).min(Self::HEDGES_SAVED_MAX * Self::RESPONSES_PER_HEDGE);
-        self.record_latency(now, method, hedge, elapsed);
-    }
-
-    /// Records the elapsed time of a first attempt that was cancelled because the hedge responded first.
-    ///
-    /// Without these samples, slow calls would be missing in the histogram and the delay would become shorter and shorter.
-    pub(crate) fn handle_lost_race(
-        &mut self,
-        now: Instant,
-        method: MethodId,
-        hedge: Hedge,
-        elapsed: Duration,
-    ) {
-        self.record_latency(now, method, hedge, elapsed);
+        self.record_latency(now, hedge, elapsed);
     }
 
     /// Pauses hedging because a worker was overloaded: for its `retry_after`, at least 1 s and at most 5 s.
@@ -108,12 +81,12 @@ impl HedgeController {
         self.paused_until = self.paused_until.max(Some(until));
     }
 
-    fn record_latency(&mut self, now: Instant, method: MethodId, hedge: Hedge, elapsed: Duration) {
-        if hedge != Hedge::AtP95 {
-            return;
-        }
-        if self.latencies.len() < Self::METHODS_MAX || self.latencies.contains_key(&method) {
-            self.latencies.entry(method).or_insert_with(|| LatencyHistogram::new(now)).record(now, elapsed);
+    /// Records a response time, or the elapsed time of a first attempt that was cancelled because the hedge responded first.
+    ///
+    /// Without the latter, slow calls would be missing in the histogram and the delay would become shorter and shorter.
+    pub(crate) fn record_latency(&mut self, now: Instant, hedge: Hedge, elapsed: Duration) {
+        if hedge == Hedge::AtP95 {
+            self.latencies.get_or_insert_with(|| LatencyHistogram::new(now)).record(now, elapsed);
         }
     }
 }
@@ -128,8 +101,6 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    const METHOD: MethodId = MethodId::from_name("Compute/square");
-
     #[test]
     fn a_hedge_waits_for_the_configured_time_and_at_least_a_millisecond() {
         let (now, mut controller) = (Instant::now(), HedgeController::new());
@@ -139,38 +110,34 @@ mod tests {
             (Hedge::After(Duration::ZERO), Some(ms(1))),
             (Hedge::AtP95, None),
         ] {
-            assert_eq!(controller.delay(now, METHOD, hedge), expected, "{hedge:?}");
+            assert_eq!(controller.delay(now, hedge), expected, "{hedge:?}");
         }
     }
 
     #[test]
-    fn each_method_has_its_own_p95() {
+    fn the_delay_is_the_p95_of_the_response_times() {
         let (now, mut controller) = (Instant::now(), HedgeController::new());
-        let other = MethodId::from_name("Compute/cube");
+        let mut other = HedgeController::new();
         for _ in 0..100 {
-            controller.handle_responded(now, METHOD, Hedge::AtP95, ms(20));
-            controller.handle_responded(now, other, Hedge::After(ms(1)), ms(20));
+            controller.handle_responded(now, Hedge::AtP95, ms(20));
+            other.handle_responded(now, Hedge::After(ms(1)), ms(20));
         }
-        let delay = controller.delay(now, METHOD, Hedge::AtP95).expect("100 samples are enough");
+        let delay = controller.delay(now, Hedge::AtP95).expect("100 samples are enough");
         assert!(delay >= ms(20) && delay < ms(22), "{delay:?}");
-        assert_eq!(
-            controller.delay(now, other, Hedge::AtP95),
-            None,
-            "response times are recorded only for `AtP95`"
-        );
+        assert_eq!(other.delay(now, Hedge::AtP95), None, "response times are recorded only for `AtP95`");
     }
 
     #[test]
     fn cancelled_attempts_do_not_shorten_the_delay() {
         let (start, mut controller) = (Instant::now(), HedgeController::new());
-        (0..1_000).for_each(|_| controller.handle_responded(start, METHOD, Hedge::AtP95, ms(100)));
+        (0..1_000).for_each(|_| controller.handle_responded(start, Hedge::AtP95, ms(100)));
         for round in 0..60_u32 {
             let now = start + ms(500) * round;
-            let delay = controller.delay(now, METHOD, Hedge::AtP95).expect("1000 samples are enough");
+            let delay = controller.delay(now, Hedge::AtP95).expect("1000 samples are enough");
             assert!(delay >= ms(100), "round {round}: {delay:?}");
-            (0..19).for_each(|_| controller.handle_responded(now, METHOD, Hedge::AtP95, ms(100)));
+            (0..19).for_each(|_| controller.handle_responded(now, Hedge::AtP95, ms(100)));
             // The slow twentieth call loses the race against its hedge, whose own response time is normal.
-            controller.handle_lost_race(now, METHOD, Hedge::AtP95, delay + ms(100));
+            controller.record_latency(now, Hedge::AtP95, delay + ms(100));
         }
     }
 
@@ -192,7 +159,7 @@ mod tests {
             let (mut responses, mut hedges) = (0_u32, 0_u32);
             for is_response in events {
                 if is_response {
-                    controller.handle_responded(now, METHOD, Hedge::After(ms(5)), ms(1));
+                    controller.handle_responded(now, Hedge::After(ms(5)), ms(1));
                     responses += 1;
                 } else if controller.allows(now) {
                     controller.handle_hedged();

@@ -9,6 +9,7 @@
 //! | `retry` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
 //! | `throttle` | whether a call is sent at all |
+//! | `methods` | nothing: it keeps the state of these decisions between calls, per method |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
 //! attempts, and `attempt` sends one of them. `attempt_recorder` records the load and health of workers. `call_report`,
@@ -23,6 +24,7 @@ mod failed_attempts;
 mod hedge;
 mod latency_histogram;
 mod load_shedding;
+mod methods;
 mod race;
 mod refusals;
 mod resilient_call;

@@ -17,6 +17,7 @@ use super::{
     attempt_recorder::Routing,
     attempts::AttemptLog,
     load_shedding::is_below_max_load,
+    methods::MethodRecord,
     resilient_client::ClientShared,
     retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule},
     settings::CallPolicy,
@@ -44,6 +45,8 @@ pub(super) struct ResilientCall<'a> {
     pub(super) not_executed_error: Option<Response>,
     pub(super) streaming: Option<StreamingParts>,
     pub(super) span: CallSpan,
+    /// The longest burst that the first attempt can join.
+    pub(super) burst_length: u32,
     /// The number of attempts started.
     pub(super) attempt_count: u32,
     /// When the first attempt started that ended without a response.
@@ -105,7 +108,7 @@ impl<'a> ResilientCall<'a> {
         let retry_policy = RetryPolicy {
             attempts_max: policy.attempts_max,
             wait_for_ready: policy.ready_timeout,
-            backoff: shared.settings.backoff,
+            backoff: shared.methods.settings.backoff,
         };
         let deadline = deadline.unwrap_or_else(|| add_clamped(started_at.into_std(), Duration::MAX));
         // `None` for a call without request id, and for the first call with its request id.
@@ -124,6 +127,7 @@ impl<'a> ResilientCall<'a> {
             not_executed_error: None,
             streaming,
             span,
+            burst_length: 0,
             attempt_count: 0,
             unresponsive_since: None,
         }
@@ -132,10 +136,9 @@ impl<'a> ResilientCall<'a> {
     /// Runs the call to its end.
     pub(super) async fn run(&mut self) -> Result<Response, Status> {
         let mut now = self.started_at;
-        if !self.shared.throttle_admits(now) {
+        if !self.admit(now.into_std()) {
             return self.finish_throttled();
         }
-        self.shared.budget.lock().deposit(now.into_std());
 
         loop {
             // Read for each step: the registry may have changed since the last one.
@@ -159,6 +162,31 @@ impl<'a> ResilientCall<'a> {
             }
             now = Instant::now();
         }
+    }
+
+    /// Runs `update` on the record of the call's method.
+    #[inline]
+    pub(super) fn with_record<T>(
+        &self,
+        now: std::time::Instant,
+        update: impl FnOnce(&mut MethodRecord) -> T,
+    ) -> T {
+        self.shared.methods.update(now, self.request.method, update)
+    }
+
+    /// Counts the call in the record of its method. Returns false if the call is throttled.
+    fn admit(&mut self, now: std::time::Instant) -> bool {
+        let throttles = self.shared.methods.settings.throttle;
+        let burst_length = self.with_record(now, |record| {
+            if throttles && !record.throttle.admits(now, fastrand::f64()) {
+                return None;
+            }
+            record.budget.deposit(now);
+            Some(record.speed.burst_length(now))
+        });
+
+        self.burst_length = burst_length.unwrap_or_default();
+        burst_length.is_some()
     }
 
     #[cold]
@@ -247,7 +275,13 @@ impl<'a> ResilientCall<'a> {
             return None;
         }
         let is_suitable = |worker: &Worker| self.is_suitable(now, worker);
-        self.shared.selection.pick_by_sampling(now, snapshot, self.request, is_suitable)
+        self.shared.selection.pick_by_sampling(
+            now,
+            snapshot,
+            self.request.streaming,
+            self.burst_length,
+            is_suitable,
+        )
     }
 
     /// Returns whether a call without a deadline has waited too long for capacity. The limit is the same as in a
@@ -437,7 +471,7 @@ impl<'a> ResilientCall<'a> {
             metrics::record_budget_exhausted();
         }
         if self.schedule.was_refused_by_all() {
-            self.shared.common_refusals.lock().insert(now(), self.request.method);
+            self.with_record(now(), |record| record.refusals.insert(now()));
         }
         let failed = self.log.failed_attempts();
         if reason == GiveUpReason::DeadlineExceeded && now() >= self.schedule.deadline() {

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rpcnet::{
     CallError, CallInvoker, CallOptions, Request, RequestIdTracker, Response, Status,
     metrics::CallTimer,
@@ -13,13 +12,11 @@ use tokio::time::Instant;
 
 use super::{
     call_report::{CallReport, ReportCallback},
-    hedge::{Hedge, HedgeController},
-    refusals::CommonRefusals,
+    hedge::Hedge,
+    methods::Methods,
     resilient_call::ResilientCall,
-    retry::Budget,
     selection::WorkerSelection,
     settings::{CallPolicy, Resilience},
-    throttle::Throttle,
 };
 use crate::{
     balance::hash_key,
@@ -163,11 +160,7 @@ pub struct ResilientClient {
 pub(super) struct ClientShared {
     pub(super) registry: WorkerRegistry,
     pub(super) selection: WorkerSelection,
-    pub(super) budget: Mutex<Budget>,
-    pub(super) hedging: Mutex<HedgeController>,
-    pub(super) throttle: Mutex<Throttle>,
-    pub(super) common_refusals: Mutex<CommonRefusals>,
-    pub(super) settings: Resilience,
+    pub(super) methods: Methods,
     /// The request ids of keyed calls with the process that each was sent to. Shared by all clients of the registry.
     pub(super) request_ids: Arc<RequestIdTracker<Instance>>,
 }
@@ -204,7 +197,7 @@ impl ResilientClient {
         }
 
         self.registry().status().record_selector(&parsed);
-        Ok(self.with_shared(Some(parsed), self.shared.settings))
+        Ok(self.with_shared(Some(parsed), self.shared.methods.settings))
     }
 
     /// Sets how long a call waits while there is no worker or none can be reached, within the deadline of the call. Default:
@@ -276,7 +269,7 @@ impl ResilientClient {
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_budgets(&self) -> Self {
-        self.resilience(self.shared.settings)
+        self.resilience(self.shared.methods.settings)
     }
 
     /// Returns whether the node is a worker of the registry, and matches the selector. For `rpcnet-http`.
@@ -397,11 +390,6 @@ impl ResilientClient {
         client
     }
 
-    #[cfg(test)]
-    pub(super) fn throttle(&self) -> &Mutex<Throttle> {
-        &self.shared.throttle
-    }
-
     fn with_shared(&self, selector: Option<Selector>, settings: Resilience) -> Self {
         let shared = ClientShared::new(self.shared.registry.clone(), selector, settings);
         Self { shared: Arc::new(shared), ..self.clone() }
@@ -411,22 +399,12 @@ impl ResilientClient {
 impl ClientShared {
     fn new(registry: WorkerRegistry, selector: Option<Selector>, settings: Resilience) -> Self {
         let selection = WorkerSelection::new(registry.clone(), selector);
-        let now = Instant::now().into_std();
-        let budget = Budget::new(now, settings.retry_ratio, settings.retries_per_second_min);
         Self {
             request_ids: Arc::clone(registry.request_ids()),
             registry,
             selection,
-            budget: Mutex::new(budget),
-            hedging: Mutex::new(HedgeController::new()),
-            throttle: Mutex::new(Throttle::new(now)),
-            common_refusals: Mutex::default(),
-            settings,
+            methods: Methods::new(settings),
         }
-    }
-
-    pub(super) fn throttle_admits(&self, now: Instant) -> bool {
-        !self.settings.throttle || self.throttle.lock().admits(now.into_std(), fastrand::f64())
     }
 }
 

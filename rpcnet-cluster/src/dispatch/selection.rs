@@ -9,7 +9,6 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use rpcnet::Request;
 
 use crate::{
     balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
@@ -43,7 +42,7 @@ pub(super) struct SelectionState {
     /// For how many more picks, and until when, `subset` is used.
     subset_lifetime: Option<(usize, Instant)>,
     pub(super) picker: Picker,
-    pub(super) bursts: Bursts,
+    bursts: Bursts,
 }
 
 impl WorkerSelection {
@@ -113,15 +112,16 @@ impl WorkerSelection {
         &self,
         now: Instant,
         snapshot: &'a Arc<Snapshot>,
-        request: &Request,
+        has_streams: bool,
+        burst_length: u32,
         is_suitable: impl Fn(&Worker) -> bool,
     ) -> Option<&'a Worker> {
         let check = |index: usize| {
             check_worker(now, &snapshot.workers[index], &is_suitable)
-                .map(|worker| worker.for_call(request.streaming))
+                .map(|worker| worker.for_call(has_streams))
         };
         let state = &mut *self.state_for(now, snapshot);
-        if let Some(index) = state.bursts.join(now, request.method)
+        if let Some(index) = state.bursts.join(now, burst_length)
             && check(index).is_ok_and(|worker| worker.can_extend_burst())
         {
             return Some(&snapshot.workers[index]);

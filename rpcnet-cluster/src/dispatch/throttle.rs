@@ -6,7 +6,7 @@ use crate::base::SlidingWindow;
 
 /// Counts the attempts of the last 10 s, and how many of them were not rejected as overloaded.
 ///
-/// Workers also spend time on calls that they reject. If they reject most attempts of a client, the client fails some of its
+/// Workers also spend time on calls that they reject. If they reject most attempts of a method, the client fails some of its
 /// calls itself. The probability is `(requests − 2·accepts) / (requests + 1)`, between 0 and 80 %: nothing is throttled
 /// while workers accept half of the attempts, and one call in five is always sent to find out whether the overload is over.
 ///
@@ -28,7 +28,7 @@ impl Throttle {
     /// The client sends up to twice as many attempts as workers accept, so that workers still see the demand.
     const MULTIPLIER: f64 = 2.0;
     const REJECT_PROBABILITY_MAX: f64 = 0.8;
-    /// Clients with fewer attempts per second are not throttled, because they cause little load.
+    /// Methods with fewer attempts per second are not throttled, because they cause little load.
     const REQUESTS_PER_SECOND_MIN: f64 = 5.0;
 
     pub(crate) fn new(now: Instant) -> Self {

@@ -1,4 +1,4 @@
-//! The retry budget: limits the retries of all calls of a client together, so that retries do not amplify an overload.
+//! The retry budget: limits the retries of all calls of a method together, so that retries do not amplify an overload.
 
 use std::time::Instant;
 

@@ -66,8 +66,10 @@ async fn a_client_is_throttled_after_most_of_its_calls_were_rejected() {
     let workers = TestWorkers::with_workers(1..=1, LoadBalancing::RoundRobin).await;
     let client = workers.client();
     let record_rejections = |client: &crate::ResilientClient| {
-        let mut throttle = client.throttle().lock();
-        (0..5_000).for_each(|_| throttle.handle_ended(tokio::time::Instant::now().into_std(), true));
+        let now = tokio::time::Instant::now().into_std();
+        client.shared.methods.update(now, rpcnet::MethodId::from_name("whoami"), |record| {
+            (0..5_000).for_each(|_| record.throttle.handle_ended(now, true));
+        });
     };
     record_rejections(&client);
     let mut throttled = 0;

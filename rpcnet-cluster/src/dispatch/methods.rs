@@ -1,0 +1,122 @@
+//! The state that a client keeps between calls: one record per method, so that the trouble of one method does not affect others.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use rpcnet::MethodId;
+
+use super::{
+    hedge::HedgeController, refusals::CommonRefusals, retry::Budget, settings::Resilience,
+    throttle::Throttle, verdict::Verdict,
+};
+use crate::balance::MethodSpeed;
+
+/// The records of the methods that a client calls.
+#[derive(Debug)]
+pub(super) struct Methods {
+    pub(super) settings: Resilience,
+    records: Mutex<BTreeMap<MethodId, Box<MethodRecord>>>,
+}
+
+/// The recent calls of one method.
+#[derive(Debug)]
+pub(super) struct MethodRecord {
+    pub(super) throttle: Throttle,
+    pub(super) budget: Budget,
+    pub(super) hedging: HedgeController,
+    pub(super) refusals: CommonRefusals,
+    pub(super) speed: MethodSpeed,
+    /// Whether an attempt has reached a worker that has the method.
+    exists: bool,
+    used_at: Instant,
+}
+
+impl Methods {
+    /// The maximum number of records, at about 400 bytes each, and 13 KiB more for a method that is hedged after its 95th
+    /// percentile. Untyped calls and gateways can have any number of names.
+    const RECORDS_MAX: usize = 4_096;
+
+    pub(super) fn new(settings: Resilience) -> Self {
+        Self { settings, records: Mutex::default() }
+    }
+
+    /// Runs `update` on the record of a method, while the records are locked.
+    #[inline]
+    pub(super) fn update<T>(
+        &self,
+        now: Instant,
+        key: MethodId,
+        update: impl FnOnce(&mut MethodRecord) -> T,
+    ) -> T {
+        let mut records = self.records.lock();
+        if let Some(record) = records.get_mut(&key) {
+            record.used_at = now;
+            return update(record);
+        }
+
+        if records.len() >= Self::RECORDS_MAX {
+            remove_half(&mut records);
+        }
+        update(records.entry(key).or_insert(Box::new(MethodRecord::new(now, self.settings))))
+    }
+}
+
+/// Removes the names that no worker has, and then the methods that were unused for the longest time.
+#[cold]
+fn remove_half(records: &mut BTreeMap<MethodId, Box<MethodRecord>>) {
+    let mut keys: Vec<_> =
+        records.iter().map(|(key, record)| (record.exists, record.used_at, *key)).collect();
+    keys.sort_unstable();
+
+    for (_, _, key) in &keys[..keys.len() / 2] {
+        records.remove(key);
+    }
+}
+
+impl MethodRecord {
+    fn new(now: Instant, settings: Resilience) -> Self {
+        Self {
+            throttle: Throttle::new(now),
+            budget: Budget::new(now, settings.retry_ratio, settings.retries_per_second_min),
+            hedging: HedgeController::new(),
+            refusals: CommonRefusals::default(),
+            speed: MethodSpeed::new(now),
+            exists: false,
+            used_at: now,
+        }
+    }
+
+    /// Records that the method has returned a value or an error.
+    pub(super) fn handle_responded(&mut self, now: Instant) {
+        self.exists = true;
+        self.throttle.handle_ended(now, false);
+    }
+
+    pub(super) fn handle_failed(&mut self, now: Instant, verdict: Verdict, retry_after: Option<Duration>) {
+        if verdict.was_sent() {
+            self.exists = true;
+            self.throttle.handle_ended(now, verdict.is_overload);
+        }
+        if verdict.is_overload {
+            self.hedging.handle_overloaded(now, retry_after);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_records_is_limited() {
+        let (now, methods) = (Instant::now(), Methods::new(Resilience::default()));
+        for number in 0..2 * Methods::RECORDS_MAX {
+            let key = MethodId::from_name(&number.to_string());
+            methods.update(now, key, |record| record.handle_responded(now));
+            assert!(methods.records.lock().len() <= Methods::RECORDS_MAX);
+        }
+    }
+}
