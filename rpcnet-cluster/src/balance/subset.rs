@@ -13,7 +13,7 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::{Candidate, hash_key, zone_aware};
-use crate::base::{Node, NodeId};
+use crate::base::{Node, NodeId, is_majority};
 
 /// Determines the order in which a client adds workers to its subset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,8 +69,8 @@ impl SubsetPosition {
 /// Why a worker cannot get a call now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unusable {
-    Ejected,
-    /// The worker lacks the method, has reached `load_max`, or was already tried.
+    Disconnected,
+    /// The worker is ejected for the method, lacks it, has reached `load_max`, or was already tried.
     ForThisCall,
 }
 
@@ -124,7 +124,7 @@ impl SubsetOrder {
 
     /// Finds the current subset and stores it in `subset`. `check` returns the worker with an index if it is usable.
     ///
-    /// The subset is empty if no worker is usable, or if more than half are ejected. The caller
+    /// The subset is empty if no worker is usable, or if more than half are disconnected. The caller
     /// must then consider all workers.
     pub(crate) fn find_subset<'a>(
         &self,
@@ -149,7 +149,7 @@ impl SubsetOrder {
     ) -> usize {
         let order = if subset.is_local { &self.local } else { &self.all };
         let is_partial = needs_subset(order.len(), self.size_min);
-        let (mut idle, mut unusable, mut ejected) = (0, 0, 0);
+        let (mut idle, mut unusable, mut disconnected) = (0, 0, 0);
         subset.indexes.clear();
         subset.slow_start_factor_max = 0.0;
         for index in order {
@@ -165,14 +165,14 @@ impl SubsetOrder {
                 }
                 Err(reason) => {
                     unusable += 1;
-                    ejected += usize::from(reason == Unusable::Ejected);
+                    disconnected += usize::from(reason == Unusable::Disconnected);
                 }
             }
             if is_partial && (self.size_min..=idle * 2).contains(&subset.indexes.len()) {
                 break;
             }
         }
-        if ejected * 2 > self.all.len() {
+        if is_majority(disconnected, self.all.len()) {
             subset.indexes.clear();
         }
         unusable

@@ -37,3 +37,8 @@ pub(crate) use published_view::{PublishedView, Subscription, View};
 pub(crate) use sliding_window::SlidingWindow;
 pub(crate) use tags::{NOT_READY_TAG, split_services};
 pub(crate) use time::{DELAY_MAX, add_clamped};
+
+/// Returns whether `count` is more than half of `total`. If so many workers fail, they probably have a common cause.
+pub(crate) fn is_majority(count: usize, total: usize) -> bool {
+    count * 2 > total
+}

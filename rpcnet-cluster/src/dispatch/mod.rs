@@ -5,15 +5,15 @@
 //! | module | decides |
 //! |---|---|
 //! | `verdict`, `refusals` | whether a failed attempt is retried, and what it shows about its worker |
-//! | `selection`, `load_shedding` | which workers can get the call |
+//! | `select`, `keyed` | which worker gets an attempt |
 //! | `retry` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
 //! | `throttle` | whether a call is sent at all |
 //! | `methods` | nothing: it keeps the state of these decisions between calls, per method |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
-//! attempts, and `attempt` sends one of them. `attempt_recorder` records the load and health of workers. `call_report`,
-//! `failed_attempts` and `span` describe what happened. `broadcast` calls all workers.
+//! attempts, and `attempt` sends one of them. `attempt_recorder` records the load and health of workers. `attempts` logs what
+//! happened, for `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers.
 
 mod attempt;
 mod attempt_recorder;
@@ -22,15 +22,15 @@ mod broadcast;
 mod call_report;
 mod failed_attempts;
 mod hedge;
+mod keyed;
 mod latency_histogram;
-mod load_shedding;
 mod methods;
 mod race;
 mod refusals;
 mod resilient_call;
 mod resilient_client;
 mod retry;
-mod selection;
+mod select;
 mod settings;
 mod span;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::{
     hedge::Hedge,
     methods::Methods,
     resilient_call::ResilientCall,
-    selection::WorkerSelection,
+    select::WorkerSelection,
     settings::{CallPolicy, Resilience},
 };
 use crate::{

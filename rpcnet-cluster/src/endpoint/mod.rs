@@ -9,14 +9,14 @@
 //! |---|---|
 //! | `reachability` | ejects a worker while connecting fails. `crate::health` decides about failed calls |
 //! | `missing_methods` | the methods that a worker has rejected as unknown |
-//! | `eligibility` | which workers can get a call, given their status |
+//! | `rank` | which workers can get a call, given their status |
 //! | `node_report` | what an endpoint reports to the source of the registry |
 //! | `broadcast_deadline` | the deadline that the calls of a broadcast share |
 
 mod broadcast_deadline;
-mod eligibility;
 mod missing_methods;
 mod node_report;
+mod rank;
 mod reachability;
 
 use std::{
@@ -49,10 +49,10 @@ use crate::{
 };
 
 pub(crate) use broadcast_deadline::BroadcastDeadline;
-pub(crate) use eligibility::{
+pub(crate) use node_report::NodeReport;
+pub(crate) use rank::{
     AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts, eligible_endpoints,
 };
-pub(crate) use node_report::NodeReport;
 
 /// The reason of an ejection, for the log and the dashboard.
 const CONNECTING_FAILED: &str = "connecting failed";
@@ -232,15 +232,15 @@ impl Endpoint {
         &self.health
     }
 
-    /// Returns whether the worker is ejected because of its connection, and whether this is because connecting failed.
-    pub(crate) fn ejection_status(&self, now: std::time::Instant) -> (bool, bool) {
+    /// Returns whether the worker is avoided because of its connection, and whether this is because connecting failed.
+    pub(crate) fn connection_status(&self, now: std::time::Instant) -> (bool, bool) {
         if self.is_reachable.load(Ordering::Relaxed) {
             return (false, false);
         }
 
         let reachability = self.state.lock().reachability;
-        let is_ejected = !reachability.admits(now);
-        (is_ejected, is_ejected && reachability.has_failed())
+        let is_disconnected = !reachability.admits(now);
+        (is_disconnected, is_disconnected && reachability.has_failed())
     }
 
     /// Returns why the worker is ejected, or `None` if it is not. This does not change while the worker waits for its next probe.

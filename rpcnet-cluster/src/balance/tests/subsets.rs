@@ -125,7 +125,8 @@ fn the_size_of_a_subset_depends_on_the_busy_workers_and_not_on_the_size_of_the_c
 fn ejected_workers_are_replaced_up_to_half_of_all() {
     let (fleet, mut subset) = (TestFleet::new(99), Subset::default());
     for (ejected, expected) in [(8, 8..24), (49, 49..65), (50, 0..0)] {
-        let check = |index| if index < ejected { Err(Unusable::Ejected) } else { Ok(fleet.candidate(index)) };
+        let check =
+            |index| if index < ejected { Err(Unusable::Disconnected) } else { Ok(fleet.candidate(index)) };
         order(&fleet, SubsetPosition::OnRing(0)).find_subset(&mut subset, check);
         assert_eq!(subset.indexes, Vec::from_iter(expected));
     }

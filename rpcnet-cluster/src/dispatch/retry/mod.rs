@@ -24,7 +24,7 @@ use rpcnet::{Executed, Idempotency};
 
 use crate::{
     base::{Backoff, Instance, add_clamped},
-    endpoint::{AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts},
+    endpoint::{AttemptCounts, EndpointStatus, eligible_after_attempts},
 };
 
 mod budget;
@@ -175,7 +175,7 @@ impl RetrySchedule {
         if let Some(index) = self.pinned_index(now, statuses) {
             return self.attempt_or_wait(now, self.not_before.tried_worker, vec![index]);
         }
-        let eligible = self.eligible_endpoints(statuses);
+        let eligible = eligible_after_attempts(statuses, &self.attempt_counts);
         let had_no_workers = std::mem::replace(&mut self.had_no_workers, eligible.indexes.is_empty());
         if had_no_workers && !self.had_no_workers {
             self.unavailable_since = None;
@@ -185,8 +185,9 @@ impl RetrySchedule {
         } else if eligible.all_tried && self.was_refused {
             self.give_up(GiveUpReason::NotRetryable)
         } else if eligible.all_tried {
-            self.reached_worker |=
-                statuses.iter().any(|status| !status.ejected && self.at_capacity.contains(&status.instance));
+            self.reached_worker |= statuses
+                .iter()
+                .any(|status| !status.disconnected && self.at_capacity.contains(&status.instance));
             self.retry_tried_workers(now, eligible.indexes)
         } else {
             self.attempt_or_wait(now, self.not_before.untried_worker, eligible.indexes)
@@ -205,15 +206,6 @@ impl RetrySchedule {
             return None;
         }
         index
-    }
-
-    fn eligible_endpoints(&self, statuses: &[EndpointStatus]) -> EligibleEndpoints {
-        if self.idempotency == Idempotency::Keyed {
-            let keyed_statuses: Vec<_> =
-                statuses.iter().copied().map(EndpointStatus::for_keyed_call).collect();
-            return eligible_after_attempts(&keyed_statuses, &self.attempt_counts);
-        }
-        eligible_after_attempts(statuses, &self.attempt_counts)
     }
 
     /// Records that an attempt starts on this worker. Returns whether it is the first one there.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::RetrySchedule;
 use crate::{
-    base::Instance,
-    endpoint::{EligibleEndpoints, EndpointStatus},
+    base::{Instance, is_majority},
+    endpoint::{EligibleEndpoints, EndpointStatus, eligible_after_attempts},
 };
 
 /// Why an attempt starts beside a running one.
@@ -47,13 +47,13 @@ impl RetrySchedule {
             return None;
         }
 
-        let EligibleEndpoints { mut indexes, all_tried } = self.eligible_endpoints(statuses);
-        let is_ejected = |status: &EndpointStatus| status.ejected || status.failing;
+        let EligibleEndpoints { mut indexes, all_tried } =
+            eligible_after_attempts(statuses, &self.attempt_counts);
         let is_permitted = match kind {
             Parallel::Hedge => {
-                indexes.retain(|index| !is_ejected(&statuses[*index]) && !statuses[*index].suspected);
-                !all_tried
-                    && statuses.iter().filter(|status| is_ejected(status)).count() * 2 <= statuses.len()
+                indexes.retain(|index| statuses[*index].is_healthy());
+                let unavailable = statuses.iter().filter(|status| !status.is_available()).count();
+                !all_tried && !is_majority(unavailable, statuses.len())
             }
             Parallel::Backup => !all_tried || self.attempt_counts.total() == self.in_flight,
         };

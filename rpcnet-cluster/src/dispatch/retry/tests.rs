@@ -39,9 +39,9 @@ impl TestCall {
         let status = |number| EndpointStatus {
             instance: instance(number, 1),
             suspected: false,
-            ejected: false,
+            disconnected: false,
             unreachable: false,
-            failing: false,
+            ejected: false,
         };
         Self {
             start,
@@ -54,6 +54,10 @@ impl TestCall {
     }
 
     fn next_step(&mut self) -> String {
+        if self.schedule.idempotency == Keyed {
+            self.endpoints.iter_mut().for_each(|status| *status = status.for_keyed_call());
+        }
+
         let elapsed = self.now - self.start;
         let decision = match self.schedule.next_decision(self.now, &self.endpoints) {
             RetryDecision::Attempt { indexes } => {
@@ -375,8 +379,8 @@ fn an_infinite_ready_timeout_is_valid() {
 fn a_keyed_call_avoids_only_unreachable_workers() {
     let mut call = TestCall::with_workers(4, Keyed);
     call.endpoints[0].suspected = true;
-    call.endpoints[1].ejected = true;
-    (call.endpoints[2].ejected, call.endpoints[2].unreachable) = (true, true);
+    call.endpoints[1].disconnected = true;
+    (call.endpoints[2].disconnected, call.endpoints[2].unreachable) = (true, true);
     assert_eq!(call.next_step(), "0ns try [0, 1, 3]");
     call.fail(Reason::ConnectFailed, No);
     assert_eq!(call.next_step(), "0ns try [1, 3]");
@@ -477,7 +481,7 @@ proptest! {
         let (mut ended, mut is_unreachable) = (false, false);
         for (pick, (millis, reason, executed), random, ejected) in steps {
             for (status, ejected) in call.endpoints.iter_mut().zip(ejected) {
-                (status.ejected, status.unreachable) = (ejected, ejected);
+                (status.disconnected, status.unreachable) = (ejected, ejected);
             }
             match call.schedule.next_decision(call.now, &call.endpoints) {
                 RetryDecision::Wait { until } => {
@@ -497,7 +501,7 @@ proptest! {
                     let ran_unsafely = idempotency != Idempotent && !may_have_run.is_empty() && !is_pinned;
                     prop_assert!(!ran_unsafely, "a call that may have run was retried unsafely");
                     let picked_attempts = attempts.get(&picked).copied().unwrap_or(0);
-                    let available = call.endpoints.iter().filter(|status| !status.ejected);
+                    let available = call.endpoints.iter().filter(|status| !status.disconnected);
                     let other_attempts = available.map(|status| attempts.get(&status.instance).copied().unwrap_or(0));
                     prop_assert!(is_pinned || other_attempts.min().is_none_or(|fewest| picked_attempts <= fewest), "a worker was tried again before the others");
                     prop_assert!(sent_attempts < attempts_max, "more attempts than `attempts_max`");

@@ -17,7 +17,7 @@ use crate::{
 
 /// The selector of a client, and its state of load balancing.
 #[derive(Debug)]
-pub(super) struct WorkerSelection {
+pub(crate) struct WorkerSelection {
     registry: WorkerRegistry,
     /// `None` selects all workers.
     selector: Option<Selector>,
@@ -30,7 +30,7 @@ pub(super) struct WorkerSelection {
 
 /// All indexes refer to the workers of `snapshot`.
 #[derive(Debug)]
-pub(super) struct SelectionState {
+pub(crate) struct SelectionState {
     /// A weak reference, so that an idle client does not keep the connections to workers that have left.
     snapshot: Weak<Snapshot>,
     /// The workers that match the selector and are not draining.
@@ -41,12 +41,12 @@ pub(super) struct SelectionState {
     subset: Subset,
     /// For how many more picks, and until when, `subset` is used.
     subset_lifetime: Option<(usize, Instant)>,
-    pub(super) picker: Picker,
+    pub(crate) picker: Picker,
     bursts: Bursts,
 }
 
 impl WorkerSelection {
-    pub(super) fn new(registry: WorkerRegistry, selector: Option<Selector>) -> Self {
+    pub(crate) fn new(registry: WorkerRegistry, selector: Option<Selector>) -> Self {
         let state = SelectionState {
             snapshot: Weak::new(),
             matching: Arc::default(),
@@ -61,35 +61,35 @@ impl WorkerSelection {
     }
 
     /// Returns the same number for all clients with this selector.
-    pub(super) fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.id
     }
 
-    pub(super) fn prefers_zone(&self) -> bool {
+    pub(crate) fn prefers_zone(&self) -> bool {
         self.prefers_zone.load(Ordering::Relaxed)
     }
 
-    pub(super) fn selector(&self) -> Option<&Selector> {
+    pub(crate) fn selector(&self) -> Option<&Selector> {
         self.selector.as_ref()
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, SelectionState> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SelectionState> {
         self.state.lock()
     }
 
     /// Returns whether the worker matches the selector and is not draining.
-    pub(super) fn matches(&self, worker: &Worker) -> bool {
+    pub(crate) fn matches(&self, worker: &Worker) -> bool {
         !worker.is_draining() && self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
     }
 
     /// Returns the indexes of all matching workers in `snapshot.workers`.
-    pub(super) fn matching_indexes(&self, now: Instant, snapshot: &Arc<Snapshot>) -> Arc<[usize]> {
+    pub(crate) fn matching_indexes(&self, now: Instant, snapshot: &Arc<Snapshot>) -> Arc<[usize]> {
         Arc::clone(&self.state_for(now, snapshot).matching)
     }
 
     /// Returns the sorted indexes of a subset of the healthy workers for which `is_suitable` is true. Returns `None` if the
     /// caller must consider all workers, because the cluster is small or has too few healthy workers.
-    pub(super) fn subset_indexes(
+    pub(crate) fn subset_indexes(
         &self,
         now: Instant,
         snapshot: &Arc<Snapshot>,
@@ -108,7 +108,7 @@ impl WorkerSelection {
 
     /// Selects a healthy worker for which `is_suitable` is true: the worker of the current burst, or the better of two random
     /// ones. Takes constant time on average. Returns `None` if it finds too few such workers.
-    pub(super) fn pick_by_sampling<'a>(
+    pub(crate) fn pick_by_sampling<'a>(
         &self,
         now: Instant,
         snapshot: &'a Arc<Snapshot>,
@@ -185,9 +185,9 @@ fn check_worker(
     worker: &Worker,
     is_suitable: impl Fn(&Worker) -> bool,
 ) -> Result<Candidate<'_>, Unusable> {
-    let (is_ejected, _) = worker.endpoint().ejection_status(now);
-    if is_ejected {
-        Err(Unusable::Ejected)
+    let (is_disconnected, _) = worker.endpoint().connection_status(now);
+    if is_disconnected {
+        Err(Unusable::Disconnected)
     } else if is_suitable(worker) {
         Ok(worker.candidate(now))
     } else {

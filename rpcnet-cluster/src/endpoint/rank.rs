@@ -1,8 +1,8 @@
-//! Decides which of the selected workers can get a call.
+//! Ranks the workers for an attempt. Only those with the best rank can get it.
 
 use std::collections::BTreeMap;
 
-use crate::base::Instance;
+use crate::base::{Instance, is_majority};
 
 /// The status of a worker during the selection for one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,20 +11,39 @@ pub(crate) struct EndpointStatus {
     /// The cluster suspects the worker, the worker reports itself as degraded, or the calls of the method are paused.
     pub(crate) suspected: bool,
     /// Connecting failed recently, or the connection was lost and the reconnect has not finished.
-    pub(crate) ejected: bool,
-    /// The worker is ejected because connecting failed.
+    pub(crate) disconnected: bool,
+    /// The worker is disconnected because connecting failed.
     pub(crate) unreachable: bool,
     /// The worker is ejected for the method of the call. For a new keyed call, also: it is not ready.
-    pub(crate) failing: bool,
+    pub(crate) ejected: bool,
 }
 
 impl EndpointStatus {
+    /// Returns whether no other worker can have a better rank for a first attempt.
+    pub(crate) fn is_healthy(self) -> bool {
+        self.is_available() && !self.suspected
+    }
+
+    /// Returns whether the worker is neither disconnected nor ejected.
+    pub(crate) fn is_available(self) -> bool {
+        !self.disconnected && !self.ejected
+    }
+
     /// Returns the status for a keyed call, which ignores suspicion and lost connections.
     ///
     /// Neither proves that the process has stopped, and only this process knows the result of an earlier attempt.
     pub(crate) fn for_keyed_call(self) -> Self {
-        Self { suspected: false, ejected: self.unreachable, ..self }
+        Self { suspected: false, disconnected: self.unreachable, ..self }
     }
+}
+
+/// The reasons against a worker, from the strongest to the weakest. The lowest rank is the best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    lacks_connection: bool,
+    ejected: bool,
+    attempts: u32,
+    suspected: bool,
 }
 
 /// The workers that can get a call, as indexes into the list of statuses.
@@ -69,48 +88,27 @@ impl AttemptCounts {
     }
 }
 
-/// Returns the workers that can get the next attempt of a call. The result is empty only if `statuses` is empty.
+/// Returns the workers with the best rank for the next attempt of a call. The result is empty only if `statuses` is empty.
 ///
-/// Each step excludes workers, unless no worker would remain:
-///
-/// 1. ejected workers: see [`apply_panic_threshold`];
-/// 2. workers that fail the method;
-/// 3. workers that the call has tried more often than others;
-/// 4. workers that are suspected or degraded.
+/// If most workers are disconnected, only those to which connecting failed lack a connection. Such a failure usually has a common
+/// cause, and the few remaining workers could not serve all calls. Source: Envoy's panic threshold,
+/// <https://www.envoyproxy.io/docs/envoy/latest/intro/arch_overview/upstream/load_balancing/panic_threshold>.
 pub(crate) fn eligible_after_attempts(
     statuses: &[EndpointStatus],
     attempts: &AttemptCounts,
 ) -> EligibleEndpoints {
-    let mut indexes: Vec<usize> = (0..statuses.len()).collect();
-    apply_panic_threshold(statuses, &mut indexes);
-    retain_if_any(&mut indexes, |index| !statuses[index].failing);
-    let attempts_of = |index: usize| attempts.get(statuses[index].instance);
-    let fewest = indexes.iter().map(|index| attempts_of(*index)).min().unwrap_or(0);
-    retain_if_any(&mut indexes, |index| attempts_of(index) == fewest);
-    retain_if_any(&mut indexes, |index| !statuses[index].suspected);
-    EligibleEndpoints { indexes, all_tried: fewest > 0 }
-}
+    let is_panicking =
+        is_majority(statuses.iter().filter(|status| status.disconnected).count(), statuses.len());
+    let rank = |status: &EndpointStatus| Rank {
+        lacks_connection: if is_panicking { status.unreachable } else { status.disconnected },
+        ejected: status.ejected,
+        attempts: attempts.get(status.instance),
+        suspected: status.suspected,
+    };
 
-/// Excludes ejected workers. If more than half of the workers are ejected, excludes only those to which connecting failed.
-///
-/// A failure of most workers usually has a common cause, and the few remaining workers could not serve all calls. It is then
-/// better to send calls to all workers and let some fail. An unreachable worker cannot serve calls in any case.
-///
-/// Source: Envoy's panic threshold, which is also 50 % by default
-/// (<https://www.envoyproxy.io/docs/envoy/latest/intro/arch_overview/upstream/load_balancing/panic_threshold>).
-fn apply_panic_threshold(statuses: &[EndpointStatus], indexes: &mut Vec<usize>) {
-    let admitted = indexes.iter().filter(|index| !statuses[**index].ejected).count();
-    let is_panicking = admitted * 2 < indexes.len();
-    retain_if_any(indexes, |index| {
-        if is_panicking { !statuses[index].unreachable } else { !statuses[index].ejected }
-    });
-}
-
-/// Keeps the matching indexes, or all if none matches.
-fn retain_if_any(indexes: &mut Vec<usize>, matches: impl Fn(usize) -> bool) {
-    if indexes.iter().any(|index| matches(*index)) {
-        indexes.retain(|index| matches(*index));
-    }
+    let best = statuses.iter().map(rank).min();
+    let indexes = (0..statuses.len()).filter(|index| Some(rank(&statuses[*index])) == best).collect();
+    EligibleEndpoints { indexes, all_tried: best.is_some_and(|best| best.attempts > 0) }
 }
 
 #[cfg(test)]
@@ -120,15 +118,15 @@ mod tests {
     use super::*;
     use crate::base::{Generation, NodeId};
 
-    /// Creates one worker per character: `.` healthy, `s` suspected, `e` ejected, `b` suspected and ejected, `r`
-    /// unreachable, `f` failing.
+    /// Creates one worker per character: `.` healthy, `s` suspected, `e` disconnected, `b` both, `r`
+    /// unreachable, `f` ejected.
     fn parse_statuses(marks: &str) -> Vec<EndpointStatus> {
         let status = |(number, mark)| EndpointStatus {
             instance: instance(number),
             suspected: matches!(mark, 's' | 'b'),
-            ejected: matches!(mark, 'e' | 'b' | 'r'),
+            disconnected: matches!(mark, 'e' | 'b' | 'r'),
             unreachable: mark == 'r',
-            failing: mark == 'f',
+            ejected: mark == 'f',
         };
         (0..).zip(marks.chars()).map(status).collect()
     }
@@ -147,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn with_most_workers_ejected_only_unreachable_workers_are_excluded() {
+    fn with_most_workers_disconnected_only_unreachable_workers_are_excluded() {
         let table: [(&str, &[usize]); 8] = [
             ("ee..", &[2, 3]),
             ("eee.", &[0, 1, 2, 3]),
