@@ -7,6 +7,7 @@
 mod cluster;
 mod handler;
 mod load_generator;
+pub mod no_harm;
 #[cfg(target_os = "linux")]
 pub mod processes;
 mod report;

@@ -1,5 +1,7 @@
 //! The command-line arguments.
 
+use std::ops::Range;
+
 use rpcnet_tests::resilience::SCENARIOS;
 
 /// Measures calls under failure.
@@ -8,10 +10,13 @@ use rpcnet_tests::resilience::SCENARIOS;
 pub(crate) struct Args {
     /// Run only this scenario
     #[arg(long, value_name = "NAME")]
-    scenario: Option<String>,
+    pub(crate) scenario: Option<String>,
     /// The seed of the load and the faults
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
+    /// Run `no-harm` with the seeds from A to below B, instead of 300 seeds from --seed on
+    #[arg(long, value_name = "A..B", value_parser = parse_seeds, conflicts_with_all = ["seed", "processes"])]
+    pub(crate) seeds: Option<Range<u64>>,
     /// Run real processes instead of virtual time
     #[arg(long)]
     pub(crate) processes: bool,
@@ -44,6 +49,11 @@ impl Args {
             }
         }
     }
+}
+
+fn parse_seeds(value: &str) -> Result<Range<u64>, String> {
+    let range = value.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    range.filter(|range| !range.is_empty()).ok_or_else(|| "expected a range such as 0..5000".to_owned())
 }
 
 fn list_scenarios() -> String {

@@ -1,6 +1,8 @@
 //! Measures calls under failure in virtual time:
 //! `cargo run --release -p rpcnet-tests --bin resilience -- --scenario kill [--seed 7]`. Runs all scenarios if none is selected.
 //!
+//! `--scenario no-harm --seeds 0..5000` runs that scenario with a range of seeds.
+//!
 //! With `--processes` (Linux only), the scenarios `kill`, `black-hole`, `rolling` and `restart` run with real processes. Each
 //! takes a few seconds.
 //!
@@ -13,7 +15,7 @@ use std::process::ExitCode;
 
 use args::Args;
 use clap::Parser;
-use rpcnet_tests::resilience::{Report, SCENARIOS, run_scenario};
+use rpcnet_tests::resilience::{Report, SCENARIOS, no_harm, run_scenario};
 
 fn main() -> ExitCode {
     let args = Args::parse();
@@ -34,6 +36,15 @@ fn main() -> ExitCode {
 
 /// Runs the selected scenarios in virtual time. Returns whether all goals are met.
 fn run_simulated(args: &Args) -> Result<bool, String> {
+    if let Some(seeds) = &args.seeds {
+        let scenario = no_harm::SCENARIO;
+        if args.scenario.as_deref() != Some(scenario.name) {
+            return Err(format!("--seeds needs --scenario {}", scenario.name));
+        }
+        let report = no_harm::run_seeds(seeds.clone());
+        return Ok(print_report(scenario.name, scenario.description, seeds.start, &report));
+    }
+
     let mut met = true;
     for scenario in args.select(SCENARIOS, |scenario| scenario.name)? {
         met &=

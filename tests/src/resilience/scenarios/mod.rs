@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use rpcnet_cluster::LoadBalancing;
 
-use super::{HandlerBehavior, Scenario, SimulatedHandler};
+use super::{HandlerBehavior, Scenario, SimulatedHandler, no_harm};
 
 /// All scenarios, sorted by name.
 pub const SCENARIOS: &[Scenario] = &[
@@ -29,6 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
     hedging::SCENARIO,
     kill::SCENARIO,
     metastable::SCENARIO,
+    no_harm::SCENARIO,
     overload::SCENARIO,
     restart::SCENARIO,
     rolling::SCENARIO,

@@ -1,0 +1,222 @@
+//! Small histories with and without each kind of violation. Times are in milliseconds.
+
+use std::ops::Range;
+
+use super::*;
+use crate::resilience::no_harm::{
+    history::Response,
+    plan::{ALL_WORKERS, Call, Lifetime},
+};
+
+/// A run with three workers and two client processes. All its events belong to the current key.
+struct Script {
+    plan: Plan,
+    history: History,
+    key: usize,
+}
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn error() -> Response {
+    Err("failed".to_owned())
+}
+
+impl Script {
+    fn new() -> Self {
+        let plan =
+            Plan { workers: vec![Lifetime::default(); 3], processes: vec![None; 2], ..Plan::default() };
+        Self { plan, history: History::default(), key: 0 }
+    }
+
+    fn fault(mut self, cause: Cause, during: Range<u64>) -> Self {
+        self.plan.faults.push(Fault { cause, during: ms(during.start)..ms(during.end) });
+        self
+    }
+
+    fn execution(mut self, worker: usize, during: Range<u64>, response: Response) -> Self {
+        let (key, started_at, due_at) = (self.key, ms(during.start), ms(during.end));
+        self.history.executions.push(Execution {
+            key,
+            worker,
+            started_at,
+            due_at,
+            ended_at: due_at,
+            response,
+        });
+        self
+    }
+
+    fn cancelled_at(mut self, at: u64) -> Self {
+        self.history.executions.last_mut().unwrap().ended_at = ms(at);
+        self
+    }
+
+    fn call(mut self, method: Method, during: Range<u64>, response: Response) -> Self {
+        let call = Call::new(method, self.key, ms(during.start));
+        self.history.calls.push(EndedCall { call, ended_at: ms(during.end), response });
+        self
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Call)) -> Self {
+        change(&mut self.history.calls.last_mut().unwrap().call);
+        self
+    }
+
+    fn repeat(self, count: usize, events: impl Fn(Self) -> Self) -> Self {
+        (0..count).fold(self, |script, key| events(Self { key, ..script }))
+    }
+
+    fn harms(&self) -> Vec<Harm> {
+        check(&self.plan, &self.history).iter().map(|violation| violation.harm).collect()
+    }
+}
+
+/// A payment that worker 2 has run.
+fn paid() -> Script {
+    Script::new().execution(2, 1..20, Ok(0)).call(Method::Pay, 0..21, Ok(0))
+}
+
+fn paid_again(at: u64) -> Script {
+    paid().execution(1, at..at + 20, Ok(1)).call(Method::Pay, at..at + 21, Ok(1))
+}
+
+fn draining(mut script: Script) -> Script {
+    script.plan.workers[2].drains_at = Some(ms(1_000));
+    script
+}
+
+#[test]
+fn a_second_execution_is_a_violation_until_the_first_worker_has_stopped() {
+    assert_eq!(paid_again(500).harms(), [TWICE_AFTER_STALL]);
+    assert_eq!(paid_again(500).fault(Cause::Fails(2), 100..900).harms(), [TWICE_AFTER_FAULT]);
+    assert_eq!(draining(paid_again(2_900)).harms(), [TWICE_IN_DRAIN]);
+    assert_eq!(draining(paid_again(3_100)).harms(), []);
+
+    let busy = Script { key: 1, ..draining(paid_again(3_100)) };
+    let busy = busy.execution(2, 900..5_000, Ok(2)).call(Method::Render, 899..5_001, Ok(2));
+    assert_eq!(busy.harms(), [TWICE_IN_DRAIN]);
+
+    let mut joined = paid_again(500);
+    joined.plan.workers[1].joins_at = Some(ms(100));
+    assert_eq!(joined.harms(), [TWICE_AFTER_JOIN]);
+}
+
+#[test]
+fn a_repeat_gets_the_first_response_even_if_it_is_an_error() {
+    assert_eq!(paid().call(Method::Pay, 50..52, Ok(0)).harms(), []);
+    assert_eq!(paid().call(Method::Pay, 50..52, Ok(7)).harms(), [OTHER_RESPONSE]);
+    assert_eq!(paid().call(Method::Pay, 50..52, error()).harms(), [KEYED_FAILED]);
+    assert_eq!(Script::new().execution(0, 1..1, error()).call(Method::Pay, 0..2, error()).harms(), []);
+}
+
+#[test]
+fn a_keyed_call_may_fail_only_if_its_execution_is_too_slow_or_its_record_is_lost() {
+    assert_eq!(Script::new().call(Method::Pay, 0..2, error()).harms(), [KEYED_FAILED]);
+    assert_eq!(
+        Script::new().execution(0, 1..12_000, Ok(0)).call(Method::Pay, 0..10_000, error()).harms(),
+        []
+    );
+    assert_eq!(draining(paid()).call(Method::Pay, 4_000..4_002, error()).harms(), []);
+}
+
+#[test]
+fn a_refusal_may_end_a_new_keyed_call_only_if_another_worker_is_broken_too() {
+    let refused = |script: Script| {
+        script.fault(Cause::Refuses(0), 30..900).call(Method::Pay, 50..52, Err(REFUSAL.to_owned()))
+    };
+
+    assert_eq!(refused(Script::new()).harms(), [KEYED_FAILED]);
+    assert_eq!(refused(Script::new()).fault(Cause::NotReady(1), 30..900).harms(), []);
+    assert_eq!(refused(paid()).fault(Cause::NotReady(2), 30..900).harms(), [KEYED_FAILED]);
+}
+
+#[test]
+fn new_request_ids_leave_the_only_broken_worker() {
+    let fail =
+        |script: Script| script.execution(0, 3_001..3_001, error()).call(Method::Pay, 3_000..3_002, error());
+    let broken = |cause, payments| Script::new().fault(cause, 0..9_000).repeat(payments, fail);
+
+    assert_eq!(broken(Cause::Fails(0), 24).harms(), []);
+    assert_eq!(broken(Cause::Fails(0), 25).harms(), [KEYED_NOT_MOVED]);
+    assert_eq!(broken(Cause::NotReady(0), 1).harms(), [KEYED_NOT_MOVED]);
+    assert_eq!(broken(Cause::NotReady(0), 1).fault(Cause::Refuses(1), 0..9_000).harms(), []);
+}
+
+#[test]
+fn a_call_may_not_fail_if_its_first_attempt_would_succeed_in_time() {
+    let harms = |method, due_at| {
+        let script = Script::new().execution(0, 1..due_at, Ok(0)).cancelled_at(5_003);
+        script.execution(1, 5_001..5_001, error()).call(method, 0..5_002, error()).harms()
+    };
+
+    assert_eq!(harms(Method::Compact, 5_500), [LOST_TO_LOCK]);
+    assert_eq!(harms(Method::Render, 5_500), [LOST_RESULT]);
+    assert_eq!(harms(Method::Render, 11_000), []);
+}
+
+#[test]
+fn no_execution_of_a_write_outlives_its_call() {
+    let harms = |method, backup_end| {
+        let script = Script::new().execution(0, 1..6_000, Ok(0));
+        script
+            .execution(1, 5_001..11_000, Ok(1))
+            .cancelled_at(backup_end)
+            .call(method, 0..6_003, Ok(0))
+            .harms()
+    };
+
+    assert_eq!(harms(Method::Put, 6_002), []);
+    assert_eq!(harms(Method::Put, 6_004), [WRITE_OUTLIVED]);
+    assert_eq!(harms(Method::PutNoCancel, 11_000), [NO_CANCEL_OUTLIVED]);
+    assert_eq!(harms(Method::Render, 6_004), []);
+}
+
+#[test]
+fn a_usually_long_call_gets_a_backup_only_if_its_worker_has_a_fault() {
+    let script = || {
+        let script = Script::new().execution(0, 1..6_000, Ok(0)).execution(1, 5_001..11_000, Ok(1));
+        script.call(Method::Report, 0..6_001, Ok(0))
+    };
+
+    assert_eq!(script().harms(), [NEEDLESS_BACKUP]);
+    assert_eq!(script().fault(Cause::Stalls(0), 0..500).harms(), []);
+}
+
+#[test]
+fn an_outage_fails_only_its_own_calls_while_it_lasts() {
+    let failed = |outage, method, at| {
+        Script::new().fault(Cause::Outage(outage), 0..3_000).call(method, at..at + 2, error())
+    };
+
+    assert_eq!(failed(Outage::Overload, Method::UpdateOrder, 3_500).harms(), []);
+    assert_eq!(failed(Outage::Overload, Method::Price, 500).harms(), [IDLE_SERVICE_FAILED]);
+    assert_eq!(failed(Outage::Overload, Method::GetOrder, 500).harms(), [IDLE_METHOD_FAILED]);
+    assert_eq!(failed(Outage::Store, Method::CreateOrder, 500).harms(), []);
+    assert_eq!(failed(Outage::Store, Method::CreateOrder, 3_500).harms(), [FAILED_AFTER_STORE]);
+    assert_eq!(failed(Outage::Quorum, Method::UpdateOrder, 3_500).harms(), [FAILED_AFTER_QUORUM]);
+
+    let cold =
+        failed(Outage::PoolOverload, Method::UpdateOrder, 500).with(|call| call.selector = Some(COLD_POOL));
+    assert_eq!(cold.harms(), [IDLE_SELECTION_FAILED]);
+
+    let panicked = failed(Outage::Overload, Method::Price, 500).with(|call| call.task.panics = true);
+    assert_eq!(panicked.execution(0, 501..501, error()).harms(), [RETRY_DENIED]);
+}
+
+#[test]
+fn derived_clients_share_one_budget_and_one_throttle() {
+    let harms = |outage, rejections| {
+        let mut script = Script::new().fault(Cause::Outage(outage), 0..3_000).repeat(100, |script| {
+            script.call(Method::UpdateOrder, 500..510, error()).with(|call| call.selector = Some(ALL_WORKERS))
+        });
+        script.history.rejections = rejections;
+        script.harms()
+    };
+
+    assert_eq!(harms(Outage::Quorum, 150), []);
+    assert_eq!(harms(Outage::Quorum, 151), [BUDGET_EXCEEDED]);
+    assert_eq!(harms(Outage::Overload, 100), []);
+    assert_eq!(harms(Outage::Overload, 150), [NOT_THROTTLED]);
+}

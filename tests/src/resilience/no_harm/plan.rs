@@ -1,0 +1,273 @@
+//! Draws the workers, the faults and the calls of a run from its seed.
+
+use std::{ops::Range, time::Duration};
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+/// Everything that happens in a run. Times count from the end of `idle_time`.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) latency: Duration,
+    /// The time between the start of the cluster and the first call.
+    pub(super) idle_time: Duration,
+    /// The first two workers run from the start to the end, so that each call has a worker to go to.
+    pub(super) workers: Vec<Lifetime>,
+    /// When each client process starts. `None` for those that start with the cluster.
+    pub(super) processes: Vec<Option<Duration>>,
+    /// At most one of each cause.
+    pub(super) faults: Vec<Fault>,
+    pub(super) calls: Vec<Call>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Lifetime {
+    /// `None` for a worker that starts with the cluster.
+    pub(super) joins_at: Option<Duration>,
+    pub(super) drains_at: Option<Duration>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Fault {
+    pub(super) cause: Cause,
+    pub(super) during: Range<Duration>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The payments and jobs of this worker fail at once.
+    Fails(usize),
+    /// This worker refuses payments and jobs with `not_executed`.
+    Refuses(usize),
+    /// The payments and jobs of this worker wait for the end of the fault.
+    Stalls(usize),
+    NotReady(usize),
+    /// Payments take 3 s longer on all workers.
+    SlowProvider,
+    /// Workers reject the calls of one method of `Orders`.
+    Outage(Outage),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outage {
+    Overload,
+    /// Only worker 0 is overloaded, which is alone in [`HOT_POOL`].
+    PoolOverload,
+    Store,
+    Quorum,
+}
+
+pub(super) const ALL_WORKERS: &str = "role=worker";
+pub(super) const HOT_POOL: &str = "pool=hot";
+pub(super) const COLD_POOL: &str = "pool=cold";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Method {
+    Pay,
+    Compact,
+    Render,
+    Report,
+    Put,
+    PutNoCancel,
+    CreateOrder,
+    UpdateOrder,
+    GetOrder,
+    Price,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Call {
+    pub(super) method: Method,
+    pub(super) process: usize,
+    pub(super) at: Duration,
+    pub(super) timeout: Duration,
+    pub(super) is_hedged: bool,
+    /// The selector of a client that is derived for this call alone.
+    pub(super) selector: Option<&'static str>,
+    pub(super) task: Task,
+}
+
+/// The argument of each method.
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Task {
+    /// Identifies the call. Only the repeats of a payment share it.
+    pub(super) key: usize,
+    /// The time that the first execution takes on a healthy worker.
+    pub(super) first: Duration,
+    /// The time that each further execution takes.
+    pub(super) further: Duration,
+    /// Whether the first execution panics, so that the call needs the retry budget.
+    pub(super) panics: bool,
+}
+
+/// The period in which the faults and most calls start, in milliseconds.
+const BUSY: Range<u64> = 0..15_000;
+
+impl Call {
+    /// Creates a short call of process 0.
+    pub(super) fn new(method: Method, key: usize, at: Duration) -> Self {
+        let time = Duration::from_millis(20);
+        let task = Task { key, first: time, further: time, panics: false };
+        let timeout = rpcnet::CallOptions::TIMEOUT_DEFAULT;
+        Self { method, process: 0, at, timeout, is_hedged: false, selector: None, task }
+    }
+}
+
+impl Plan {
+    pub(super) fn draw(seed: u64) -> Self {
+        let rng = &mut Rng::with_seed(seed);
+        let mut plan = Self { latency: millis(rng, 1..6), ..Self::default() };
+
+        // Gossip makes minutes expensive, so few runs have them. The window of a record is 5 min.
+        let is_long = rng.u8(..10) == 0;
+        let horizon = if is_long { 240_000 } else { BUSY.end };
+        if rng.u8(..16) == 0 {
+            plan.idle_time = millis(rng, 290_000..320_000);
+        }
+
+        plan.workers = vec![Lifetime::default(); rng.usize(2..=4)];
+        plan.processes = vec![None; 2];
+        plan.processes.extend((0..rng.u8(..3)).map(|_| Some(millis(rng, 0..horizon))));
+
+        plan.draw_faults(rng, horizon);
+        plan.draw_joins_and_drains(rng, horizon);
+        plan.draw_payments(rng, horizon);
+        for method in [Method::Compact, Method::Render, Method::Report, Method::Put, Method::PutNoCancel] {
+            if rng.bool() {
+                plan.draw_jobs(rng, method, if is_long && method == Method::Render { 10 } else { 1 });
+            }
+        }
+        if rng.bool() {
+            plan.draw_outage(rng);
+        }
+        plan
+    }
+
+    fn draw_faults(&mut self, rng: &mut Rng, horizon: u64) {
+        let mut worker = || rng.usize(..self.workers.len());
+        let causes = [
+            (Cause::Fails(worker()), 3_000..horizon),
+            (Cause::Refuses(worker()), 1_000..horizon),
+            (Cause::NotReady(worker()), 1_000..horizon),
+            (Cause::Stalls(worker()), 2_000..14_000),
+            (Cause::SlowProvider, 2_000..4_000),
+        ];
+        for (cause, lengths) in causes {
+            if rng.u8(..5) < 2 {
+                let start = millis(rng, 0..10_000);
+                let during = start..start + millis(rng, lengths);
+                self.faults.push(Fault { cause, during });
+            }
+        }
+    }
+
+    fn draw_joins_and_drains(&mut self, rng: &mut Rng, horizon: u64) {
+        let mut at = millis(rng, 0..horizon);
+        for _ in 0..rng.u8(..5).saturating_sub(1) {
+            self.workers.push(Lifetime { joins_at: Some(at), drains_at: None });
+            at += millis_before(rng, 8_000);
+        }
+
+        for worker in &mut self.workers[2..] {
+            let earliest = worker.joins_at.unwrap_or_default();
+            worker.drains_at = (rng.u8(..3) == 0).then(|| earliest + millis(rng, 0..horizon));
+        }
+    }
+
+    /// Each process sends a request id at most once, so no repeat is marked as a retry.
+    fn draw_payments(&mut self, rng: &mut Rng, horizon: u64) {
+        for _ in 0..120 {
+            let mut call = Call::new(Method::Pay, self.calls.len(), millis(rng, BUSY));
+            call.task.first = millis(rng, 10..60);
+
+            let first = rng.usize(..2);
+            self.calls.push(Call { process: first, ..call });
+
+            for (process, start) in self.processes.iter().enumerate() {
+                if process != first && (start.is_none() || rng.u8(..4) == 0) {
+                    let repeated_at = call.at + millis_before(rng, horizon * 2 / 3);
+                    let earliest = start.map_or(Duration::ZERO, |start| start + millis_before(rng, 3_000));
+                    self.calls.push(Call { process, at: repeated_at.max(earliest), ..call });
+                }
+            }
+        }
+    }
+
+    /// Adds jobs that all take most of their timeout, or short jobs with such outliers. `scale` multiplies the times.
+    fn draw_jobs(&mut self, rng: &mut Rng, method: Method, scale: u32) {
+        let long = millis(rng, 5_300..8_500) * scale;
+        let are_all_long = method == Method::Report || rng.bool();
+        let is_hedged = method != Method::Report && rng.u8(..3) == 0;
+
+        for _ in 0..if are_all_long { 10 } else { 40 } {
+            let mut call = Call::new(method, self.calls.len(), millis(rng, BUSY));
+            call.timeout *= scale;
+            call.is_hedged = is_hedged;
+
+            if are_all_long || call.at > Duration::from_secs(8) && rng.u8(..5) == 0 {
+                call.task.first = long + millis(rng, 0..200);
+                if are_all_long || rng.bool() {
+                    call.task.further = call.task.first;
+                }
+            }
+            self.calls.push(call);
+        }
+    }
+
+    /// Adds an outage of 3 s, many calls that it rejects, and a few calls beside and after it.
+    fn draw_outage(&mut self, rng: &mut Rng) {
+        let outage = [Outage::Overload, Outage::PoolOverload, Outage::Store, Outage::Quorum][rng.usize(..4)];
+        let start = millis(rng, 0..10_000);
+        let end = start + Duration::from_secs(3);
+        self.faults.push(Fault { cause: Cause::Outage(outage), during: start..end });
+
+        let selector = match outage {
+            Outage::PoolOverload => Some(HOT_POOL),
+            _ => rng.bool().then_some(ALL_WORKERS),
+        };
+        for _ in 0..150 {
+            let call = Call::new(outage.method(), self.calls.len(), start + millis(rng, 0..2_900));
+            self.calls.push(Call { selector, ..call });
+        }
+
+        for number in 0..40 {
+            let mut call = Call::new(Method::Price, self.calls.len(), start + millis(rng, 1_000..4_000));
+            call.selector = selector.filter(|selector| *selector == ALL_WORKERS);
+            match (number % 4, outage) {
+                (0, _) => call.task.panics = number % 8 == 0,
+                (1, _) => call.method = Method::GetOrder,
+                (_, Outage::Overload) => {}
+                (_, Outage::PoolOverload) => {
+                    (call.method, call.selector) = (outage.method(), Some(COLD_POOL))
+                }
+                _ => (call.method, call.at) = (outage.method(), end + millis(rng, 1..2_000)),
+            }
+            self.calls.push(call);
+        }
+    }
+
+    /// Returns the outage with its period.
+    pub(super) fn outage(&self) -> Option<(Outage, &Range<Duration>)> {
+        self.faults.iter().find_map(|fault| match fault.cause {
+            Cause::Outage(outage) => Some((outage, &fault.during)),
+            _ => None,
+        })
+    }
+}
+
+impl Outage {
+    /// Returns the method whose calls are rejected.
+    pub(super) fn method(self) -> Method {
+        if self == Self::Store { Method::CreateOrder } else { Method::UpdateOrder }
+    }
+}
+
+fn millis(rng: &mut Rng, range: Range<u64>) -> Duration {
+    Duration::from_millis(rng.u64(range))
+}
+
+/// Returns a time below `limit` milliseconds. Short times are frequent, because races need them.
+fn millis_before(rng: &mut Rng, limit: u64) -> Duration {
+    let limit = [30, 3_000, limit, limit][rng.usize(..4)];
+    millis(rng, 0..limit)
+}
