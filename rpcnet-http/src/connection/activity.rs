@@ -25,7 +25,9 @@ pub(super) struct Activity {
     /// Whether bytes have arrived since `served_at`, or since the start.
     has_received: bool,
     /// Whether the socket has not accepted the last write.
-    pub(super) is_blocked: bool,
+    is_blocked: bool,
+    /// When the socket has last accepted bytes after it was blocked.
+    resumed_at: Option<Instant>,
     closing_since: Option<Instant>,
 }
 
@@ -49,6 +51,7 @@ impl Activity {
             evictable_at: now + arrival_time(&limits),
             has_received: false,
             is_blocked: false,
+            resumed_at: None,
             closing_since: None,
         }
     }
@@ -59,6 +62,14 @@ impl Activity {
             self.has_received = true;
             self.evictable_at = now + arrival_time(&self.limits);
         }
+    }
+
+    /// Records whether the socket has accepted a write.
+    pub(super) fn handle_write(&mut self, is_blocked: bool, now: Instant) {
+        if self.is_blocked && !is_blocked {
+            self.resumed_at = Some(now);
+        }
+        self.is_blocked = is_blocked;
     }
 
     /// Returns the id of the request.
@@ -134,8 +145,13 @@ impl Activity {
 
         // The end of a response can still be in a buffer of TLS or HTTP/2.
         let is_flushing = self.is_blocked && self.served_at.is_some();
-        let grace = if is_flushing { self.limits.write_timeout } else { CLOSE_GRACE };
-        !self.is_serving() && self.closing_since.max(self.served_at).is_some_and(|since| since + grace <= now)
+        let since = self.closing_since.max(self.served_at);
+        let (since, grace) = match is_flushing {
+            true => (since.max(self.resumed_at), self.limits.write_timeout),
+            false => (since, CLOSE_GRACE),
+        };
+
+        !self.is_serving() && since.is_some_and(|since| since + grace <= now)
     }
 
     fn is_serving(&self) -> bool {
@@ -156,4 +172,31 @@ impl Activity {
 /// Returns the time in which a request can arrive on a full port. A client that opens many connections at once needs seconds.
 fn arrival_time(limits: &HttpLimits) -> Duration {
     limits.queue_timeout.max(EVICTION_IDLE_TIME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closing_connection_waits_while_its_client_reads_the_end_of_a_response() {
+        let limits = HttpLimits::default();
+        let mut now = Instant::now();
+        let mut activity = Activity::new(limits, now);
+
+        let id = activity.handle_request(now);
+        activity.handle_accepted(id);
+        activity.handle_request_end(id, now);
+        activity.handle_write(true, now);
+        activity.close(now);
+
+        for _ in 0..5 {
+            now += limits.write_timeout / 2;
+            assert!(!activity.has_expired(now));
+
+            activity.handle_write(false, now);
+            activity.handle_write(true, now);
+        }
+        assert!(activity.has_expired(now + limits.write_timeout));
+    }
 }

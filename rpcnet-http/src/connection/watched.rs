@@ -25,7 +25,7 @@ pub(crate) struct WatchedStream {
 
 impl WatchedStream {
     fn report_write<T>(&self, result: Poll<T>) -> Poll<T> {
-        self.connection.activity.lock().is_blocked = result.is_pending();
+        self.connection.activity.lock().handle_write(result.is_pending(), Instant::now());
         result
     }
 }
