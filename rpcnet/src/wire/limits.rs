@@ -49,7 +49,8 @@ pub struct Limits {
     /// least 4 KiB.
     ///
     /// **With the default value, this is the initial window.** For a reader that keeps up, it grows to four times the bytes that are
-    /// read per round trip, and at most to 16 MiB. The windows of a connection together grow by at most half of `buffered_bytes_max`.
+    /// read per round trip, and at most to 16 MiB. The windows of a connection together grow by at most twice `buffered_bytes_max`,
+    /// and each takes at most a quarter of what the others leave.
     /// With any other value, the window is fixed.
     ///
     /// A writer that has filled the window waits until the reader has read some items. Each frame adds 16 bytes, and
@@ -104,7 +105,7 @@ impl Limits {
 
     /// Returns the number of bytes by which all windows of a connection can grow.
     pub(super) fn window_growth_max(&self) -> usize {
-        self.buffered_bytes_max / 2
+        self.buffered_bytes_max.saturating_mul(2)
     }
 }
 

@@ -14,6 +14,12 @@ use super::{
 };
 use crate::base::{Executed, Reason, Status};
 
+/// A window takes at most a quarter of the free budget of its connection. By default, five windows can have their full size.
+const CONNECTION_SHARES: usize = 4;
+
+/// A window takes at most half of the free budget of its server. A smaller share would slow down single streams of small servers.
+const SERVER_SHARES: usize = 2;
+
 /// The totals of all connections of a server.
 #[derive(Debug, Default)]
 pub(super) struct StreamTotals {
@@ -63,7 +69,7 @@ impl WindowGrowth {
         self.bytes
     }
 
-    /// Takes as many of `bytes` as the budgets have left, and returns their number.
+    /// Takes as many of `bytes` as the budgets allow, and returns their number.
     ///
     /// Items that arrive count as requests, and a server rejects data when three quarters of that memory are in use. Windows
     /// therefore get one quarter, and only while the requests take at most one half.
@@ -73,12 +79,29 @@ impl WindowGrowth {
             return 0;
         }
 
-        let allowed = take_up_to(&connection.window_growth, bytes, *window_growth_max);
-        let taken = take_up_to(&server.streams.window_growth, allowed, server.max() / 4);
+        let allowed =
+            self.take_share(&connection.window_growth, *window_growth_max, CONNECTION_SHARES, bytes);
+        let taken = self.take_share(&server.streams.window_growth, server.max() / 4, SERVER_SHARES, allowed);
         connection.window_growth.fetch_sub(allowed - taken, Relaxed);
 
         self.bytes += taken;
         taken
+    }
+
+    /// Adds up to `bytes` to `used`, and returns their number. The window gets at most one of `shares` equal parts of what the
+    /// other windows leave of `max`.
+    ///
+    /// Credit cannot be taken back, so a paused stream keeps its window. With this rule, the windows of later streams become
+    /// smaller gradually (the "dynamic thresholds" of Choudhury and Hahne).
+    fn take_share(&self, used: &AtomicUsize, max: usize, shares: usize, bytes: usize) -> usize {
+        let fitting = |used: usize| {
+            let share = max.saturating_sub(used.saturating_sub(self.bytes)) / shares;
+            bytes.min(share.saturating_sub(self.bytes))
+        };
+
+        let (Ok(before) | Err(before)) =
+            used.fetch_update(Relaxed, Relaxed, |used| Some(used + fitting(used)));
+        fitting(before)
     }
 
     pub(super) fn shrink(&mut self, bytes: usize) {
@@ -92,13 +115,6 @@ impl Drop for WindowGrowth {
     fn drop(&mut self) {
         self.shrink(self.bytes);
     }
-}
-
-/// Adds as many of `bytes` to `used` as fit below `max`, and returns their number.
-fn take_up_to(used: &AtomicUsize, bytes: usize, max: usize) -> usize {
-    let fitting = |used| bytes.min(max.saturating_sub(used));
-    let (Ok(before) | Err(before)) = used.fetch_update(Relaxed, Relaxed, |used| Some(used + fitting(used)));
-    fitting(before)
 }
 
 /// Counts the items that a response stream holds while it waits for its client, until it is dropped.

@@ -56,6 +56,8 @@ struct Transfer {
     streams: Vec<(StreamId, ItemQueue)>,
     /// The readers take one item in this number of ticks. With `None`, they take all items at once.
     ticks_per_item: Option<usize>,
+    /// The first streams, whose readers take nothing.
+    paused_streams: usize,
     ticks: usize,
 }
 
@@ -91,6 +93,7 @@ impl Transfer {
             to_client: Link::default(),
             streams: Vec::new(),
             ticks_per_item: None,
+            paused_streams: 0,
             ticks: 0,
         };
         transfer.run(path.round_trip_ticks);
@@ -135,10 +138,11 @@ impl Transfer {
             None => usize::MAX,
         };
         let mut read_bytes = 0;
-        for (id, unsent) in &mut self.streams {
+        for (index, (id, unsent)) in self.streams.iter_mut().enumerate() {
             while write_item(writer, *id, unsent) == WriteStatus::Done {
                 link.queued.unsplit(writer.transmit());
             }
+            let batches = if index < self.paused_streams { 0 } else { batches };
             read_bytes += std::iter::from_fn(|| read_batch(reader, *id)).take(batches).sum::<usize>();
         }
         read_bytes
@@ -260,19 +264,56 @@ fn one_window_has_a_maximum() {
 }
 
 #[test]
+fn paused_streams_do_not_slow_down_another_one() {
+    for direction in DIRECTIONS {
+        let path = Path { round_trip_ticks: 50, bytes_per_tick: usize::MAX };
+        let mut transfer = Transfer::new(direction, path, 0);
+
+        let ticks = [(); 4].map(|()| {
+            transfer.open_streams(1);
+            let started_at = transfer.ticks;
+            let mut read_bytes = 0;
+            while read_bytes < 128 * MIB {
+                read_bytes += transfer.tick();
+            }
+
+            transfer.paused_streams += 1;
+            transfer.ticks - started_at
+        });
+        assert!(ticks[3] <= ticks[0] + path.round_trip_ticks, "{direction:?}: {ticks:?}");
+    }
+}
+
+#[test]
 fn the_streams_of_a_connection_share_a_budget_and_return_it() {
     for direction in DIRECTIONS {
-        let limits = Limits { buffered_bytes_max: 2 * MIB, ..Limits::default() };
+        let limits = Limits { buffered_bytes_max: MIB / 2, ..Limits::default() };
         let path = Path { bytes_per_tick: MIB, ..LONG_PATH };
         let mut transfer = Transfer::with_limits(direction, path, 0, limits, &ServerMemory::new(usize::MAX));
         for _ in 0..2 {
             transfer.open_streams(10);
             transfer.run(100);
-            assert_eq!(transfer.growth(), MIB, "{direction:?}");
+            assert!((MIB / 2..=MIB).contains(&transfer.growth()), "{direction:?}: {}", transfer.growth());
 
             transfer.close_calls();
             assert_eq!(transfer.growth(), 0);
         }
+    }
+}
+
+#[test]
+fn many_paused_streams_stay_within_the_budget_and_leave_a_part_of_it() {
+    let limits = Limits { buffered_bytes_max: 4 * MIB, ..Limits::default() };
+    let mut transfer =
+        Transfer::with_limits(Direction::Download, LONG_PATH, 0, limits, &ServerMemory::new(usize::MAX));
+
+    for paused in 0..12 {
+        let growth = transfer.growth();
+        transfer.paused_streams = paused;
+        transfer.open_streams(1);
+        transfer.run(150);
+
+        assert_eq!(transfer.growth() - growth, (8 * MIB - growth) / 4, "beside {paused} streams");
     }
 }
 
@@ -294,11 +335,11 @@ fn the_connections_of_a_server_share_a_quarter_of_its_memory() {
         [(); 2].map(|()| Transfer::with_limits(Direction::Upload, LONG_PATH, 1, Limits::default(), &memory));
     first.run(200);
     second.run(200);
-    assert_eq!((first.growth(), second.growth()), (2 * MIB, 0));
+    assert_eq!((first.growth(), second.growth()), (MIB, MIB / 2));
 
     drop(first);
     second.run(200);
-    assert_eq!(second.growth(), 2 * MIB);
+    assert_eq!(second.growth(), MIB);
 
     drop(second);
     assert_eq!(memory.streams.window_growth.load(Relaxed), 0);
@@ -317,7 +358,7 @@ fn no_window_grows_while_requests_take_half_of_the_memory() {
 
     drop(other);
     transfer.run(200);
-    assert_eq!(transfer.growth(), 2 * MIB);
+    assert_eq!(transfer.growth(), MIB);
 }
 
 /// Opens a download whose client does not read, and writes one item of this size after the window is full.
