@@ -254,7 +254,7 @@ pub enum Reason {
     /// The server has reached a limit. The message names it.
     ///
     /// Usually the method did not run: retry after [`Status::retry_after`], or on another server. With [`Executed::Yes`] it ran,
-    /// and the server discarded its response or a stream, for example because the client does not read fast enough.
+    /// and the server discarded its response or a stream, because its memory for unread data was full.
     Overloaded,
     /// The handler or a layer panicked.
     ///

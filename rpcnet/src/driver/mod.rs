@@ -240,9 +240,6 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             state.connection.release_buffers();
             self.handler.release_buffers(&mut state);
         }
-        if self.buffered_io.take_write_resumed() {
-            state.connection.handle_write_progress(now);
-        }
         if state.connection.next_timeout().is_some_and(|timeout| timeout <= now) {
             state.connection.handle_timeout(now);
             self.handler.handle_outputs(state);
@@ -280,8 +277,13 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             self.handler.handle_data_taken();
             self.schedule_buffer_release();
         }
+
+        let mut state = self.shared.lock();
+        if self.buffered_io.take_write_resumed() {
+            state.connection.handle_write_progress(Instant::now().into_std());
+        }
+
         // Writers of streams may have waited for room in the outbox.
-        let state = self.shared.lock();
         if state.connection.has_output() {
             self.handler.handle_outputs(state);
         }
@@ -300,7 +302,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         loop {
             self.write(cx)?;
             let state = self.handler.has_held_calls().then(|| self.shared.lock());
-            match state.filter(|state| state.connection.wants_read()) {
+            match state.filter(|state| state.connection.can_start_calls()) {
                 Some(state) => self.handler.handle_outputs(state),
                 None => return Ok(()),
             }

@@ -441,7 +441,7 @@ impl ServerBuilder {
     /// 512 bytes per layer.
     ///
     /// The same amount, but at least [`Limits::queued_bytes_max`], is available for responses that clients have not read. Above it,
-    /// large responses are replaced by an error.
+    /// large responses are replaced by an error. For a connection that holds more than `queued_bytes_max`, this starts at 3/4.
     pub fn request_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.request_bytes_max = bytes;
         self

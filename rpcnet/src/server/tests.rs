@@ -1,6 +1,7 @@
 //! Tests of a server's connection whose client is the test.
 
 mod held_calls;
+mod slow_links;
 mod waiting_calls;
 
 use std::{

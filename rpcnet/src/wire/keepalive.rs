@@ -21,6 +21,8 @@ pub(super) struct Keepalive {
     last_received: Instant,
     ping_sent_at: Option<Instant>,
     reply_pending: bool,
+    /// The first arrival of bytes after this end has last sent any.
+    only_receiving_since: Option<Instant>,
 }
 
 /// Determines when a silent peer gets a ping.
@@ -59,6 +61,7 @@ impl Keepalive {
             last_received: now,
             ping_sent_at: None,
             reply_pending: false,
+            only_receiving_since: None,
         }
     }
 
@@ -73,6 +76,21 @@ impl Keepalive {
     pub(super) fn record_progress(&mut self, now: Instant) {
         self.last_activity = now;
         self.ping_sent_at = None;
+    }
+
+    /// Records that bytes were taken for writing.
+    pub(super) fn record_sent(&mut self) {
+        self.only_receiving_since = None;
+    }
+
+    /// Returns true if bytes have arrived for half an interval in which none were sent. Call it when bytes arrive.
+    ///
+    /// The interval of the peer is unknown, so a longer one than the default does not count.
+    pub(super) fn take_due_receipt(&mut self, now: Instant) -> bool {
+        let delay = self.interval.min(Limits::default().keepalive_interval) / 2;
+        self.only_receiving_since.get_or_insert(now);
+
+        self.only_receiving_since.take_if(|since| now.saturating_duration_since(*since) > delay).is_some()
     }
 
     /// Records a request to the peer. The clock restarts if nothing else is in flight, so that the preceding idle time

@@ -15,8 +15,8 @@ use crate::base::{Executed, Reason, Status};
 /// | [`streams_max`](Self::streams_max) | 256 | concurrent calls with streams; each can have a window of unread items |
 /// | [`stream_window`](Self::stream_window) | 256 KiB | sent but unread items per stream: the amount that a 2 Gbit/s network transfers in 1 ms. Only the default grows |
 /// | [`buffered_bytes_max`](Self::buffered_bytes_max) | 64 MiB | the arguments of large calls of a connection, until their handlers end |
-/// | [`unsent_bytes_max`](Self::unsent_bytes_max) | 4 MiB | responses that the client has not read; above it, the server reads no further calls |
-/// | [`queued_bytes_max`](Self::queued_bytes_max) | 64 MiB | data queued for a peer that does not read; above it, calls wait and responses are rejected |
+/// | [`unsent_bytes_max`](Self::unsent_bytes_max) | 4 MiB | unsent responses; above it, calls start only while the client reads |
+/// | [`queued_bytes_max`](Self::queued_bytes_max) | 64 MiB | data queued for the peer; above it, calls wait |
 /// | [`handshake_timeout`](Self::handshake_timeout) | 5 s | the time until the peer's hello is complete |
 /// | [`keepalive_interval`](Self::keepalive_interval) | 10 s | silence of the peer during a call, before a ping is sent |
 /// | [`keepalive_timeout`](Self::keepalive_timeout) | 5 s | silence after a ping, before the connection is closed |
@@ -63,13 +63,13 @@ pub struct Limits {
     /// stream have ended. It is large if this is more than 4 KiB. The same amount is available for items that exceed the window
     /// of their stream. [`request_bytes_max`](crate::ServerBuilder::request_bytes_max) limits all connections together.
     pub buffered_bytes_max: usize,
-    /// The size of unsent responses above which a server stops reading and starting calls of the connection, in bytes.
-    /// Calls that already run can still add their responses.
+    /// The size of unsent responses above which a server reads and starts calls of the connection only while the client reads,
+    /// in bytes. Above it, a client that reads nothing for `keepalive_interval` plus `keepalive_timeout` is disconnected.
     pub unsent_bytes_max: usize,
-    /// The maximum size of all data that is queued for the peer, in bytes.
+    /// The size of the data that is queued for the peer above which new calls wait, in bytes.
     ///
-    /// Above it, new calls wait in the client (the unsent remainder of large arguments does not count), and a server
-    /// replaces responses with a status: the call has run, but its response is lost.
+    /// In a client, the unsent remainder of large arguments does not count. In a server, calls that already run can still add
+    /// their responses, within its [`request_bytes_max`](crate::ServerBuilder::request_bytes_max).
     pub queued_bytes_max: usize,
     /// The time limit for the peer's hello. Zero turns it off.
     pub handshake_timeout: Duration,

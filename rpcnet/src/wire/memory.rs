@@ -121,6 +121,7 @@ impl ConnectionMemory {
             unread: UnreadResponses {
                 server: Arc::clone(server),
                 server_max: server.max.max(limits.queued_bytes_max),
+                queued_max: limits.queued_bytes_max,
                 bytes: 0,
             },
         }
@@ -164,6 +165,7 @@ impl ConnectionMemory {
 pub(super) struct UnreadResponses {
     server: Arc<ServerMemory>,
     server_max: usize,
+    queued_max: usize,
     bytes: usize,
 }
 
@@ -185,11 +187,15 @@ impl UnreadResponses {
     }
 
     /// Returns whether an outbox with `held` bytes can take a response of `len` bytes.
+    ///
+    /// The last quarter of the limit is for connections within `queued_bytes_max`, so that one client cannot use up all of it.
     #[inline]
     pub(super) fn has_room(&self, held: usize, len: usize) -> bool {
+        let max = if held <= self.queued_max { self.server_max } else { self.server_max / 4 * 3 };
+
         len <= SHORT_RESPONSE_BYTES_MAX
             || held + len <= UNCOUNTED_RESPONSE_BYTES
-            || self.server.unread.load(Relaxed) <= self.server_max
+            || self.server.unread.load(Relaxed) <= max
     }
 }
 
@@ -221,6 +227,11 @@ pub(crate) struct Reservation {
 impl Reservation {
     pub(super) fn new(budget: &Arc<MemoryBudget>) -> Self {
         Self { budget: Some(Arc::clone(budget)), bytes: 0, decoded_bytes: 0 }
+    }
+
+    /// Returns the bytes that count towards the server.
+    pub(super) fn server_bytes(&self) -> usize {
+        self.bytes + self.decoded_bytes
     }
 
     /// Reserves more bytes. The only user of a budget can exceed it, so that each message within

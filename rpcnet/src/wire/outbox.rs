@@ -15,12 +15,16 @@ use crate::base::{Status, WriteBatch};
 /// The frames that wait to be sent.
 ///
 /// A message that fits into one frame is appended to `ready_frames` immediately, so that the messages of many callers
-/// leave in one write. The rest of a longer message waits in `pending_data`. These messages take turns: each write adds
-/// one frame of the next message after the ready frames, until the write is large enough.
+/// leave in one write. The rest of a longer message waits in `pending_data`, whose frames fill each write up to its target size.
+///
+/// These frames come from the oldest and from the shortest message in turn. If all messages took turns, those of the same size
+/// would all end with the last one, and could all miss their deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     ready_frames: WriteBatch,
+    /// The oldest message is the first.
     pending_data: VecDeque<PendingData>,
+    is_turn_of_shortest: bool,
     /// The total size of the payloads in `pending_data`.
     pending_data_bytes: usize,
     /// The total of [`PendingData::message_len`].
@@ -191,6 +195,11 @@ impl Outbox {
         self.ready_frames.len()
     }
 
+    /// Returns the size of the last write, which may be incomplete.
+    pub(crate) fn last_write_len(&self) -> usize {
+        self.last_write_len
+    }
+
     /// Returns the number of bytes that stay in memory until the peer reads.
     pub(crate) fn held_len(&self) -> usize {
         self.ready_frames.len()
@@ -223,8 +232,7 @@ impl Outbox {
         self.written_message_bytes = 0;
 
         // At least one frame, because streams can fill every write.
-        while let Some(pending) = self.pending_data.pop_front() {
-            self.send_next_fragment(pending);
+        while self.send_next_fragment() {
             if self.ready_frames.len() >= WRITE_BYTES_TARGET {
                 break;
             }
@@ -260,8 +268,22 @@ impl Outbox {
         }
     }
 
-    /// Queues the next frame of a long message, and moves the rest of the message to the end of the queue.
-    fn send_next_fragment(&mut self, mut pending: PendingData) {
+    /// Returns the index of the long message whose turn it is.
+    fn next_turn(&self) -> usize {
+        if !self.is_turn_of_shortest {
+            return 0;
+        }
+
+        let lengths = self.pending_data.iter().map(|pending| pending.remaining.len());
+        lengths.enumerate().min_by_key(|(_, length)| *length).map_or(0, |(index, _)| index)
+    }
+
+    /// Queues the next frame of a long message. Returns false if there is none.
+    fn send_next_fragment(&mut self) -> bool {
+        let index = self.next_turn();
+        let Some(mut pending) = self.pending_data.remove(index) else { return false };
+        self.is_turn_of_shortest = !self.is_turn_of_shortest;
+
         let payload_len = pending.remaining.len().min(FRAME_PAYLOAD_MAX);
         let end = if payload_len == pending.remaining.len() { flags::END } else { 0 };
         let header = FrameHeader {
@@ -279,8 +301,9 @@ impl Outbox {
             self.written_message_bytes += pending.message_len;
             self.write_with(|out| out.extend_from_slice(&pending.trailing_frames));
         } else {
-            self.pending_data.push_back(pending);
+            self.pending_data.insert(index, pending);
         }
+        true
     }
 
     /// Queues a frame whose payload is `part`, a slice of `message`. Copies only a small one.

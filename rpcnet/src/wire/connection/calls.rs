@@ -12,7 +12,7 @@ use crate::{
         flow_control::CallStreams,
         frame::FrameKind,
         head::{CallHead, ReplyHead},
-        limits::too_many_streams,
+        limits::{FRAME_PAYLOAD_MAX, too_many_streams},
         memory::{SMALL_CALL_BYTES_MAX, call_size},
         outbound_calls::OpenError,
         output::CloseReason,
@@ -79,6 +79,7 @@ impl Connection {
             return false;
         }
         self.outbox.send_reply(id, head, &payload, items_follow);
+        self.is_peer_reading &= payload.len() <= FRAME_PAYLOAD_MAX;
         self.count_unread();
         items_follow
     }
@@ -108,7 +109,7 @@ impl Connection {
         self.inbound_calls.memory.unread.set(self.outbox.held_len());
     }
 
-    /// Replaces a response by a status if it is too large for the client, the outbox or the server.
+    /// Replaces a response by a status if it is too large for the client or for the memory of the server.
     #[inline]
     fn enforce_response_limits(
         &self,
@@ -130,21 +131,12 @@ impl Connection {
             );
             (head, payload) = replace(Reason::MessageTooLarge, message);
         }
-        let queued = self.outbox.len();
         // A status is short, and its replacement would claim that the call has run.
-        if !head.has_status_message() && queued > 0 && queued + payload.len() > self.limits.queued_bytes_max {
-            let message = format!(
-                "response discarded: {queued} bytes are queued because the client does not read them (limit: \
-                 `Limits::queued_bytes_max`, {} bytes)",
-                self.limits.queued_bytes_max
-            );
-            (head, payload) = replace(Reason::Overloaded, message);
-        }
         if !head.has_status_message()
             && !self.inbound_calls.memory.unread.has_room(self.outbox.held_len(), payload.len())
         {
             let message = format!(
-                "response of {} bytes discarded: the server holds too many responses that its clients have not read (limit: the \
+                "response of {} bytes discarded: the server holds too many responses that its clients have not read yet (limit: the \
                  server's `ServerBuilder::request_bytes_max`)",
                 payload.len()
             );

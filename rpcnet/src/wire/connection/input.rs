@@ -24,11 +24,16 @@ use crate::{
 impl Connection {
     /// Processes received bytes. Leaves an incomplete frame in `bytes`.
     pub(crate) fn handle_bytes(&mut self, now: Instant, bytes: &mut BytesMut) {
-        self.keepalive.record_received(now);
+        // Otherwise a client could keep its responses in memory forever by sending instead of reading.
+        if !self.has_backlog() {
+            self.keepalive.record_received(now);
+        }
         self.has_received = true;
+
         if let Err(reason) = self.process_input(now, bytes) {
             self.fail(reason);
         }
+        self.confirm_receipt(now);
     }
 
     fn process_input(&mut self, now: Instant, bytes: &mut BytesMut) -> Result<(), CloseReason> {
@@ -130,7 +135,7 @@ impl Connection {
                 self.inbound_calls.handle_cancel(id)
             }
             FrameKind::Ping => {
-                self.pending_pong = Some(id);
+                self.handle_ping(id);
                 InboundAction::Nothing
             }
             FrameKind::GoAway => {

@@ -1,9 +1,11 @@
 //! The state machine of a connection: its state, timers, output and shutdown.
 //!
 //! `input` processes the received bytes. `calls` and `streams` have the commands, and `peer` the state of the other end.
+//! `backlog` holds back calls while responses wait.
 
 #[cfg(any(test, fuzzing))]
 mod audit;
+mod backlog;
 mod calls;
 mod input;
 mod peer;
@@ -66,6 +68,10 @@ pub(crate) struct Connection {
     pub(crate) last_call_at: Instant,
     /// The last ping without a reply. Earlier pings need no reply of their own.
     pending_pong: Option<StreamId>,
+    /// The last ping that has arrived while calls were held back.
+    held_ping: Option<StreamId>,
+    /// The peer has read data since the last response of several frames was queued.
+    is_peer_reading: bool,
     /// The number in the pings of this end, and the highest number in a pong of the peer.
     ping_number: u64,
     pong_number: u64,
@@ -129,6 +135,8 @@ impl Connection {
             has_received: false,
             last_call_at: now,
             pending_pong: None,
+            held_ping: None,
+            is_peer_reading: false,
             ping_number: 0,
             pong_number: 0,
             round_trip: RoundTrip::default(),
@@ -216,11 +224,6 @@ impl Connection {
         }
     }
 
-    /// Records that the transport accepts bytes again after it was blocked, which shows that the peer reads.
-    pub(crate) fn handle_write_progress(&mut self, now: Instant) {
-        self.keepalive.record_progress(now);
-    }
-
     // ── commands ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     /// Starts to drain the connection: tells the peer to open no new calls. Running calls continue.
@@ -251,6 +254,11 @@ impl Connection {
     /// Returns the next event, oldest first.
     #[inline]
     pub(crate) fn poll_output(&mut self) -> Option<ConnectionOutput> {
+        // The held calls start after the events, and therefore before the next write.
+        if self.can_release_ping() {
+            self.pending_pong = self.held_ping.take();
+        }
+
         // `Closed` is the last event. `fail` has notified all streams before it.
         if self.outputs.is_empty() && !self.is_closed() {
             self.notify_closed_streams();
@@ -275,6 +283,10 @@ impl Connection {
             self.outbox.send_control_frame(FrameKind::Pong, ping);
         }
         let has_data = self.outbox.take_next_write(out);
+        if has_data {
+            self.keepalive.record_sent();
+        }
+
         self.count_unread();
         self.resume_writers();
         has_data
@@ -314,7 +326,7 @@ impl Connection {
     pub(crate) fn has_output(&self) -> bool {
         let has_closed_streams =
             self.outbound_calls.has_closed_streams() || self.inbound_calls.has_closed_streams();
-        !self.outputs.is_empty() || (has_closed_streams && !self.is_closed())
+        !self.outputs.is_empty() || (has_closed_streams && !self.is_closed()) || self.can_release_ping()
     }
 
     /// Returns whether the driver has to write bytes or to handle events.
@@ -329,16 +341,6 @@ impl Connection {
     /// Returns whether a call is still in progress: it has no response yet and was not cancelled.
     pub(crate) fn is_call_running(&self, id: StreamId) -> bool {
         self.inbound_calls.is_running(id)
-    }
-
-    /// Returns false while too many responses wait for a client that does not read them. No further calls are read
-    /// then, because a small request can cause a large response.
-    ///
-    /// Clients always read. If both ends stopped reading, they would deadlock.
-    pub(crate) fn wants_read(&self) -> bool {
-        self.role == Role::Connector
-            || self.outbox.len() <= self.limits.unsent_bytes_max
-                && !self.inbound_calls.memory.unread.needs_backpressure()
     }
 
     /// Returns whether this end can open calls.

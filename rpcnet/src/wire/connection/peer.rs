@@ -26,6 +26,15 @@ impl Connection {
         self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
     }
 
+    /// Sends a pong without a ping if this end has only received for a while. The peer's ping can wait behind much data in the
+    /// buffers of a slow link, and the peer sees no progress once its transport has accepted that data.
+    pub(super) fn confirm_receipt(&mut self, now: Instant) {
+        // A draining server may have closed its socket. TCP would then discard the rest of its responses when the pong arrives.
+        if self.keepalive.take_due_receipt(now) && self.can_open_call() && !self.has_transmit() {
+            self.pending_pong = Some(StreamId::from_bits(0));
+        }
+    }
+
     /// Returns whether the next write replies to a ping.
     pub(crate) fn has_pending_pong(&self) -> bool {
         self.pending_pong.is_some()

@@ -164,6 +164,7 @@ impl InboundCalls {
                     return Ok(self.reject_call(id, end, status));
                 }
                 arguments.push(frame.payload, end);
+                self.record_progress(frame.payload.len());
                 if end
                     && let InboundSlot::Receiving(call, arguments) =
                         std::mem::replace(&mut self.slots[id.slot()], InboundSlot::Free)

@@ -104,7 +104,7 @@ fn replaces_a_response_that_is_too_large_for_the_client() {
 }
 
 #[test]
-fn discards_responses_if_the_client_does_not_read() {
+fn keeps_responses_and_holds_back_calls_above_the_limit_of_the_queue() {
     let limits = Limits { queued_bytes_max: 100_000, ..Limits::default() };
     let mut pair = ConnectionPair::with_limits(Limits::default(), limits);
     for _ in 0..3 {
@@ -113,12 +113,11 @@ fn discards_responses_if_the_client_does_not_read() {
     pair.exchange();
     let calls = pair.server.take_calls();
     calls.iter().for_each(|call| pair.respond(call, vec![0; 60_000]));
+    assert!(!pair.server.connection.can_start_calls());
+
     pair.exchange();
-    let responses = pair.client.take_responses();
-    assert!(responses[0].1.is_ok());
-    for (_, result) in &responses[1..] {
-        assert_eq!(failure_reason(result), (Reason::Overloaded, Executed::Yes));
-    }
+    assert!(pair.server.connection.can_start_calls());
+    assert_eq!(pair.client.take_responses().iter().filter(|(_, result)| result.is_ok()).count(), 3);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-fn connect(memory: &Arc<ServerMemory>, limits: Limits) -> ConnectionPair {
+pub(super) fn connect(memory: &Arc<ServerMemory>, limits: Limits) -> ConnectionPair {
     let now = Instant::now();
     let mut server = TestEndpoint::new(Role::Acceptor, limits, now);
     server.connection = server.connection.with_server(
@@ -29,7 +29,7 @@ fn connect(memory: &Arc<ServerMemory>, limits: Limits) -> ConnectionPair {
 }
 
 /// Sends a call, and returns it as the server received it, or its rejection.
-fn send(pair: &mut ConnectionPair, bytes: usize) -> Result<IncomingCall, Status> {
+pub(super) fn send(pair: &mut ConnectionPair, bytes: usize) -> Result<IncomingCall, Status> {
     pair.client.connection.open(pair.now, &new_call(vec![0; bytes], None))?;
     pair.exchange();
     pair.server.take_calls().pop().ok_or_else(|| pair.client.take_responses().remove(0).1.unwrap_err())
@@ -112,13 +112,13 @@ fn unread_items_count_towards_the_limits_of_connection_and_server() {
 #[test]
 fn a_full_outbox_does_not_turn_a_rejection_into_an_executed_call() {
     let mut pair =
-        connect(&ServerMemory::new(usize::MAX), Limits { queued_bytes_max: 100, ..Limits::default() });
+        connect(&ServerMemory::new(100_000), Limits { queued_bytes_max: 100, ..Limits::default() });
     let [first, second] = [(); 2].map(|()| send(&mut pair, 0).unwrap());
-    pair.respond(&first, vec![0; 1000]);
-    let rejected = Status::new(Reason::PermissionDenied, Executed::No, "denied");
+    pair.respond(&first, vec![0; 1 << 20]);
+    let rejected = Status::new(Reason::PermissionDenied, Executed::No, "denied".repeat(100));
     pair.server.connection.send_response(second.id, Err(rejected), false);
     pair.exchange();
-    assert_eq!(failure_reason(&pair.client.take_responses()[1].1), (Reason::PermissionDenied, Executed::No));
+    assert_eq!(failure_reason(&pair.client.take_responses()[0].1), (Reason::PermissionDenied, Executed::No));
 }
 
 #[test]

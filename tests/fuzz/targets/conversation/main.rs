@@ -25,6 +25,9 @@ use steps::Step;
 /// The unsent bytes that a connection may hold beyond its limits: one write, and one frame of a stream.
 const WRITE_BYTES_MAX: usize = (256 + 64) << 10;
 
+/// The bytes that a response needs besides its payload: a header, a head, and the message of a status.
+const REPLY_BYTES_MAX: usize = 256;
+
 /// The state of a call that the connection under test has opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CallState {
@@ -48,6 +51,8 @@ struct ConnectionHarness {
     is_closed: bool,
     /// The bytes that were received since the outgoing bytes were last taken.
     received_since_transmit: usize,
+    /// The responses since then. Only the memory of a whole server limits them.
+    responded_since_transmit: usize,
 }
 
 /// The limits in the peer's hello.
@@ -98,6 +103,7 @@ impl ConnectionHarness {
             inbound_calls: Vec::new(),
             is_closed: false,
             received_since_transmit: 0,
+            responded_since_transmit: 0,
         }
     }
 
@@ -142,6 +148,10 @@ impl ConnectionHarness {
             Step::SendResponse { call_index, response_bytes, items_follow } => {
                 if let Some(id) = self.choose_call(call_index, false) {
                     let is_running = self.connection.is_call_running(id);
+                    if is_running {
+                        self.responded_since_transmit +=
+                            response_bytes.map_or(0, usize::from) + REPLY_BYTES_MAX;
+                    }
                     let response = response_bytes.map(|bytes| vec![3; bytes.into()].into());
                     let opens_stream = self.connection.send_response(id, response, items_follow);
                     assert!(is_running || !opens_stream, "the response to an ended call opened a stream");
@@ -205,6 +215,7 @@ impl ConnectionHarness {
     fn take_outgoing(&mut self) {
         take_outgoing(&mut self.connection);
         self.received_since_transmit = 0;
+        self.responded_since_transmit = 0;
         assert!(
             !self.connection.poll_transmit(&mut BytesMut::new()),
             "bytes to send after all of them were taken"
@@ -228,8 +239,8 @@ impl ConnectionHarness {
         // The number of own calls is limited. For each received byte up to 32 are allowed, because the rejection of a call is
         // longer than the call.
         let calls = self.outbound_calls.len() * 70_000 + 8 * limits.message_bytes_max as usize;
-        let unsent_max =
-            WRITE_BYTES_MAX + limits.queued_bytes_max + calls + 32 * self.received_since_transmit + 4096;
+        let responses = self.responded_since_transmit + 32 * self.received_since_transmit;
+        let unsent_max = WRITE_BYTES_MAX + limits.queued_bytes_max + calls + responses + 4096;
         assert!(unsent <= unsent_max, "{unsent} unsent bytes (limit: {unsent_max})");
     }
 

@@ -23,6 +23,7 @@
 //! |---|---|
 //! | `rapid-reset` | `rpcnet/src/wire/tests/calls.rs`, `rpcnet/src/server/tests.rs` |
 //! | `ignored-cancel`, `ignored-cancel-blocking`, `unread-answers` | `tests/it/limits`, `rpcnet/src/wire/tests/limits.rs` |
+//! | `unread-late-answers` | `rpcnet/src/wire/tests/slow_peers.rs` |
 //! | `cancelled-keyed` | `tests/it/limits/connections.rs`, `tests/it/keyed/retries.rs` |
 //! | `unanswered` | `rpcnet/src/wire/tests/limits.rs` |
 //! | `padded-arguments`, `waiting-in-layer`, `idle-after-burst` | `tests/alloc/buffers.rs` |

@@ -47,6 +47,9 @@ pub(crate) trait Target {
     /// Returns 1 MiB.
     async fn blob(&self) -> rpcnet::Result<Bytes>;
 
+    /// Returns 1 MiB after 500 ms.
+    async fn late_blob(&self) -> rpcnet::Result<Bytes>;
+
     /// Never returns.
     async fn hold(&self) -> rpcnet::Result<()>;
 
@@ -76,6 +79,9 @@ pub(crate) trait Target {
 
 /// The duration of the methods that cannot be cancelled.
 const UNCANCELLABLE_DURATION: Duration = Duration::from_millis(500);
+
+/// The time in which all calls of `late_blob` start, before the first one has a response.
+const LATE_BLOB_DELAY: Duration = Duration::from_millis(500);
 
 /// The time for which `stalling_sink` reads.
 const READING_DURATION: Duration = Duration::from_millis(600);
@@ -147,6 +153,11 @@ impl Target for TargetHandler {
 
     async fn blob(&self) -> rpcnet::Result<Bytes> {
         Ok(vec![7; 1 << 20].into())
+    }
+
+    async fn late_blob(&self) -> rpcnet::Result<Bytes> {
+        tokio::time::sleep(LATE_BLOB_DELAY).await;
+        self.blob().await
     }
 
     async fn hold(&self) -> rpcnet::Result<()> {

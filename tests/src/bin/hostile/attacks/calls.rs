@@ -8,7 +8,7 @@ use super::{Attack, Target, attack, server_limits};
 use crate::{
     frames,
     raw_connection::{AttackProgress, BATCH_INTERVAL, RawConnection, ReadMode, flood},
-    serve::REQUEST_IDS_MAX,
+    serve::{REQUEST_BYTES_MAX, REQUEST_IDS_MAX},
 };
 
 const BATCH_CALLS: u64 = 100;
@@ -60,6 +60,10 @@ pub(super) fn attacks() -> Vec<Attack> {
         attack!("unread-answers", "calls", unread_answers).with_memory_bound(
             server_limits().queued_bytes_max + server_limits().unsent_bytes_max + calls,
             "`queued_bytes_max`, `unsent_bytes_max`, `calls_max` calls",
+        ),
+        attack!("unread-late-answers", "calls", unread_late_answers).with_memory_bound(
+            REQUEST_BYTES_MAX,
+            "three quarters of `request_bytes_max`, and a quarter for the allocator",
         ),
     ]
 }
@@ -182,4 +186,19 @@ async fn unread_answers(target: Target) -> io::Result<AttackProgress> {
         frames::put_call(out, "Target/blob", 0, id, &[]);
     })
     .await
+}
+
+/// Starts calls whose responses are twice `request_bytes_max`, before the server can notice that the client does not read.
+async fn unread_late_answers(target: Target) -> io::Result<AttackProgress> {
+    const CALLS: u64 = 2 * (REQUEST_BYTES_MAX >> 20) as u64;
+
+    let mut bytes = Vec::new();
+    for call in 0..CALLS {
+        frames::put_call(&mut bytes, "Target/late_blob", 0, frames::call_id(call + 1, call), &[]);
+    }
+
+    let mut connection = RawConnection::connect(&target, ReadMode::Nothing).await?;
+    connection.send(&bytes, target.deadline).await?;
+    connection.hold_open(target.deadline).await;
+    Ok(AttackProgress { sent: CALLS, connections: 1 })
 }
