@@ -18,7 +18,8 @@ pub(crate) struct Verdict {
     pub(crate) cost: Cost,
     /// The effect on the health of the method on this worker.
     pub(crate) health: Ending,
-    /// Whether load balancing avoids the worker, for all methods and without a comparison with other workers.
+    /// Whether load balancing avoids the worker for all methods. A panic, the store, the quorum or the quota of a caller affects
+    /// only some calls, so `health` alone decides about those.
     pub(crate) is_penalized: bool,
     /// Whether the failure counts for the throttle, and pauses hedges.
     pub(crate) is_overload: bool,
@@ -70,13 +71,11 @@ impl Verdict {
     /// The worker does not accept this call.
     const REFUSED: Self = Self { cost: Cost::Refusal, health: Ending::Failed, ..Self::UNSENT };
     /// The worker cannot run the call now.
-    const REJECTED: Self =
-        Self { cost: Cost::Budget, is_penalized: true, is_overload: true, ..Self::REFUSED };
+    const REJECTED: Self = Self { cost: Cost::Budget, ..Self::REFUSED };
     /// The call would fail again.
-    const FINAL: Self = Self { retry: Retry::Never, cost: Cost::Budget, ..Self::REFUSED };
+    const FINAL: Self = Self { retry: Retry::Never, ..Self::REJECTED };
     /// The call may have run.
-    const UNKNOWN: Self =
-        Self { retry: Retry::IfSafe, is_penalized: true, fault: Some(Fault::Error), ..Self::FINAL };
+    const UNKNOWN: Self = Self { retry: Retry::IfSafe, fault: Some(Fault::Error), ..Self::FINAL };
     /// The handler has ended without a result.
     const CRASHED: Self = Self { retry: Retry::IfIdempotent, ..Self::UNKNOWN };
 
@@ -90,9 +89,12 @@ impl Verdict {
             _ if Response::from_not_executed(status).is_some() => Self::REFUSED,
 
             (Reason::ConnectFailed, _) => unanswered,
-            (Reason::ConnectionLost, _) => {
-                Self { health: Ending::ConnectionLost, fault: Some(Fault::ConnectionLost), ..unanswered }
-            }
+            (Reason::ConnectionLost, _) => Self {
+                health: Ending::ConnectionLost,
+                is_penalized: may_have_run,
+                fault: Some(Fault::ConnectionLost),
+                ..unanswered
+            },
             // The worker has waited for the lease of another one.
             (Reason::DeadlineExceeded, _) if has_delay => Self { health: Ending::Unrelated, ..Self::FINAL },
             (Reason::DeadlineExceeded, _) => Self { health: Ending::TimedOut, ..unanswered },
@@ -113,7 +115,9 @@ impl Verdict {
             }
             (Reason::MessageTooLarge, false) => Self::REFUSED,
 
-            (Reason::Overloaded, false) => Self { health: Ending::Overloaded, ..Self::REJECTED },
+            (Reason::Overloaded, false) => {
+                Self { health: Ending::Overloaded, is_penalized: true, is_overload: true, ..Self::REJECTED }
+            }
             // During a network partition, the client may also reach workers of the majority, which accept writes.
             (QUORUM_LOST, false) => Self::REJECTED,
             // The worker shares its records, so each other worker can tell whether an earlier attempt has run.
@@ -149,8 +153,7 @@ impl Verdict {
 
     /// Judges the status that has ended a response stream. A handler can end its stream with any status, such as "not found".
     pub(crate) fn of_stream_end(status: &Status) -> Self {
-        let is_penalized = matches!(status.reason(), Reason::ConnectionLost | Reason::Panicked);
-        Self { is_penalized, ..Self::of(status) }
+        Self { is_penalized: status.reason() == Reason::ConnectionLost, ..Self::of(status) }
     }
 
     /// Judges a status whose reason has no rule, such as one of a layer or of a later release.
@@ -185,15 +188,15 @@ mod tests {
     /// The verdict for each reason. A row applies if the call has not run (`n`), may have run (`u`) or has run (`y`). `+delay` adds
     /// a `retry_after`. The marks are a penalty before the response (`P`) and at the end of a stream (`S`), and an overload (`O`).
     const TABLE: &str = "
-        Unspecified             n    Always        Budget      Failed          P-O  -
-        Unspecified             u    IfSafe        Budget      Failed          P--  Error
-        Unspecified             y    IfIdempotent  Budget      Failed          P--  Error
+        Unspecified             n    Always        Budget      Failed          ---  -
+        Unspecified             u    IfSafe        Budget      Failed          ---  Error
+        Unspecified             y    IfIdempotent  Budget      Failed          ---  Error
         ConnectFailed           n    Always        Unsent      Unrelated       ---  -
-        ConnectFailed           uy   IfSafe        Budget      Failed          P--  Error
+        ConnectFailed           uy   IfSafe        Budget      Failed          ---  Error
         ConnectionLost          n    Always        Unsent      ConnectionLost  -S-  ConnectionLost
         ConnectionLost          uy   IfSafe        Budget      ConnectionLost  PS-  ConnectionLost
         Draining                n    Elsewhere     Unsent      Unrelated       ---  Draining
-        Draining                uy   IfSafe        Budget      Unrelated       P--  Draining
+        Draining                uy   IfSafe        Budget      Unrelated       ---  Draining
         UnknownMethod           n    Always        Unsent      Unrelated       ---  MissingMethod
         UnknownMethod           uy   Never         Budget      Failed          ---  -
         UndecodableArguments    n    UnlessKeyed   Refusal     Failed          ---  -
@@ -203,17 +206,17 @@ mod tests {
         MessageTooLarge         n    Always        Refusal     Failed          ---  -
         MessageTooLarge         uy   Never         Budget      Failed          ---  -
         TooManyCalls            n    Always        AtCapacity  Unrelated       ---  -
-        TooManyCalls            uy   IfSafe        Budget      Failed          P--  Error
+        TooManyCalls            uy   IfSafe        Budget      Failed          ---  Error
         Overloaded              n    Always        Budget      Overloaded      P-O  -
-        Overloaded              uy   IfSafe        Budget      Failed          P--  Error
-        Panicked                nuy  IfIdempotent  Budget      Failed          PS-  Error
+        Overloaded              uy   IfSafe        Budget      Failed          ---  Error
+        Panicked                nuy  IfIdempotent  Budget      Failed          ---  Error
         DeadlineExceeded        n    Always        Unsent      TimedOut        ---  -
-        DeadlineExceeded        uy   IfSafe        Budget      TimedOut        P--  Error
+        DeadlineExceeded        uy   IfSafe        Budget      TimedOut        ---  Error
         DeadlineExceeded+delay  nuy  Never         Budget      Unrelated       ---  -
         RequestIdReused         nuy  Never         Budget      Unrelated       ---  -
         AlreadyCompleted        nuy  Never         Budget      Unrelated       ---  -
         StreamAborted           nuy  Never         Budget      Failed          ---  -
-        UndecodableItem         nuy  IfIdempotent  Budget      Failed          P--  Error
+        UndecodableItem         nuy  IfIdempotent  Budget      Failed          ---  Error
         IncompatibleMethod      n    UnlessKeyed   Refusal     Failed          ---  -
         IncompatibleMethod      uy   Never         Budget      Failed          ---  -
         Unauthenticated         n    Always        Refusal     Failed          ---  -
@@ -222,14 +225,14 @@ mod tests {
         PermissionDenied        uy   Never         Budget      Failed          ---  -
         OutcomeUnknown          nuy  Never         Budget      Unrelated       ---  -
         DedupWindowExceeded     nuy  Never         Budget      Unrelated       ---  -
-        StoreUnavailable        n    Always        Budget      Failed          P-O  -
-        StoreUnavailable        uy   IfSafe        Budget      Failed          P--  Error
-        StoreUnavailable+delay  nuy  Elsewhere     Budget      Failed          P-O  Error
+        StoreUnavailable        n    Always        Budget      Failed          ---  -
+        StoreUnavailable        uy   IfSafe        Budget      Failed          ---  Error
+        StoreUnavailable+delay  nuy  Elsewhere     Budget      Failed          ---  Error
         NoWorkers               nuy  Never         Budget      Failed          ---  -
-        QuorumLost              n    Always        Budget      Failed          P-O  -
-        QuorumLost              uy   IfSafe        Budget      Failed          P--  Error
-        Quota                   n    Always        Budget      Overloaded      P-O  -
-        Quota                   uy   IfSafe        Budget      Failed          P--  Error
+        QuorumLost              n    Always        Budget      Failed          ---  -
+        QuorumLost              uy   IfSafe        Budget      Failed          ---  Error
+        Quota                   n    Always        Budget      Overloaded      ---  -
+        Quota                   uy   IfSafe        Budget      Failed          ---  Error
     ";
 
     fn describe(status: &Status) -> String {
