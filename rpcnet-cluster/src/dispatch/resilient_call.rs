@@ -276,7 +276,7 @@ impl<'a> ResilientCall<'a> {
             metrics::record_budget_exhausted();
         }
         if self.schedule.was_refused_by_all() {
-            self.with_record(now(), |record| record.refusals.insert(now()));
+            self.with_record(now(), |record| record.refusals.insert(now(), &self.request.options));
         }
         let failed = self.log.failed_attempts();
         if reason == GiveUpReason::DeadlineExceeded && now() >= self.schedule.deadline() {

@@ -18,7 +18,7 @@ pub(crate) struct AttemptFailure {
     pub(crate) retry_after: Option<Duration>,
     /// Whether the attempt has read from the request stream.
     pub(crate) stream_consumed: bool,
-    /// Whether all workers have recently refused a call of this method.
+    /// Whether all workers have recently refused a call of this method and caller.
     pub(crate) is_refusal_common: bool,
 }
 
