@@ -1,4 +1,5 @@
-//! The state that a client keeps between calls: one record per method, so that the trouble of one method does not affect others.
+//! The state that a client keeps between calls: one record per method and set of workers, so that the trouble of one does not
+//! affect the others.
 
 use std::{
     collections::BTreeMap,
@@ -14,11 +15,19 @@ use super::{
 };
 use crate::balance::MethodSpeed;
 
-/// The records of the methods that a client calls.
+/// The records of a client, and of all clients that `select` has derived from it.
 #[derive(Debug)]
-pub(super) struct Methods {
+pub(crate) struct Methods {
     pub(super) settings: Resilience,
-    records: Mutex<BTreeMap<MethodId, Box<MethodRecord>>>,
+    records: Mutex<BTreeMap<MethodKey, Box<MethodRecord>>>,
+}
+
+/// Identifies the calls that share a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MethodKey {
+    /// A hash of the workers that match the selector. With a hash of the selector, each new spelling would get a fresh budget.
+    pub(super) workers: u64,
+    pub(super) method: MethodId,
 }
 
 /// The recent calls of one method.
@@ -48,7 +57,7 @@ impl Methods {
     pub(super) fn update<T>(
         &self,
         now: Instant,
-        key: MethodId,
+        key: MethodKey,
         update: impl FnOnce(&mut MethodRecord) -> T,
     ) -> T {
         let mut records = self.records.lock();
@@ -62,11 +71,21 @@ impl Methods {
         }
         update(records.entry(key).or_insert(Box::new(MethodRecord::new(now, self.settings))))
     }
+
+    /// Moves the records of a selection whose workers have changed. Keeps a record that the new workers already have.
+    pub(super) fn handle_workers_changed(&self, before: u64, after: u64) {
+        let mut records = self.records.lock();
+        let moved: Vec<_> = records.extract_if(.., |key, _| key.workers == before).collect();
+
+        for (key, record) in moved {
+            records.entry(MethodKey { workers: after, ..key }).or_insert(record);
+        }
+    }
 }
 
 /// Removes the names that no worker has, and then the methods that were unused for the longest time.
 #[cold]
-fn remove_half(records: &mut BTreeMap<MethodId, Box<MethodRecord>>) {
+fn remove_half(records: &mut BTreeMap<MethodKey, Box<MethodRecord>>) {
     let mut keys: Vec<_> =
         records.iter().map(|(key, record)| (record.exists, record.used_at, *key)).collect();
     keys.sort_unstable();
@@ -114,7 +133,7 @@ mod tests {
     fn the_number_of_records_is_limited() {
         let (now, methods) = (Instant::now(), Methods::new(Resilience::default()));
         for number in 0..2 * Methods::RECORDS_MAX {
-            let key = MethodId::from_name(&number.to_string());
+            let key = MethodKey { workers: number as u64, method: MethodId::from_name("Orders/get") };
             methods.update(now, key, |record| record.handle_responded(now));
             assert!(methods.records.lock().len() <= Methods::RECORDS_MAX);
         }

@@ -15,7 +15,7 @@ use super::{
     attempt_recorder::Routing,
     attempts::AttemptLog,
     keyed,
-    methods::MethodRecord,
+    methods::{MethodKey, MethodRecord},
     resilient_client::ClientShared,
     retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule},
     select::{AvailableWorkers, Unavailable},
@@ -144,6 +144,10 @@ impl<'a> ResilientCall<'a> {
         }
     }
 
+    pub(super) fn method_key(&self) -> MethodKey {
+        self.shared.selection.method_key(self.request.method)
+    }
+
     /// Runs `update` on the record of the call's method.
     #[inline]
     pub(super) fn with_record<T>(
@@ -151,7 +155,7 @@ impl<'a> ResilientCall<'a> {
         now: std::time::Instant,
         update: impl FnOnce(&mut MethodRecord) -> T,
     ) -> T {
-        self.shared.methods.update(now, self.request.method, update)
+        self.shared.methods.update(now, self.method_key(), update)
     }
 
     /// Counts the call in the record of its method. Returns false if the call is throttled.

@@ -45,8 +45,8 @@ use crate::{
 /// The defaults suit most services. Mark the methods that may run twice with `#[rpc(read)]` or `#[rpc(idempotent)]`, and
 /// other methods that must be retried with `#[rpc(keyed)]`.
 ///
-/// Cheap to clone. Clones share the load-balancing state and the retry budget. All clients of a registry share its
-/// connections and the health of its workers.
+/// Cheap to clone. Each method has its own retry budget, hedging budget and throttle. Clones and derived clients share them
+/// if they select the same workers. All clients of a registry share its connections and the health of its workers.
 ///
 /// # Settings
 ///
@@ -80,11 +80,11 @@ use crate::{
 /// The first retry starts immediately if there is a worker that the call has not tried. Each further retry waits for a
 /// random time of up to 50 ms, doubled each time, at most 2 s. A worker is tried again only after all others.
 ///
-/// Over all calls, retries and hedges are limited to 20 % of the calls of the last 10 s, plus 3 per second. Above that
+/// The retries and hedges of a method are limited to 20 % of its calls of the last 10 s, plus 3 per second. Above that
 /// limit, the client returns the error of the last attempt, and its message contains `retry_budget_exhausted`.
 ///
-/// If all tried workers refuse a call because of its arguments, its size or its credentials, refused calls of this method are
-/// not retried for 10 s.
+/// If all tried workers refuse a call because of its arguments, its size or its credentials, refused calls with this method
+/// and token are not retried for 10 s, or until one is accepted.
 ///
 /// A worker that lacks a method gets no further calls to it until it restarts. Such attempts do not count against
 /// `attempts_max` or the limit for retries.
@@ -103,7 +103,7 @@ use crate::{
 ///
 /// # Selection of the worker
 ///
-/// The client narrows down the workers in this order. All steps but the first two keep all workers if none would remain.
+/// The client narrows down the workers in this order. Steps 3 to 8 keep all workers if none would remain.
 ///
 /// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method. A worker
 ///    that has [announced its services](crate::ClusterMembership::announce_services) gets only calls to these.
@@ -112,8 +112,12 @@ use crate::{
 /// 3. Workers that are ready and not ejected.
 /// 4. Workers that the call has tried least often.
 /// 5. Workers that are neither suspected by the cluster nor degraded.
-/// 6. In a large cluster: the workers of the client's [subset](crate::Balancer::subset_size), unless the call is keyed.
-/// 7. The registry's [`Balancer`](crate::Balancer) selects one of them, or the request id if the call is keyed.
+/// 6. Workers in the [preferred zone](crate::Balancer#zone-aware-routing) that have spare capacity.
+/// 7. In a large cluster: the workers of the client's [subset](crate::Balancer::subset_size).
+/// 8. Workers that slow start does not exclude. The share of a new worker grows over 10 s.
+///
+/// The strategy of the registry's [`Balancer`](crate::Balancer) selects one of the rest. A keyed call skips steps 5 to 8, and
+/// its request id selects the worker.
 ///
 /// A worker is ejected:
 ///
@@ -160,7 +164,7 @@ pub struct ResilientClient {
 pub(super) struct ClientShared {
     pub(super) registry: WorkerRegistry,
     pub(super) selection: WorkerSelection,
-    pub(super) methods: Methods,
+    pub(super) methods: Arc<Methods>,
     /// The request ids of keyed calls with the process that each was sent to. Shared by all clients of the registry.
     pub(super) request_ids: Arc<RequestIdTracker<Instance>>,
 }
@@ -176,13 +180,16 @@ impl ResilientClient {
 
     /// Creates a client for all workers of the registry.
     pub fn new(registry: WorkerRegistry) -> Self {
-        let shared = ClientShared::new(registry, None, Resilience::default());
+        let shared = ClientShared::new(registry, None, Arc::new(Methods::new(Resilience::default())));
         let (options, policy) = (CallOptions::new(), CallPolicy::default());
         Self { shared: Arc::new(shared), options, policy, report_callback: None }
     }
 
-    /// Restricts the client to the workers whose tags match `selector`, for example `role=worker,zone in (eu-1, eu-2)`. See
-    /// [`Selector`](crate::Selector) for the syntax.
+    /// Returns a client for the workers whose tags match `selector`, for example `role=worker,zone in (eu-1, eu-2)`. See
+    /// [`Selector`](crate::Selector) for the syntax. The selector replaces that of this client: to narrow a selection, join the
+    /// conditions with a comma.
+    ///
+    /// Clients that are derived from one client share their budgets and throttles while the same workers match their selectors.
     ///
     /// # Errors
     ///
@@ -197,7 +204,7 @@ impl ResilientClient {
         }
 
         self.registry().status().record_selector(&parsed);
-        Ok(self.with_shared(Some(parsed), self.shared.methods.settings))
+        Ok(self.with_shared(Some(parsed), Arc::clone(&self.shared.methods)))
     }
 
     /// Sets how long a call waits while there is no worker or none can be reached, within the deadline of the call. Default:
@@ -259,10 +266,10 @@ impl ResilientClient {
 
     /// Sets the retry, backoff and throttling settings. Default: [`Resilience::default`].
     ///
-    /// The returned client has its own retry budget, hedging budget and throttle.
+    /// The returned client has its own retry budgets, hedging budgets and throttles.
     #[must_use]
     pub fn resilience(&self, settings: Resilience) -> Self {
-        self.with_shared(self.shared.selection.selector().cloned(), settings)
+        self.with_shared(self.shared.selection.selector().cloned(), Arc::new(Methods::new(settings)))
     }
 
     /// Returns a client with the same settings and its own budgets and throttle, for `rpcnet-http`.
@@ -390,21 +397,16 @@ impl ResilientClient {
         client
     }
 
-    fn with_shared(&self, selector: Option<Selector>, settings: Resilience) -> Self {
-        let shared = ClientShared::new(self.shared.registry.clone(), selector, settings);
+    fn with_shared(&self, selector: Option<Selector>, methods: Arc<Methods>) -> Self {
+        let shared = ClientShared::new(self.shared.registry.clone(), selector, methods);
         Self { shared: Arc::new(shared), ..self.clone() }
     }
 }
 
 impl ClientShared {
-    fn new(registry: WorkerRegistry, selector: Option<Selector>, settings: Resilience) -> Self {
-        let selection = WorkerSelection::new(registry.clone(), selector);
-        Self {
-            request_ids: Arc::clone(registry.request_ids()),
-            registry,
-            selection,
-            methods: Methods::new(settings),
-        }
+    fn new(registry: WorkerRegistry, selector: Option<Selector>, methods: Arc<Methods>) -> Self {
+        let selection = WorkerSelection::new(registry.clone(), selector, Arc::clone(&methods));
+        Self { request_ids: Arc::clone(registry.request_ids()), registry, selection, methods }
     }
 }
 

@@ -1,11 +1,12 @@
-//! The settings of a resilient client: for all its calls together, and for each call.
+//! The settings of a resilient client: for each method, and for each call.
 
 use std::time::Duration;
 
 use super::{hedge::Hedge, resilient_client::ResilientClient};
 use crate::base::{Backoff, DELAY_MAX};
 
-/// The retry, backoff and throttling settings of a [`ResilientClient`](crate::ResilientClient), for all its calls together.
+/// The retry, backoff and throttling settings of a [`ResilientClient`](crate::ResilientClient). Each method has its own
+/// budget and throttle.
 ///
 /// The defaults suit most services. Limits of a single call, such as the number of attempts, are methods of
 /// [`ResilientClient`](crate::ResilientClient).
@@ -51,7 +52,7 @@ impl Resilience {
         self
     }
 
-    /// Limits retries and hedges to this share of the calls of the last 10 s, in addition to
+    /// Limits retries and hedges to this share of a method's calls of the last 10 s, in addition to
     /// [`retries_per_second_min`](Self::retries_per_second_min). Default: 0.2. Clamped to 0–1.
     ///
     /// Above 0.5, retries can keep an overload going after its cause is gone: see Bronson et al., "Metastable Failures in
@@ -62,7 +63,7 @@ impl Resilience {
         self
     }
 
-    /// Sets the number of retries and hedges per second that are allowed in addition to [`retry_ratio`](Self::retry_ratio).
+    /// Sets the number of retries and hedges per second and method that are allowed in addition to [`retry_ratio`](Self::retry_ratio).
     /// Default: 3.
     #[must_use]
     pub fn retries_per_second_min(mut self, retries: u32) -> Self {
@@ -70,10 +71,10 @@ impl Resilience {
         self
     }
 
-    /// Sets whether the client fails calls without sending them while workers reject most of its attempts as overloaded.
-    /// Default: on.
+    /// Sets whether the client fails calls of a method without sending them while workers reject most of its attempts with
+    /// [`Reason::Overloaded`](rpcnet::Reason::Overloaded). Default: on.
     ///
-    /// The probability is `(requests − 2·accepts) / (requests + 1)` over the last 10 s, at most 80 %. Clients with fewer
+    /// The probability is `(requests − 2·accepts) / (requests + 1)` over the last 10 s, at most 80 %. Methods with fewer
     /// than five attempts per second are never throttled. Source: "Site Reliability Engineering",
     /// <https://sre.google/sre-book/handling-overload/>.
     #[must_use]

@@ -1,17 +1,21 @@
 //! The workers that match the selector of a client, and its subset of them. Cached per snapshot of the registry.
 
 use std::{
+    hash::Hasher,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
 use parking_lot::{Mutex, MutexGuard};
+use rpcnet::MethodId;
+use siphasher::sip::SipHasher13;
 
 use crate::{
     balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
+    dispatch::methods::{MethodKey, Methods},
     registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
 
@@ -23,6 +27,10 @@ pub(crate) struct WorkerSelection {
     selector: Option<Selector>,
     /// A hash of the selector.
     id: u64,
+    /// Locked after `state`.
+    methods: Arc<Methods>,
+    /// The current value of [`MethodKey::workers`].
+    workers_hash: AtomicU64,
     /// A copy of the information in `state.order`, because each call reads it.
     prefers_zone: AtomicBool,
     state: Mutex<SelectionState>,
@@ -46,7 +54,7 @@ pub(crate) struct SelectionState {
 }
 
 impl WorkerSelection {
-    pub(crate) fn new(registry: WorkerRegistry, selector: Option<Selector>) -> Self {
+    pub(crate) fn new(registry: WorkerRegistry, selector: Option<Selector>, methods: Arc<Methods>) -> Self {
         let state = SelectionState {
             snapshot: Weak::new(),
             matching: Arc::default(),
@@ -57,7 +65,25 @@ impl WorkerSelection {
             bursts: Bursts::default(),
         };
         let id = hash_key(selector.as_ref().map(Selector::to_string).unwrap_or_default().as_bytes());
-        Self { registry, selector, id, prefers_zone: AtomicBool::new(false), state: Mutex::new(state) }
+
+        let mut selection = Self {
+            registry,
+            selector,
+            id,
+            methods,
+            workers_hash: AtomicU64::new(0),
+            prefers_zone: AtomicBool::new(false),
+            state: Mutex::new(state),
+        };
+        let snapshot = selection.registry.snapshot();
+        selection.workers_hash =
+            hash_workers(snapshot.workers.iter().filter(|worker| selection.matches(worker))).into();
+        selection
+    }
+
+    /// Returns the key of the record for the calls of a method to these workers.
+    pub(crate) fn method_key(&self, method: MethodId) -> MethodKey {
+        MethodKey { workers: self.workers_hash.load(Ordering::Relaxed), method }
     }
 
     /// Returns the same number for all clients with this selector.
@@ -154,6 +180,12 @@ impl WorkerSelection {
         self.prefers_zone.store(state.order.prefers_zone(), Ordering::Relaxed);
         state.subset_lifetime = None;
         state.bursts.end();
+
+        let after = hash_workers(state.matching.iter().map(|index| &workers[*index]));
+        let before = self.workers_hash.swap(after, Ordering::Relaxed);
+        if before != after {
+            self.methods.handle_workers_changed(before, after);
+        }
     }
 }
 
@@ -178,6 +210,12 @@ impl SelectionState {
             }
         }
     }
+}
+
+fn hash_workers<'a>(workers: impl Iterator<Item = &'a Worker>) -> u64 {
+    let mut hasher = SipHasher13::new();
+    workers.for_each(|worker| hasher.write(worker.id.as_uuid().as_bytes()));
+    hasher.finish()
 }
 
 fn check_worker(

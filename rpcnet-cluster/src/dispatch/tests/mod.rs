@@ -10,6 +10,7 @@ mod extreme_settings;
 mod failover;
 mod generated_client;
 mod hedging;
+mod isolation;
 mod keyed;
 mod missing_methods;
 mod not_executed;

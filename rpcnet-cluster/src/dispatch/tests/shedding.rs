@@ -67,7 +67,8 @@ async fn a_client_is_throttled_after_most_of_its_calls_were_rejected() {
     let client = workers.client();
     let record_rejections = |client: &crate::ResilientClient| {
         let now = tokio::time::Instant::now().into_std();
-        client.shared.methods.update(now, rpcnet::MethodId::from_name("whoami"), |record| {
+        let key = client.shared.selection.method_key(rpcnet::MethodId::from_name("whoami"));
+        client.shared.methods.update(now, key, |record| {
             (0..5_000).for_each(|_| record.throttle.handle_ended(now, true));
         });
     };

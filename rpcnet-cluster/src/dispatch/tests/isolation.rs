@@ -1,0 +1,207 @@
+//! Tests that the trouble of one method, selection or caller does not affect other calls.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rpcnet::{CallOptions, Code, Executed, Metadata, Reason, Status, layer::AuthorizeLayer};
+use tokio::time::sleep;
+
+use super::test_workers::{TestWorkers, let_tasks_run, ms, worker_ip};
+use crate::{
+    Balancer, ClusterEvent::NodeJoined, Ejection, Hedge, LoadBalancing, ResilientClient, reason::QUORUM_LOST,
+    registry::testing::node,
+};
+
+/// Returns the status with which a worker rejects a call, given its number, the method and the caller's token.
+type Rule = Box<dyn Fn(u8, &str, Option<&str>) -> Option<Status> + Send>;
+
+/// Workers with the methods `search` and `checkout`. Workers 1 and 2 have the tag `shard=a`, and further ones `shard=b`.
+struct TestShop {
+    workers: TestWorkers,
+    rule: Arc<Mutex<Rule>>,
+}
+
+impl TestShop {
+    async fn start(worker_count: u8, balancing: LoadBalancing) -> Self {
+        fastrand::seed(1);
+        let balancer = Balancer::new(balancing).ejection(Ejection::default().share_max(0.0));
+        let workers = TestWorkers::with_workers([], balancer).await;
+
+        let shop = Self { workers, rule: Arc::new(Mutex::new(Box::new(|_, _, _| None))) };
+        for number in 1..=worker_count {
+            shop.add_worker(number).await;
+        }
+        shop
+    }
+
+    async fn add_worker(&self, number: u8) {
+        let rule = Arc::clone(&self.rule);
+        let layer = AuthorizeLayer::new(move |request| {
+            rule.lock()(number, request.method(), request.context().metadata().get("authorization"))
+                .map_or(Ok(()), Err)
+        });
+
+        let respond = move |_: Bytes| async move { Ok(Bytes::from(vec![number])) };
+        let server =
+            self.workers.server_builder(number).register("search", respond).register("checkout", respond);
+        tokio::spawn(server.layer(layer).bind(SocketAddr::new(worker_ip(number), 80)).await.unwrap().serve());
+
+        let mut node = node(number, 1);
+        Arc::make_mut(&mut node.tags).insert("shard".into(), if number <= 2 { "a" } else { "b" }.into());
+        self.workers.membership.send(NodeJoined(node));
+        let_tasks_run().await;
+    }
+
+    fn reject(&self, rule: impl Fn(u8, &str, Option<&str>) -> Option<Status> + Send + 'static) {
+        *self.rule.lock() = Box::new(rule);
+    }
+}
+
+fn rejection(reason: Reason) -> Status {
+    Status::new(reason, Executed::No, "rejected")
+}
+
+/// Makes 300 calls at the same time, each with the client for its number. Returns their errors.
+async fn errors_with(client: impl Fn(u32) -> ResilientClient, method: &str) -> Vec<String> {
+    let client = &client;
+    let call = |number| async move {
+        sleep(ms(u64::from(number))).await;
+        client(number).call(method, "").await.err().map(|error| error.to_string())
+    };
+    futures_util::future::join_all((0..300).map(call)).await.into_iter().flatten().collect()
+}
+
+async fn errors(client: &ResilientClient, method: &str) -> Vec<String> {
+    errors_with(|_| client.clone(), method).await
+}
+
+fn count_throttled(errors: &[String]) -> usize {
+    errors.iter().filter(|error| error.contains("throttled")).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_method_does_not_throttle_another() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client();
+    shop.reject(|_, method, _| (method == "search").then(|| rejection(Reason::Overloaded)));
+
+    assert!(count_throttled(&errors(&client, "search").await) > 100);
+    assert_eq!(errors(&client, "checkout").await.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_method_leaves_the_retries_and_hedges_of_another() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client().with(CallOptions::new().idempotent(true));
+    shop.reject(|worker, method, _| {
+        (method == "search" || method == "checkout" && worker == 1).then(|| rejection(Reason::Overloaded))
+    });
+    errors(&client, "search").await;
+
+    for _ in 0..20 {
+        client.call("checkout", "").await.unwrap();
+    }
+    let (_, report) = client.hedge(Hedge::After(ms(10))).call_with_report("work", "").await;
+    assert!(report.is_hedged(), "{report}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_overload_throttles() {
+    let no_quorum = Status::with_code(Code::FailedPrecondition, QUORUM_LOST, Executed::No, "no quorum");
+    let quota =
+        Status::with_code(Code::ResourceExhausted, Reason::Unspecified, Executed::No, "a caller's quota");
+    let no_store = rejection(Reason::StoreUnavailable);
+
+    for status in [no_quorum, quota, no_store.clone().with_retry_after(ms(100)), no_store] {
+        let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+        let client = shop.workers.client();
+
+        shop.reject(move |_, _, _| Some(status.clone()));
+        assert_eq!(count_throttled(&errors(&client, "checkout").await), 0);
+
+        shop.reject(|_, _, _| None);
+        assert_eq!(errors(&client, "checkout").await.len(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_method_does_not_move_the_keys_of_another() {
+    for reason in [Reason::StoreUnavailable, QUORUM_LOST, Reason::Panicked] {
+        let shop = TestShop::start(2, LoadBalancing::Consistent).await;
+        let client = shop.workers.client().affinity("user-17");
+        let owner = client.call("search", "").await.unwrap()[0];
+
+        shop.reject(move |worker, method, _| {
+            (worker == owner && method == "checkout").then(|| rejection(reason))
+        });
+        for _ in 0..10 {
+            let _ = client.call("checkout", "").await;
+        }
+        assert_eq!(client.call("search", "").await.unwrap()[0], owner, "{reason:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_select_the_same_workers_share_their_throttle() {
+    let shop = TestShop::start(4, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client();
+    shop.reject(|worker, _, _| (worker <= 2).then(|| rejection(Reason::Overloaded)));
+
+    let select = |number| client.select(&format!("shard=a,tenant!={number}")).unwrap();
+    assert!(count_throttled(&errors_with(select, "search").await) > 100);
+
+    assert_eq!(errors(&client.select("shard=b").unwrap(), "search").await.len(), 0, "other workers");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_throttle_outlasts_a_change_of_the_workers_and_many_unknown_names() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client().attempts_max(1);
+    shop.reject(|_, method, _| (method == "search").then(|| rejection(Reason::Overloaded)));
+    errors(&client, "search").await;
+
+    shop.add_worker(3).await;
+    let names: Vec<_> = (0..5_000).map(|number| format!("unknown-{number}")).collect();
+    for names in names.chunks(100) {
+        futures_util::future::join_all(names.iter().map(|name| client.call(name, ""))).await;
+    }
+
+    let mut throttled = 0;
+    for _ in 0..20 {
+        throttled += count_throttled(&[client.call("search", "").await.unwrap_err().to_string()]);
+    }
+    assert!(throttled >= 10, "{throttled} of 20 calls");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_all_workers_deny_leaves_the_retries_of_another() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client();
+    let with_token = |token| {
+        client.with(CallOptions::new().metadata(Metadata::new().with("authorization", token).unwrap()))
+    };
+    shop.reject(|worker, _, token| {
+        (worker == 1 || token != Some("valid")).then(|| rejection(Reason::Unauthenticated))
+    });
+
+    for _ in 0..10 {
+        with_token("expired").call("search", "").await.unwrap_err();
+        with_token("valid").call("search", "").await.unwrap();
+        with_token("valid").call("search", "").await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_calls_are_retried_again_after_a_success() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client();
+
+    shop.reject(|_, _, _| Some(rejection(Reason::PermissionDenied)));
+    client.call("search", "").await.unwrap_err();
+    shop.reject(|_, _, _| None);
+    client.call("search", "").await.unwrap();
+
+    shop.reject(|worker, _, _| (worker == 1).then(|| rejection(Reason::PermissionDenied)));
+    assert_eq!(errors(&client, "search").await.len(), 0);
+}
