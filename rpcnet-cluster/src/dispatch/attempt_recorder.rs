@@ -19,12 +19,18 @@ pub(crate) struct Routing {
     pub(crate) preference: Preference,
     /// Whether the call is hedged. Its cancelled attempts then do not mean that the caller has given up.
     pub(crate) is_hedged: bool,
+    /// Whether the attempt has started beside another one, which can be the cause of its error.
+    pub(crate) is_parallel: bool,
 }
 
 impl Routing {
     /// The program has selected the worker itself.
-    pub(crate) const DIRECT: Self =
-        Self { selection: 0, preference: Preference { key: None, has_zone: false }, is_hedged: false };
+    pub(crate) const DIRECT: Self = Self {
+        selection: 0,
+        preference: Preference { key: None, has_zone: false },
+        is_hedged: false,
+        is_parallel: false,
+    };
 }
 
 /// A running attempt, which counts as in flight. Dropping it before the response records it as cancelled.
@@ -36,6 +42,7 @@ pub(super) struct AttemptRecorder {
     layout: Option<&'static MethodLayout>,
     ticket: Ticket,
     is_hedged: bool,
+    is_parallel: bool,
     /// The start of the attempt, and later the end of its request stream.
     measured_from: Instant,
     stage: Stage,
@@ -83,6 +90,7 @@ impl AttemptRecorder {
             layout: request.layout,
             ticket,
             is_hedged: routing.is_hedged,
+            is_parallel: routing.is_parallel,
             measured_from: now,
             stage,
         }
@@ -145,7 +153,8 @@ impl AttemptRecorder {
     /// Records that the method has returned an error.
     fn handle_error(&mut self, response: &Response) {
         let layout = self.layout;
-        self.end(Ending::Failed, None, || ("APP_ERROR", response.error_text(layout)));
+        let ending = if self.is_parallel { Ending::Unrelated } else { Ending::Failed };
+        self.end(ending, None, || ("APP_ERROR", response.error_text(layout)));
     }
 
     fn handle_responded(&mut self, has_stream: bool) {

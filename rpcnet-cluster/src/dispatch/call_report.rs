@@ -86,11 +86,11 @@ pub struct AttemptReport {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum AttemptEnd {
-    /// The worker responded. This is the response of the call.
+    /// The method returned a value or an error. After an error, a parallel attempt can still succeed.
     Responded,
     /// The attempt failed.
     Failed(Status),
-    /// The attempt was cancelled because a parallel attempt responded first.
+    /// The attempt was cancelled because a parallel attempt succeeded first.
     LostRace,
 }
 

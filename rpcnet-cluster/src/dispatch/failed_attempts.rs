@@ -82,12 +82,10 @@ impl FailedAttempts {
         self.attempts.len() + self.omitted
     }
 
-    /// Returns the status of the call: the status of its last attempt, with a message that states why there is no further
-    /// attempt and lists all attempts. `None` if there was no attempt.
-    pub(crate) fn into_status(self, reason: GiveUpReason, executed: Executed) -> Option<Status> {
-        let last = self.attempts.last()?.status.clone();
+    /// Returns the status of the call: `last`, with a message that states why there is no further attempt and lists all attempts.
+    pub(crate) fn into_status(self, last: Status, reason: GiveUpReason) -> Status {
         let message = format!("{}{self}", self.message_prefix(reason));
-        Some(last.with_message(message).with_executed(executed).caused_by(self))
+        last.with_message(message).caused_by(self)
     }
 
     /// Returns the status of a call whose deadline has passed.

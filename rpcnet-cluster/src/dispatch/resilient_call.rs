@@ -39,6 +39,8 @@ pub(super) struct ResilientCall<'a> {
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
     pub(super) log: AttemptLog,
+    /// The last failure that has decided about a retry.
+    pub(super) last_failure: Option<Status>,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     pub(super) not_executed_error: Option<Response>,
     pub(super) streaming: Option<StreamingParts>,
@@ -104,6 +106,7 @@ impl<'a> ResilientCall<'a> {
             policy,
             schedule,
             log: AttemptLog::new(started_at, is_reported),
+            last_failure: None,
             not_executed_error: None,
             streaming,
             span,
@@ -261,7 +264,7 @@ impl<'a> ResilientCall<'a> {
         HealthKey { method: self.request.method, selection: self.shared.selection.id() }
     }
 
-    pub(super) fn routing(&self) -> Routing {
+    pub(super) fn routing(&self, is_parallel: bool) -> Routing {
         let key = match self.request.request_id {
             Some(id) => Some(id.as_u64_pair().0 ^ id.as_u64_pair().1),
             None => self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys()),
@@ -271,6 +274,7 @@ impl<'a> ResilientCall<'a> {
             selection: self.shared.selection.id(),
             preference,
             is_hedged: self.hedge_policy().is_some(),
+            is_parallel,
         }
     }
 
@@ -293,7 +297,10 @@ impl<'a> ResilientCall<'a> {
             );
             return Status::new(Reason::UnknownMethod, Executed::No, message);
         }
-        failed.into_status(reason, executed).unwrap_or_else(|| self.no_workers_error(snapshot))
+        match self.last_failure.clone() {
+            Some(last) => failed.into_status(last.with_executed(executed), reason),
+            None => self.no_workers_error(snapshot),
+        }
     }
 }
 

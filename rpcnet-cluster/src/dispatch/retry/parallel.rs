@@ -4,7 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::RetrySchedule;
+use rpcnet::Executed;
+
+use super::{GiveUpReason, RetrySchedule, failure::combine_executed};
 use crate::{
     base::{Instance, is_majority},
     endpoint::{EligibleEndpoints, EndpointStatus, eligible_after_attempts},
@@ -64,5 +66,25 @@ impl RetrySchedule {
     pub(crate) fn handle_parallel_started(&mut self, instance: Instance) {
         self.hedged = true;
         self.handle_started(instance);
+    }
+
+    /// Records a failure that does not decide how the call goes on, because an older attempt is running or has decided.
+    pub(crate) fn handle_parallel_failure(&mut self, executed: Executed, was_sent: bool) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.sent_failures += u32::from(was_sent);
+
+        // The caller does not get the result of this attempt.
+        if executed != Executed::No {
+            self.executed = combine_executed(self.executed, Executed::Unknown);
+        }
+    }
+
+    /// Records that the method has returned an error. No further attempt starts, but the running ones can still succeed.
+    pub(crate) fn handle_error_returned(&mut self) {
+        self.give_up_reason = Some(GiveUpReason::NotRetryable);
+    }
+
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.give_up_reason.is_some()
     }
 }
