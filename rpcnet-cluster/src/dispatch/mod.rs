@@ -12,7 +12,8 @@
 //! | `methods` | nothing: it keeps the state of these decisions between calls, per method |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
-//! attempts, and `attempt` sends one of them. `attempt_recorder` records the load and health of workers. `attempts` logs what
+//! attempts, and `attempt` sends one of them. `watch` pings its worker while it takes long.
+//! `attempt_recorder` records the load and health of workers. `attempts` logs what
 //! happened, for `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers.
 
 mod attempt;
@@ -37,6 +38,7 @@ mod span;
 mod tests;
 mod throttle;
 mod verdict;
+mod watch;
 
 pub use broadcast::Broadcast;
 pub use call_report::{AttemptEnd, AttemptReport, CallReport};

@@ -49,7 +49,7 @@ pub(super) struct ResilientCall<'a> {
     pub(super) burst_length: u32,
     /// The number of attempts started.
     pub(super) attempt_count: u32,
-    /// When the first attempt started that ended without a response.
+    /// Since when a worker of this call has been silent.
     pub(super) unresponsive_since: Option<Instant>,
 }
 

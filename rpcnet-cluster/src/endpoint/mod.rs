@@ -32,7 +32,8 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, RequestIdTracker, Status,
-    private::text::Printable, transport::Transport,
+    private::{ConnectionProbe, text::Printable},
+    transport::Transport,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -364,12 +365,17 @@ impl Endpoint {
 
     /// Returns the id of the server process if the connection is open.
     pub(crate) fn connected_process(&self) -> Option<Uuid> {
-        let process_id = self.channel.server_process_id();
-        if process_id.is_some() && !self.is_reachable.load(Ordering::Relaxed) {
+        Some(self.connection()?.process_id())
+    }
+
+    /// Returns the connection if it is open.
+    pub(crate) fn connection(&self) -> Option<ConnectionProbe> {
+        let connection = self.channel.connection_probe();
+        if connection.is_some() && !self.is_reachable.load(Ordering::Relaxed) {
             // The channel has reconnected by itself.
             self.update_reachability(&mut self.state.lock(), Reachability::handle_connected);
         }
-        process_id
+        connection
     }
 
     /// Waits until the connection is open, at most until `deadline`.

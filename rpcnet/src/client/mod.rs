@@ -10,6 +10,7 @@ pub(crate) mod connect;
 mod connection;
 mod in_flight;
 pub(crate) mod invoker;
+pub(crate) mod probe;
 pub(crate) mod stub;
 #[cfg(test)]
 mod tests;

@@ -40,6 +40,8 @@ async fn limits_connecting_and_starts_a_backup_before_the_deadline() {
     assert_eq!(why, Reason::ConnectFailed);
 
     let fixture = ComputeCluster::new(3, LoadBalancing::RoundRobin).await;
+    // The backup needs the usual response time, because the worker replies to pings.
+    fixture.client().call("compute", "x").await.unwrap();
     fixture.handlers[1].set_behavior(HandlerBehavior::Responds(ms(60_000)));
     let (response, report) =
         call_worker_b_first(&fixture.client().with(default_options.clone().idempotent(true))).await;

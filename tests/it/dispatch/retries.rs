@@ -69,7 +69,8 @@ async fn retries_only_calls_that_are_safe_to_retry() {
     let table = [
         (FailureMode::Killed, 3, 3, false),
         (FailureMode::Overloaded, 3, 3, false),
-        (FailureMode::Hangs, 1, 2, true),
+        // The workers reply to pings, and no response shows that the method can be faster.
+        (FailureMode::Hangs, 1, 1, true),
         (FailureMode::ReturnsError, 1, 1, true),
         (FailureMode::Panics, 1, 3, true),
         (FailureMode::UnknownMethod, 3, 3, false),

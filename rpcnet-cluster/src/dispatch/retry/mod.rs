@@ -70,8 +70,8 @@ pub(crate) struct RetrySchedule {
     policy: RetryPolicy,
     idempotency: Idempotency,
     deadline: Instant,
-    /// The time after which an attempt without a response gets a backup.
-    backup_delay: Duration,
+    /// The time from the start of the call until its deadline.
+    timeout: Duration,
     attempt_counts: AttemptCounts,
     /// For a keyed call that may have run: the process that knows its result.
     pinned_to: Option<Instance>,
@@ -117,7 +117,7 @@ impl RetrySchedule {
             policy,
             idempotency,
             deadline,
-            backup_delay: deadline.saturating_duration_since(now) / 2,
+            timeout: deadline.saturating_duration_since(now),
             attempt_counts: AttemptCounts::default(),
             pinned_to: None,
             sent_failures: 0,

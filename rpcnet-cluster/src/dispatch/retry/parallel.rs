@@ -10,6 +10,7 @@ use super::{GiveUpReason, RetrySchedule, failure::combine_executed};
 use crate::{
     base::{Instance, is_majority},
     endpoint::{EligibleEndpoints, EndpointStatus, eligible_after_attempts},
+    health::UsualTimes,
 };
 
 /// Why an attempt starts beside a running one.
@@ -17,13 +18,42 @@ use crate::{
 pub(crate) enum Parallel {
     /// The response takes longer than most.
     Hedge,
-    /// The last attempt has used half of the call's time. Its worker may hang.
-    Backup,
+    /// Each running attempt has used half of the call's time, and is stuck. `is_silent` is true if no worker of them replies to pings.
+    Backup { is_silent: bool },
 }
 
 impl RetrySchedule {
-    pub(crate) fn backup_delay(&self) -> Duration {
-        self.backup_delay
+    /// The longest wait for the reply to a ping. A worker that needs longer could not be connected to either.
+    const PING_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+
+    /// Returns when the worker of an attempt gets its next ping, and the need for a backup is checked: after each quarter of the
+    /// call's time. Returns `None` if the attempt can get no backup.
+    pub(crate) fn next_check(&self, now: Instant, started_at: Instant) -> Option<Instant> {
+        let next = (1..4)
+            .filter_map(|quarters| started_at.checked_add(self.timeout / 4 * quarters))
+            .find(|at| *at > now)?;
+        (next < self.deadline && self.allows_parallel(Parallel::Backup { is_silent: false })).then_some(next)
+    }
+
+    /// Returns the time after which a worker that has not replied to a ping counts as unreachable. It ends before the next check.
+    pub(crate) fn ping_timeout(&self) -> Duration {
+        (self.timeout / 5).min(Self::PING_TIMEOUT_MAX)
+    }
+
+    /// Returns whether an attempt that has run for `elapsed` needs a backup. `usual` has the method's times on all workers.
+    ///
+    /// A long time alone is no evidence: the method may need it on each worker.
+    pub(crate) fn is_stuck(
+        &self,
+        now: Instant,
+        elapsed: Duration,
+        is_silent: bool,
+        usual: Option<UsualTimes>,
+    ) -> bool {
+        let is_overdue = usual.is_some_and(|usual| elapsed > usual.slow_response().saturating_mul(2));
+        let has_time = usual.is_none_or(|usual| now + usual.response() < self.deadline);
+
+        elapsed >= self.timeout / 4 * 2 && has_time && (is_silent || is_overdue)
     }
 
     /// Returns whether an attempt of this kind may start beside the running ones.
@@ -32,13 +62,13 @@ impl RetrySchedule {
             && self.give_up_reason.is_none()
             && self.in_flight > 0
             && self.sent_failures + self.in_flight < self.policy.attempts_max
-            && (kind == Parallel::Backup || !self.hedged && self.in_flight == 1)
+            && (kind != Parallel::Hedge || !self.hedged && self.in_flight == 1)
     }
 
     /// Returns the workers for an attempt beside the running ones, or `None` if there is none.
     ///
     /// A hedge needs a healthy worker that was not tried, and at least half of the workers: fewer are busy enough. A backup can
-    /// also go to a worker whose attempt is running, because a firewall may have dropped its connection.
+    /// also go to a silent worker whose attempt is running, because a firewall may have dropped its connection.
     pub(crate) fn parallel_candidates(
         &self,
         now: Instant,
@@ -57,7 +87,9 @@ impl RetrySchedule {
                 let unavailable = statuses.iter().filter(|status| !status.is_available()).count();
                 !all_tried && !is_majority(unavailable, statuses.len())
             }
-            Parallel::Backup => !all_tried || self.attempt_counts.total() == self.in_flight,
+            Parallel::Backup { is_silent } => {
+                !all_tried || is_silent && self.attempt_counts.total() == self.in_flight
+            }
         };
         (is_permitted && !indexes.is_empty()).then_some(indexes)
     }

@@ -40,6 +40,20 @@ impl Connection {
         self.pending_pong.is_some()
     }
 
+    /// Sends a ping that does not affect [`is_responsive`](Self::is_responsive), and returns its number.
+    pub(crate) fn send_numbered_ping(&mut self) -> u64 {
+        self.ping_number += 1;
+        if matches!(self.state, ConnectionState::Open(_)) {
+            self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
+        }
+        self.ping_number
+    }
+
+    /// Returns whether the connection is open and the ping with this number is unanswered.
+    pub(crate) fn awaits_pong(&self, ping_number: u64) -> bool {
+        self.pong_number < ping_number && matches!(self.state, ConnectionState::Open(_))
+    }
+
     /// Returns false while a ping is unanswered.
     pub(crate) fn is_responsive(&self) -> bool {
         !self.keepalive.is_awaiting_pong()

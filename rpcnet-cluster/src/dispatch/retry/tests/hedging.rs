@@ -3,6 +3,8 @@
 use super::*;
 use crate::test_support::environment::sweep_size;
 
+const SILENT: Parallel = Parallel::Backup { is_silent: true };
+
 impl TestCall {
     /// Starts a hedge if the schedule permits one.
     fn start_hedge(&mut self) -> String {
@@ -40,17 +42,18 @@ fn backups_follow_a_hedge_up_to_the_maximum_number_of_attempts() {
     let mut call = TestCall::with_workers(4, Idempotent);
     call.next_step();
     call.start_hedge();
-    assert_eq!(call.start_parallel(Parallel::Backup), Some(vec![2, 3]));
-    assert_eq!(call.start_parallel(Parallel::Backup), None);
+    assert_eq!(call.start_parallel(SILENT), Some(vec![2, 3]));
+    assert_eq!(call.start_parallel(SILENT), None);
 }
 
 #[test]
-fn the_only_worker_gets_one_backup() {
+fn the_only_worker_gets_one_backup_if_it_is_silent() {
     let mut call = TestCall::with_workers(1, Idempotent);
     call.next_step();
-    assert_eq!(call.start_parallel(Parallel::Backup), Some(vec![0]));
+    assert_eq!(call.start_parallel(Parallel::Backup { is_silent: false }), None);
+    assert_eq!(call.start_parallel(SILENT), Some(vec![0]));
     call.fail(Reason::ConnectFailed, No);
-    assert_eq!(call.start_parallel(Parallel::Backup), None);
+    assert_eq!(call.start_parallel(SILENT), None);
 }
 
 #[test]

@@ -1,0 +1,48 @@
+//! Pings on the connection of a running call, for `rpcnet-cluster`.
+
+use std::{future::poll_fn, sync::Arc, task::Poll};
+
+use uuid::Uuid;
+
+use super::connection::ClientConnection;
+use crate::driver::streams::ConnectionRef;
+
+/// One connection of a channel, even after the channel has replaced it. Keeps the connection open.
+#[derive(Debug)]
+pub struct ConnectionProbe(pub(super) Arc<ClientConnection>);
+
+impl ConnectionProbe {
+    /// Returns the id of the server process, also after the connection was closed.
+    pub fn process_id(&self) -> Uuid {
+        self.0.server_ids().process
+    }
+
+    /// Sends a ping, and returns its number. Other calls keep using the connection.
+    ///
+    /// The server handles frames in order, so its reply shows that it has handled each earlier cancellation.
+    pub fn ping(&self) -> u64 {
+        self.0.shared().update(|state| state.connection.send_numbered_ping())
+    }
+
+    /// Returns whether the server can still reply to this ping, and has not done so.
+    pub fn awaits_pong(&self, ping: u64) -> bool {
+        self.0.shared().lock().connection.awaits_pong(ping)
+    }
+
+    /// Waits until the server has replied to this ping, or the connection has closed.
+    pub async fn pong(&self, ping: u64) {
+        poll_fn(|cx| {
+            let mut state = self.0.shared().lock();
+            if !state.connection.awaits_pong(ping) {
+                return Poll::Ready(());
+            }
+
+            let wakers = &mut state.role_state.pong_wakers;
+            if !wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+                wakers.push(cx.waker().clone());
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+}
