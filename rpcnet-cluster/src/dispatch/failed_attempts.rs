@@ -107,6 +107,9 @@ impl FailedAttempts {
             GiveUpReason::MayHaveRun => {
                 "not retried: it may have run, and its method is not marked `#[rpc(idempotent)]`: ".into()
             }
+            GiveUpReason::StillRunning => {
+                "not retried: it may still be running, and could overwrite a later write: ".into()
+            }
             GiveUpReason::StreamConsumed => {
                 "not retried: more of the request stream was already sent than the client keeps (512 KiB): "
                     .into()

@@ -12,9 +12,9 @@
 //! | `methods` | nothing: it keeps the state of these decisions between calls, per method |
 //!
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
-//! attempts, and `attempt` sends one of them. `watch` pings its worker while it takes long.
-//! `attempt_recorder` records the load and health of workers. `attempts` logs what
-//! happened, for `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers.
+//! attempts, and `attempt` sends one of them. `watch` pings its worker while it takes long, and `writes` keeps the attempts of a
+//! write from outlasting its call. `attempt_recorder` records the load and health of workers. `attempts` logs what happened, for
+//! `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers.
 
 mod attempt;
 mod attempt_recorder;
@@ -39,6 +39,7 @@ mod tests;
 mod throttle;
 mod verdict;
 mod watch;
+mod writes;
 
 pub use broadcast::Broadcast;
 pub use call_report::{AttemptEnd, AttemptReport, CallReport};

@@ -21,6 +21,7 @@ use super::{
     select::{AvailableWorkers, Unavailable},
     settings::CallPolicy,
     span,
+    watch::ConnectionWatch,
 };
 use crate::{
     base::add_clamped,
@@ -43,6 +44,8 @@ pub(super) struct ResilientCall<'a> {
     pub(super) last_failure: Option<Status>,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     pub(super) not_executed_error: Option<Response>,
+    /// The attempts of a write that have lost their race.
+    pub(super) cancelled_writes: Vec<(Arc<Endpoint>, ConnectionWatch)>,
     pub(super) streaming: Option<StreamingParts>,
     pub(super) span: CallSpan,
     /// The longest burst that the first attempt can join.
@@ -108,6 +111,7 @@ impl<'a> ResilientCall<'a> {
             log: AttemptLog::new(started_at, is_reported),
             last_failure: None,
             not_executed_error: None,
+            cancelled_writes: Vec::new(),
             streaming,
             span,
             burst_length: 0,
@@ -131,6 +135,9 @@ impl<'a> ResilientCall<'a> {
                     // A long call must not keep the connections of all workers of the snapshot open.
                     drop(snapshot);
                     if let Some(response) = self.run_attempt(endpoint, now).await {
+                        if !self.cancelled_writes.is_empty() {
+                            Box::pin(self.confirm_cancellations()).await;
+                        }
                         return self.finish(Ok(response));
                     }
                 }

@@ -97,9 +97,19 @@ use crate::{
 /// The timeout covers the whole call with all its attempts. Default: 10 s, or the remaining time of the call whose handler
 /// makes this one. Calls with streams have no default timeout.
 ///
-/// Each attempt can run until this deadline. If an idempotent call has no response after half of its time, a backup attempt
-/// starts beside the first one, within the limit for retries. The first response is used. Connecting may take half of the
-/// remaining time, at most 1 s.
+/// Each attempt can run until this deadline. Connecting may take half of the remaining time, at most 1 s.
+///
+/// # Backups
+///
+/// An idempotent call without a response after half of its time gets a backup attempt if its worker does not reply to a ping,
+/// or if it has taken twice as long as a slow call of the method. Backups count as retries.
+///
+/// The first success of any attempt is the result. An error ends the call only when no other attempt is running, and it is the
+/// error that the call would have had without its backup or hedge.
+///
+/// A write, which is any method without `#[rpc(read)]`, returns only after the workers have cancelled its other attempts, or
+/// have not replied to a ping for 1 s or a fifth of the timeout. A write with `no_cancel` or `blocking` gets no backup and no
+/// hedge. After a lost connection, it is retried only if its process cannot be reached.
 ///
 /// # Selection of the worker
 ///
@@ -221,11 +231,11 @@ impl ResilientClient {
         self.with_policy(|policy| policy.attempts_max = attempts.max(1))
     }
 
-    /// Sets when a call is also sent to a second worker. The first response is used and the other attempt is cancelled.
+    /// Sets when a call is also sent to a second worker. The first success is used and the other attempt is cancelled.
     /// Default: [`Hedge::AtP95`] for methods marked with `#[rpc(hedge)]`, never for others.
     ///
     /// Only calls that may run twice are hedged: methods marked with `#[rpc(read)]` or `#[rpc(idempotent)]`, and untyped calls with
-    /// [`CallOptions::idempotent`]. Calls with streams are not hedged.
+    /// [`CallOptions::idempotent`]. Calls with streams, and writes with `no_cancel` or `blocking`, are not hedged.
     ///
     /// ```
     /// # use rpcnet_cluster::{Hedge, ResilientClient};

@@ -1,7 +1,9 @@
 //! Watches the connection of a running attempt, to tell a silent worker from a busy one.
 
+use std::{sync::Arc, time::Duration};
+
 use rpcnet::private::ConnectionProbe;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::endpoint::Endpoint;
@@ -37,6 +39,26 @@ impl ConnectionWatch {
     pub(super) fn silent_since(&self) -> Option<Instant> {
         let (number, sent_at) = self.ping?;
         self.connection.as_ref()?.awaits_pong(number).then_some(sent_at)
+    }
+
+    /// Waits until the worker has handled the cancellation of the attempt, whose future must have been dropped. Gives up at
+    /// `deadline`, and when a ping has been unanswered for `ping_timeout`.
+    pub(super) async fn confirm_cancellation(
+        &mut self,
+        endpoint: &Endpoint,
+        ping_timeout: Duration,
+        deadline: Instant,
+    ) {
+        let give_up_at = self.silent_since().unwrap_or_else(Instant::now) + ping_timeout;
+        if let Some(connection) = self.connection(endpoint) {
+            let _ = timeout_at(give_up_at.min(deadline), connection.pong(connection.ping())).await;
+        }
+    }
+
+    /// Returns whether the process that got the attempt accepts a connection until `deadline`.
+    pub(super) async fn is_reachable(&self, endpoint: &Arc<Endpoint>, deadline: Instant) -> bool {
+        endpoint.ready(deadline).await.is_ok()
+            && self.process_id().is_none_or(|id| endpoint.connected_process() == Some(id))
     }
 
     fn connection(&mut self, endpoint: &Endpoint) -> Option<&ConnectionProbe> {

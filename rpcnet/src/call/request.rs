@@ -111,6 +111,18 @@ impl Request {
         self.request_id.map(|id| Uuid::from_u128(id.as_u128() ^ u128::from(self.method.to_bits()) << 64))
     }
 
+    /// Returns whether the method stops when its call is cancelled. Not part of the API.
+    ///
+    /// For an untyped call, [`CallOptions::idempotent`] asserts this. A gateway has only the schema, which does not state it.
+    #[doc(hidden)]
+    #[inline]
+    pub fn can_be_cancelled(&self) -> bool {
+        match self.layout {
+            Some(layout) => !layout.descriptor.no_cancel && !layout.descriptor.blocking,
+            None => self.options.untyped_idempotency().is_idempotent(),
+        }
+    }
+
     /// Returns a copy without the client's stream, which can be read only once.
     #[must_use]
     pub fn clone_without_items(&self) -> Self {

@@ -20,6 +20,8 @@ pub(crate) enum GiveUpReason {
     NotRetryable,
     /// The call may have run, and its method is not safe to run twice.
     MayHaveRun,
+    /// The call is a write that cannot be cancelled, and a reachable worker may still run it.
+    StillRunning,
     /// The call has reached `attempts_max`.
     AttemptsExhausted,
     /// The client already retries too many calls.

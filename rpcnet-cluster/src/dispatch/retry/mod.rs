@@ -225,6 +225,11 @@ impl RetrySchedule {
         self.give_up_reason.get_or_insert(GiveUpReason::MissingMethod);
     }
 
+    /// Records that a retry would overlap with the failed attempt. The call then fails.
+    pub(crate) fn handle_still_running(&mut self) {
+        self.give_up_reason.get_or_insert(GiveUpReason::StillRunning);
+    }
+
     /// Records that the call has waited too long for capacity. It then fails.
     pub(crate) fn handle_capacity_timeout(&mut self) {
         self.give_up_reason.get_or_insert(GiveUpReason::NoWorkers);

@@ -8,6 +8,7 @@ mod capacity;
 mod ejection;
 mod extreme_settings;
 mod failover;
+mod further_attempts;
 mod generated_client;
 mod hedging;
 mod isolation;
