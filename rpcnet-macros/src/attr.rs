@@ -34,6 +34,7 @@ pub(crate) struct MethodOptions {
     pub(crate) blocking: Option<Path>,
     pub(crate) no_cancel: Option<Path>,
     pub(crate) hedge: Option<Path>,
+    pub(crate) no_backup: Option<Path>,
     /// The value of `on_unknown`, which is always `"rerun"`.
     pub(crate) on_unknown: Option<LitStr>,
     /// The timeout of calls whose options set none.
@@ -62,9 +63,10 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "blocking",
         "no_cancel",
         "hedge",
+        "no_backup",
     ],
     usage: "`read`, `idempotent`, `keyed`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, `rename = \"…\"`, \
-           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`",
+           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`",
 };
 
 impl TraitOptions {
@@ -114,6 +116,7 @@ impl MethodOptions {
                 Some("blocking") => set_once(&mut self.blocking, parse_flag(&meta, errors), &meta, errors),
                 Some("no_cancel") => set_once(&mut self.no_cancel, parse_flag(&meta, errors), &meta, errors),
                 Some("hedge") => set_once(&mut self.hedge, parse_flag(&meta, errors), &meta, errors),
+                Some("no_backup") => set_once(&mut self.no_backup, parse_flag(&meta, errors), &meta, errors),
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),
                 Some("rename") => set_once(&mut self.rename, parse_wire_name(&meta, errors), &meta, errors),

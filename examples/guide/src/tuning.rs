@@ -11,7 +11,7 @@ trait Quotes {
     #[rpc(read, hedge, timeout = "300ms")]
     async fn quote(&self, symbol: String) -> rpcnet::Result<u64>;
 
-    /// Takes about one second. After 3 s, a backup attempt starts.
+    /// Takes about one second. After 3 s, a call that is stuck gets a backup attempt.
     #[rpc(idempotent, timeout = "6s")]
     async fn recalculate(&self, symbol: String) -> rpcnet::Result<u64>;
 }

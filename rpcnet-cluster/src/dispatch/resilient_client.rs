@@ -102,7 +102,8 @@ use crate::{
 /// # Backups
 ///
 /// An idempotent call without a response after half of its time gets a backup attempt if its worker does not reply to a ping,
-/// or if it has taken twice as long as a slow call of the method. Backups count as retries.
+/// or if it has taken twice as long as a slow call of the method. Backups count as retries, and
+/// `#[rpc(no_backup)]` turns them off.
 ///
 /// The first success of any attempt is the result. An error ends the call only when no other attempt is running, and it is the
 /// error that the call would have had without its backup or hedge.

@@ -13,6 +13,7 @@ pub(super) fn check(method: &mut Method, errors: &mut Errors) {
     check_on_unknown(method, errors);
     check_blocking(method, errors);
     check_hedge(method, errors);
+    check_no_backup(method, errors);
 }
 
 /// `read`, `idempotent` and keyed exclude each other: each defines another behaviour of retries.
@@ -100,5 +101,15 @@ fn check_hedge(method: &Method, errors: &mut Errors) {
             hedge,
             "a method with streams cannot be hedged: a stream uses one worker; remove `hedge`",
         );
+    }
+}
+
+fn check_no_backup(method: &Method, errors: &mut Errors) {
+    if let Some(no_backup) = &method.options.no_backup
+        && method.options.read.is_none()
+        && method.options.idempotent.is_none()
+    {
+        let message = "`no_backup` requires `read` or `idempotent`, because other methods get no backup attempts: remove `no_backup`";
+        errors.report(no_backup, message);
     }
 }

@@ -123,6 +123,13 @@ impl Request {
         }
     }
 
+    /// Returns whether the trait marks the method with `#[rpc(no_backup)]`. Not part of the API.
+    #[doc(hidden)]
+    #[inline]
+    pub fn forbids_backup(&self) -> bool {
+        self.layout.is_some_and(|layout| layout.descriptor.no_backup)
+    }
+
     /// Returns a copy without the client's stream, which can be read only once.
     #[must_use]
     pub fn clone_without_items(&self) -> Self {

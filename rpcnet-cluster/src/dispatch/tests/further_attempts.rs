@@ -15,6 +15,9 @@ trait Documents {
     #[rpc(read)]
     async fn render(&self) -> rpcnet::Result<()>;
 
+    #[rpc(read, no_backup)]
+    async fn export(&self) -> rpcnet::Result<()>;
+
     #[rpc(idempotent)]
     async fn save(&self, text: String) -> rpcnet::Result<()>;
 
@@ -79,6 +82,10 @@ impl Documents for DocumentWorker {
             Fail(_, message) => Err(AppError::msg(message)),
             Panic(_) => panic!("on purpose"),
         }
+    }
+
+    async fn export(&self) -> rpcnet::Result<()> {
+        self.render().await
     }
 
     async fn save(&self, text: String) -> rpcnet::Result<()> {
@@ -316,4 +323,16 @@ async fn a_silent_worker_is_replaced_although_no_response_times_are_known() {
 
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     assert!(started_at.elapsed() < ms(9_600), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_method_can_turn_backups_off_and_keeps_its_retries() {
+    let documents = TestDocuments::start().await;
+    documents.client.export().await.unwrap();
+
+    for (script, attempts) in [(Succeed(9_000), 1), (Panic(10), 2)] {
+        documents.set_script([script]);
+        documents.client.export().await.unwrap();
+        assert_eq!(documents.started_count(), attempts);
+    }
 }
