@@ -101,6 +101,9 @@ impl<T> Streaming<T> {
     }
 
     /// Creates a stream from an iterator.
+    ///
+    /// Items that are ready leave together, so an iterator that blocks its thread holds back its earlier items. Use
+    /// [`channel`](Self::channel) for items that take time.
     pub fn iter<I>(items: I) -> Self
     where
         I: IntoIterator<Item = T>,

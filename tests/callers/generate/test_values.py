@@ -6,6 +6,7 @@ import math
 import os
 import pathlib
 import unittest
+from contextlib import aclosing, closing
 
 from clients import basics, rpcnet, samples
 
@@ -68,6 +69,19 @@ class Values(unittest.TestCase):
         numbers = self.client.watch_and_fail(count=2)
         self.assertEqual([next(numbers), next(numbers)], [0, 1])
         self.assertRaisesRegex(rpcnet.RpcError, "the sensor is offline", next, numbers)
+
+    def test_a_single_item_arrives_while_its_stream_waits(self) -> None:
+        with closing(self.client.watch_and_wait(first=7)) as numbers:
+            self.assertEqual(next(numbers), 7)
+
+        async def read_first() -> int:
+            async with (
+                samples.AsyncSamplesClient(URL, timeout=60) as client,
+                aclosing(client.watch_and_wait(first=8)) as numbers,
+            ):
+                return await anext(numbers)
+
+        self.assertEqual(asyncio.run(read_first()), 8)
 
 
 if __name__ == "__main__":

@@ -80,6 +80,12 @@ test("streams end or fail", async () => {
   await assert.rejects(numbers.next(), /the sensor is offline/);
 });
 
+test("a single item arrives while its stream waits", async () => {
+  const numbers = client.watchAndWait({ first: 7 });
+  assert.equal((await numbers.next()).value, 7);
+  await numbers.return();
+});
+
 test("invalid nodes are rejected", () => {
   for (const nodes of [[], "", "ftp://127.0.0.1", "127.0.0.1:port", "/rpc", "http://127.0.0.1?a"]) {
     assert.throws(() => new SamplesClient(nodes), /URL/);

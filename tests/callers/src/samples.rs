@@ -80,6 +80,8 @@ pub trait Samples {
     async fn watch(&self, count: u8) -> Result<Streaming<Event>>;
     /// Streams the numbers below `count`, and then fails.
     async fn watch_and_fail(&self, count: u8) -> Result<Streaming<u32>>;
+    /// Streams `first`, and then waits until the client cancels the call.
+    async fn watch_and_wait(&self, first: u32) -> Result<Streaming<u32>>;
     /// Takes a stream, so HTTP clients cannot call it.
     async fn sum(&self, numbers: Streaming<u32>) -> Result<u64>;
 }
@@ -174,6 +176,16 @@ impl Samples for SampleService {
         let aborted = || Status::new(Reason::StreamAborted, Executed::Yes, "the sensor is offline");
         let check = move |number| if number < count { Ok(number) } else { Err(aborted()) };
         Ok(Streaming::iter(0..=count).try_map(check))
+    }
+
+    async fn watch_and_wait(&self, first: u32) -> Result<Streaming<u32>> {
+        let (sender, numbers) = Streaming::channel(1);
+        tokio::spawn(async move {
+            if sender.send(first).await.is_ok() {
+                sender.closed().await;
+            }
+        });
+        Ok(numbers)
     }
 
     async fn sum(&self, mut numbers: Streaming<u32>) -> Result<u64> {

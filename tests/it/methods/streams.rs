@@ -23,6 +23,8 @@ test_over_all_transports! {
 
     [about time]
     returns_a_stream
+    delivers_a_single_item_of_an_upload
+    delivers_each_item_of_a_slow_stream_at_once
     stops_the_writer_when_the_client_drops_the_stream
     cancels_the_upload_when_the_call_is_dropped
     reports_a_cancelled_upload_to_a_no_cancel_method
@@ -67,6 +69,26 @@ async fn streams_in_both_directions(TransportFixture { client, .. }: TransportFi
     }
     sender.finish();
     assert!(responses.next().await.is_none());
+}
+
+async fn delivers_a_single_item_of_an_upload(
+    TransportFixture { client, .. }: TransportFixture<impl CallInvoker>,
+) {
+    let (sender, numbers) = stream_channel();
+    sender.send(7).await.unwrap();
+
+    let client = client.with(CallOptions::new().timeout(Duration::from_secs(1)));
+    assert_eq!(client.first(numbers).await.unwrap(), Some(7));
+}
+
+async fn delivers_each_item_of_a_slow_stream_at_once(
+    TransportFixture { client, .. }: TransportFixture<impl CallInvoker>,
+) {
+    let mut ticks = client.ticks().await.unwrap();
+    for tick in 1..=2 {
+        let item = tokio::time::timeout(TICK + Duration::from_secs(1), ticks.next()).await;
+        assert_eq!(item.expect("the item was held back").unwrap().unwrap(), tick);
+    }
 }
 
 async fn passes_an_upload_error_to_the_method(
