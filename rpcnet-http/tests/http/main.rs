@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
+mod blocking;
 mod bodies;
 mod book;
 #[cfg(target_os = "linux")]

@@ -18,10 +18,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::{
-    task::coop,
-    time::{Instant, Sleep},
-};
+use tokio::time::{Instant, Sleep};
 use tracing::{debug, trace};
 
 use crate::{
@@ -116,21 +113,10 @@ pub(crate) trait ConnectionHandler: Unpin {
         false
     }
 
-    /// Returns whether a task was spawned since the last call of this method that may occupy its thread for long.
-    fn may_block(&mut self) -> bool {
+    /// Returns whether tasks of calls were spawned or woken since the last call of this method. They can block their thread.
+    fn take_has_woken_tasks(&mut self) -> bool {
         false
     }
-
-    /// Returns the number of calls whose handlers wait in this task.
-    fn calls_in_this_task(&self) -> usize {
-        0
-    }
-
-    /// Polls the calls that run in this task and were woken.
-    fn resume_calls(&mut self) {}
-
-    /// Arranges that `waker` is woken when [`resume_calls`](Self::resume_calls) has work.
-    fn register_waker(&self, _waker: &Waker) {}
 }
 
 /// The task of a connection.
@@ -141,8 +127,6 @@ pub(crate) struct ConnectionDriver<H: ConnectionHandler> {
     timer: Pin<Box<Sleep>>,
     /// Whether the task has yielded to other tasks since it was woken.
     has_yielded: bool,
-    /// Whether the last poll resumed calls and used up tokio's budget of operations, so that the transport may have got none.
-    is_transport_starved: bool,
     overdue: OverdueTimers,
     /// When the unused memory of the connection is freed. `None` if nothing was sent or received since the last time.
     release_buffers_at: Option<Instant>,
@@ -192,7 +176,6 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
             buffered_io: BufferedIo::new(stream),
             timer,
             has_yielded: false,
-            is_transport_starved: false,
             release_buffers_at: None,
             overdue: OverdueTimers::default(),
         }
@@ -246,7 +229,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         }
     }
 
-    /// Yields once if several calls have their callers or handlers in other tasks. Returns true if the task has to yield.
+    /// Yields once if several calls are in flight. Returns true if the task has to yield.
     ///
     /// The scheduler runs a newly woken task before tasks that were woken earlier. Without yielding, the first of many
     /// callers or handlers would cause a system call for its message alone.
@@ -254,9 +237,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         let mut state = self.shared.lock();
         // The task is running, so new messages need not wake it. `register_wakeups` looks for them before it waits again.
         state.driver_waker = None;
-        let calls_in_other_tasks =
-            state.connection.calls_in_flight().saturating_sub(self.handler.calls_in_this_task());
-        if self.has_yielded || calls_in_other_tasks <= 1 {
+        if self.has_yielded || state.connection.calls_in_flight() <= 1 {
             self.has_yielded = false;
             return false;
         }
@@ -297,16 +278,15 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         self.release_buffers_at.get_or_insert_with(|| Instant::now() + BUFFER_LIFETIME);
     }
 
-    /// Writes pending output and starts held calls. Repeats this while the peer reads the responses.
+    /// Writes pending output, and starts held calls if the peer reads the responses.
     fn write_and_resume(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        loop {
-            self.write(cx)?;
-            let state = self.handler.has_held_calls().then(|| self.shared.lock());
-            match state.filter(|state| state.connection.can_start_calls()) {
-                Some(state) => self.handler.handle_outputs(state),
-                None => return Ok(()),
-            }
+        self.write(cx)?;
+
+        let state = self.handler.has_held_calls().then(|| self.shared.lock());
+        if let Some(state) = state.filter(|state| state.connection.can_start_calls()) {
+            self.handler.handle_outputs(state);
         }
+        Ok(())
     }
 
     /// Reads once from the transport. Returns the number of received bytes, or `None` if no data is available.
@@ -331,13 +311,13 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         Some(0)
     }
 
-    /// Makes another thread poll the sockets if this thread is about to run a long task.
+    /// Makes another thread poll the sockets if this thread is about to run the task of a call.
     ///
     /// The scheduler runs the most recently spawned task on the same thread and does not wake another thread for it.
     /// Until that task is done, no thread would notice readable sockets. For a task that was woken while it ran, the
     /// scheduler does wake another thread.
     fn yield_to_reactor(&mut self, cx: &mut Context<'_>) {
-        if self.handler.may_block() {
+        if self.handler.take_has_woken_tasks() {
             cx.waker().wake_by_ref();
         }
     }
@@ -407,9 +387,8 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
                 return Poll::Pending;
             }
             received += read.unwrap_or(0);
-            // If the handlers of the first batch only wait for other tasks, their responses can leave before the next batch.
-            let has_waiting_batch = self.handler.has_held_calls() && self.handler.calls_in_this_task() > 0;
-            if received >= READ_BYTES_PER_POLL || has_waiting_batch && !drained {
+            // The calls run before the next write, so that it contains their responses.
+            if self.handler.take_has_woken_tasks() || received >= READ_BYTES_PER_POLL {
                 break;
             }
         }
@@ -449,15 +428,6 @@ impl<H: ConnectionHandler> Future for ConnectionDriver<H> {
         if this.yield_once(cx) {
             return Poll::Pending;
         }
-
-        let resumes_calls = !this.is_transport_starved;
-        if resumes_calls {
-            this.handler.resume_calls();
-        }
-        let poll = this.poll_transport(cx);
-        this.is_transport_starved = resumes_calls && !coop::has_budget_remaining();
-
-        this.handler.register_waker(cx.waker());
-        poll
+        this.poll_transport(cx)
     }
 }

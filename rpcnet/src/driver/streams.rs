@@ -27,6 +27,9 @@ pub(crate) trait ConnectionRef: Send + Unpin + 'static {
 
     /// Called when the reader of the peer's stream is dropped.
     fn handle_reader_dropped(&self, id: StreamId);
+
+    /// Called when the reader of the peer's stream has taken items from the connection.
+    fn handle_items_read(&self) {}
 }
 
 /// The tasks that wait for streams of a connection, indexed by the slots of the calls.
@@ -83,14 +86,21 @@ impl<C: ConnectionRef> InboundStream<C> {
         if !self.batch.is_empty() {
             return Poll::Ready(None);
         }
-        self.connection.shared().update(|state| match state.connection.read_items(self.id, &mut self.batch) {
-            ReadStatus::Items => Poll::Ready(None),
-            ReadStatus::Ended(end) => Poll::Ready(Some(end)),
-            ReadStatus::Pending => {
-                register_waker(&mut state.stream_wakers.readers, self.id, cx);
-                Poll::Pending
+        let poll = self.connection.shared().update(|state| {
+            match state.connection.read_items(self.id, &mut self.batch) {
+                ReadStatus::Items => Poll::Ready(None),
+                ReadStatus::Ended(end) => Poll::Ready(Some(end)),
+                ReadStatus::Pending => {
+                    register_waker(&mut state.stream_wakers.readers, self.id, cx);
+                    Poll::Pending
+                }
             }
-        })
+        });
+
+        if poll.is_ready() {
+            self.connection.handle_items_read();
+        }
+        poll
     }
 }
 

@@ -4,6 +4,7 @@
 //! it gets the response of another one.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context as TaskContext, Poll},
@@ -18,21 +19,20 @@ use uuid::Uuid;
 use super::layers::{LayeredCall, RouterService, ServerRequest};
 use super::{
     admission::Admission,
-    execution::Execution,
+    execution::{Execution, catch_panic},
     gateways::TrustedGateways,
-    handler::ReceivedRequest,
+    handler::{HandlerFuture, ReceivedRequest},
     keyed::not_keyed_error,
     router::{Route, Router},
     settings::ServerSettings,
-    started_call::StartedCall,
 };
 use crate::{
-    base::{Executed, MethodId, Reason, Status},
+    base::{Executed, MethodId, Reason, ResponseKind, Status},
     call::{Context, MethodName, Response},
-    codec::plain_json,
-    descriptor::Idempotency,
+    codec::plain_json::{self, ErrorDetails},
+    descriptor::{Idempotency, MethodLayout},
     idempotency::IdempotencyCache,
-    telemetry::metrics::{self, BatchTimer, CallTimer},
+    telemetry::metrics::{self, CallTimer},
     wire::{Limits, MethodVersions, ServerIds},
 };
 
@@ -90,58 +90,54 @@ impl RequestDispatcher {
         async move { cache.monitor_store().await }
     }
 
-    /// Starts and measures a call. Returns an error if it is rejected or fails immediately.
-    #[inline]
-    pub(crate) fn dispatch(
-        self: &Arc<Self>,
-        timer: &mut BatchTimer,
-        request: ReceivedRequest,
-    ) -> Result<StartedCall, Status> {
-        let method = request.context.head().method;
-        let route = self.router.find(method);
-
-        let mut started = self.start_at_route(route, request);
-        if metrics::is_enabled() {
-            measure(&mut started, timer, method, metric_name(route));
-        }
-        started
-    }
-
-    /// Like [`dispatch`](Self::dispatch), for a caller that measures the call with [`start_timer`](Self::start_timer).
-    pub(super) fn start(self: &Arc<Self>, request: ReceivedRequest) -> Result<StartedCall, Status> {
-        self.start_at_route(self.router.find(request.context.head().method), request)
-    }
-
+    /// Starts to measure a call that has arrived at `now`.
     pub(super) fn start_timer(&self, method: MethodId, now: Instant) -> CallTimer {
-        CallTimer::start_at_server(method, metric_name(self.router.find(method)), now)
+        let name = || match self.router.find(method) {
+            Some(route) => route.name.clone(),
+            None => MethodName::Static(metrics::OTHER_METHOD),
+        };
+        CallTimer::start_at_server(method, name, now)
     }
 
-    #[inline]
-    fn start_at_route(
+    /// Finds the method of a call, and checks the access rules. Returns the future that runs the call.
+    ///
+    /// Only the future runs code of the user, so it needs its own task. Dropping it cancels the call.
+    pub(super) fn dispatch(
         self: &Arc<Self>,
-        route: Option<&Arc<Route>>,
         request: ReceivedRequest,
-    ) -> Result<StartedCall, Status> {
-        let (method, caller) = (request.context.head().method, request.context.identity());
+    ) -> Result<impl Future<Output = Result<Response, Status>> + Send + use<>, Status> {
+        let route = Arc::clone(self.find_route(&request.context)?);
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
-        let mut started = match route {
-            None => Err(self.router.unknown_method_error(method, caller, self.has_layers())),
-            Some(route) if let Err(status) = route.check_access(caller) => {
-                route.record_denied_call(caller);
-                Err(status)
+        let dispatcher = Arc::clone(self);
+
+        Ok(async move {
+            let call = async { dispatcher.start(&route, request)?.await };
+            let mut response = catch_panic(&route.name, call).await?;
+
+            if let (Some(context), Some(layout)) = (plain_call, route.method) {
+                add_error_details(&mut response, layout, &context);
             }
-            #[cfg(feature = "tower")]
-            Some(route) if self.has_layers() => {
-                StartedCall::poll_if_cheap(route, LayeredCall::new(ServerRequest::new(self, route, request)))
-            }
-            Some(route) => self.dispatch_to_handler(route, request),
-        };
-        if let (Some(context), Some(layout), Ok(started)) =
-            (plain_call, route.and_then(|route| route.method), &mut started)
-        {
-            started.add_error_details(layout, context);
+            Ok(response)
+        })
+    }
+
+    fn find_route(&self, context: &Context) -> Result<&Arc<Route>, Status> {
+        let (method, caller) = (context.head().method, context.identity());
+        let route = self.router.find(method);
+        let route =
+            route.ok_or_else(|| self.router.unknown_method_error(method, caller, self.has_layers()))?;
+
+        route.check_access(caller).inspect_err(|_| route.record_denied_call(caller))?;
+        Ok(route)
+    }
+
+    /// Passes a call to the layers, or to its handler. Takes `self`, so that a running call does not keep all services alive.
+    fn start(self: Arc<Self>, route: &Arc<Route>, request: ReceivedRequest) -> Result<HandlerFuture, Status> {
+        #[cfg(feature = "tower")]
+        if self.has_layers() {
+            return Ok(Box::pin(LayeredCall::new(ServerRequest::new(&self, route, request))));
         }
-        started
+        self.dispatch_to_handler(route, request)
     }
 
     fn has_layers(&self) -> bool {
@@ -157,7 +153,7 @@ impl RequestDispatcher {
         &self,
         route: &Arc<Route>,
         mut request: ReceivedRequest,
-    ) -> Result<StartedCall, Status> {
+    ) -> Result<HandlerFuture, Status> {
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
         route.check_version(&mut request)?;
         match route.idempotency {
@@ -165,9 +161,9 @@ impl RequestDispatcher {
             _ if request.context.head().request_id.is_some() => Err(not_keyed_error()),
             _ if route.no_cancel => {
                 let context = remove_deadline(&mut request);
-                self.detach(route, context, Execution::admit(route, request, &self.admission)?)
+                Ok(self.detach(route, context, Execution::admit(route, request, &self.admission)?))
             }
-            _ => StartedCall::poll_if_cheap(route, Execution::admit(route, request, &self.admission)?),
+            _ => Ok(Box::pin(Execution::admit(route, request, &self.admission)?)),
         }
     }
 
@@ -177,20 +173,18 @@ impl RequestDispatcher {
         route: &Arc<Route>,
         context: Context,
         call: impl Future<Output = Result<Response, Status>> + Send + 'static,
-    ) -> Result<StartedCall, Status> {
-        let mut started = StartedCall::poll_if_cheap(route, Box::pin(call))?;
-        if let StartedCall::Pending { response, .. } = &mut started {
-            let (sender, receiver) = oneshot::channel();
-            let call = std::mem::replace(
-                response,
-                Box::pin(DetachedResponse { context: Some(context), response: receiver }),
-            );
-            let mut detached = self.detached.lock();
-            // Removes finished tasks.
-            while detached.try_join_next().is_some() {}
-            detached.spawn(async move { drop(sender.send(call.await)) }.in_current_span());
-        }
-        Ok(started)
+    ) -> HandlerFuture {
+        let (sender, receiver) = oneshot::channel();
+        // Boxed, because each future that contains the call would otherwise have room for another copy of it.
+        let (route, call) = (Arc::clone(route), Box::pin(call));
+        let call = async move { drop(sender.send(catch_panic(&route.name, call).await)) };
+
+        let mut detached = self.detached.lock();
+        // Removes finished tasks.
+        while detached.try_join_next().is_some() {}
+        detached.spawn(call.in_current_span());
+
+        Box::pin(DetachedResponse { context: Some(context), response: receiver })
     }
 
     /// Returns whether there can be retries of keyed calls that no other server can answer.
@@ -205,31 +199,22 @@ impl RequestDispatcher {
     }
 }
 
-#[inline]
-fn metric_name(route: Option<&Arc<Route>>) -> &MethodName {
-    route.map_or(&MethodName::Static(metrics::OTHER_METHOD), |route| &route.name)
+/// Appends the [`ErrorDetails`] to an error of the method. Layers and records get the error without them.
+fn add_error_details(response: &mut Response, layout: &MethodLayout, context: &Context) {
+    if response.kind == ResponseKind::Ok {
+        return;
+    }
+
+    let read_status = || layout.http_status.get()?(&layout.err, &response.payload);
+    let http_status = catch_unwind(AssertUnwindSafe(read_status)).ok().flatten();
+    let executed = if context.is_marked_not_executed() { Executed::No } else { Executed::Yes };
+    let details = ErrorDetails { http_status, executed };
+    response.payload = details.append_to(std::mem::take(&mut response.payload));
 }
 
-/// Measures a call until it has its response.
-#[inline]
-fn measure(
-    started: &mut Result<StartedCall, Status>,
-    timer: &mut BatchTimer,
-    method: MethodId,
-    name: &MethodName,
-) {
-    match started {
-        Ok(StartedCall::Completed(response)) => timer.add_completed(method, name, Ok(response)),
-        Err(status) => timer.add_completed(method, name, Err(status)),
-        Ok(pending @ StartedCall::Pending { .. }) => {
-            let mut timer = timer.add_pending(method, name);
-            pending.wrap_pending(|call| async move {
-                let result = call.await;
-                timer.finish(result.as_ref());
-                result
-            });
-        }
-    }
+pub(super) fn aborted_status() -> Status {
+    let message = "the call was aborted because the server or its runtime was shut down";
+    Status::new(Reason::ConnectionLost, Executed::Unknown, message)
 }
 
 /// Waits for the response of a detached call. Dropping it tells the handler that the client gave up.
@@ -245,10 +230,7 @@ impl Future for DetachedResponse {
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.response).poll(cx).map(|result| {
             self.context = None;
-            result.unwrap_or_else(|_| {
-                let message = "the call was aborted because the server or its runtime was shut down";
-                Err(Status::new(Reason::ConnectionLost, Executed::Unknown, message))
-            })
+            result.unwrap_or_else(|_| Err(aborted_status()))
         })
     }
 }

@@ -2,17 +2,15 @@
 
 use std::{
     any::Any,
+    future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Poll, ready},
 };
 
 use bytes::Bytes;
 use futures_core::Stream;
-// Tokio's clock stands still in simulations. With the clock of the standard library, the speed of the machine would decide where
-// handlers are polled, and the simulations would not be reproducible.
-use tokio::time::Instant;
 
 use super::{
     admission::{Admission, AdmissionResult, QueuedAdmission},
@@ -42,9 +40,6 @@ enum Stage {
     Running(HandlerFuture),
     Finished,
 }
-
-/// Decoding arguments of this size can take milliseconds.
-const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
 
 impl Execution {
     /// Admits a call, or queues it if the server is busy. Its arguments are decoded when it is polled after its admission.
@@ -83,9 +78,6 @@ impl Execution {
     fn poll_handler(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<Response, Status>> {
         let Self { route, stage, request } = self;
         if let Stage::Admitted = stage {
-            if request.payload.len() >= LARGE_ARGUMENTS_BYTES {
-                wake_another_thread();
-            }
             let handler = catch_unwind(AssertUnwindSafe(|| route.handler.handle(request)));
             *stage = Stage::Running(handler.map_err(|panic| decoding_panicked_status(route, panic))??);
             request.payload = Bytes::new();
@@ -103,12 +95,7 @@ impl Future for Execution {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         ready!(self.poll_admission(cx))?;
-        let first_poll_at = matches!(self.stage, Stage::Admitted).then(Instant::now);
-        let poll = self.poll_handler(cx);
-        if let Some(started_at) = first_poll_at {
-            self.route.cost.record(started_at.elapsed());
-        }
-        let mut result = ready!(poll);
+        let mut result = ready!(self.poll_handler(cx));
         self.stage = Stage::Finished;
         if let Ok(response) = &mut result
             && let Some(items) = response.items.take()
@@ -187,19 +174,24 @@ fn as_executed(status: Status) -> Status {
     if status.executed() == Executed::No { status.with_executed(Executed::Yes) } else { status }
 }
 
-pub(super) fn panicked_status(method: &str, panic: Box<dyn Any + Send>) -> Status {
+/// Fails a call that panics outside of its method, for example in the destructors of its handler.
+pub(super) async fn catch_panic(
+    method: &str,
+    call: impl Future<Output = Result<Response, Status>>,
+) -> Result<Response, Status> {
+    let mut call = pin!(call);
+
+    poll_fn(|cx| {
+        let poll = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx)));
+        poll.unwrap_or_else(|panic| Poll::Ready(Err(panicked_status(method, panic))))
+    })
+    .await
+}
+
+fn panicked_status(method: &str, panic: Box<dyn Any + Send>) -> Status {
     log_panic(method, "handler panicked", panic);
     let message = "the handler panicked, and changes that it made before remain; see the log of the server";
     Status::new(Reason::Panicked, Executed::Yes, message)
-}
-
-/// Makes another thread poll the sockets while this thread is busy.
-///
-/// The scheduler only wakes another thread if a task has to wait for this one. The second of two new tasks makes the first one wait.
-fn wake_another_thread() {
-    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-        (0..2).for_each(|_| drop(runtime.spawn(async {})));
-    }
 }
 
 /// The status for a panic before the method started, such as in an implementation of `Deserialize`.
@@ -217,143 +209,5 @@ pub(crate) fn log_panic(method: &str, event: &'static str, panic: Box<dyn Any + 
     // The payload can be any type of the user, and its destructor can panic again.
     if let Err(second_panic) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
         std::mem::forget(second_panic);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::{
-        io::Write as _,
-        net::{TcpListener, TcpStream},
-        sync::mpsc,
-        time::Duration,
-    };
-
-    use parking_lot::Mutex;
-    use tokio::io::AsyncReadExt as _;
-
-    use super::*;
-    use crate::{
-        server::{handler, router::Router},
-        wire::CallHead,
-    };
-
-    /// Returns a method that runs `work`, and an admitted call of it.
-    fn test_execution(work: impl Fn() + Clone + Send + Sync + 'static) -> (Arc<Route>, Execution) {
-        let mut router = Router::default();
-        let handler = handler::untyped_handler(move |bytes| {
-            let work = work.clone();
-            async move {
-                work();
-                Ok(bytes)
-            }
-        });
-        router.add_untyped("resize", handler).expect("the router was empty");
-        let route = router.find(crate::MethodId::from_name("resize")).expect("the method was just added");
-        (Arc::clone(route), admit(route, Bytes::new()))
-    }
-
-    fn admit(route: &Arc<Route>, payload: Bytes) -> Execution {
-        let context = Context::new(CallHead::plain("resize"), None, &Arc::default());
-        let request = ReceivedRequest {
-            context,
-            payload,
-            response_codecs: crate::codec::Codecs::ALL,
-            items: None,
-            permits: Default::default(),
-        };
-        Execution::admit(route, request, &Admission::new(1, 0, crate::wire::ServerMemory::new(0)))
-            .expect("no other call is running")
-    }
-
-    fn completes_at_once(execution: &mut Execution) -> bool {
-        Pin::new(execution).poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
-    }
-
-    /// Returns two ends of a connection, the second one for use in `runtime`.
-    fn connect_sockets(runtime: &tokio::runtime::Runtime) -> (TcpStream, tokio::net::TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (server, _) = listener.accept().unwrap();
-        server.set_nonblocking(true).unwrap();
-        let _runtime = runtime.enter();
-        (client, tokio::net::TcpStream::from_std(server).unwrap())
-    }
-
-    /// Makes a socket readable when it decodes arguments, and waits until a task has read from it.
-    struct SocketDecoder {
-        socket: TcpStream,
-        was_read: Mutex<mpsc::Receiver<()>>,
-    }
-
-    impl handler::Handler for SocketDecoder {
-        fn handle(&self, _: &mut ReceivedRequest) -> Result<HandlerFuture, Status> {
-            (&self.socket).write_all(&[1]).unwrap();
-            let was_read = self.was_read.lock().recv_timeout(Duration::from_secs(10));
-            was_read.expect("another thread polls the sockets");
-            Ok(Box::pin(std::future::pending()))
-        }
-    }
-
-    #[test]
-    fn other_threads_poll_the_sockets_while_large_arguments_are_decoded() {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let (socket, mut readable) = connect_sockets(&runtime);
-        let (read_sender, was_read) = mpsc::channel();
-        runtime.spawn(async move {
-            while readable.read_u8().await.is_ok() {
-                read_sender.send(()).unwrap();
-            }
-        });
-        let mut router = Router::default();
-        router
-            .add_untyped("resize", Arc::new(SocketDecoder { socket, was_read: Mutex::new(was_read) }))
-            .unwrap();
-        let route = Arc::clone(router.find(crate::MethodId::from_name("resize")).unwrap());
-        // The socket makes the call start on the thread that polls the sockets.
-        let (mut calls, mut received) = connect_sockets(&runtime);
-        let (decoded_sender, decoded) = mpsc::channel();
-        runtime.spawn(async move {
-            while received.read_u8().await.is_ok() {
-                let mut execution = admit(&route, vec![0; LARGE_ARGUMENTS_BYTES].into());
-                decoded_sender.send(!completes_at_once(&mut execution)).unwrap();
-            }
-        });
-        for _ in 0..20 {
-            calls.write_all(&[1]).unwrap();
-            assert_eq!(decoded.recv(), Ok(true), "decoding failed");
-        }
-    }
-
-    fn busy_wait() {
-        let started_at = std::time::Instant::now();
-        while started_at.elapsed().as_millis() < 5 {
-            std::hint::spin_loop();
-        }
-    }
-
-    #[test]
-    fn time_before_the_first_poll_does_not_count_as_cost() {
-        let (route, mut execution) = test_execution(|| ());
-        busy_wait();
-        let poll_started_at = Instant::now();
-        assert!(completes_at_once(&mut execution));
-        assert!(route.cost.average() <= poll_started_at.elapsed(), "the cost includes time before the poll");
-    }
-
-    #[test]
-    fn slow_handler_is_not_cheap() {
-        let (route, mut execution) = test_execution(busy_wait);
-        assert!(completes_at_once(&mut execution));
-        assert!(completes_at_once(&mut admit(&route, Bytes::new())));
-        assert!(!route.cost.is_cheap());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn handler_has_no_cost_while_the_clock_is_paused() {
-        let (route, mut execution) = test_execution(busy_wait);
-        assert!(completes_at_once(&mut execution));
-        assert!(route.cost.average().is_zero(), "the cost depends on the speed of the machine");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The method continues if its client disconnects, so that a retry finds the result.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -11,9 +11,8 @@ use super::{
     admission::Admission,
     dispatcher::{RequestDispatcher, remove_deadline},
     execution::Execution,
-    handler::ReceivedRequest,
+    handler::{HandlerFuture, ReceivedRequest},
     router::Route,
-    started_call::StartedCall,
 };
 use crate::{
     base::{Executed, Reason, ResponseKind, Status},
@@ -32,7 +31,7 @@ impl RequestDispatcher {
         &self,
         route: &Arc<Route>,
         mut request: ReceivedRequest,
-    ) -> Result<StartedCall, Status> {
+    ) -> Result<HandlerFuture, Status> {
         let context = &request.context;
         let request_id = require_request_id(context)?;
         let owner = self.gateways.record_owner(context)?;
@@ -50,7 +49,7 @@ impl RequestDispatcher {
         let convert_with = route.method.map(|method| (method, request.response_codecs));
         let deadline = context.deadline().filter(|_| self.cache.is_shared());
 
-        let mut started = match self.look_up(route, key, &request) {
+        let response: HandlerFuture = match self.look_up(route, key, &request) {
             // Detached, because the outcome of a claimed request must be recorded even if the client gives up.
             KeyedCallAction::ClaimFromStore(claim) => {
                 let context = remove_deadline(&mut request);
@@ -67,18 +66,21 @@ impl RequestDispatcher {
                 let context = remove_deadline(&mut request);
                 self.detach(route, context, execute(admit(route, request, &self.admission), lease))
             }
-            KeyedCallAction::Wait(response) => Ok(StartedCall::Pending {
-                response: Box::pin(await_attached(response, convert_with, request.permits.memory)),
-                may_block: false,
-                polled: None,
-            }),
-            KeyedCallAction::Return(recorded) => replay(&recorded?, convert_with).map(StartedCall::Completed),
-        }?;
+            KeyedCallAction::Wait(response) => {
+                Box::pin(await_attached(response, convert_with, request.permits.memory))
+            }
+            KeyedCallAction::Return(recorded) => Box::pin(ready(replay(&recorded?, convert_with))),
+        };
 
-        if let Some(deadline) = deadline {
-            started.fail_at(self.cache.lease_timeout(key, deadline));
-        }
-        Ok(started)
+        let Some(deadline) = deadline else { return Ok(response) };
+        let timeout = self.cache.lease_timeout(key, deadline);
+        Ok(Box::pin(async move {
+            tokio::select! {
+                biased;
+                result = response => result,
+                status = timeout => Err(status),
+            }
+        }))
     }
 
     /// Looks up the record of a request, and claims its id if it has none.

@@ -1,7 +1,7 @@
 //! The server: accepts connections, passes calls to their handlers and sends the responses.
 //!
 //! A call passes `accept`, `connection`, `dispatcher`, `layers`, `execution` and `routes`, in this order.
-//! `in_process` and `local_calls` pass calls to the dispatcher without a connection.
+//! `in_process` and `local_calls` pass calls to `local`, which takes the place of the connection.
 
 mod accept;
 mod access;
@@ -19,15 +19,15 @@ pub(crate) mod in_process;
 pub(crate) mod keyed;
 #[cfg(feature = "tower")]
 pub(crate) mod layers;
+mod local;
 mod local_calls;
 mod local_transport;
 pub(crate) mod open_ports;
 pub(crate) mod router;
 pub(crate) mod routes;
+mod scheduling;
 mod self_check;
 pub(crate) mod settings;
-mod started_call;
-mod waiting_calls;
 
 #[cfg(test)]
 mod tests;

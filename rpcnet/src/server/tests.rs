@@ -1,8 +1,8 @@
 //! Tests of a server's connection whose client is the test.
 
 mod held_calls;
+mod running_calls;
 mod slow_links;
-mod waiting_calls;
 
 use std::{
     io,

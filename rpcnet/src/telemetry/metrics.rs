@@ -162,11 +162,10 @@ impl CallDurations {
     }
 
     #[inline]
-    fn record(&mut self, duration: Duration, calls: u32) {
+    fn record(&mut self, duration: Duration) {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        self.buckets[BUCKET_BOUNDS_MICROS.iter().take_while(|bound| *bound * 1_000 < nanos).count()] +=
-            u64::from(calls);
-        self.sum = self.sum.saturating_add(duration.saturating_mul(calls));
+        self.buckets[BUCKET_BOUNDS_MICROS.iter().take_while(|bound| *bound * 1_000 < nanos).count()] += 1;
+        self.sum = self.sum.saturating_add(duration);
     }
 
     fn add(&mut self, other: &Self) {
@@ -188,15 +187,16 @@ impl CallTimer {
         Self(is_measured.then(|| (Side::Client, request.method, request.name.clone(), now)))
     }
 
-    pub(crate) fn start_at_server(method: MethodId, name: &MethodName, now: Instant) -> Self {
-        Self(is_enabled().then(|| (Side::Server, method, name.clone(), now)))
+    /// Starts to measure a call at the server. `name` is only called if metrics are enabled.
+    pub(crate) fn start_at_server(method: MethodId, name: impl FnOnce() -> MethodName, now: Instant) -> Self {
+        Self(is_enabled().then(|| (Side::Server, method, name(), now)))
     }
 
     /// Records the duration of the call.
     #[inline]
     pub fn finish(&mut self, result: Result<&Response, &Status>) {
         if let Some((side, method, name, started_at)) = &self.0 {
-            SHARD.with(|shard| shard.record(Key::new(*side, *method, result), name, started_at.elapsed(), 1));
+            SHARD.with(|shard| shard.record(Key::new(*side, *method, result), name, started_at.elapsed()));
             self.0 = None;
         }
     }
@@ -207,56 +207,8 @@ impl Drop for CallTimer {
     fn drop(&mut self) {
         if let Some((side, method, name, started_at)) = &self.0 {
             let key = Key { method: Some(*method), side: *side, outcome: Outcome::Failed(Code::Cancelled) };
-            SHARD.with(|shard| shard.record(key, name, started_at.elapsed(), 1));
+            SHARD.with(|shard| shard.record(key, name, started_at.elapsed()));
         }
-    }
-}
-
-/// Measures calls that have arrived together at a server.
-///
-/// The responses of those that complete at once leave in one write. Consecutive calls with the same method and outcome are
-/// therefore recorded together, with one reading of the clock.
-pub(crate) struct BatchTimer {
-    received_at: Instant,
-    unrecorded: Option<(Key, MethodName, u32)>,
-}
-
-impl BatchTimer {
-    pub(crate) fn new(received_at: Instant) -> Self {
-        Self { received_at, unrecorded: None }
-    }
-
-    #[inline]
-    pub(crate) fn add_completed(
-        &mut self,
-        method: MethodId,
-        name: &MethodName,
-        result: Result<&Response, &Status>,
-    ) {
-        let key = Key::new(Side::Server, method, result);
-        match &mut self.unrecorded {
-            Some((last_key, _, calls)) if *last_key == key => *calls += 1,
-            _ => {
-                self.record();
-                self.unrecorded = Some((key, name.clone(), 1));
-            }
-        }
-    }
-
-    pub(crate) fn add_pending(&self, method: MethodId, name: &MethodName) -> CallTimer {
-        CallTimer(Some((Side::Server, method, name.clone(), self.received_at)))
-    }
-
-    fn record(&mut self) {
-        if let Some((key, name, calls)) = self.unrecorded.take() {
-            SHARD.with(|shard| shard.record(key, &name, self.received_at.elapsed(), calls));
-        }
-    }
-}
-
-impl Drop for BatchTimer {
-    fn drop(&mut self) {
-        self.record();
     }
 }
 
@@ -307,17 +259,17 @@ impl Key {
 struct Shard(Mutex<BTreeMap<Key, CallDurations>>);
 
 impl Shard {
-    fn record(&self, key: Key, name: &MethodName, duration: Duration, calls: u32) {
+    fn record(&self, key: Key, name: &MethodName, duration: Duration) {
         let mut histograms = self.0.lock();
         if let Some(histogram) = histograms.get_mut(&key) {
-            return histogram.record(duration, calls);
+            return histogram.record(duration);
         }
         let has_room = histograms.len() < HISTOGRAMS_MAX || matches!(name, MethodName::Static(_));
         let key = Key { method: key.method.filter(|_| has_room), ..key };
         let method = key.method.map_or(MethodName::Static(OTHER_METHOD), |_| name.clone());
         let empty =
             CallDurations { method, status_code: key.outcome.name(), buckets: [0; _], sum: Duration::ZERO };
-        histograms.entry(key).or_insert(empty).record(duration, calls);
+        histograms.entry(key).or_insert(empty).record(duration);
     }
 }
 
@@ -327,7 +279,7 @@ mod tests {
 
     fn record(shard: &Shard, name: MethodName, duration: Duration) {
         let key = Key { method: Some(MethodId::from_name(&name)), side: Side::Client, outcome: Outcome::Ok };
-        shard.record(key, &name, duration, 1);
+        shard.record(key, &name, duration);
     }
 
     #[test]
@@ -338,20 +290,6 @@ mod tests {
         }
         let (_, CallDurations { buckets, .. }) = shard.0.lock().pop_first().unwrap();
         assert!(matches!(buckets, [2, 1, .., 1]), "{buckets:?}");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_batch_counts_each_of_its_calls() {
-        let (name, mut timer) = (MethodName::Static("Batch/get"), BatchTimer::new(Instant::now()));
-        tokio::time::advance(Duration::from_secs(1)).await;
-        for kind in [ResponseKind::Ok, ResponseKind::Ok, ResponseKind::AppError, ResponseKind::Ok] {
-            timer.add_completed(MethodId::from_name(&name), &name, Ok(&Response::new(kind, "")));
-        }
-        drop((timer.add_pending(MethodId::from_name(&name), &name), timer));
-        let histograms = call_durations(Side::Server).into_iter().filter(|calls| calls.method == name);
-        let counts: Vec<_> =
-            histograms.map(|calls| (calls.status_code, calls.count(), calls.sum.as_secs())).collect();
-        assert_eq!(counts, [("APP_ERROR", 1, 1), ("CANCELLED", 1, 1), ("OK", 3, 3)]);
     }
 
     #[test]

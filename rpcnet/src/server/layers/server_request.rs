@@ -152,7 +152,7 @@ impl ServerRequest {
         if let Some(trace) = crate::base::otel::current_trace() {
             request.context.set_trace(trace);
         }
-        tracker.track(async { dispatcher.dispatch_to_handler(&route, request)?.response().await }).await
+        tracker.track(async { dispatcher.dispatch_to_handler(&route, request)?.await }).await
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
+    task::JoinSet,
     time::sleep,
 };
 
@@ -65,4 +66,31 @@ async fn a_pong_does_not_overtake_the_rejection_of_an_upload() {
         exchange(&mut client).await;
     }
     assert_eq!(client.await_acceptance(last, &mut ping), WriteStatus::Closed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn held_calls_leave_the_permits_to_other_clients_and_run_when_their_client_reads() {
+    let network = MemoryNetwork::new(1);
+    let server = Server::builder()
+        .limits(Limits { unsent_bytes_max: 1000, ..Limits::default() })
+        .concurrent_calls_max(1)
+        .queued_calls_max(0)
+        .transport(network.host([10, 0, 0, 1]))
+        .register("export", |_| async { Ok(vec![0; 1 << 20].into()) });
+    tokio::spawn(server.bind("10.0.0.1:80").await.unwrap().serve());
+
+    let connect = |host| Channel::builder("10.0.0.1:80").transport(network.host([10, 0, 0, host])).connect();
+    let (stalled, other) = (connect(2).await.unwrap(), connect(3).await.unwrap());
+    network.disconnect_one_way([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+
+    let mut calls = JoinSet::new();
+    for _ in 0..20 {
+        let channel = stalled.clone();
+        calls.spawn(async move { channel.call("export", "").await.unwrap() });
+    }
+    sleep(Duration::from_secs(1)).await;
+    other.call("export", "").await.unwrap();
+
+    network.heal();
+    calls.join_all().await;
 }
