@@ -45,7 +45,7 @@ pub(super) struct ResilientCall<'a> {
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     pub(super) not_executed_error: Option<Response>,
     /// The attempts of a write that have lost their race.
-    pub(super) cancelled_writes: Vec<(Arc<Endpoint>, ConnectionWatch)>,
+    pub(super) cancelled_writes: Vec<ConnectionWatch>,
     pub(super) streaming: Option<StreamingParts>,
     pub(super) span: CallSpan,
     /// The longest burst that the first attempt can join.

@@ -1,6 +1,9 @@
 //! Watches the connection of a running attempt, to tell a silent worker from a busy one.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use rpcnet::private::ConnectionProbe;
 use tokio::time::{Instant, timeout_at};
@@ -11,58 +14,98 @@ use crate::endpoint::Endpoint;
 /// The connection of an attempt, and the last ping on it.
 #[derive(Debug)]
 pub(super) struct ConnectionWatch {
-    /// `None` if the attempt had to connect, until the first ping.
-    connection: Option<ConnectionProbe>,
+    connection: WatchedConnection,
     /// The number of the ping, and when it was sent.
     ping: Option<(u64, Instant)>,
+}
+
+#[derive(Debug)]
+enum WatchedConnection {
+    Open(ConnectionProbe),
+    /// The attempt sets the connection when it has connected.
+    Opening(Arc<OnceLock<ConnectionProbe>>),
+}
+
+/// The state of the connection when an attempt starts.
+#[derive(Debug)]
+pub(crate) enum ConnectionStart {
+    Open { process_id: Uuid },
+    Closed { watched: Arc<OnceLock<ConnectionProbe>> },
+}
+
+impl ConnectionStart {
+    /// Passes the new connection to the watch of the attempt. Returns the id of its server process.
+    pub(super) fn handle_connected(&self, endpoint: &Endpoint) -> Option<Uuid> {
+        let connection = endpoint.connection()?;
+        let process_id = connection.process_id();
+
+        if let Self::Closed { watched } = self {
+            watched.get_or_init(|| connection);
+        }
+        Some(process_id)
+    }
 }
 
 impl ConnectionWatch {
     /// Watches the connection that the next call to this worker uses.
     #[inline]
     pub(super) fn new(endpoint: &Endpoint) -> Self {
-        Self { connection: endpoint.connection(), ping: None }
+        let connection = endpoint
+            .connection()
+            .map_or_else(|| WatchedConnection::Opening(Arc::default()), WatchedConnection::Open);
+        Self { connection, ping: None }
     }
 
-    pub(super) fn process_id(&self) -> Option<Uuid> {
-        self.connection.as_ref().map(ConnectionProbe::process_id)
+    #[inline]
+    pub(super) fn start(&self) -> ConnectionStart {
+        match &self.connection {
+            WatchedConnection::Open(connection) => {
+                ConnectionStart::Open { process_id: connection.process_id() }
+            }
+            WatchedConnection::Opening(watched) => ConnectionStart::Closed { watched: Arc::clone(watched) },
+        }
     }
 
     /// Sends a ping, unless the last one is unanswered.
-    pub(super) fn ping(&mut self, now: Instant, endpoint: &Endpoint) {
+    pub(super) fn ping(&mut self, now: Instant) {
         if self.silent_since().is_none() {
-            self.ping = self.connection(endpoint).map(|connection| (connection.ping(), now));
+            self.ping = self.connection().map(|connection| (connection.ping(), now));
         }
     }
 
     /// Returns when the last ping was sent, if it is unanswered.
     pub(super) fn silent_since(&self) -> Option<Instant> {
         let (number, sent_at) = self.ping?;
-        self.connection.as_ref()?.awaits_pong(number).then_some(sent_at)
+        self.connection()?.awaits_pong(number).then_some(sent_at)
+    }
+
+    /// Keeps the connection to a draining worker open for the confirmation. Call it before the attempt is cancelled.
+    pub(super) fn prepare_cancellation(&self) {
+        if let Some(connection) = self.connection() {
+            connection.keep_open();
+        }
     }
 
     /// Waits until the worker has handled the cancellation of the attempt, whose future must have been dropped. Gives up at
     /// `deadline`, and when a ping has been unanswered for `ping_timeout`.
-    pub(super) async fn confirm_cancellation(
-        &mut self,
-        endpoint: &Endpoint,
-        ping_timeout: Duration,
-        deadline: Instant,
-    ) {
+    pub(super) async fn confirm_cancellation(&self, ping_timeout: Duration, deadline: Instant) {
         let give_up_at = self.silent_since().unwrap_or_else(Instant::now) + ping_timeout;
-        if let Some(connection) = self.connection(endpoint) {
+        if let Some(connection) = self.connection() {
             let _ = timeout_at(give_up_at.min(deadline), connection.pong(connection.ping())).await;
         }
     }
 
     /// Returns whether the process that got the attempt accepts a connection until `deadline`.
     pub(super) async fn is_reachable(&self, endpoint: &Arc<Endpoint>, deadline: Instant) -> bool {
+        let process_id = self.connection().map(ConnectionProbe::process_id);
         endpoint.ready(deadline).await.is_ok()
-            && self.process_id().is_none_or(|id| endpoint.connected_process() == Some(id))
+            && process_id.is_none_or(|id| endpoint.connected_process() == Some(id))
     }
 
-    fn connection(&mut self, endpoint: &Endpoint) -> Option<&ConnectionProbe> {
-        self.connection = self.connection.take().or_else(|| endpoint.connection());
-        self.connection.as_ref()
+    fn connection(&self) -> Option<&ConnectionProbe> {
+        match &self.connection {
+            WatchedConnection::Open(connection) => Some(connection),
+            WatchedConnection::Opening(watched) => watched.get(),
+        }
     }
 }

@@ -37,10 +37,11 @@ impl ResilientCall<'_> {
         }
     }
 
-    /// Records an attempt that has lost its race, if the call must wait for its cancellation.
-    pub(super) fn handle_cancelled(&mut self, endpoint: Arc<Endpoint>, watch: ConnectionWatch) {
+    /// Records an attempt that has lost its race, if the call must wait for its cancellation. Its future must still exist.
+    pub(super) fn handle_cancelled(&mut self, watch: ConnectionWatch) {
         if self.request.idempotency != Idempotency::Read {
-            self.cancelled_writes.push((endpoint, watch));
+            watch.prepare_cancellation();
+            self.cancelled_writes.push(watch);
         }
     }
 
@@ -49,10 +50,7 @@ impl ResilientCall<'_> {
         let ping_timeout = self.schedule.ping_timeout();
         let deadline = self.schedule.deadline().into();
 
-        let attempts = self.cancelled_writes.iter_mut();
-        join_all(
-            attempts.map(|(endpoint, watch)| watch.confirm_cancellation(endpoint, ping_timeout, deadline)),
-        )
-        .await;
+        let watches = self.cancelled_writes.iter();
+        join_all(watches.map(|watch| watch.confirm_cancellation(ping_timeout, deadline))).await;
     }
 }

@@ -1,38 +1,54 @@
 //! Pings on the connection of a running call, for `rpcnet-cluster`.
 
-use std::{future::poll_fn, sync::Arc, task::Poll};
+use std::{
+    future::poll_fn,
+    sync::{Arc, OnceLock},
+    task::Poll,
+};
 
 use uuid::Uuid;
 
 use super::connection::ClientConnection;
 use crate::driver::streams::ConnectionRef;
 
-/// One connection of a channel, even after the channel has replaced it. Keeps the connection open.
+/// One connection of a channel, even after the channel has replaced it.
 #[derive(Debug)]
-pub struct ConnectionProbe(pub(super) Arc<ClientConnection>);
+pub struct ConnectionProbe {
+    connection: Arc<ClientConnection>,
+    hold: OnceLock<Arc<()>>,
+}
 
 impl ConnectionProbe {
+    pub(super) fn new(connection: Arc<ClientConnection>) -> Self {
+        Self { connection, hold: OnceLock::new() }
+    }
+
+    /// Keeps the connection open until the probe is dropped, even if the server is draining and the last call has ended.
+    pub fn keep_open(&self) {
+        self.hold.get_or_init(|| Arc::clone(&self.connection.holds));
+    }
+
     /// Returns the id of the server process, also after the connection was closed.
     pub fn process_id(&self) -> Uuid {
-        self.0.server_ids().process
+        self.connection.server_ids().process
     }
 
     /// Sends a ping, and returns its number. Other calls keep using the connection.
     ///
     /// The server handles frames in order, so its reply shows that it has handled each earlier cancellation.
     pub fn ping(&self) -> u64 {
-        self.0.shared().update(|state| state.connection.send_numbered_ping())
+        self.connection.shared().update(|state| state.connection.send_numbered_ping())
     }
 
     /// Returns whether the server can still reply to this ping, and has not done so.
     pub fn awaits_pong(&self, ping: u64) -> bool {
-        self.0.shared().lock().connection.awaits_pong(ping)
+        self.connection.shared().lock().connection.awaits_pong(ping)
     }
 
     /// Waits until the server has replied to this ping, or the connection has closed.
     pub async fn pong(&self, ping: u64) {
         poll_fn(|cx| {
-            let mut state = self.0.shared().lock();
+            let mut state = self.connection.shared().lock();
             if !state.connection.awaits_pong(ping) {
                 return Poll::Ready(());
             }
@@ -44,5 +60,13 @@ impl ConnectionProbe {
             Poll::Pending
         })
         .await;
+    }
+}
+
+impl Drop for ConnectionProbe {
+    fn drop(&mut self) {
+        if self.hold.take().is_some() {
+            self.connection.shared().wake_driver();
+        }
     }
 }

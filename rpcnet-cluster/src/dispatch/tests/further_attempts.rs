@@ -4,7 +4,7 @@ use std::{collections::VecDeque, net::SocketAddr, sync::Arc};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rpcnet::{Reason, prelude::*};
+use rpcnet::{Reason, ServerHandle, prelude::*};
 use tokio::time::{Instant, sleep};
 
 use super::test_workers::{TestWorkers, let_tasks_run, ms, worker_ip};
@@ -101,6 +101,7 @@ impl Documents for DocumentWorker {
 
 struct TestDocuments {
     workers: TestWorkers,
+    servers: Vec<ServerHandle>,
     database: Arc<Mutex<Database>>,
     client: DocumentsClient<ResilientClient>,
 }
@@ -111,16 +112,19 @@ impl TestDocuments {
         fastrand::seed(1);
         let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
         let database = Arc::default();
+        let mut servers = Vec::new();
 
         for number in 1..=2 {
             let service = DocumentsServer::new(DocumentWorker(number, Arc::clone(&database)));
             let server = workers.server_builder(number).service(service);
-            tokio::spawn(server.bind(SocketAddr::new(worker_ip(number), 80)).await.unwrap().serve());
+            let server = server.bind(SocketAddr::new(worker_ip(number), 80)).await.unwrap();
+            servers.push(server.handle());
+            tokio::spawn(server.serve());
             workers.membership.send(NodeJoined(node(number, 1)));
         }
 
         let_tasks_run().await;
-        Self { client: DocumentsClient::new(workers.client()), workers, database }
+        Self { client: DocumentsClient::new(workers.client()), workers, servers, database }
     }
 
     /// Starts two workers whose methods usually take 10 ms, and sets their next executions.
@@ -263,6 +267,25 @@ async fn a_write_returns_after_its_other_attempt_has_stopped() {
         assert_eq!(documents.started_count(), 2);
         assert_eq!(documents.database.lock().running, 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_the_cancellation_at_a_draining_worker() {
+    let documents = TestDocuments::start().await;
+    documents.workers.network.set_latency(ms(20));
+    documents.set_script([Succeed(60_000), Succeed(1_000)]);
+
+    let drain = async {
+        sleep(ms(500)).await;
+        let worker = documents.database.lock().started[0];
+        documents.servers[usize::from(worker) - 1].drain(ms(30_000)).await;
+    };
+    let write = async {
+        documents.hedging_client().save("text".into()).await.unwrap();
+        documents.database.lock().running
+    };
+
+    assert_eq!(tokio::join!(write, drain).0, 0);
 }
 
 #[tokio::test(start_paused = true)]
