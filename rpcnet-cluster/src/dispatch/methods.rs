@@ -20,6 +20,9 @@ use crate::balance::MethodSpeed;
 pub(crate) struct Methods {
     pub(super) settings: Resilience,
     records: Mutex<BTreeMap<MethodKey, Box<MethodRecord>>>,
+    /// The last workers of each selector, as hashes. A client that `select` creates for one call sees no change itself. Locked
+    /// before `records`.
+    selectors: Mutex<BTreeMap<u64, u64>>,
 }
 
 /// Identifies the calls that share a record.
@@ -49,7 +52,7 @@ impl Methods {
     const RECORDS_MAX: usize = 4_096;
 
     pub(super) fn new(settings: Resilience) -> Self {
-        Self { settings, records: Mutex::default() }
+        Self { settings, records: Mutex::default(), selectors: Mutex::default() }
     }
 
     /// Runs `update` on the record of a method, while the records are locked.
@@ -72,8 +75,17 @@ impl Methods {
         update(records.entry(key).or_insert(Box::new(MethodRecord::new(now, self.settings))))
     }
 
-    /// Moves the records of a selection whose workers have changed. Keeps a record that the new workers already have.
-    pub(super) fn handle_workers_changed(&self, before: u64, after: u64) {
+    /// Records the workers that match a selector, and moves its records if they have changed. Keeps a record that the new workers
+    /// already have.
+    pub(super) fn set_workers(&self, selector: u64, after: u64) {
+        let mut selectors = self.selectors.lock();
+        if selectors.len() >= Self::RECORDS_MAX && !selectors.contains_key(&selector) {
+            selectors.clear();
+        }
+        let Some(before) = selectors.insert(selector, after).filter(|before| *before != after) else {
+            return;
+        };
+
         let mut records = self.records.lock();
         let moved: Vec<_> = records.extract_if(.., |key, _| key.workers == before).collect();
 

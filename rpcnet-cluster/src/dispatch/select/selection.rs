@@ -66,7 +66,7 @@ impl WorkerSelection {
         };
         let id = hash_key(selector.as_ref().map(Selector::to_string).unwrap_or_default().as_bytes());
 
-        let mut selection = Self {
+        let selection = Self {
             registry,
             selector,
             id,
@@ -76,8 +76,7 @@ impl WorkerSelection {
             state: Mutex::new(state),
         };
         let snapshot = selection.registry.snapshot();
-        selection.workers_hash =
-            hash_workers(snapshot.workers.iter().filter(|worker| selection.matches(worker))).into();
+        selection.set_workers(snapshot.workers.iter().filter(|worker| selection.matches(worker)));
         selection
     }
 
@@ -181,11 +180,15 @@ impl WorkerSelection {
         state.subset_lifetime = None;
         state.bursts.end();
 
-        let after = hash_workers(state.matching.iter().map(|index| &workers[*index]));
-        let before = self.workers_hash.swap(after, Ordering::Relaxed);
-        if before != after {
-            self.methods.handle_workers_changed(before, after);
-        }
+        self.set_workers(state.matching.iter().map(|index| &workers[*index]));
+    }
+
+    fn set_workers<'a>(&self, matching: impl Iterator<Item = &'a Worker>) {
+        let mut hasher = SipHasher13::new();
+        matching.for_each(|worker| hasher.write(worker.id.as_uuid().as_bytes()));
+
+        self.methods.set_workers(self.id, hasher.finish());
+        self.workers_hash.store(hasher.finish(), Ordering::Relaxed);
     }
 }
 
@@ -210,12 +213,6 @@ impl SelectionState {
             }
         }
     }
-}
-
-fn hash_workers<'a>(workers: impl Iterator<Item = &'a Worker>) -> u64 {
-    let mut hasher = SipHasher13::new();
-    workers.for_each(|worker| hasher.write(worker.id.as_uuid().as_bytes()));
-    hasher.finish()
 }
 
 fn check_worker(

@@ -175,6 +175,22 @@ async fn the_throttle_outlasts_a_change_of_the_workers_and_many_unknown_names() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_selects_for_each_call_keeps_its_throttle_when_a_worker_joins() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client();
+    let select = |_| client.select("role=worker").unwrap();
+    shop.reject(|_, _, _| Some(rejection(Reason::Overloaded)));
+    errors_with(select, "search").await;
+
+    shop.add_worker(3).await;
+    let mut errors = Vec::new();
+    for number in 0..10 {
+        errors.push(select(number).call("search", "").await.unwrap_err().to_string());
+    }
+    assert!(count_throttled(&errors) > 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_all_workers_deny_leaves_the_retries_of_another() {
     let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
     let client = shop.workers.client();
