@@ -1,6 +1,7 @@
 //! The values that all other modules use: errors, ids, metadata, the trace context, time and typed text. Uses no other module.
 
 mod error;
+mod handover;
 mod http_status;
 pub(crate) mod machine_sleep;
 mod metadata;
@@ -18,6 +19,7 @@ mod write_batch;
 
 pub use self::{
     error::{AppError, CallError, Cause, Result},
+    handover::{Handover, HandoverNote, HandoverTerms, ServerRecords},
     http_status::HttpStatus,
     metadata::{InvalidMetadata, Metadata},
     method_id::MethodId,

@@ -8,7 +8,7 @@ use std::{
 use super::{Context, DeadlineOrigin};
 use crate::{
     base::{
-        Metadata, Status, TraceContext,
+        Handover, Metadata, Status, TraceContext,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
@@ -50,6 +50,7 @@ struct ExtraOptions {
     names_http_caller: bool,
     wait_for_ready: Option<bool>,
     first_sent_at: Option<Instant>,
+    handover: Option<Handover>,
 }
 
 impl ExtraOptions {
@@ -69,6 +70,7 @@ impl ExtraOptions {
             },
             wait_for_ready: self.wait_for_ready.or(base.wait_for_ready),
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
+            handover: self.handover.or(base.handover),
         }
     }
 }
@@ -257,6 +259,18 @@ impl CallOptions {
     pub fn unverified_name(mut self) -> Self {
         self.extra_mut().has_unverified_name = true;
         self
+    }
+
+    /// Makes a keyed call take part in the handover of its request id. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handover(mut self, handover: Handover) -> Self {
+        self.extra_mut().handover = Some(handover);
+        self
+    }
+
+    pub(crate) fn get_handover(&self) -> Option<Handover> {
+        self.extra(|extra| extra.handover)
     }
 
     pub(crate) fn has_unverified_name(&self) -> bool {

@@ -145,6 +145,13 @@ impl Request {
     /// Converts the messages that the server cannot read.
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
+        if server.handover.is_none()
+            && self.options.get_handover().is_some_and(|handover| handover.target.is_some())
+        {
+            let message =
+                "the server runs a release of RpcNet that cannot hand a request id over; upgrade it";
+            return Err(Status::new(Reason::Unspecified, Executed::No, message));
+        }
         if !server.accepts_named {
             self.adapt_to_old_release()?;
         }
@@ -232,6 +239,7 @@ impl Request {
             items_follow: self.items.is_some(),
             accepts_named: self.accepts_named(),
             names_http_caller: self.options.names_http_caller(),
+            handover: self.request_id.and_then(|_| self.options.get_handover()).map(Box::new),
         }
     }
 

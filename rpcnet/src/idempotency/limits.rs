@@ -56,6 +56,8 @@ pub struct CacheLimits {
     /// longer.
     pub window: Duration,
     /// The maximum number of records, including those of running requests.
+    ///
+    /// A worker of a cluster also keeps up to this many notes of request ids that have gone to other workers, about 130 bytes each.
     pub entries_max: usize,
     /// The maximum size of all recorded responses together. Above it, the oldest response of the caller with the most
     /// bytes is discarded first.

@@ -8,10 +8,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use tokio::{sync::oneshot, task::JoinSet};
+use tracing::Instrument;
 
 use super::{
     cache::{ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, SharedResult},
     claimed_record::ClaimedRecord,
+    handover::MovedRequest,
     key::RequestKey,
     legacy::{self, LegacyLookup},
     outcome::{RequestOutcome, StoredResponse},
@@ -46,18 +49,27 @@ pub(crate) struct PendingClaim {
     lease: ExecutionLease,
     claim: Claim,
     legacy: Option<LegacyLookup>,
+    moved: Option<MovedRequest>,
 }
 
 impl IdempotencyCache {
     /// Looks up a keyed call among those that are running in this process. If it is not there, the caller must claim it from
     /// the store.
-    pub(super) fn begin_keyed_call_with_store(
+    pub(super) fn begin_with_store(
         self: &Arc<Self>,
+        now: Instant,
         store: &Arc<dyn RecordStore>,
-        claim: Claim,
         call: &KeyedCall<'_>,
     ) -> KeyedCallAction {
+        let mut claim = self.store_claim(now, call);
         let mut state = self.state.lock();
+
+        let moved = state.find_moved(now, claim.record, call);
+        if let Some(moved) = &moved {
+            (claim.age_at_arrival, claim.may_have_run_elsewhere) = (Some(Duration::MAX), true);
+            claim.rerun_on_unknown = moved.reruns_without_record();
+        }
+
         match state.running_with_store.entry(claim.record) {
             Entry::Occupied(running) if !running.get().matches(claim.fingerprints()) => {
                 KeyedCallAction::Return(Err(statuses::request_id_reused(call.key.request_id)))
@@ -67,7 +79,7 @@ impl IdempotencyCache {
                 vacant.insert(claim.fingerprints());
                 let store_lease = StoreLease { store: Arc::clone(store), fence: None };
                 let lease = self.create_lease(claim.record, call, false, Some(store_lease));
-                KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None }))
+                KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None, moved }))
             }
         }
     }
@@ -114,7 +126,7 @@ impl PendingClaim {
     ///
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
     pub(crate) async fn resolve(self) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, legacy } = self;
+        let Self { lease, mut claim, legacy, mut moved } = self;
         loop {
             let store_lease = lease.store_lease.as_ref().expect("a pending claim has a store");
             let result = match &legacy {
@@ -129,6 +141,19 @@ impl PendingClaim {
                     tokio::time::sleep(retry_after).await;
                 }
                 Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
+                // The request has started here, so no note keeps it from running again.
+                Ok(ClaimResult::OutcomeUnknown)
+                    if moved.take().is_some_and(|moved| moved.rerun_on_unknown) =>
+                {
+                    claim.rerun_on_unknown = true;
+                }
+                Ok(ClaimResult::MaybeForgotten)
+                    if let Some(note) = moved.take().and_then(|moved| moved.note) =>
+                {
+                    // The waiting calls can have another turn.
+                    drop(lease.finish_without_running(Err(statuses::original_rejected())));
+                    return Err(Err(note.into()));
+                }
                 Ok(found) => {
                     let result = statuses::without_running(found, lease.request_id, None);
                     return Err(lease.finish_without_running(result));
@@ -228,15 +253,14 @@ impl ExecutionLease {
         }
     }
 
-    /// Renews the claim periodically while the returned future is polled. The future never completes.
-    pub(crate) fn renew_periodically(&self) -> impl Future<Output = ()> + Send + use<> {
-        let claimed = self.store_lease.clone().and_then(|store_lease| {
-            Some((store_lease.store.renew_interval()?, store_lease.fence?, store_lease.store))
-        });
-        let (record, id) = (self.record, self.request_id);
-        let cache = Arc::clone(&self.cache);
-        async move {
-            let Some((interval, fence, store)) = claimed else { return std::future::pending().await };
+    /// Renews the claim until the returned set is dropped. The renewal has its own task, so that a handler that blocks its thread
+    /// keeps its claim.
+    pub(crate) async fn start_renewal(&self) -> Option<JoinSet<()>> {
+        let StoreLease { store, fence } = self.store_lease.clone()?;
+        let (interval, fence) = (store.renew_interval()?, fence?);
+        let (cache, record, id) = (Arc::clone(&self.cache), self.record, self.request_id);
+
+        let renew_periodically = async move {
             loop {
                 tokio::time::sleep(interval).await;
 
@@ -245,15 +269,28 @@ impl ExecutionLease {
                 match renewed {
                     Ok(()) => {}
                     Err(StoreError::Fenced) => {
-                        tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
-                        return std::future::pending().await;
+                        return tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
                     }
                     Err(error) => {
-                        tracing::warn!(%id, %error, "cannot renew the claim of a running keyed call");
+                        tracing::warn!(%id, %error, "cannot renew the claim of a running keyed call")
                     }
                 }
             }
-        }
+        };
+
+        let (started, has_started) = oneshot::channel();
+        let mut renewal = JoinSet::new();
+        renewal.spawn(
+            async move {
+                let _ = started.send(());
+                renew_periodically.await;
+            }
+            .in_current_span(),
+        );
+
+        // A new task waits for the thread that has spawned it, and the handler can block this thread.
+        let _ = has_started.await;
+        Some(renewal)
     }
 
     /// Records the outcome as unknown, if a runtime is available. Otherwise the store finds out when the claim expires

@@ -10,7 +10,7 @@ use super::{
     store::{ClaimResult, StoreError},
     store_health::CHECK_INTERVAL,
 };
-use crate::base::{Executed, Reason, Status};
+use crate::base::{Executed, HandoverNote, Reason, Status};
 
 /// Returns the result of a call that does not run its request, given what the look-up has found. `limits` are those of the table in
 /// memory, or `None` for a store.
@@ -65,6 +65,15 @@ fn dedup_window_exceeded(id: Uuid) -> Status {
          id"
     );
     Status::new(Reason::DedupWindowExceeded, Executed::Unknown, message)
+}
+
+pub(super) fn moved_too_often(id: Uuid) -> Status {
+    let message = format!(
+        "call rejected: request {id} was already offered to {} workers; retry with the same request id when `CacheLimits::window` \
+         has passed",
+        HandoverNote::TARGETS_MAX
+    );
+    Status::new(Reason::Overloaded, Executed::No, message)
 }
 
 pub(super) fn request_id_reused(id: Uuid) -> Status {

@@ -84,6 +84,11 @@ impl RequestDispatcher {
         ServerIds { process: self.process_id, records: self.cache.records_id() }
     }
 
+    /// Returns the methods for the hello of a new connection.
+    pub(crate) fn methods_for_hello(&self) -> MethodVersions {
+        self.methods.clone().with_handover(self.cache.handover_terms(Instant::now().into_std()))
+    }
+
     /// Checks the health of the store while the future is polled.
     pub(crate) fn monitor_store(&self) -> impl Future<Output = std::convert::Infallible> + Send + use<> {
         let cache = Arc::clone(&self.cache);
@@ -154,6 +159,11 @@ impl RequestDispatcher {
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
+        // The records of a method do not depend on its version.
+        if route.idempotency == Idempotency::Keyed && request.context.head().is_query() {
+            return self.dispatch_keyed(route, request);
+        }
+
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
         route.check_version(&mut request)?;
         match route.idempotency {

@@ -2,7 +2,7 @@
 //!
 //! The method continues if its client disconnects, so that a retry finds the result.
 
-use std::{future::ready, sync::Arc};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -15,12 +15,13 @@ use super::{
     router::Route,
 };
 use crate::{
-    base::{Executed, Reason, ResponseKind, Status},
+    base::{Executed, Handover, Reason, ResponseKind, Status},
     call::{Context, Response},
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
-        AttachedCall, ExecutionLease, KeyedCall, KeyedCallAction, RequestKey, store::StoredResponse,
+        AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey,
+        store::StoredResponse,
     },
     wire::Reservation,
 };
@@ -40,6 +41,13 @@ impl RequestDispatcher {
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
             self.cache.warn_if_not_shared(&route.name);
+        }
+
+        if let Some(&Handover { turn, target: Some(target) }) = context.head().handover.as_deref() {
+            let timeout = context.head().timeout.unwrap_or(Duration::MAX);
+            let query = HandoverQuery { key, turn, target, timeout };
+            let note = self.cache.handle_query(Instant::now().into_std(), query);
+            return Ok(Box::pin(async move { Err(note.await?.into()) }));
         }
 
         // A stored response can be replayed by a server of another version, which could not convert it from bincode.
@@ -66,9 +74,12 @@ impl RequestDispatcher {
                 let context = remove_deadline(&mut request);
                 self.detach(route, context, execute(admit(route, request, &self.admission), lease))
             }
-            KeyedCallAction::Wait(response) => {
-                Box::pin(await_attached(response, convert_with, request.permits.memory))
-            }
+            KeyedCallAction::Wait(response) => Box::pin(await_attached(
+                response,
+                request.context.clone(),
+                convert_with,
+                request.permits.memory,
+            )),
             KeyedCallAction::Return(recorded) => Box::pin(ready(replay(&recorded?, convert_with))),
         };
 
@@ -93,6 +104,7 @@ impl RequestDispatcher {
             canonical_arguments: canonical.as_deref(),
             retry: request.context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
+            turn: request.context.head().handover.as_ref().map(|handover| handover.turn),
         };
 
         let mut action = self.cache.begin(Instant::now().into_std(), &call);
@@ -132,11 +144,9 @@ async fn execute(
         Err(status) => Err(status),
         Ok(mut execution) => {
             execution.request.context.set_running_request(lease.running_request());
-            let result = tokio::select! {
-                biased;
-                result = &mut execution => result,
-                () = lease.renew_periodically() => unreachable!("the renewal never completes"),
-            };
+            let renewal = lease.start_renewal().await;
+            let result = (&mut execution).await;
+            drop(renewal);
 
             let result = lease.apply_report(&execution.request.context, result);
             if execution.request.context.is_marked_not_executed() {
@@ -158,6 +168,7 @@ async fn execute(
 /// Waits for the response of a request that another call has started.
 async fn await_attached(
     response: AttachedCall,
+    context: Context,
     convert_with: Option<(&MethodLayout, Codecs)>,
     _memory: Reservation,
 ) -> Result<Response, Status> {
@@ -166,7 +177,14 @@ async fn await_attached(
                        changes before you send a new request id";
         Err(Status::new(Reason::OutcomeUnknown, Executed::Unknown, message))
     };
-    replay(&response.await.unwrap_or_else(aborted)?, convert_with)
+
+    let recorded = response.await.unwrap_or_else(aborted).or_else(|status| {
+        // Each client can then try another worker, and not only that of the first call.
+        let error = Response::from_not_executed(&status).ok_or(status)?;
+        context.set_not_executed(true);
+        Ok::<_, Status>(StoredResponse::new(&error))
+    })?;
+    replay(&recorded, convert_with)
 }
 
 /// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come

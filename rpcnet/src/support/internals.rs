@@ -136,8 +136,14 @@ impl KeyedCallCache {
     /// whether it was executed.
     pub fn call(&self, now: Instant, request_id: Uuid, arguments: &Bytes) -> bool {
         let key = RequestKey { caller: None, method: MethodId::from_name("Micro/keyed"), request_id };
-        let call =
-            KeyedCall { key, arguments, canonical_arguments: None, retry: None, rerun_on_unknown: false };
+        let call = KeyedCall {
+            key,
+            arguments,
+            canonical_arguments: None,
+            retry: None,
+            rerun_on_unknown: false,
+            turn: None,
+        };
         let KeyedCallAction::Run(lease) = self.0.begin(now, &call) else { return false };
         let response = StoredResponse::new(&Response::new(ResponseKind::Ok, arguments.clone()));
         let finished = pin!(lease.finish(Ok(response))).poll(&mut Context::from_waker(Waker::noop()));

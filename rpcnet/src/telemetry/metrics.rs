@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    base::{Code, MethodId, Reason, ResponseKind, Status},
+    base::{Code, HandoverNote, MethodId, Reason, ResponseKind, Status},
     call::{MethodName, Request, Response},
     codec::{Codec, FallbackReason},
     descriptor::MethodLayout,
@@ -195,6 +195,11 @@ impl CallTimer {
     /// Records the duration of the call.
     #[inline]
     pub fn finish(&mut self, result: Result<&Response, &Status>) {
+        // A step in the handover of a request id would count as a failed call.
+        if result.is_err_and(|status| HandoverNote::of(status).is_some()) {
+            self.0 = None;
+        }
+
         if let Some((side, method, name, started_at)) = &self.0 {
             SHARD.with(|shard| shard.record(Key::new(*side, *method, result), name, started_at.elapsed()));
             self.0 = None;

@@ -16,10 +16,10 @@
 //!
 //! ```text
 //!  0            16           32             36      38
-//! +------------+------------+--------------+-------+-----------------+
-//! | process id | records id | buffered max | count | method versions |   unknown bytes at the end are skipped
-//! +------------+------------+--------------+-------+-----------------+
-//!   16 bytes     16 bytes     u32            u16     u32 each
+//! +------------+------------+--------------+-------+-----------------+----------------+
+//! | process id | records id | buffered max | count | method versions | handover terms |   unknown bytes at the end are skipped
+//! +------------+------------+--------------+-------+-----------------+----------------+
+//!   16 bytes     16 bytes     u32            u16     u32 each          17 bytes
 //! ```
 
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use super::{
     limits::{Limits, STREAM_WINDOW_MIN},
     output::CloseReason,
 };
-use crate::base::MethodId;
+use crate::base::{HandoverTerms, MethodId};
 
 /// The first four bytes from each end.
 pub(crate) const MAGIC: [u8; 4] = *b"RpcN";
@@ -104,6 +104,8 @@ pub(crate) struct MethodVersions {
     entries: Arc<[u32]>,
     /// The flag [`NAMED`].
     pub(crate) accepts_named: bool,
+    /// Present if the keyed methods take part in handovers.
+    pub(crate) handover: Option<HandoverTerms>,
 }
 
 impl MethodVersions {
@@ -123,11 +125,15 @@ impl MethodVersions {
             entries.truncate(Self::LEN_MAX);
         }
         entries.sort_unstable();
-        Self { entries: entries.into(), accepts_named: false }
+        Self { entries: entries.into(), ..Self::default() }
     }
 
     pub(crate) fn with_named(self, accepts_named: bool) -> Self {
         Self { accepts_named, ..self }
+    }
+
+    pub(crate) fn with_handover(self, terms: HandoverTerms) -> Self {
+        Self { handover: Some(terms), ..self }
     }
 
     #[inline]
@@ -140,19 +146,20 @@ impl MethodVersions {
     }
 
     fn encoded_len(&self) -> usize {
-        2 + 4 * self.entries.len()
+        2 + 4 * self.entries.len() + self.handover.map_or(0, |_| HandoverTerms::BYTES)
     }
 
     fn encode(&self, out: &mut BytesMut) {
         out.put_u16_le(self.entries.len() as u16);
         self.entries.iter().for_each(|entry| out.put_u32_le(*entry));
+        self.handover.into_iter().for_each(|terms| terms.encode(out));
     }
 
     /// Returns `None` if the list is truncated. If it is not sorted, some calls avoid bincode without need.
     fn decode(mut bytes: &[u8]) -> Option<Self> {
         let count = bytes.try_get_u16_le().ok()?;
         let entries = (0..count).map(|_| bytes.try_get_u32_le().ok()).collect::<Option<_>>()?;
-        Some(Self { entries, accepts_named: false })
+        Some(Self { entries, accepts_named: false, handover: HandoverTerms::decode(bytes) })
     }
 }
 

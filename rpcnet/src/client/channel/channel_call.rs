@@ -293,7 +293,7 @@ impl ChannelCall<'_> {
         self.request.adapt_to(connection.server_methods()).map_err(invalid)?;
         let mut head =
             self.request.head(self.deadline.map(|deadline| deadline.saturating_duration_since(now)));
-        if head.request_id.is_some() {
+        if head.request_id.is_some() && !head.is_query() {
             head.retry = self.record_attempt(now, &connection);
         }
         self.is_in_other_runtime = connection.is_in_other_runtime();

@@ -13,8 +13,8 @@
 )]
 //! | `PostgresStore` (crate `rpcnet-postgres`) | a crash of the servers and of PostgreSQL | yes | one more commit |
 //!
-//! Records in memory protect the retries of one client while the set of workers is stable. If another client repeats a request id
-//! after a worker has joined, restarted or been ejected, the request can run twice. Use a shared store to prevent this.
+//! With records in memory, a request id runs once while the process that ran it is alive and reachable. After that, a repeat from
+//! another client can run again. A shared store prevents this.
 //!
 //! Pass a store to [`ServerBuilder::store`](crate::ServerBuilder::store). Callers get the same responses and errors with every
 //! store. Repeats of a request that is running in the same server wait there, without a query to the store.

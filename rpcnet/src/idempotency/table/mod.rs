@@ -104,6 +104,10 @@ impl RecordTable {
         if may_have_run { RERUN } else { NEW }
     }
 
+    pub(super) fn contains(&self, record: RecordId) -> bool {
+        self.find(record).is_some()
+    }
+
     /// Records how a request ended. Does nothing if the request is not recorded as running.
     pub(super) fn finish(&mut self, now: Instant, record: RecordId, outcome: RequestOutcome) {
         let Some(index) = self.find(record).filter(|index| self.entries[*index].is_running()) else { return };

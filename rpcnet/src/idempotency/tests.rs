@@ -1,0 +1,120 @@
+//! Tests of keyed calls at a server: the renewal of claims, and handovers with each store that belongs to one server.
+
+use std::{
+    sync::{Arc, mpsc},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+use super::{
+    CacheLimits, HandoverQuery, IdempotencyCache, KeyedCall, KeyedCallAction,
+    store::{
+        Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture,
+        conformance::{OUTCOME_UNKNOWN, begin_call, begin_execution, keyed_call, now, replay, response},
+    },
+};
+use crate::{base::HandoverNote, prelude::*};
+
+/// A store that grants each claim, and reports its renewals.
+#[derive(Debug)]
+struct RenewedStore(mpsc::Sender<()>);
+
+impl RecordStore for RenewedStore {
+    fn secret(&self) -> [u8; 16] {
+        [7; 16]
+    }
+
+    fn claim<'a>(&'a self, _: &'a Claim) -> StoreFuture<'a, ClaimResult> {
+        Box::pin(async { Ok(ClaimResult::Run { fence: 1, is_rerun: false }) })
+    }
+
+    fn finish<'a>(&'a self, _: RecordId, _: u64, _: &'a RequestOutcome) -> StoreFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn renew(&self, _: RecordId, _: u64) -> StoreFuture<'_, ()> {
+        let _ = self.0.send(());
+        Box::pin(async { Ok(()) })
+    }
+
+    fn renew_interval(&self) -> Option<Duration> {
+        Some(Duration::from_millis(5))
+    }
+}
+
+#[rpc_trait(crate = crate)]
+trait Reports {
+    /// Blocks its thread until its claim was renewed three times. Returns false if this does not happen.
+    #[rpc(timeout = "2m")]
+    async fn render(&self, request_id: Uuid) -> crate::Result<bool>;
+}
+
+struct BlockingReports(Mutex<mpsc::Receiver<()>>);
+
+impl Reports for BlockingReports {
+    async fn render(&self, _: Uuid) -> crate::Result<bool> {
+        let is_renewed = |_| self.0.lock().recv_timeout(Duration::from_secs(30)).is_ok();
+        Ok(tokio::task::block_in_place(|| (0..3).all(is_renewed)))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_claim_of_a_handler_that_blocks_its_thread_is_renewed() {
+    let (renewed, renewals) = mpsc::channel();
+    let service = ReportsServer::new(BlockingReports(Mutex::new(renewals)));
+    let server =
+        Server::builder().service(service).store(RenewedStore(renewed)).bind("127.0.0.1:0").await.unwrap();
+
+    let client = ReportsClient::new(crate::Channel::builder(server.local_addr()).connect_lazy());
+    tokio::spawn(server.serve());
+    assert!(client.render(Uuid::from_u128(7)).await.unwrap());
+}
+
+async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNote {
+    let query =
+        HandoverQuery { key: keyed_call(id, b"").key, turn, target: 9, timeout: Duration::from_secs(10) };
+    cache.handle_query(now(), query).await.unwrap()
+}
+
+fn call_in_turn(id: u128, turn: u64) -> KeyedCall<'static> {
+    KeyedCall { turn: Some(turn), ..keyed_call(id, b"5") }
+}
+
+async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
+    let cache = IdempotencyCache::new(CacheLimits::default(), store, now());
+
+    // A request with a record stays.
+    let lease = begin_execution(&cache, &call_in_turn(1, 1)).await;
+    assert!(query(&cache, 1, 2).await.has_record);
+    lease.finish(Ok(response(3))).await;
+    assert!(query(&cache, 1, 3).await.has_record);
+    assert_eq!(replay(&cache, &call_in_turn(1, 4)).await, Ok(response(3)));
+
+    // A request without one runs only in the turn of its note.
+    assert!(!query(&cache, 2, 5).await.has_record);
+    let KeyedCallAction::Return(Err(status)) = begin_call(&cache, &call_in_turn(2, 4)).await else {
+        panic!("expected a note")
+    };
+    assert_eq!(HandoverNote::of(&status).map(|note| &note.targets[..]), Some(&[9][..]));
+    assert_eq!(replay(&cache, &keyed_call(2, b"5")).await.unwrap_err().0, crate::Reason::DedupWindowExceeded);
+    drop(begin_execution(&cache, &call_in_turn(2, 5)).await);
+
+    // The note does not change the rules for an unknown outcome.
+    assert_eq!(replay(&cache, &call_in_turn(2, 6)).await, OUTCOME_UNKNOWN);
+    let rerun = begin_execution(&cache, &KeyedCall { rerun_on_unknown: true, ..call_in_turn(2, 6) }).await;
+    assert!(rerun.running_request().is_rerun);
+}
+
+#[tokio::test]
+async fn records_in_memory_take_part_in_handovers() {
+    check_handover(None).await;
+}
+
+#[cfg(feature = "redb")]
+#[tokio::test]
+async fn records_in_redb_take_part_in_handovers() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = super::store::RedbStore::open(folder.path().join("records"), CacheLimits::default()).unwrap();
+    check_handover(Some(Arc::new(store))).await;
+}
