@@ -6,7 +6,7 @@ use rpcnet::Status;
 use tokio::time::Instant;
 
 use super::{AttemptEnd, AttemptReport, CallReport, FailedAttempt, FailedAttempts};
-use crate::endpoint::Endpoint;
+use crate::{base::NodeId, endpoint::Endpoint};
 
 /// The attempts of a call that have ended, in the order of their end.
 #[derive(Debug)]
@@ -67,6 +67,14 @@ impl AttemptLog {
     /// Adds a time without a running attempt.
     pub(super) fn add_wait(&mut self, wait: Duration) {
         self.wait_time += wait;
+    }
+
+    /// Returns the worker and the status of each stored failure.
+    pub(super) fn failures(&self) -> impl Iterator<Item = (NodeId, &Status)> {
+        self.attempts.iter().filter_map(|attempt| match &attempt.end {
+            AttemptEnd::Failed(status) => Some((attempt.worker, status)),
+            _ => None,
+        })
     }
 
     pub(super) fn failed_attempts(&self) -> FailedAttempts {

@@ -14,7 +14,8 @@
 //! The I/O follows these decisions: `resilient_client` is the public API, `resilient_call` runs one call, `race` runs its
 //! attempts, and `attempt` sends one of them. `watch` pings its worker while it takes long, and `writes` keeps the attempts of a
 //! write from outlasting its call. `attempt_recorder` records the load and health of workers. `attempts` logs what happened, for
-//! `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers.
+//! `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers. `handover` asks the other workers before an
+//! attempt of a keyed call.
 
 mod attempt;
 mod attempt_recorder;
@@ -22,6 +23,7 @@ mod attempts;
 mod broadcast;
 mod call_report;
 mod failed_attempts;
+mod handover;
 mod hedge;
 mod keyed;
 mod latency_histogram;

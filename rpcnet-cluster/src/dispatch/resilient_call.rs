@@ -134,7 +134,13 @@ impl<'a> ResilientCall<'a> {
                 CallStep::Attempt(endpoint) => {
                     // A long call must not keep the connections of all workers of the snapshot open.
                     drop(snapshot);
-                    if let Some(response) = self.run_attempt(endpoint, now).await {
+                    let response = if self.request.request_id.is_some() {
+                        // Boxed, so that other calls need no memory for a handover.
+                        Box::pin(self.run_keyed_attempt(endpoint)).await
+                    } else {
+                        self.run_attempt(endpoint, now).await
+                    };
+                    if let Some(response) = response {
                         if !self.cancelled_writes.is_empty() {
                             Box::pin(self.confirm_cancellations()).await;
                         }

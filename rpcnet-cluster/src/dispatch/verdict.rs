@@ -3,7 +3,7 @@
 //! A failure counts as "may have run" unless it is certain that the call was not sent or was rejected before it ran. An error that
 //! the method returns is a response and has no verdict, unless the method has marked it as not executed.
 
-use rpcnet::{Code, Executed, Reason, Response, Status};
+use rpcnet::{Code, Executed, Reason, Response, Status, private::HandoverNote};
 
 use crate::{
     endpoint::Fault,
@@ -87,6 +87,8 @@ impl Verdict {
 
         match (status.reason(), may_have_run) {
             _ if Response::from_not_executed(status).is_some() => Self::REFUSED,
+            // The worker has no record, and another one can have it.
+            _ if HandoverNote::of(status).is_some() => Self { retry: Retry::Elsewhere, ..Self::UNSENT },
 
             (Reason::ConnectFailed, _) => unanswered,
             (Reason::ConnectionLost, _) => Self {

@@ -138,6 +138,8 @@ struct EndpointState {
     last_error: Option<Arc<str>>,
     /// When the worker was last reported to membership.
     last_reported_at: Option<Instant>,
+    /// When the worker last joined a registry that had other workers, or became reachable again.
+    appeared_at: Option<std::time::Instant>,
 }
 
 /// What a failed attempt shows about its endpoint.
@@ -264,6 +266,21 @@ impl Endpoint {
         } else {
             CircuitState::Open
         }
+    }
+
+    /// Returns whether connecting has failed, and the next try is not due.
+    pub(crate) fn is_unreachable(&self, now: std::time::Instant) -> bool {
+        let reachability = self.state.lock().reachability;
+        reachability.has_failed() && !reachability.admits(now)
+    }
+
+    /// Records that the worker can get calls that have gone to other workers until now.
+    pub(crate) fn handle_appeared(&self, now: std::time::Instant) {
+        self.state.lock().appeared_at = Some(now);
+    }
+
+    pub(crate) fn appeared_at(&self) -> Option<std::time::Instant> {
+        self.state.lock().appeared_at
     }
 
     /// Returns the last failure of the worker.
@@ -393,6 +410,13 @@ impl Endpoint {
         }
     }
 
+    /// Starts to open the connection, unless it is open or connecting has failed.
+    pub(crate) fn connect_in_background(self: &Arc<Self>) {
+        if self.is_reachable.load(Ordering::Relaxed) && !self.channel.is_connected() {
+            drop(self.connect_or_join());
+        }
+    }
+
     fn connect_error(&self, cause: &str) -> Status {
         Status::new(Reason::ConnectFailed, Executed::No, format!("cannot connect to {}: {cause}", self.addr))
     }
@@ -449,6 +473,9 @@ impl Endpoint {
 
         if before.circuit_state() != after.circuit_state() {
             metrics::record_circuit_change(&self.label, self.addr, after.circuit_state());
+        }
+        if before.has_failed() && !after.has_failed() {
+            state.appeared_at = Some(now());
         }
         if after.has_failed() && !before.has_failed() {
             let error = state.last_error.as_deref();

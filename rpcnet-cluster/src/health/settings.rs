@@ -71,8 +71,7 @@ impl Ejection {
     /// Sets whether new keyed calls avoid workers that are ejected or not ready. Default: true. Retries always go to the worker
     /// that has their record.
     ///
-    /// Set it to false if the workers have no shared store and several processes send the same request id. Each id then stays
-    /// with its worker, and fails while that worker is broken.
+    /// With false, each request id stays with its worker, and fails while that worker is broken.
     #[must_use]
     pub fn moves_keyed_calls(self, enabled: bool) -> Self {
         Self { moves_keyed_calls: enabled, ..self }

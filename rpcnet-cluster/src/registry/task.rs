@@ -121,6 +121,18 @@ impl RegistryTask {
             stale_since: self.stale_since,
             ..self.state.snapshot()
         };
+        mark_appeared_workers(&self.publisher.snapshot(), &snapshot, now);
         self.publisher.publish(snapshot, cluster_events);
     }
+}
+
+/// Marks the workers that `after` adds. A process can be much older, for example if the cluster has reported it as failed for a while.
+fn mark_appeared_workers(before: &Snapshot, after: &Snapshot, now: std::time::Instant) {
+    if before.is_loading || before.workers.is_empty() {
+        return;
+    }
+
+    let is_new =
+        |worker: &&Worker| before.workers.binary_search_by_key(&worker.id, |known| known.id).is_err();
+    after.workers.iter().filter(is_new).for_each(|worker| worker.endpoint().handle_appeared(now));
 }

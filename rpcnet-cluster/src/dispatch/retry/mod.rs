@@ -141,6 +141,11 @@ impl RetrySchedule {
         self
     }
 
+    /// Sends the further attempts to this process, which has the record of the request id.
+    pub(crate) fn pin(&mut self, instance: Instance) {
+        self.pinned_to = Some(instance);
+    }
+
     pub(crate) fn pinned_to(&self) -> Option<Instance> {
         self.pinned_to
     }

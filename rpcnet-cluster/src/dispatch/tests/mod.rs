@@ -10,6 +10,7 @@ mod extreme_settings;
 mod failover;
 mod further_attempts;
 mod generated_client;
+mod handover;
 mod hedging;
 mod isolation;
 mod keyed;

@@ -101,18 +101,24 @@ async fn a_server_without_a_node_refuses_a_retry_of_another_server() {
 }
 
 #[tokio::test]
-async fn a_worker_answers_retries_of_keys_that_have_moved_to_a_new_worker() {
+async fn keys_are_paid_once_after_a_worker_has_joined() {
     let mut cluster = TestCluster::default();
     let first = cluster.worker(with_ann(), Server::builder()).await;
     let gateway = cluster.gateway(with_ann()).await;
+    let mut receipts = Vec::new();
     for key in 0..KEY_COUNT {
-        pay(&gateway, key, &[ANN]).await.assert(200, "");
+        receipts.push(pay(&gateway, key, &[ANN]).await.assert(200, "").json());
     }
 
     let second = cluster.worker(with_ann(), Server::builder()).await;
-    for key in 0..KEY_COUNT {
-        pay(&first.http, key, &[ANN, RETRY]).await.assert(200, "");
-        assert!([200, 500].contains(&pay(&second.http, key, &[ANN, RETRY]).await.status));
+    for (key, receipt) in receipts.iter().enumerate() {
+        // The first repeat of a node has to find the record, and the next one goes straight to it.
+        let headers: [&[&str]; 2] = [&[ANN], &[ANN, RETRY]];
+        for port in [&first.http, &second.http] {
+            for headers in [headers[key % 2], headers[1 - key % 2]] {
+                assert_eq!(pay(port, key, headers).await.assert(200, "").json(), *receipt);
+            }
+        }
     }
     assert_eq!(cluster.payments(), KEY_COUNT);
 }

@@ -31,7 +31,7 @@ impl LogWriter {
         self.append(&format!("end {id} {response}\n"))
     }
 
-    /// Records that a worker process starts to join or leave the cluster.
+    /// Records that a worker process starts to leave the cluster.
     pub(super) fn record_change(&self, process: usize) -> std::io::Result<()> {
         self.append(&format!("change {process}\n"))
     }
@@ -62,7 +62,7 @@ struct Execution {
     client: usize,
 }
 
-/// The lines between which a worker process joined or left the cluster. Meanwhile, the clients can see different workers.
+/// The lines between which a worker process left the cluster. Meanwhile, the clients can see different workers.
 #[derive(Debug)]
 struct WorkerChange {
     process: usize,
@@ -127,8 +127,7 @@ impl ExecutionLog {
 
     /// Returns the requests that ran again without one of the documented causes.
     ///
-    /// With records in memory, a request can run again if another client repeats it after its worker has left, or after a worker
-    /// has joined that the other client selects instead.
+    /// With records in memory, a request can run again if another client repeats it after its worker has left.
     pub(super) fn unexplained_duplicates(&self) -> Vec<Uuid> {
         let mut unexplained = Vec::new();
         for (id, executions) in &self.executions {
@@ -140,9 +139,7 @@ impl ExecutionLog {
 
     fn is_explained(&self, first: Execution, second: Execution) -> bool {
         let affects = |change: &WorkerChange| {
-            [first.process, second.process].contains(&change.process)
-                && change.begin < second.line
-                && change.end > first.line
+            change.process == first.process && change.begin < second.line && change.end > first.line
         };
         first.client != second.client && self.changes.iter().any(affects)
     }
@@ -159,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_execution_is_explained_by_a_worker_that_left_or_joined_before_it() {
+    fn a_second_execution_is_explained_only_by_the_end_of_the_first_worker() {
         assert_eq!(
             unexplained_count("begin $ 1 0\nchange 1\nsettled\nbegin $ 2 1"),
             0,
@@ -167,13 +164,8 @@ mod tests {
         );
         assert_eq!(
             unexplained_count("begin $ 1 0\nchange 2\nsettled\nbegin $ 2 1"),
-            0,
-            "the second one joined"
-        );
-        assert_eq!(
-            unexplained_count("change 1\nbegin $ 1 0\nbegin $ 2 1\nsettled"),
-            0,
-            "the first one is joining"
+            1,
+            "the second one left"
         );
     }
 

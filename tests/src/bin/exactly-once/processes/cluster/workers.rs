@@ -111,7 +111,6 @@ impl ClusterWorkers {
     async fn add_worker(&mut self) -> Result<(), String> {
         let (number, seed_node) = (self.next_number, self.client_nodes[0].local_addr().to_string());
         self.next_number += 1;
-        self.log.record_change(number).map_err(|error| error.to_string())?;
         let worker = worker::start(self.store_kind, &self.folder, number, Some(&seed_node)).await?;
         self.workers.push((number, worker));
         Ok(())

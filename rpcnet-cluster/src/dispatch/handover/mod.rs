@@ -1,0 +1,259 @@
+//! Hands a request id over to the worker that will run it, so that no other worker runs it too.
+//!
+//! Workers that do not share a store each have their own records. The worker of a request id changes when it is ejected, drains or
+//! refuses the call, and when another worker joins. Before such an attempt, the client therefore sends a query to each other worker
+//! that can have the record, or that a later call can select. `owners` finds these workers, and `query` asks one of them.
+//!
+//! | reply | consequence |
+//! |---|---|
+//! | the worker has the record | the attempt goes there |
+//! | it has noted the target, and names further targets | the client asks those too |
+//! | it has accepted a later turn | the client starts again with a later one |
+//! | it is of a release without handovers | the attempt goes there |
+//! | it cannot be reached, or never runs this call | the client continues without it |
+//! | it fails in another way | the attempt fails |
+//!
+//! Two clients cannot both run the request if they contact one common worker. That worker names the target of the earlier turn to the
+//! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See [`Handover`].
+
+mod owners;
+mod query;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use rpcnet::{
+    Response, Status,
+    private::{Handover, HandoverNote, ServerRecords, text::Printable},
+};
+use tokio::time::Instant;
+
+use self::query::Reply;
+use super::{attempt::connect_deadline, resilient_call::ResilientCall};
+use crate::{base::NodeId, endpoint::Endpoint};
+
+/// The longest wait for a worker that a note names and the registry lacks. Gossip announces a new worker within one second.
+const UNKNOWN_WORKER_WAIT: Duration = Duration::from_secs(2);
+
+/// The longest pause after a turn has lost against that of another client.
+const CONFLICT_PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// One try to hand the request id over. The sets contain the names of workers.
+struct Turn<'a> {
+    number: u64,
+    target: &'a Arc<Endpoint>,
+    /// The records of the target.
+    records: ServerRecords,
+    /// The workers that can have run the request according to a note.
+    named: BTreeSet<u64>,
+    asked: BTreeSet<u64>,
+    /// The asked workers that have no record.
+    replied: BTreeSet<u64>,
+}
+
+/// The result of a turn.
+enum TurnEnd {
+    /// The attempt can go to its target.
+    Released,
+    /// The attempt must go to this worker.
+    Stays(Arc<Endpoint>),
+    /// A worker has accepted this later turn.
+    Lost(u64),
+    /// The request can have run on a worker that cannot be asked.
+    Untraceable,
+}
+
+/// A worker that has not replied, and the cause.
+type Failure = (Arc<Endpoint>, Status);
+
+impl ResilientCall<'_> {
+    /// Hands the request id over to `target`, and sends the call there or to the worker that has its record. Returns `None` if this
+    /// fails; the schedule then decides how to go on.
+    pub(super) async fn run_keyed_attempt(&mut self, target: Arc<Endpoint>) -> Option<Response> {
+        let started_at = Instant::now();
+        match self.hand_over(target).await {
+            Ok((endpoint, turn)) => {
+                let handover = Handover { turn, target: None };
+                self.request.options = std::mem::take(&mut self.request.options).handover(handover);
+                self.run_attempt(endpoint, Instant::now()).await
+            }
+            Err((endpoint, status)) => {
+                self.fail_attempt(endpoint, started_at, status);
+                None
+            }
+        }
+    }
+
+    /// Returns the worker for the attempt, and its turn.
+    async fn hand_over(&mut self, target: Arc<Endpoint>) -> Result<(Arc<Endpoint>, u64), Failure> {
+        let mut turn = turn_after(self.notes().map(|(_, note)| note.turn).max().unwrap_or(0));
+        // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
+        if self.schedule.pinned_to() == Some(target.instance()) {
+            return Ok((target, turn));
+        }
+
+        let mut pause_max = Duration::ZERO;
+        loop {
+            match self.take_turn(&target, turn).await? {
+                TurnEnd::Released => return Ok((target, turn)),
+                TurnEnd::Stays(worker) => {
+                    tracing::debug!(call = %Printable(&self.request.name), %worker, "request id stays with its worker");
+                    self.schedule.pin(worker.instance());
+                    // The turn is not complete, so it must not permit a run.
+                    return Ok((worker, turn_after(turn)));
+                }
+                TurnEnd::Untraceable => {
+                    self.mark_as_old_retry();
+                    return Ok((target, turn));
+                }
+                TurnEnd::Lost(later) => turn = turn_after(later),
+            }
+
+            // The first loss is usually against a turn that has ended.
+            if !pause_max.is_zero() {
+                tokio::time::sleep(pause_max.mul_f64(fastrand::f64())).await;
+            }
+            pause_max = (2 * pause_max).clamp(Duration::from_millis(10), CONFLICT_PAUSE_MAX);
+        }
+    }
+
+    /// Asks the possible owners of the request id, and then the workers that their notes name.
+    async fn take_turn(&self, target: &Arc<Endpoint>, turn: u64) -> Result<TurnEnd, Failure> {
+        let deadline = connect_deadline(self.schedule.deadline().into());
+        let records =
+            query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))?;
+
+        let mut state = Turn {
+            number: turn,
+            target,
+            records,
+            asked: BTreeSet::new(),
+            named: BTreeSet::new(),
+            replied: BTreeSet::new(),
+        };
+        // A worker that has replied to an attempt with its note is asked like one that a note names.
+        state.named.extend(self.notes().map(|(worker, _)| name_of(worker)));
+
+        let mut workers = self.possible_owners(target, &records).await?;
+        loop {
+            if let Some(end) = self.ask_all(workers, &mut state).await? {
+                return Ok(end);
+            }
+
+            workers = self.find_named(&state).await;
+            if workers.is_empty() {
+                break;
+            }
+        }
+
+        // The schedule knows whether the attempts of this call have run.
+        let tried: BTreeSet<_> = self.log.failures().map(|(worker, _)| name_of(worker)).collect();
+        let is_traced = |name: &u64| state.replied.contains(name) || tried.contains(name);
+        Ok(if state.named.iter().all(is_traced) { TurnEnd::Released } else { TurnEnd::Untraceable })
+    }
+
+    /// Asks these workers at the same time. Returns `None` if the turn goes on.
+    async fn ask_all(
+        &self,
+        workers: Vec<Arc<Endpoint>>,
+        turn: &mut Turn<'_>,
+    ) -> Result<Option<TurnEnd>, Failure> {
+        turn.asked.extend(workers.iter().map(|worker| name_of(worker.instance().id)));
+
+        let (target, records) = (turn.target, turn.records);
+        let query = Handover { turn: turn.number, target: Some(name_of(target.instance().id)) };
+        let ask = |worker: Arc<Endpoint>| async move {
+            let shares_with = (!Arc::ptr_eq(&worker, target)).then_some(records.id);
+            let reply = self.ask(&worker, query, shares_with).await;
+            (worker, reply)
+        };
+
+        // A record ends the turn at once. Any other end waits for the remaining replies, which can still have a record.
+        let mut end = Ok(None);
+        let mut replies: FuturesUnordered<_> = workers.into_iter().map(ask).collect();
+        while let Some((worker, reply)) = replies.next().await {
+            let name = name_of(worker.instance().id);
+            match reply {
+                Ok(Reply::Note(HandoverNote { has_record: true, .. }) | Reply::NoHandover)
+                    if !self.was_rejected_by(&worker) =>
+                {
+                    return Ok(Some(TurnEnd::Stays(worker)));
+                }
+                Ok(Reply::Note(HandoverNote { has_record: true, .. })) => {
+                    end = Ok(Some(TurnEnd::Untraceable))
+                }
+                Ok(Reply::Note(note)) => {
+                    if note.turn != turn.number {
+                        end = end.map(|end| end.or(Some(TurnEnd::Lost(note.turn))));
+                    }
+                    // The attempt itself finds a note on its target.
+                    turn.named.extend(note.targets.into_iter().filter(|name| Some(*name) != query.target));
+                    turn.replied.insert(name);
+                }
+                Ok(Reply::NoHandover | Reply::NoRecord) => {
+                    turn.replied.insert(name);
+                }
+                Ok(Reply::Unreachable) => {}
+                Err(status) => end = Err((worker, status)),
+            }
+        }
+        end
+    }
+
+    /// Returns the named workers that were not asked yet. Waits briefly if the registry has none of them: they can have just joined.
+    async fn find_named(&self, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
+        let mut missing: BTreeSet<_> = turn.named.difference(&turn.asked).copied().collect();
+        let mut registry = self.shared.registry.watch();
+        let until =
+            connect_deadline(self.schedule.deadline().into()).min(Instant::now() + UNKNOWN_WORKER_WAIT);
+
+        while !missing.is_empty() {
+            let snapshot = Arc::clone(&registry.borrow_and_update());
+            let found = snapshot.workers.iter().filter(|worker| missing.contains(&name_of(worker.id)));
+            let found: Vec<_> = found.map(|worker| Arc::clone(worker.endpoint())).collect();
+            drop(snapshot);
+
+            // A worker that this call has tried is not new, so it has left.
+            missing.retain(|name| self.log.failures().all(|(worker, _)| name_of(worker) != *name));
+            if !found.is_empty() || missing.is_empty() {
+                return found;
+            }
+            if !matches!(tokio::time::timeout_at(until, registry.changed()).await, Ok(Ok(()))) {
+                break;
+            }
+        }
+        Vec::new()
+    }
+
+    /// Returns the workers that have replied to an attempt of this call with a note, and their notes.
+    fn notes(&self) -> impl Iterator<Item = (NodeId, &HandoverNote)> {
+        self.log.failures().filter_map(|(worker, status)| Some((worker, HandoverNote::of(status)?)))
+    }
+
+    /// Returns whether an attempt has shown that this worker does not serve the call.
+    fn was_rejected_by(&self, worker: &Endpoint) -> bool {
+        self.log.failures().any(|(id, status)| id == worker.instance().id && query::is_rejection(status))
+    }
+
+    /// Lets the target return a recorded result, but not run the request unless its method permits a second run.
+    #[cold]
+    fn mark_as_old_retry(&mut self) {
+        /// Older than the attempts that this client has tracked, so that the attempt is marked as sent to another worker.
+        const AGE: Duration = Duration::from_secs(24 * 3600);
+
+        let started_at = self.started_at.into_std();
+        let first_sent_at = started_at.checked_sub(AGE).unwrap_or(started_at);
+        self.request.options = std::mem::take(&mut self.request.options).first_sent_at(first_sent_at);
+    }
+}
+
+/// Returns a turn that is later than `turn`. Its lower half is random, so that no two clients have the same.
+fn turn_after(turn: u64) -> u64 {
+    (turn | u64::from(u32::MAX)).saturating_add(1) | u64::from(fastrand::u32(..))
+}
+
+/// Returns the name of a worker in notes. It stays the same after a restart, because the records in a file do too.
+fn name_of(worker: NodeId) -> u64 {
+    let (high, low) = worker.as_uuid().as_u64_pair();
+    high ^ low
+}

@@ -1,0 +1,171 @@
+//! Finds the workers that can have the record of a request id, or that another client can select for it.
+
+use std::{
+    cmp::Reverse,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use rpcnet::private::{Handover, ServerRecords};
+
+use super::Failure;
+use crate::{
+    balance::request_id_score,
+    dispatch::resilient_call::{ResilientCall, now},
+    endpoint::Endpoint,
+};
+
+/// The number of connections that are opened ahead of the search for earlier owners.
+const CONNECTS_AHEAD: usize = 8;
+
+impl ResilientCall<'_> {
+    /// Returns the workers that must be asked before `target` runs the request. In a stable cluster, there are none.
+    ///
+    /// All clients rank the workers alike, and the first reachable one owns the request id. The result has:
+    ///
+    /// - each worker before the target, because a later call can go there;
+    /// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
+    /// - each further worker that is older than all before it, while those are new. Of n workers, these are about ln n.
+    pub(super) async fn possible_owners(
+        &self,
+        target: &Arc<Endpoint>,
+        target_records: &ServerRecords,
+    ) -> Result<Vec<Arc<Endpoint>>, Failure> {
+        if target_records.terms.is_some_and(|terms| terms.is_shared) {
+            return Ok(Vec::new());
+        }
+
+        let ranking = self.ranking();
+        let timeout = self.schedule.deadline().saturating_duration_since(self.started_at.into_std());
+        let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
+        let mut search = Search::Start;
+        let mut owners = Vec::new();
+
+        for (index, worker) in ranking.iter().enumerate() {
+            let is_target = Arc::ptr_eq(worker, target);
+            is_before_target &= !is_target;
+
+            let records = if is_target {
+                Some(*target_records)
+            } else {
+                ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
+                self.reach(worker).await.map_err(|status| (Arc::clone(worker), status))?
+            };
+            let Some(records) = records else { continue };
+
+            let can_have_owned = search.pass(Tenure::of(worker, &records, timeout), now());
+            if !is_target && (is_before_target || can_have_owned) {
+                owners.push(Arc::clone(worker));
+            }
+            if !is_before_target && search == Search::Done {
+                break;
+            }
+        }
+        Ok(owners)
+    }
+
+    /// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.
+    fn ranking(&self) -> Vec<Arc<Endpoint>> {
+        let snapshot = self.shared.registry.snapshot();
+        let selector = self.shared.selection.selector();
+        let id = self.request.request_id.unwrap_or_default();
+
+        let mut ranking: Vec<_> = (snapshot.workers.iter())
+            .filter(|worker| selector.is_none_or(|selector| selector.matches(&worker.tags)))
+            .filter(|worker| {
+                worker.may_serve(&self.request.name) && !worker.endpoint().lacks_method(self.request.method)
+            })
+            .map(|worker| Arc::clone(worker.endpoint()))
+            .collect();
+        ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance())));
+        ranking
+    }
+}
+
+/// Since when a worker can have got request ids.
+#[derive(Debug, Clone, Copy)]
+struct Tenure {
+    started_at: Instant,
+    /// The start, or when this client last saw the worker appear or become reachable again.
+    available_at: Instant,
+    /// For how long a request can have a record.
+    record_lifetime: Duration,
+}
+
+impl Tenure {
+    /// Returns `None` for a worker of unknown age. It counts as older than all others.
+    fn of(worker: &Endpoint, records: &ServerRecords, timeout: Duration) -> Option<Self> {
+        let terms = records.terms?;
+        let started_at = records.received_at.checked_sub(terms.uptime)?;
+
+        Some(Self {
+            started_at,
+            available_at: worker.appeared_at().map_or(started_at, |at| at.max(started_at)),
+            record_lifetime: Handover::record_lifetime(terms.window, timeout),
+        })
+    }
+}
+
+/// The search for the earlier owners of a request id, along its ranking.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Search {
+    Start,
+    /// Before this time, the request id belonged to none of the passed workers.
+    Before {
+        time: Instant,
+        is_second: bool,
+    },
+    /// The passed workers have owned the request id for longer than any record exists.
+    Done,
+}
+
+impl Search {
+    /// Passes the next worker. Returns whether it can have owned the request id.
+    fn pass(&mut self, tenure: Option<Tenure>, now: Instant) -> bool {
+        let Some(tenure) = tenure else { return std::mem::replace(self, Self::Done) != Self::Done };
+
+        let (time, can_have_owned) = match *self {
+            Self::Start => (tenure.available_at, true),
+            // Clients can learn of two workers that start together in either order.
+            Self::Before { time, is_second } => {
+                (time.min(tenure.started_at), is_second || tenure.started_at < time)
+            }
+            Self::Done => return false,
+        };
+
+        let is_new = now.saturating_duration_since(time) < tenure.record_lifetime;
+        *self = if is_new { Self::Before { time, is_second: *self == Self::Start } } else { Self::Done };
+        can_have_owned
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// Returns the positions of the possible owners, given the ages of the workers in minutes. Records last 6 minutes.
+    fn owners(ages: &[u32]) -> Vec<usize> {
+        let now = Instant::now() + 100 * MINUTE;
+        let tenure = |age: u32| {
+            let started_at = now - age * MINUTE;
+            Tenure { started_at, available_at: started_at, record_lifetime: 6 * MINUTE }
+        };
+
+        let mut search = Search::Start;
+        (0..ages.len()).filter(|index| search.pass(Some(tenure(ages[*index])), now)).collect()
+    }
+
+    #[test]
+    fn an_old_worker_is_the_only_owner_of_its_request_ids() {
+        assert_eq!(owners(&[7, 1, 50]), [0]);
+    }
+
+    #[test]
+    fn a_new_worker_is_followed_by_the_second_one_and_each_older_one_until_an_old_one() {
+        assert_eq!(owners(&[1, 50, 60]), [0, 1]);
+        assert_eq!(owners(&[2, 1, 1, 3, 2, 7, 50]), [0, 1, 3, 5]);
+        assert_eq!(owners(&[3, 3, 3, 3]), [0, 1]);
+    }
+}

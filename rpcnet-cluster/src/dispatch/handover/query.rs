@@ -1,0 +1,169 @@
+//! Asks one worker for the record of a request id, and tells it where the request goes.
+
+use std::{sync::Arc, time::Duration};
+
+use rpcnet::{
+    CallOptions, Code, Executed, Reason, Request, Response, Status,
+    private::{Handover, HandoverNote, ServerRecords, plain_json},
+};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::{
+    dispatch::{
+        attempt::{connect_deadline, may_be_draining, record_fault},
+        resilient_call::ResilientCall,
+        verdict::{Cost, Verdict},
+    },
+    endpoint::Endpoint,
+};
+
+/// The longest wait for a reply before the client checks whether the worker is reachable. A shorter pause of its process must not
+/// move its request ids.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The result of a query.
+pub(super) enum Reply {
+    Note(HandoverNote),
+    /// The worker is of an earlier release, and would run a query like a call.
+    NoHandover,
+    /// The worker does not run this call, or shares its records with the target.
+    NoRecord,
+    /// Connecting has failed, or the worker has left the registry.
+    Unreachable,
+}
+
+impl ResilientCall<'_> {
+    /// Sends a query to a worker, unless its records have the id `shares_with`. The status of a failure has [`Executed::No`].
+    pub(super) async fn ask(
+        &self,
+        worker: &Arc<Endpoint>,
+        query: Handover,
+        shares_with: Option<Uuid>,
+    ) -> Result<Reply, Status> {
+        let Some(records) = self.reach(worker).await? else { return Ok(Reply::Unreachable) };
+        let cannot_read = !records.reads_plain_json && self.request.payload.starts_with(plain_json::PREFIX);
+        if cannot_read || Some(records.id) == shares_with {
+            return Ok(Reply::NoRecord);
+        }
+        if records.terms.is_none() {
+            return Ok(Reply::NoHandover);
+        }
+
+        let started_at = Instant::now();
+        let result = tokio::select! {
+            biased;
+            result = self.send_query(worker, query) => result,
+            () = self.left_registry(worker) => return Ok(Reply::Unreachable),
+            () = self.found_unreachable(worker, started_at) => return Ok(Reply::Unreachable),
+        };
+
+        // A layer can respond in place of the method. It will do the same for the call.
+        let Err(status) = result else { return Ok(Reply::NoRecord) };
+        match HandoverNote::of(&status) {
+            Some(note) => Ok(Reply::Note(note.clone())),
+            None if is_rejection(&status) => Ok(Reply::NoRecord),
+            None => Err(query_error(status)),
+        }
+    }
+
+    /// Connects to a worker other than the target. Returns `None` if it cannot be reached.
+    pub(super) async fn reach(&self, worker: &Arc<Endpoint>) -> Result<Option<ServerRecords>, Status> {
+        let may_be_draining = || worker.last_connect_error().is_some_and(|error| error.may_be_draining());
+        if worker.is_unreachable(Instant::now().into_std()) && !may_be_draining() {
+            return Ok(None);
+        }
+
+        match connect(worker, self.schedule.deadline().into()).await {
+            Ok(records) => Ok(Some(records)),
+            Err(_) if worker.last_connect_error().is_some() => Ok(None),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// The query has the arguments and the metadata of the call, so that the layers of the worker find the same caller.
+    async fn send_query(&self, worker: &Arc<Endpoint>, query: Handover) -> Result<Response, Status> {
+        let timeout = Instant::from_std(self.schedule.deadline()).saturating_duration_since(Instant::now());
+        let mut options = CallOptions::new().timeout(timeout).handover(query).or(&self.request.options);
+        if let Some(trace) = self.span.trace() {
+            options = options.trace(trace);
+        }
+        let request = Request {
+            options,
+            measure: false,
+            wait_for_capacity: true,
+            ..self.request.clone_without_items()
+        };
+
+        let _in_flight = worker.track_in_flight();
+        let process_id = worker.connected_process();
+        let result = worker.channel().invoke_attempt(request).await;
+        result.inspect_err(|status| record_fault(worker, self.request.method, process_id, status))
+    }
+
+    /// Completes when the registry no longer has this worker.
+    async fn left_registry(&self, worker: &Endpoint) {
+        let mut registry = self.shared.registry.watch();
+        let has_left = registry
+            .wait_for(|snapshot| snapshot.workers.iter().all(|other| other.instance() != worker.instance()));
+
+        // If the source of the registry has ended, the last snapshot stays valid.
+        if has_left.await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Completes if the worker is silent for long, and a new connection fails. A static list has no other way to find this out.
+    async fn found_unreachable(&self, worker: &Arc<Endpoint>, since: Instant) {
+        tokio::time::sleep_until(connect_deadline(self.schedule.deadline().into()).min(since + SILENCE_MAX))
+            .await;
+
+        worker.channel().ping_if_silent_since(since);
+        if !matches!(self.reach(worker).await, Ok(None)) {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Connects to a worker, also if it is draining, and returns what it has announced about its records.
+pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result<ServerRecords, Status> {
+    worker.handle_picked(Instant::now());
+
+    match worker.ready(deadline).await {
+        Ok(()) => worker.channel().server_records().ok_or_else(|| {
+            Status::new(
+                Reason::ConnectionLost,
+                Executed::No,
+                format!("the connection to {worker} was closed"),
+            )
+        }),
+        Err(status) if may_be_draining(&status) => {
+            let records = tokio::time::timeout_at(deadline, worker.channel().draining_server_records()).await;
+            records.ok().flatten().ok_or(status)
+        }
+        Err(status) => Err(status),
+    }
+}
+
+/// Returns whether a status shows that the worker does not run this call: it lacks the method or does not accept the caller, or it
+/// drains and has no record.
+pub(super) fn is_rejection(status: &Status) -> bool {
+    let has_run_method = Response::from_not_executed(status).is_some();
+    // A worker that cannot verify the HTTP client of a gateway can have its record from another gateway.
+    let is_final = status.code() == Code::FailedPrecondition && status.reason() == Reason::PermissionDenied;
+    let is_refused = Verdict::of(status).cost == Cost::Refusal && !has_run_method && !is_final;
+
+    let rejects_all =
+        matches!(status.reason(), Reason::Draining | Reason::UnknownMethod | Reason::RequestIdReused);
+    status.executed() == Executed::No && (is_refused || rejects_all)
+}
+
+/// Returns the error of an attempt whose query has failed. A query runs nothing, so its outcome is never unknown.
+fn query_error(status: Status) -> Status {
+    let message = format!("cannot check whether this worker has run the request id: {}", status.message());
+    let error = Status::with_code(status.code(), status.reason(), Executed::No, message);
+    match status.retry_after() {
+        Some(delay) => error.with_retry_after(delay),
+        None => error,
+    }
+}

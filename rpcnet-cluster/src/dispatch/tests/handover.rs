@@ -1,0 +1,384 @@
+//! Tests of request ids that several client processes repeat while their worker changes.
+
+use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rpcnet::{
+    Channel, Reason, Server, ServerHandle,
+    prelude::*,
+    transport::{Transport, memory::MemoryNetwork},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::sleep,
+};
+
+use super::test_workers::{let_tasks_run, ms, worker_ip};
+use crate::{
+    LoadBalancing, ResilientClient, WorkerRegistry,
+    base::{ClusterEvent, DRAINING_TAG, NOT_READY_TAG, Node},
+    registry::testing::{TestSource, TestSourceHandle, node},
+};
+
+/// Longer than any record or note exists.
+const LONG_AGO: Duration = Duration::from_secs(600);
+
+#[rpc_trait]
+trait Payments {
+    /// Returns the number of the worker after `millis`.
+    async fn pay(&self, ctx: Context, request_id: Uuid, millis: u64) -> rpcnet::Result<u8>;
+}
+
+#[derive(Default)]
+struct Bank {
+    /// The request id and the worker of each payment.
+    ledger: Mutex<Vec<(Uuid, u8)>>,
+    /// The workers that fail without paying.
+    refusing: Mutex<BTreeSet<u8>>,
+    /// The additional duration of each payment.
+    provider_delay: Mutex<Duration>,
+}
+
+struct PaymentService(u8, Arc<Bank>);
+
+impl Payments for PaymentService {
+    async fn pay(&self, ctx: Context, request_id: Uuid, millis: u64) -> rpcnet::Result<u8> {
+        let Self(worker, bank) = self;
+        if bank.refusing.lock().contains(worker) {
+            sleep(ms(1)).await;
+            return Err(ctx.not_executed(rpcnet::AppError::msg("the database is unavailable")));
+        }
+
+        bank.ledger.lock().push((request_id, *worker));
+        let delay = *bank.provider_delay.lock();
+        sleep(ms(millis) + delay).await;
+        Ok(*worker)
+    }
+}
+
+struct Cluster {
+    network: MemoryNetwork,
+    bank: Arc<Bank>,
+}
+
+/// A client with its own view of the cluster.
+struct Process {
+    payments: PaymentsClient<ResilientClient>,
+    membership: TestSourceHandle,
+}
+
+impl Cluster {
+    /// Starts workers, and waits until none of them is new.
+    async fn with_old_workers(workers: Range<u8>) -> Self {
+        let cluster = Self { network: MemoryNetwork::new(1), bank: Arc::default() };
+        for number in workers {
+            cluster.start_worker(number).await;
+        }
+        sleep(LONG_AGO).await;
+        cluster
+    }
+
+    async fn start_worker(&self, number: u8) -> ServerHandle {
+        self.serve(number, 80).await
+    }
+
+    async fn serve(&self, number: u8, port: u16) -> ServerHandle {
+        let service = PaymentsServer::new(PaymentService(number, Arc::clone(&self.bank)));
+        let builder = Server::builder().transport(self.network.host(worker_ip(number))).service(service);
+        let server = builder.bind(SocketAddr::new(worker_ip(number), port)).await.unwrap();
+
+        let handle = server.handle();
+        tokio::spawn(server.serve());
+        handle
+    }
+
+    /// Starts a worker whose hello ends before the terms of a handover, as that of release 0.2.1 does.
+    async fn start_earlier_release(&self, number: u8) {
+        self.serve(number, 81).await;
+        let host = self.network.host(worker_ip(number));
+        let address = move |port| SocketAddr::new(worker_ip(number), port).into();
+        let mut listener = host.listen(&address(80)).await.unwrap();
+
+        tokio::spawn(async move {
+            loop {
+                let mut client = std::future::poll_fn(|cx| listener.poll_accept(cx)).await.unwrap().stream;
+                let mut server = host.connect(&address(81)).await.unwrap();
+                tokio::spawn(async move {
+                    let mut hello = vec![0; 26];
+                    client.read_exact(&mut hello).await?;
+                    server.write_all(&hello).await?;
+
+                    server.read_exact(&mut hello).await?;
+                    hello.resize(26 + usize::from(hello[24]), 0);
+                    server.read_exact(&mut hello[26..]).await?;
+                    hello[24] -= 17;
+                    client.write_all(&hello[..hello.len() - 17]).await?;
+                    tokio::io::copy_bidirectional(&mut client, &mut server).await
+                });
+            }
+        });
+    }
+
+    /// Starts a client that knows these workers.
+    async fn process(&self, number: u8, workers: impl IntoIterator<Item = u8>) -> Process {
+        let (source, membership) = TestSource::new();
+        workers.into_iter().for_each(|number| membership.send(ClusterEvent::NodeJoined(node(number, 1))));
+
+        let transport = Arc::new(self.network.host(worker_ip(200 + number)));
+        let registry = WorkerRegistry::from_source(source, transport, LoadBalancing::default());
+        let_tasks_run().await;
+        Process { payments: PaymentsClient::new(ResilientClient::new(registry)), membership }
+    }
+
+    #[track_caller]
+    fn assert_paid_once(&self, count: usize) {
+        let ledger = self.bank.ledger.lock();
+        let ids: BTreeSet<_> = ledger.iter().map(|(id, _)| id).collect();
+        assert_eq!((ledger.len(), ids.len()), (count, count), "(payments, request ids)");
+    }
+}
+
+impl Process {
+    /// Makes these payments at the same time, and returns their workers.
+    async fn pay(&self, ids: Range<u128>) -> Vec<u8> {
+        join_all(ids.map(|id| async move { self.payments.pay(Uuid::from_u128(id), 10).await.unwrap() })).await
+    }
+
+    async fn apply(&self, event: ClusterEvent) {
+        self.membership.send(event);
+        let_tasks_run().await;
+    }
+
+    async fn tag(&self, number: u8, tag: &str) {
+        let tags = Arc::new([(tag.to_owned(), "yes".to_owned())].into());
+        self.apply(ClusterEvent::TagsChanged(Node { tags, ..node(number, 1) })).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn payments_run_once_while_a_common_provider_is_slow() {
+    let cluster = Cluster::with_old_workers(1..4).await;
+    let (one, other) = (cluster.process(1, 1..4).await, cluster.process(2, 1..4).await);
+
+    let deliver = |process: &Process, id: u64, delay: u64| {
+        let payments = process.payments.clone();
+        async move {
+            sleep(ms(id * 20 + delay)).await;
+            payments.pay(Uuid::from_u128(id.into()), 10).await.unwrap()
+        }
+    };
+    let slow_down = async {
+        sleep(ms(3000)).await;
+        *cluster.bank.provider_delay.lock() = ms(3000);
+        sleep(ms(3000)).await;
+        *cluster.bank.provider_delay.lock() = Duration::ZERO;
+    };
+
+    let firsts = join_all((1..=400).map(|id| deliver(&one, id, 0)));
+    let repeats = join_all((1..=400).map(|id| deliver(&other, id, 700)));
+    let (firsts, repeats, ()) = tokio::join!(firsts, repeats, slow_down);
+
+    cluster.assert_paid_once(400);
+    assert_eq!(firsts, repeats);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_worker_gets_only_the_request_ids_without_a_record() {
+    let cluster = Cluster::with_old_workers(1..3).await;
+    let stale = cluster.process(1, 1..3).await;
+    let before = stale.pay(1..61).await;
+
+    cluster.start_worker(3).await;
+    sleep(Duration::from_secs(240)).await;
+    let current = cluster.process(2, 1..4).await;
+    assert_eq!(current.pay(1..61).await, before);
+
+    let after = current.pay(61..121).await;
+    assert!(after.contains(&3), "{after:?}");
+
+    // The first process learns of the new worker while its calls wait.
+    let learn = async {
+        sleep(ms(500)).await;
+        stale.apply(ClusterEvent::NodeJoined(node(3, 1))).await;
+    };
+    assert_eq!(tokio::join!(stale.pay(61..121), learn).0, after);
+    cluster.assert_paid_once(120);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_id_is_found_after_several_workers_have_joined_and_its_first_owner_has_left() {
+    let cluster = Cluster::with_old_workers(1..2).await;
+    let mut paid = Vec::new();
+    for number in 2..7 {
+        cluster.start_worker(number).await;
+        sleep(ms(5000)).await;
+
+        let ids = paid.len() as u128 + 1..paid.len() as u128 + 41;
+        paid.extend(cluster.process(number, 1..=number).await.pay(ids).await);
+    }
+
+    let repeated = cluster.process(9, 2..7).await.pay(1..201).await;
+    assert!(paid.iter().zip(&repeated).all(|(first, second)| *first == 1 || first == second));
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_ids_leave_and_return_to_a_worker_that_is_not_ready_or_drains() {
+    for tag in [NOT_READY_TAG, DRAINING_TAG] {
+        let cluster = Cluster::with_old_workers(1..4).await;
+        let (uninformed, informed) = (cluster.process(1, 1..4).await, cluster.process(2, 1..4).await);
+        informed.tag(1, tag).await;
+
+        let before = uninformed.pay(1..31).await;
+        assert!(before.contains(&1));
+        assert_eq!(informed.pay(1..31).await, before);
+
+        let moved = informed.pay(31..61).await;
+        assert!(!moved.contains(&1));
+        assert_eq!(uninformed.pay(31..61).await, moved);
+        cluster.assert_paid_once(60);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_shuts_down_returns_the_results_of_its_request_ids() {
+    let cluster = Cluster::with_old_workers(2..3).await;
+    let draining = cluster.start_worker(1).await;
+    sleep(LONG_AGO).await;
+
+    let first = cluster.process(1, 1..2).await;
+    let before = first.pay(1..21).await;
+    tokio::spawn(async move { first.payments.pay(Uuid::from_u128(99), 5000).await });
+    let_tasks_run().await;
+    tokio::spawn(async move { draining.drain_worker(LONG_AGO).await });
+
+    let second = cluster.process(2, 1..3).await;
+    second.tag(1, DRAINING_TAG).await;
+    let repeated = second.pay(1..21).await;
+
+    let owned_by_first = |id: &usize| {
+        let score = |number| {
+            crate::balance::request_id_score(Uuid::from_u128(*id as u128 + 1), (&node(number, 1)).into())
+        };
+        score(1) > score(2)
+    };
+    assert!((0..20).any(|id| owned_by_first(&id)));
+    assert!((0..20).filter(owned_by_first).all(|id| repeated[id] == before[id]), "{repeated:?}");
+    assert_eq!(second.pay(21..41).await, [2; 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn processes_with_different_targets_agree_on_one_worker() {
+    let cluster = Cluster::with_old_workers(1..4).await;
+    cluster.start_worker(4).await;
+
+    let mut processes = Vec::new();
+    for number in 1..5 {
+        let process = cluster.process(number, 1..5).await;
+        for avoided in (1..5).filter(|worker| *worker != number) {
+            process.tag(avoided, NOT_READY_TAG).await;
+        }
+        processes.push(process);
+    }
+
+    let results = join_all(processes.iter().map(|process| process.pay(1..101))).await;
+    cluster.assert_paid_once(100);
+    assert!(results.iter().all(|workers| *workers == results[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_id_runs_once_on_another_worker_and_can_return() {
+    let cluster = Cluster::with_old_workers(1..4).await;
+    let (one, other) = (cluster.process(1, 1..4).await, cluster.process(2, 1..4).await);
+
+    *cluster.bank.refusing.lock() = [1].into();
+    let (moved, concurrent) = tokio::join!(one.pay(1..13), other.pay(1..13));
+    assert_eq!(moved, concurrent);
+
+    *cluster.bank.refusing.lock() = [1, 2, 3].into();
+    one.payments.pay(Uuid::from_u128(13), 10).await.unwrap_err();
+
+    cluster.bank.refusing.lock().clear();
+    let late = cluster.process(3, 1..4).await;
+    assert_eq!(late.pay(1..14).await[..12], moved);
+    cluster.assert_paid_once(13);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_comes_back_does_not_run_the_request_ids_that_it_has_missed() {
+    let cluster = Cluster::with_old_workers(1..4).await;
+    let (one, other) = (cluster.process(1, 1..4).await, cluster.process(2, 1..4).await);
+
+    one.apply(ClusterEvent::NodeFailed(node(1, 1))).await;
+    other.apply(ClusterEvent::NodeFailed(node(1, 1))).await;
+    let missed = one.pay(1..31).await;
+
+    other.apply(ClusterEvent::NodeRecovered(node(1, 1))).await;
+    assert_eq!(other.pay(1..31).await, missed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_earlier_owner_delays_the_first_calls_but_does_not_fail_them() {
+    let cluster = Cluster::with_old_workers(1..2).await;
+    cluster.start_worker(2).await;
+    let process = cluster.process(1, 1..3).await;
+    process.pay(1..11).await;
+
+    process.tag(1, NOT_READY_TAG).await;
+    cluster.network.disconnect(worker_ip(201), worker_ip(1));
+    assert_eq!(process.pay(11..21).await, [2; 10]);
+
+    let started_at = tokio::time::Instant::now();
+    assert_eq!(process.pay(21..31).await, [2; 10]);
+    assert!(started_at.elapsed() < ms(1100), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_went_to_a_worker_that_cannot_be_asked_has_an_unknown_outcome() {
+    let cluster = Cluster::with_old_workers(1..2).await;
+    cluster.start_worker(2).await;
+    let current = cluster.process(1, 1..3).await;
+    current.tag(1, NOT_READY_TAG).await;
+    assert_eq!(current.pay(1..2).await, [2]);
+
+    let stale = cluster.process(2, 1..2).await.payments.pay(Uuid::from_u128(1), 10).await.unwrap_err();
+    assert_eq!(stale.reason(), Some(Reason::DedupWindowExceeded), "{stale}");
+
+    // A client of an earlier release sends the same call as a plain channel.
+    let channel =
+        Channel::builder(SocketAddr::new(worker_ip(1), 80)).transport(cluster.network.host(worker_ip(203)));
+    let plain = PaymentsClient::new(channel.connect_lazy()).pay(Uuid::from_u128(1), 10).await.unwrap_err();
+    assert_eq!(plain.reason(), Some(Reason::DedupWindowExceeded), "{plain}");
+    cluster.assert_paid_once(1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_ids_stay_with_a_worker_of_an_earlier_release() {
+    let cluster = Cluster::with_old_workers(0..0).await;
+    cluster.start_earlier_release(1).await;
+    cluster.process(1, 1..2).await.pay(1..21).await;
+
+    cluster.start_worker(2).await;
+    let process = cluster.process(2, 1..3).await;
+    assert_eq!(process.pay(1..41).await, [1; 40]);
+    cluster.assert_paid_once(40);
+
+    sleep(LONG_AGO).await;
+    assert!(process.pay(41..61).await.contains(&2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stable_cluster_needs_no_queries() {
+    let cluster = Cluster::with_old_workers(1..4).await;
+    let process = cluster.process(1, 1..4).await;
+
+    // A query would wait for these workers.
+    let owner = cluster.process(2, 1..4).await.pay(1..2).await[0];
+    (1..4)
+        .filter(|number| *number != owner)
+        .for_each(|number| cluster.network.disconnect(worker_ip(201), worker_ip(number)));
+
+    let started_at = tokio::time::Instant::now();
+    assert_eq!(process.pay(1..2).await, [owner]);
+    assert!(started_at.elapsed() < ms(100), "{:?}", started_at.elapsed());
+}
