@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{sync::oneshot, task::JoinSet};
+use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::{
@@ -173,6 +173,10 @@ impl PendingClaim {
 }
 
 impl ExecutionLease {
+    pub(crate) fn is_in_store(&self) -> bool {
+        self.store_lease.is_some()
+    }
+
     /// Records that the store has granted the claim.
     fn granted(mut self, fence: u64, is_rerun: bool) -> Self {
         self.cache.state.lock().waiting_for_lease.remove(&self.record);
@@ -255,7 +259,7 @@ impl ExecutionLease {
 
     /// Renews the claim until the returned set is dropped. The renewal has its own task, so that a handler that blocks its thread
     /// keeps its claim.
-    pub(crate) async fn start_renewal(&self) -> Option<JoinSet<()>> {
+    pub(crate) fn start_renewal(&self) -> Option<JoinSet<()>> {
         let StoreLease { store, fence } = self.store_lease.clone()?;
         let (interval, fence) = (store.renew_interval()?, fence?);
         let (cache, record, id) = (Arc::clone(&self.cache), self.record, self.request_id);
@@ -278,18 +282,8 @@ impl ExecutionLease {
             }
         };
 
-        let (started, has_started) = oneshot::channel();
         let mut renewal = JoinSet::new();
-        renewal.spawn(
-            async move {
-                let _ = started.send(());
-                renew_periodically.await;
-            }
-            .in_current_span(),
-        );
-
-        // A new task waits for the thread that has spawned it, and the handler can block this thread.
-        let _ = has_started.await;
+        renewal.spawn(renew_periodically.in_current_span());
         Some(renewal)
     }
 

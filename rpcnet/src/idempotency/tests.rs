@@ -26,7 +26,11 @@ impl RecordStore for RenewedStore {
     }
 
     fn claim<'a>(&'a self, _: &'a Claim) -> StoreFuture<'a, ClaimResult> {
-        Box::pin(async { Ok(ClaimResult::Run { fence: 1, is_rerun: false }) })
+        Box::pin(async {
+            // The other threads go to sleep, as they do during the round trip to a database.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            Ok(ClaimResult::Run { fence: 1, is_rerun: false })
+        })
     }
 
     fn finish<'a>(&'a self, _: RecordId, _: u64, _: &'a RequestOutcome) -> StoreFuture<'a, ()> {
@@ -47,15 +51,19 @@ impl RecordStore for RenewedStore {
 trait Reports {
     /// Blocks its thread until its claim was renewed three times. Returns false if this does not happen.
     #[rpc(timeout = "2m")]
-    async fn render(&self, request_id: Uuid) -> crate::Result<bool>;
+    async fn render(&self, request_id: Uuid, is_announced: bool) -> crate::Result<bool>;
 }
 
 struct BlockingReports(Mutex<mpsc::Receiver<()>>);
 
 impl Reports for BlockingReports {
-    async fn render(&self, _: Uuid) -> crate::Result<bool> {
+    async fn render(&self, _: Uuid, is_announced: bool) -> crate::Result<bool> {
         let is_renewed = |_| self.0.lock().recv_timeout(Duration::from_secs(30)).is_ok();
-        Ok(tokio::task::block_in_place(|| (0..3).all(is_renewed)))
+        let block = || {
+            while self.0.lock().try_recv().is_ok() {}
+            (0..3).all(is_renewed)
+        };
+        Ok(if is_announced { tokio::task::block_in_place(block) } else { block() })
     }
 }
 
@@ -68,7 +76,9 @@ async fn the_claim_of_a_handler_that_blocks_its_thread_is_renewed() {
 
     let client = ReportsClient::new(crate::Channel::builder(server.local_addr()).connect_lazy());
     tokio::spawn(server.serve());
-    assert!(client.render(Uuid::from_u128(7)).await.unwrap());
+    for is_announced in [true, false] {
+        assert!(client.render(Uuid::new_v4(), is_announced).await.unwrap(), "block_in_place: {is_announced}");
+    }
 }
 
 async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNote {

@@ -13,6 +13,7 @@ use super::{
     execution::Execution,
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
+    scheduling::requeue,
 };
 use crate::{
     base::{Executed, Handover, Reason, ResponseKind, Status},
@@ -144,7 +145,12 @@ async fn execute(
         Err(status) => Err(status),
         Ok(mut execution) => {
             execution.request.context.set_running_request(lease.running_request());
-            let renewal = lease.start_renewal().await;
+            let renewal = lease.start_renewal();
+            if lease.is_in_store() {
+                // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
+                requeue().await;
+            }
+
             let result = (&mut execution).await;
             drop(renewal);
 
