@@ -23,6 +23,8 @@ pub(super) struct Keepalive {
     reply_pending: bool,
     /// The first arrival of bytes after this end has last sent any.
     only_receiving_since: Option<Instant>,
+    /// Until when written bytes can still wait in the buffers of a slow link.
+    delivering_until: Option<Instant>,
 }
 
 /// Determines when a silent peer gets a ping.
@@ -62,18 +64,38 @@ impl Keepalive {
             ping_sent_at: None,
             reply_pending: false,
             only_receiving_since: None,
+            delivering_until: None,
         }
     }
 
     /// Records that bytes have arrived from the peer.
     pub(super) fn record_received(&mut self, now: Instant) {
+        if self.may_be_delivering(now) {
+            self.record_unblocked(now);
+        }
         self.record_progress(now);
         self.last_received = now;
         self.reply_pending = false;
     }
 
     /// Records that the transport has accepted bytes after it was blocked.
-    pub(super) fn record_progress(&mut self, now: Instant) {
+    pub(super) fn record_unblocked(&mut self, now: Instant) {
+        self.record_progress(now);
+        // A peer that is still receiving confirms this after half of the time.
+        self.delivering_until = Some(saturating_add(now, Limits::default().keepalive_interval));
+    }
+
+    /// Returns whether the transport was blocked, and the peer has not been silent for long since then.
+    pub(super) fn may_be_delivering(&self, now: Instant) -> bool {
+        self.delivering_until.is_some_and(|until| now < until)
+    }
+
+    /// Returns whether bytes have arrived after this time.
+    pub(super) fn has_received_since(&self, since: Instant) -> bool {
+        self.last_received > since
+    }
+
+    fn record_progress(&mut self, now: Instant) {
         self.last_activity = now;
         self.ping_sent_at = None;
     }
@@ -109,7 +131,7 @@ impl Keepalive {
 
     /// Returns whether a ping has to be sent because nothing was received after `since`, and records it as sent.
     pub(super) fn start_ping_if_silent_since(&mut self, now: Instant, since: Instant) -> bool {
-        if self.is_awaiting_pong() || self.last_received > since {
+        if self.is_awaiting_pong() || self.has_received_since(since) {
             return false;
         }
         self.ping_sent_at = Some(now);
@@ -141,5 +163,29 @@ impl Keepalive {
         self.ping_sent_at = Some(now);
         self.reply_pending = true;
         KeepaliveAction::SendPing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_blocked_transport_delivers_for_as_long_as_the_peer_confirms_receipts() {
+        let start = Instant::now();
+        let mut keepalive = Keepalive::new(start, &Limits::default());
+        keepalive.record_received(start);
+        assert!(!keepalive.may_be_delivering(start));
+
+        keepalive.record_unblocked(start);
+        for seconds in [6, 12, 18] {
+            keepalive.record_received(start + seconds * SECOND);
+        }
+        assert!(keepalive.may_be_delivering(start + 27 * SECOND));
+
+        keepalive.record_received(start + 28 * SECOND);
+        assert!(!keepalive.may_be_delivering(start + 28 * SECOND));
     }
 }

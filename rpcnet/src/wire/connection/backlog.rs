@@ -16,7 +16,7 @@ use crate::wire::{memory::UNCOUNTED_RESPONSE_BYTES, stream_id::StreamId};
 impl Connection {
     /// Records that the transport accepts bytes again after it was blocked, which shows that the peer reads.
     pub(crate) fn handle_write_progress(&mut self, now: Instant) {
-        self.keepalive.record_progress(now);
+        self.keepalive.record_unblocked(now);
         self.is_peer_reading = true;
     }
 

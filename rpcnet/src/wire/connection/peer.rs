@@ -35,6 +35,17 @@ impl Connection {
         }
     }
 
+    /// Returns whether the peer may still be receiving what the transport has accepted. If this end closed its socket, TCP would discard
+    /// the rest when the next pong of the peer arrives.
+    pub(crate) fn may_be_delivering(&self, now: Instant) -> bool {
+        self.keepalive.may_be_delivering(now)
+    }
+
+    /// Returns whether bytes have arrived after this time.
+    pub(crate) fn has_received_since(&self, since: Instant) -> bool {
+        self.keepalive.has_received_since(since)
+    }
+
     /// Returns whether the next write replies to a ping.
     pub(crate) fn has_pending_pong(&self) -> bool {
         self.pending_pong.is_some()
