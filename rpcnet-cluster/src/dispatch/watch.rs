@@ -66,17 +66,18 @@ impl ConnectionWatch {
         }
     }
 
-    /// Sends a ping, unless the last one is unanswered.
+    /// Sends a ping, unless the worker has been silent since the last one.
     pub(super) fn ping(&mut self, now: Instant) {
         if self.silent_since().is_none() {
             self.ping = self.connection().map(|connection| (connection.ping(), now));
         }
     }
 
-    /// Returns when the last ping was sent, if it is unanswered.
+    /// Returns when the last ping was sent, if the worker has been silent since then.
     pub(super) fn silent_since(&self) -> Option<Instant> {
         let (number, sent_at) = self.ping?;
-        self.connection()?.awaits_pong(number).then_some(sent_at)
+        let connection = self.connection()?;
+        (connection.awaits_pong(number) && !connection.has_received_since(sent_at)).then_some(sent_at)
     }
 
     /// Keeps the connection to a draining worker open for the confirmation. Call it before the attempt is cancelled.
@@ -87,11 +88,17 @@ impl ConnectionWatch {
     }
 
     /// Waits until the worker has handled the cancellation of the attempt, whose future must have been dropped. Gives up at
-    /// `deadline`, and when a ping has been unanswered for `ping_timeout`.
+    /// `deadline`, and when the worker has been silent for `ping_timeout`.
     pub(super) async fn confirm_cancellation(&self, ping_timeout: Duration, deadline: Instant) {
-        let give_up_at = self.silent_since().unwrap_or_else(Instant::now) + ping_timeout;
-        if let Some(connection) = self.connection() {
-            let _ = timeout_at(give_up_at.min(deadline), connection.pong(connection.ping())).await;
+        let mut since = self.silent_since().unwrap_or_else(Instant::now);
+        let Some(connection) = self.connection() else { return };
+        let ping = connection.ping();
+
+        while timeout_at((since + ping_timeout).min(deadline), connection.pong(ping)).await.is_err()
+            && connection.has_received_since(since)
+            && Instant::now() < deadline
+        {
+            since = Instant::now();
         }
     }
 

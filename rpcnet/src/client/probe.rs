@@ -6,6 +6,7 @@ use std::{
     task::Poll,
 };
 
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::connection::ClientConnection;
@@ -43,6 +44,11 @@ impl ConnectionProbe {
     /// Returns whether the server can still reply to this ping, and has not done so.
     pub fn awaits_pong(&self, ping: u64) -> bool {
         self.connection.shared().lock().connection.awaits_pong(ping)
+    }
+
+    /// Returns whether any bytes have arrived after this time. A server holds its pong back while many responses wait.
+    pub fn has_received_since(&self, since: Instant) -> bool {
+        self.0.shared().lock().connection.has_received_since(since.into_std())
     }
 
     /// Waits until the server has replied to this ping, or the connection has closed.
