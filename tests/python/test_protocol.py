@@ -308,7 +308,7 @@ class Server(Case):
         """Compares two hellos without the random ids and the methods of the server."""
         expected = expected[:6] + bytes([expected[6] | 2]) + expected[7:]  # The Rust server sets the flag NAMED.
         self.assertEqual((hello[:24], hello[58:62]), (expected[:24], expected[58:62]))
-        handover_terms = 17
+        handover_terms = 16
         self.assertEqual(len(hello), 64 + 4 * int.from_bytes(hello[62:64], "little") + handover_terms)
 
     async def test_an_incompatible_hello_receives_the_hello_of_the_server(self):

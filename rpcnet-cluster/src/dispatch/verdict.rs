@@ -87,8 +87,7 @@ impl Verdict {
 
         match (status.reason(), may_have_run) {
             _ if Response::from_not_executed(status).is_some() => Self::REFUSED,
-            // The worker has no record, and another one can have it.
-            _ if HandoverNote::of(status).is_some() => Self { retry: Retry::Elsewhere, ..Self::UNSENT },
+            _ if HandoverNote::of(status).is_some() => Self::UNSENT,
 
             (Reason::ConnectFailed, _) => unanswered,
             (Reason::ConnectionLost, _) => Self {

@@ -75,6 +75,14 @@ impl AttemptCounts {
         }
     }
 
+    /// Takes back the last attempt on this worker.
+    pub(crate) fn remove(&mut self, instance: Instance) {
+        match self.further.get_mut(&instance) {
+            Some(count @ 1..) => *count -= 1,
+            _ => self.first = self.first.filter(|first| *first != instance),
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.first.is_none()
     }

@@ -117,24 +117,20 @@ pub struct HandoverTerms {
     pub uptime: Duration,
     /// The time for which the server keeps a record.
     pub window: Duration,
-    /// Whether the records are in a store for several servers. Such servers need no handover.
-    pub is_shared: bool,
 }
 
 impl HandoverTerms {
-    pub(crate) const BYTES: usize = 17;
+    pub(crate) const BYTES: usize = 16;
 
     pub(crate) fn encode(self, out: &mut impl BufMut) {
         for duration in [self.uptime, self.window] {
             out.put_u64_le(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
         }
-        out.put_u8(self.is_shared.into());
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let uptime = Duration::from_micros(bytes.try_get_u64_le().ok()?);
         let window = Duration::from_micros(bytes.try_get_u64_le().ok()?);
-        let is_shared = bytes.try_get_u8().ok()? & 1 != 0;
-        Some(Self { uptime, window, is_shared })
+        Some(Self { uptime, window })
     }
 }

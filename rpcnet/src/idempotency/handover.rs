@@ -65,7 +65,7 @@ impl CacheState {
 impl IdempotencyCache {
     pub(crate) fn handover_terms(&self, now: Instant) -> HandoverTerms {
         let uptime = now.saturating_duration_since(self.started_at);
-        HandoverTerms { uptime, window: self.limits.window, is_shared: self.is_shared() }
+        HandoverTerms { uptime, window: self.limits.window }
     }
 
     /// Notes where a request goes, and returns the future of the reply.

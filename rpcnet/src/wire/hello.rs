@@ -19,7 +19,7 @@
 //! +------------+------------+--------------+-------+-----------------+----------------+
 //! | process id | records id | buffered max | count | method versions | handover terms |   unknown bytes at the end are skipped
 //! +------------+------------+--------------+-------+-----------------+----------------+
-//!   16 bytes     16 bytes     u32            u16     u32 each          17 bytes
+//!   16 bytes     16 bytes     u32            u16     u32 each          16 bytes
 //! ```
 
 use std::sync::Arc;

@@ -9,7 +9,7 @@
 //! | the worker has the record | the attempt goes there |
 //! | it has noted the target, and names further targets | the client asks those too |
 //! | it has accepted a later turn | the client starts again with a later one |
-//! | it is of a release without handovers | the attempt goes there |
+//! | it is of a release without handovers | the client starts again, with that worker as the target |
 //! | it cannot be reached, or never runs this call | the client continues without it |
 //! | it fails in another way | the attempt fails |
 //!
@@ -30,13 +30,13 @@ use tokio::time::Instant;
 
 use self::query::Reply;
 use super::{attempt::connect_deadline, resilient_call::ResilientCall};
-use crate::{base::NodeId, endpoint::Endpoint};
+use crate::{
+    base::{NodeId, jittered_backoff},
+    endpoint::Endpoint,
+};
 
 /// The longest wait for a worker that a note names and the registry lacks. Gossip announces a new worker within one second.
 const UNKNOWN_WORKER_WAIT: Duration = Duration::from_secs(2);
-
-/// The longest pause after a turn has lost against that of another client.
-const CONFLICT_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// One try to hand the request id over. The sets contain the names of workers.
 struct Turn<'a> {
@@ -55,7 +55,9 @@ struct Turn<'a> {
 enum TurnEnd {
     /// The attempt can go to its target.
     Released,
-    /// The attempt must go to this worker.
+    /// This worker has the record.
+    Found(Arc<Endpoint>),
+    /// This worker cannot release the request id.
     Stays(Arc<Endpoint>),
     /// A worker has accepted this later turn.
     Lost(u64),
@@ -71,6 +73,8 @@ impl ResilientCall<'_> {
     /// fails; the schedule then decides how to go on.
     pub(super) async fn run_keyed_attempt(&mut self, target: Arc<Endpoint>) -> Option<Response> {
         let started_at = Instant::now();
+        let selected = target.instance();
+
         match self.hand_over(target).await {
             Ok((endpoint, turn)) => {
                 let handover = Handover { turn, target: None };
@@ -78,42 +82,56 @@ impl ResilientCall<'_> {
                 self.run_attempt(endpoint, Instant::now()).await
             }
             Err((endpoint, status)) => {
+                let is_target = endpoint.instance() == selected;
                 self.fail_attempt(endpoint, started_at, status);
+                if !is_target {
+                    // Each other target needs the same query.
+                    self.schedule.delay_untried_workers();
+                }
                 None
             }
         }
     }
 
     /// Returns the worker for the attempt, and its turn.
-    async fn hand_over(&mut self, target: Arc<Endpoint>) -> Result<(Arc<Endpoint>, u64), Failure> {
+    async fn hand_over(&mut self, mut target: Arc<Endpoint>) -> Result<(Arc<Endpoint>, u64), Failure> {
         let mut turn = turn_after(self.notes().map(|(_, note)| note.turn).max().unwrap_or(0));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
         if self.schedule.pinned_to() == Some(target.instance()) {
             return Ok((target, turn));
         }
 
-        let mut pause_max = Duration::ZERO;
+        let mut conflicts = self.notes().count();
+        let mut staying = BTreeSet::new();
         loop {
+            // The first conflict is usually with a turn that has ended.
+            if conflicts > 1 {
+                tokio::time::sleep(conflict_pause(conflicts)).await;
+            }
+
             match self.take_turn(&target, turn).await? {
-                TurnEnd::Released => return Ok((target, turn)),
-                TurnEnd::Stays(worker) => {
-                    tracing::debug!(call = %Printable(&self.request.name), %worker, "request id stays with its worker");
+                TurnEnd::Released => {
+                    if !staying.is_empty() {
+                        self.schedule.pin(target.instance());
+                    }
+                    return Ok((target, turn));
+                }
+                TurnEnd::Found(worker) => {
+                    tracing::debug!(call = %Printable(&self.request.name), %worker, "request id stays with its record");
                     self.schedule.pin(worker.instance());
                     // The turn is not complete, so it must not permit a run.
                     return Ok((worker, turn_after(turn)));
                 }
-                TurnEnd::Untraceable => {
+                TurnEnd::Stays(worker) if staying.insert(worker.instance()) => {
+                    (target, turn) = (worker, turn_after(turn));
+                }
+                // Two workers that cannot release the request id can each have its record.
+                TurnEnd::Stays(_) | TurnEnd::Untraceable => {
                     self.mark_as_old_retry();
                     return Ok((target, turn));
                 }
-                TurnEnd::Lost(later) => turn = turn_after(later),
+                TurnEnd::Lost(later) => (turn, conflicts) = (turn_after(later), conflicts + 1),
             }
-
-            // The first loss is usually against a turn that has ended.
-            if !pause_max.is_zero() {
-                tokio::time::sleep(pause_max.mul_f64(fastrand::f64())).await;
-            }
-            pause_max = (2 * pause_max).clamp(Duration::from_millis(10), CONFLICT_PAUSE_MAX);
         }
     }
 
@@ -174,13 +192,14 @@ impl ResilientCall<'_> {
         while let Some((worker, reply)) = replies.next().await {
             let name = name_of(worker.instance().id);
             match reply {
-                Ok(Reply::Note(HandoverNote { has_record: true, .. }) | Reply::NoHandover)
-                    if !self.was_rejected_by(&worker) =>
-                {
-                    return Ok(Some(TurnEnd::Stays(worker)));
+                Ok(Reply::Note(HandoverNote { has_record: true, .. })) if !self.was_rejected_by(&worker) => {
+                    return Ok(Some(TurnEnd::Found(worker)));
                 }
                 Ok(Reply::Note(HandoverNote { has_record: true, .. })) => {
                     end = Ok(Some(TurnEnd::Untraceable))
+                }
+                Ok(Reply::NoHandover) if !self.was_rejected_by(&worker) && !Arc::ptr_eq(&worker, target) => {
+                    end = end.map(|end| end.or(Some(TurnEnd::Stays(worker))));
                 }
                 Ok(Reply::Note(note)) => {
                     if note.turn != turn.number {
@@ -245,6 +264,11 @@ impl ResilientCall<'_> {
         let first_sent_at = started_at.checked_sub(AGE).unwrap_or(started_at);
         self.request.options = std::mem::take(&mut self.request.options).first_sent_at(first_sent_at);
     }
+}
+
+/// Returns a random pause after this many conflicts with other clients, so that one of them completes its turn.
+fn conflict_pause(conflicts: usize) -> Duration {
+    jittered_backoff(Duration::from_millis(5), conflicts as u32, Duration::from_millis(400), fastrand::f64())
 }
 
 /// Returns a turn that is later than `turn`. Its lower half is random, so that no two clients have the same.

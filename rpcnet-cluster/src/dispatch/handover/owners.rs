@@ -31,10 +31,6 @@ impl ResilientCall<'_> {
         target: &Arc<Endpoint>,
         target_records: &ServerRecords,
     ) -> Result<Vec<Arc<Endpoint>>, Failure> {
-        if target_records.terms.is_some_and(|terms| terms.is_shared) {
-            return Ok(Vec::new());
-        }
-
         let ranking = self.ranking();
         let timeout = self.schedule.deadline().saturating_duration_since(self.started_at.into_std());
         let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
@@ -127,9 +123,9 @@ impl Search {
         let (time, can_have_owned) = match *self {
             Self::Start => (tenure.available_at, true),
             // Clients can learn of two workers that start together in either order.
-            Self::Before { time, is_second } => {
-                (time.min(tenure.started_at), is_second || tenure.started_at < time)
-            }
+            Self::Before { time, is_second: true } => (time.min(tenure.available_at), true),
+            // After a partition, all workers come back together. Their start keeps the list short.
+            Self::Before { time, .. } => (time.min(tenure.started_at), tenure.started_at < time),
             Self::Done => return false,
         };
 

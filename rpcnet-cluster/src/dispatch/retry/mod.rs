@@ -146,6 +146,18 @@ impl RetrySchedule {
         self.pinned_to = Some(instance);
     }
 
+    /// Applies the delay after the last failure to all workers.
+    pub(crate) fn delay_untried_workers(&mut self) {
+        self.not_before.untried_worker = self.not_before.tried_worker;
+    }
+
+    /// Records that the worker has returned the note of a handover. This shows nothing about the worker, so it counts as untried.
+    pub(crate) fn handle_note(&mut self, instance: Instance) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.attempt_counts.remove(instance);
+        self.pinned_to = None;
+    }
+
     pub(crate) fn pinned_to(&self) -> Option<Instance> {
         self.pinned_to
     }

@@ -112,8 +112,8 @@ impl Cluster {
                     server.read_exact(&mut hello).await?;
                     hello.resize(26 + usize::from(hello[24]), 0);
                     server.read_exact(&mut hello[26..]).await?;
-                    hello[24] -= 17;
-                    client.write_all(&hello[..hello.len() - 17]).await?;
+                    hello[24] -= 16;
+                    client.write_all(&hello[..hello.len() - 16]).await?;
                     tokio::io::copy_bidirectional(&mut client, &mut server).await
                 });
             }
@@ -363,8 +363,26 @@ async fn request_ids_stay_with_a_worker_of_an_earlier_release() {
     assert_eq!(process.pay(1..41).await, [1; 40]);
     cluster.assert_paid_once(40);
 
-    sleep(LONG_AGO).await;
-    assert!(process.pay(41..61).await.contains(&2));
+    // The new worker has notes of the last request ids before it becomes their owner.
+    sleep(Duration::from_secs(360)).await;
+    assert_eq!(process.pay(41..61).await, [1; 20]);
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(cluster.process(3, 1..3).await.pay(41..61).await, [1; 20]);
+
+    assert!(process.pay(61..81).await.contains(&2));
+    cluster.assert_paid_once(80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_id_runs_on_whichever_worker_recovers() {
+    for recovered in [1, 2] {
+        let cluster = Cluster::with_old_workers(1..3).await;
+        *cluster.bank.refusing.lock() = [1, 2].into();
+        cluster.process(1, 1..3).await.payments.pay(Uuid::from_u128(1), 10).await.unwrap_err();
+
+        cluster.bank.refusing.lock().remove(&recovered);
+        assert_eq!(cluster.process(2, 1..3).await.pay(1..2).await, [recovered]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
