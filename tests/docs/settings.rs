@@ -21,7 +21,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
     ("ChannelBuilder", &[]),
-    ("CallOptions", &["new", "or", "parent", "unverified_name"]),
+    ("CallOptions", &["handover", "new", "or", "parent", "unverified_name"]),
     ("ResilientClient", &["new", "with_own_budgets"]),
     ("Resilience", &[]),
     ("CircuitBreakerBuilder", &[]),

@@ -1,6 +1,10 @@
 //! Retries of keyed calls in a cluster whose workers share a record store.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use rpcnet::{
@@ -185,8 +189,9 @@ async fn with_a_shared_store_another_worker_returns_the_response() {
     assert_eq!(*cluster.execution_log.lock(), [worker]);
 }
 
-/// Makes 40 calls, starts and restarts workers, and repeats the calls with another client. Returns how many of them ran twice.
-async fn count_duplicates(payments: PaymentsCluster) -> usize {
+/// Makes 40 calls, starts and restarts workers, and repeats the calls with another client. Returns the first worker of each call
+/// whose repeat has run again or failed.
+async fn workers_of_lost_results(payments: PaymentsCluster) -> BTreeSet<usize> {
     let ids = (1..=40).map(Uuid::from_u128);
     for id in ids.clone() {
         payments.client.charge(id, 0).await.unwrap();
@@ -197,17 +202,21 @@ async fn count_duplicates(payments: PaymentsCluster) -> usize {
     let other_node = payments.cluster.node("other caller").start().await;
     payments.cluster.converged().await;
     let other_client = PaymentsClient::new(ResilientClient::new(other_node.registry()));
-    for id in ids {
-        other_client.charge(id, 0).await.unwrap();
+
+    let mut lost = BTreeSet::new();
+    for (index, id) in ids.enumerate() {
+        let executions = payments.execution_log.lock().len();
+        if other_client.charge(id, 0).await.is_err() || payments.execution_log.lock().len() > executions {
+            lost.insert(payments.execution_log.lock()[index]);
+        }
     }
-    payments.execution_log.lock().len() - 40
+    lost
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_shared_store_prevents_duplicates_of_another_client_after_workers_join_and_restart() {
-    assert_eq!(count_duplicates(PaymentsCluster::new().await).await, 0);
-    let without_store = PaymentsCluster::with_store(None).await;
-    assert_ne!(count_duplicates(without_store).await, 0, "a limit that the documentation describes");
+async fn only_a_shared_store_keeps_the_results_of_a_worker_that_restarts() {
+    assert_eq!(workers_of_lost_results(PaymentsCluster::new().await).await, BTreeSet::new());
+    assert_eq!(workers_of_lost_results(PaymentsCluster::with_store(None).await).await, BTreeSet::from([0]));
 }
 
 #[tokio::test(start_paused = true)]
