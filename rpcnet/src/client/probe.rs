@@ -48,7 +48,7 @@ impl ConnectionProbe {
 
     /// Returns whether any bytes have arrived after this time. A server holds its pong back while many responses wait.
     pub fn has_received_since(&self, since: Instant) -> bool {
-        self.0.shared().lock().connection.has_received_since(since.into_std())
+        self.connection.shared().lock().connection.has_received_since(since.into_std())
     }
 
     /// Waits until the server has replied to this ping, or the connection has closed.
