@@ -65,6 +65,8 @@ struct Hold {
     earliest: Instant,
     latest: Instant,
     peer_calls: u64,
+    /// Whether the worker was ejected because its responses were overdue.
+    is_stall: bool,
 }
 
 /// Whether a worker should get a call of the method.
@@ -172,6 +174,8 @@ impl MethodHealth {
         let is_held = |hold: Hold| now < hold.earliest || now < hold.latest && peer_calls < hold.peer_calls;
         match self.state {
             State::Paused(hold) if is_held(hold) => Admission::Paused,
+            // A probe costs nothing while the other workers fail each call.
+            State::Ejected(hold) if group.is_failing() && now >= hold.earliest => Admission::Admitted,
             State::Ejected(hold) if is_held(hold) => Admission::Ejected,
             State::Probing { until, .. } if now < until => Admission::Ejected,
             _ => Admission::Admitted,
@@ -253,6 +257,14 @@ impl MethodHealth {
         let now = inputs.now;
         let sent_at = ticket.waiting_since.take().unwrap_or(ticket.started_at);
         inputs.group.handle_responded(sent_at, elapsed);
+
+        // The worker was only slow, for example because of a provider that all workers share. A probe will probably succeed.
+        if let State::Ejected(hold) = &mut self.state
+            && hold.is_stall
+            && ticket.epoch.is_some()
+        {
+            hold.peer_calls = 0;
+        }
         if ticket.epoch != Some(self.epoch) {
             return;
         }
@@ -331,7 +343,7 @@ impl MethodHealth {
         }
         if self.streak.as_mut().is_none_or(|streak| streak.add(has_failed, preference.key)) {
             self.results.add(has_failed);
-            inputs.group.results.add(has_failed);
+            inputs.group.add_result(has_failed);
             self.consecutive_failures =
                 if has_failed { self.consecutive_failures.saturating_add(1) } else { 0 };
         }
@@ -349,7 +361,7 @@ impl MethodHealth {
             // Without a limit, the streak would eject the worker long after it has recovered.
             _ if !inputs.group.can_eject(inputs.settings) => self.streak = None,
             Finding::NeedsPeerResults => self.pause(inputs),
-            Finding::WorseThanPeers => self.eject(inputs),
+            Finding::WorseThanPeers => self.eject(inputs, false),
         }
     }
 
@@ -364,7 +376,7 @@ impl MethodHealth {
         // If all workers hang, none responds to a call that was sent after the stall had begun.
         let stall_min = Self::STALL_MIN.max(inputs.group.slowest_response());
         if inputs.now > since + stall_min && inputs.group.has_served_since(since + overdue_after) {
-            self.eject(inputs);
+            self.eject(inputs, true);
         } else {
             self.pause(inputs);
         }
@@ -376,7 +388,7 @@ impl MethodHealth {
         let peer_rate = self.streak.as_ref().map_or(0.0, |streak| streak.peer_rate(peers));
 
         if libm::pow(peer_rate, failures.into()) < Self::PROBE_CHANCE_MAX {
-            self.eject(inputs);
+            self.eject(inputs, false);
         } else {
             self.state = State::Probing { until: inputs.now, has_responded: false, failures };
         }
@@ -387,10 +399,11 @@ impl MethodHealth {
             earliest: inputs.now,
             latest: inputs.now + Self::PAUSE_MAX,
             peer_calls: self.peers(inputs.group).all.calls + Self::PAUSE_PEER_CALLS,
+            is_stall: false,
         });
     }
 
-    fn eject(&mut self, inputs: &mut Inputs<'_>) {
+    fn eject(&mut self, inputs: &mut Inputs<'_>, is_stall: bool) {
         let Ejection { duration_base, duration_max, .. } = *inputs.settings;
         let peers = self.peers(inputs.group);
 
@@ -404,6 +417,7 @@ impl MethodHealth {
             earliest: inputs.now + duration.mul_f64(jitter),
             latest: inputs.now + duration_max.mul_f64(jitter),
             peer_calls: peers.all.calls + Self::EJECTION_PEER_CALLS,
+            is_stall,
         };
 
         inputs.group.ejected_count += usize::from(!self.is_ejected());

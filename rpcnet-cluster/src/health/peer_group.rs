@@ -12,6 +12,8 @@ use super::{counts::Counts, settings::Ejection};
 pub(super) struct PeerGroup {
     /// The results of all workers since the group was created.
     pub(super) results: Counts,
+    /// The number of failures of any worker since the last success.
+    consecutive_failures: u32,
     /// The number of workers that were called.
     pub(super) worker_count: usize,
     pub(super) ejected_count: usize,
@@ -40,6 +42,18 @@ impl PeerGroup {
     /// The shortest silence. Shorter pauses between calls are normal at a low call rate.
     const SILENCE_MIN: Duration = Duration::from_secs(2);
     const SLOWEST_LIFETIME: Duration = Duration::from_secs(600);
+    /// The number of consecutive failures that shows a fault and not errors of single calls.
+    const FAILING_MIN: u32 = 8;
+
+    pub(super) fn add_result(&mut self, has_failed: bool) {
+        self.results.add(has_failed);
+        self.consecutive_failures = if has_failed { self.consecutive_failures.saturating_add(1) } else { 0 };
+    }
+
+    /// Returns whether the workers that get calls fail all of them.
+    pub(super) fn is_failing(&self) -> bool {
+        self.consecutive_failures >= Self::FAILING_MIN
+    }
 
     /// Records that a method returned `Ok`.
     pub(super) fn handle_responded(&mut self, sent_at: Instant, elapsed: Duration) {

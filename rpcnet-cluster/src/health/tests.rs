@@ -412,3 +412,31 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_ejected_worker_is_probed_early_if_the_others_fail_each_call() {
+    let mut fleet = fleet_with_ejected_worker();
+    fleet.now += ms(1500);
+    assert_eq!(fleet.admission(0), Admission::Ejected);
+
+    (0..8).for_each(|_| fleet.call(1, None, Failed));
+    assert_eq!(fleet.admission(0), Admission::Admitted);
+}
+
+#[test]
+fn a_stalled_worker_is_probed_early_if_its_overdue_calls_succeed() {
+    let mut fleet = Fleet::new(2);
+    fleet.run(10, |_| false);
+
+    let mut overdue = Vec::new();
+    while fleet.ejected().is_empty() {
+        overdue.push(fleet.start(0, None));
+        fleet.now += ms(100);
+        fleet.call(1, None, Succeeded);
+    }
+    fleet.now += ms(1500);
+    assert_eq!(fleet.admission(0), Admission::Ejected);
+
+    fleet.end(0, overdue[0], Succeeded);
+    assert_eq!(fleet.admission(0), Admission::Admitted);
+}
