@@ -138,7 +138,7 @@ impl<'a> ResilientCall<'a> {
                         // Boxed, so that other calls need no memory for a handover.
                         Box::pin(self.run_keyed_attempt(endpoint)).await
                     } else {
-                        self.run_attempt(endpoint, now).await
+                        self.run_attempt(endpoint, now, false).await
                     };
                     if let Some(response) = response {
                         if !self.cancelled_writes.is_empty() {

@@ -79,7 +79,9 @@ impl ResilientCall<'_> {
             Ok((endpoint, turn)) => {
                 let handover = Handover { turn, target: None };
                 self.request.options = std::mem::take(&mut self.request.options).handover(handover);
-                self.run_attempt(endpoint, Instant::now()).await
+
+                let is_only_worker = endpoint.instance() != selected || self.schedule.pinned_to().is_some();
+                self.run_attempt(endpoint, Instant::now(), is_only_worker).await
             }
             Err((endpoint, status)) => {
                 let is_target = endpoint.instance() == selected;
@@ -118,7 +120,6 @@ impl ResilientCall<'_> {
                 }
                 TurnEnd::Found(worker) => {
                     tracing::debug!(call = %Printable(&self.request.name), %worker, "request id stays with its record");
-                    self.schedule.pin(worker.instance());
                     // The turn is not complete, so it must not permit a run.
                     return Ok((worker, turn_after(turn)));
                 }

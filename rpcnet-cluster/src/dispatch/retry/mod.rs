@@ -141,7 +141,7 @@ impl RetrySchedule {
         self
     }
 
-    /// Sends the further attempts to this process, which has the record of the request id.
+    /// Sends the further attempts to this process, which cannot release the request id.
     pub(crate) fn pin(&mut self, instance: Instance) {
         self.pinned_to = Some(instance);
     }
