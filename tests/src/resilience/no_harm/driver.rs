@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::CallOptions;
+use rpcnet::{CallOptions, Metadata};
 use rpcnet_cluster::{
     Hedge, LoadBalancing, ResilientClient, health_dashboard,
     testkit::{TestCluster, TestNode},
@@ -62,10 +62,10 @@ async fn run_worker(cluster: TestCluster, run: Arc<Run>, worker: usize) {
     let node = Box::pin(node.serve(|server| handler.serve(server)).start()).await;
 
     let readiness = async {
-        if let Some(fault) = run.plan.faults.iter().find(|fault| fault.cause == Cause::NotReady(worker)) {
-            sleep_until(run.epoch + fault.during.start).await;
+        if let Some(during) = run.plan.period(Cause::NotReady(worker)) {
+            sleep_until(run.epoch + during.start).await;
             node.set_not_ready("no connection to the database");
-            sleep_until(run.epoch + fault.during.end).await;
+            sleep_until(run.epoch + during.end).await;
             node.set_ready();
         }
     };
@@ -92,7 +92,15 @@ async fn run_process(cluster: TestCluster, run: Arc<Run>, process: usize) {
     for call in run.plan.calls.iter().filter(|call| call.process == process) {
         calls.spawn(make_call(client.clone(), Arc::clone(&run), *call));
     }
-    tokio::spawn(record_ejections(node, run, process));
+
+    let ip = node.ip();
+    tokio::spawn(record_ejections(node, Arc::clone(&run), process));
+    if let Some(during) = run.plan.period(Cause::Offline).filter(|_| process == 0) {
+        sleep_until(run.epoch + during.start).await;
+        cluster.network().pause(ip);
+        sleep_until(run.epoch + during.end).await;
+        cluster.network().resume(ip);
+    }
     calls.join_all().await;
 }
 
@@ -102,6 +110,10 @@ async fn make_call(client: ResilientClient, run: Arc<Run>, call: Call) {
     let mut client = client.with(CallOptions::new().timeout(call.timeout));
     if let Some(selector) = call.selector {
         client = client.select(selector).expect("the selectors of a plan are valid");
+    }
+    if call.has_token {
+        let token = Metadata::new().with("authorization", "Bearer new").expect("the token is valid metadata");
+        client = client.with(CallOptions::new().metadata(token));
     }
     if call.is_hedged {
         client = client.hedge(HEDGE);

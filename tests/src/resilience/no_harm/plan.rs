@@ -46,6 +46,10 @@ pub(super) enum Cause {
     SlowProvider,
     /// Workers reject the calls of one method of `Orders`.
     Outage(Outage),
+    /// Workers do not accept the token of some payments yet.
+    UnknownToken,
+    /// Process 0 has no network for slightly longer than its connections survive.
+    Offline,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +71,7 @@ pub(super) enum Method {
     Compact,
     Render,
     Report,
+    Export,
     Put,
     PutNoCancel,
     CreateOrder,
@@ -82,6 +87,7 @@ pub(super) struct Call {
     pub(super) at: Duration,
     pub(super) timeout: Duration,
     pub(super) is_hedged: bool,
+    pub(super) has_token: bool,
     /// The selector of a client that is derived for this call alone.
     pub(super) selector: Option<&'static str>,
     pub(super) task: Task,
@@ -109,7 +115,7 @@ impl Call {
         let time = Duration::from_millis(20);
         let task = Task { key, first: time, further: time, panics: false };
         let timeout = rpcnet::CallOptions::TIMEOUT_DEFAULT;
-        Self { method, process: 0, at, timeout, is_hedged: false, selector: None, task }
+        Self { method, process: 0, at, timeout, is_hedged: false, has_token: false, selector: None, task }
     }
 }
 
@@ -139,6 +145,15 @@ impl Plan {
         }
         if rng.bool() {
             plan.draw_outage(rng);
+        }
+        if rng.u8(..4) == 0 {
+            plan.draw_jobs(rng, Method::Export, 1);
+        }
+        if rng.u8(..4) == 0 {
+            plan.draw_new_token(rng);
+        }
+        if !is_long && rng.u8(..12) == 0 {
+            plan.add_interrupted_write();
         }
         plan
     }
@@ -197,7 +212,7 @@ impl Plan {
     fn draw_jobs(&mut self, rng: &mut Rng, method: Method, scale: u32) {
         let long = millis(rng, 5_300..8_500) * scale;
         let are_all_long = method == Method::Report || rng.bool();
-        let is_hedged = method != Method::Report && rng.u8(..3) == 0;
+        let is_hedged = !matches!(method, Method::Report | Method::Export) && rng.u8(..3) == 0;
 
         for _ in 0..if are_all_long { 10 } else { 40 } {
             let mut call = Call::new(method, self.calls.len(), millis(rng, BUSY));
@@ -244,6 +259,35 @@ impl Plan {
             }
             self.calls.push(call);
         }
+    }
+
+    /// Adds the payments of a caller whose token all workers reject at first.
+    fn draw_new_token(&mut self, rng: &mut Rng) {
+        let accepted_at = millis(rng, 1_000..10_000);
+        self.faults.push(Fault { cause: Cause::UnknownToken, during: Duration::ZERO..accepted_at });
+
+        for _ in 0..30 {
+            let call = Call::new(Method::Pay, self.calls.len(), millis(rng, BUSY));
+            self.calls.push(Call { has_token: true, ..call });
+        }
+    }
+
+    /// Adds a long write that cannot be cancelled and loses its connection, after all other calls have ended.
+    fn add_interrupted_write(&mut self) {
+        let start = Duration::from_secs(45);
+        let limits = rpcnet::Limits::default();
+        let lost_at = start + limits.keepalive_interval + limits.keepalive_timeout;
+        let during = start + Duration::from_secs(1)..lost_at + Duration::from_millis(400);
+        self.faults.push(Fault { cause: Cause::Offline, during });
+
+        let mut call = Call::new(Method::PutNoCancel, self.calls.len(), start);
+        (call.timeout, call.task.first) = (Duration::from_secs(60), Duration::from_secs(30));
+        self.calls.push(call);
+    }
+
+    /// Returns the period of a fault.
+    pub(super) fn period(&self, cause: Cause) -> Option<&Range<Duration>> {
+        self.faults.iter().find(|fault| fault.cause == cause).map(|fault| &fault.during)
     }
 
     /// Returns the outage with its period.

@@ -30,6 +30,9 @@ trait Jobs {
     #[rpc(read)]
     async fn report(&self, ctx: Context, task: Task) -> rpcnet::Result<usize>;
 
+    #[rpc(read, no_backup)]
+    async fn export(&self, ctx: Context, task: Task) -> rpcnet::Result<usize>;
+
     #[rpc(idempotent)]
     async fn put(&self, ctx: Context, task: Task) -> rpcnet::Result<usize>;
 
@@ -63,6 +66,7 @@ pub(super) async fn call(client: ResilientClient, method: Method, task: Task) ->
         Method::Compact => JobsClient::new(client).compact(task).await,
         Method::Render => JobsClient::new(client).render(task).await,
         Method::Report => JobsClient::new(client).report(task).await,
+        Method::Export => JobsClient::new(client).export(task).await,
         Method::Put => JobsClient::new(client).put(task).await,
         Method::PutNoCancel => JobsClient::new(client).put_no_cancel(task).await,
         Method::CreateOrder => OrdersClient::new(client).create(task).await,
@@ -100,7 +104,21 @@ impl Handler {
             .service(JobsServer::new(self.clone()))
             .service(OrdersServer::new(self.clone()))
             .service(CatalogServer::new(self.clone()))
-            .layer(AuthorizeLayer::new(move |request| self.admit(request.method())))
+            .layer(AuthorizeLayer::new(move |request| {
+                self.check_token(request.context())?;
+                self.admit(request.method())
+            }))
+    }
+
+    fn check_token(&self, context: &Context) -> Result<(), Status> {
+        let now = self.run.epoch.elapsed();
+        let is_unknown =
+            self.run.plan.period(Cause::UnknownToken).is_some_and(|during| during.contains(&now));
+
+        if is_unknown && context.metadata().get("authorization").is_some() {
+            return Err(Status::new(Reason::Unauthenticated, Executed::No, "unknown token"));
+        }
+        Ok(())
     }
 
     /// Rejects the calls that the outage affects, with the status that a server has for its cause.
@@ -212,6 +230,6 @@ macro_rules! implement {
     };
 }
 
-implement!(Jobs: compact => Compact, render => Render, report => Report, put => Put, put_no_cancel => PutNoCancel);
+implement!(Jobs: compact => Compact, render => Render, report => Report, export => Export, put => Put, put_no_cancel => PutNoCancel);
 implement!(Orders: create => CreateOrder, update => UpdateOrder, get => GetOrder);
 implement!(Catalog: price => Price);

@@ -43,6 +43,8 @@ harms! {
     WRITE_OUTLIVED = "write_outlived", "rule 2: an attempt of a write was at work after the call had returned";
     NO_CANCEL_OUTLIVED = "no_cancel_outlived", "rule 2: an attempt of a `no_cancel` write was at work after the call had returned";
     NEEDLESS_BACKUP = "needless_backup", "rule 2: a call of the usual length ran twice on healthy workers";
+    FORBIDDEN_BACKUP = "forbidden_backup", "rule 2: a call of a method with `no_backup` ran twice at the same time";
+    EJECTED_FOR_BACKUP = "ejected_for_backup", "rule 2: a healthy worker was ejected for the errors of further attempts";
     IDLE_SERVICE_FAILED = "idle_service_failed", "rule 3: a call to an idle service failed";
     IDLE_METHOD_FAILED = "idle_method_failed", "rule 3: a call to an idle method of a troubled service failed";
     IDLE_SELECTION_FAILED = "idle_selection_failed", "rule 3: a call to the idle workers of a troubled method failed";
@@ -100,7 +102,7 @@ pub(super) fn check(plan: &Plan, history: &History) -> Vec<Violation> {
         })
     });
     let of_faults = plan.faults.iter().filter_map(|fault| checker.check_avoidance(fault, &keys));
-    of_keys.chain(of_faults).chain(checker.check_attempts()).collect()
+    of_keys.chain(of_faults).chain(checker.check_ejections()).chain(checker.check_attempts()).collect()
 }
 
 struct Checker<'a> {
@@ -161,7 +163,7 @@ impl Checker<'_> {
         } else if ended.response.is_ok() {
             Some(OTHER_RESPONSE)
         } else if executions.iter().all(|execution| execution.started_at > ended.ended_at) {
-            (!self.may_lack_workers(ended)).then_some(KEYED_FAILED)
+            (!self.may_lack_workers(ended) && !self.may_lack_token(ended)).then_some(KEYED_FAILED)
         } else {
             let mut started = executions.iter().filter(|execution| execution.started_at <= ended.ended_at);
             let is_prevented = started.any(|execution| !is_in_time(execution, ended) || is_lost(execution));
@@ -181,6 +183,31 @@ impl Checker<'_> {
 
         ended.response.as_ref().is_err_and(|error| error == REFUSAL)
             && faults().any(|fault| matches!(fault.cause, Cause::Refuses(worker) if is_other_broken(worker)))
+    }
+
+    /// Returns whether a call has a token that no worker has accepted yet.
+    fn may_lack_token(&self, ended: &EndedCall) -> bool {
+        let was_accepted = |other: &EndedCall| {
+            other.call.has_token && other.response.is_ok() && other.ended_at < ended.call.at
+        };
+        ended.call.has_token && !self.history.calls.iter().any(was_accepted)
+    }
+
+    /// Checks that only workers with a fault are ejected for the errors of their handlers.
+    fn check_ejections(&self) -> Option<Violation> {
+        let has_fault = |label: &str| {
+            self.plan.faults.iter().any(|fault| {
+                matches!(fault.cause, Cause::Fails(worker) | Cause::Refuses(worker) if label == format!("worker-{worker}"))
+            })
+        };
+
+        let mut ejections = self.history.ejections.iter();
+        let (process, worker, _) =
+            ejections.find(|(_, label, error)| *error == "APP_ERROR" && !has_fault(label))?;
+        Some(Violation {
+            harm: EJECTED_FOR_BACKUP,
+            events: vec![format!("caller-{process} ejects {worker}")],
+        })
     }
 
     /// Checks that new payments avoid a broken worker, as long as no other worker has had a fault.
@@ -206,7 +233,10 @@ impl Checker<'_> {
 
     fn check_job(&self, ended: &EndedCall, executions: &[&Execution]) -> Option<Harm> {
         let first = executions.first()?;
-        let would_succeed = first.response.is_ok() && is_in_time(first, ended);
+        let was_offline =
+            self.plan.period(Cause::Offline).is_some_and(|during| during.start < ended.ended_at);
+        let would_succeed = first.response.is_ok() && is_in_time(first, ended) && !was_offline;
+        let overlaps = executions.get(1).is_some_and(|second| second.started_at < first.ended_at);
         let is_outlived = executions.iter().any(|execution| execution.ended_at > ended.ended_at);
 
         match (ended.call.method, ended.response.is_ok()) {
@@ -214,6 +244,7 @@ impl Checker<'_> {
             (_, false) if would_succeed => Some(LOST_RESULT),
             (Method::Put | Method::Compact, true) if is_outlived => Some(WRITE_OUTLIVED),
             (Method::PutNoCancel, true) if is_outlived => Some(NO_CANCEL_OUTLIVED),
+            (Method::Export, _) if overlaps => Some(FORBIDDEN_BACKUP),
             (Method::Report, _) if executions.len() > 1 && self.was_healthy(first) => Some(NEEDLESS_BACKUP),
             _ => None,
         }
