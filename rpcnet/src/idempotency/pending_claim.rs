@@ -276,7 +276,7 @@ impl ExecutionLease {
                         return tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
                     }
                     Err(error) => {
-                        tracing::warn!(%id, %error, "cannot renew the claim of a running keyed call")
+                        tracing::warn!(%id, %error, "cannot renew the claim of a running keyed call");
                     }
                 }
             }

@@ -197,7 +197,7 @@ impl ResilientCall<'_> {
                     return Ok(Some(TurnEnd::Found(worker)));
                 }
                 Ok(Reply::Note(HandoverNote { has_record: true, .. })) => {
-                    end = Ok(Some(TurnEnd::Untraceable))
+                    end = Ok(Some(TurnEnd::Untraceable));
                 }
                 Ok(Reply::NoHandover) if !self.was_rejected_by(&worker) && !Arc::ptr_eq(&worker, target) => {
                     end = end.map(|end| end.or(Some(TurnEnd::Stays(worker))));

@@ -70,7 +70,7 @@ impl RetrySchedule {
             Cost::Refusal => self.handle_refusal(now, failure.is_refusal_common),
             Cost::Budget => self.handle_sent_failure(now, failure.retry_after, budget, random),
             cost @ (Cost::Unsent | Cost::AtCapacity) => {
-                self.handle_unsent_failure(now, instance, cost, random)
+                self.handle_unsent_failure(now, instance, cost, random);
             }
         }
     }

@@ -253,7 +253,7 @@ impl Plan {
                 (1, _) => call.method = Method::GetOrder,
                 (_, Outage::Overload) => {}
                 (_, Outage::PoolOverload) => {
-                    (call.method, call.selector) = (outage.method(), Some(COLD_POOL))
+                    (call.method, call.selector) = (outage.method(), Some(COLD_POOL));
                 }
                 _ => (call.method, call.at) = (outage.method(), end + millis(rng, 1..2_000)),
             }
