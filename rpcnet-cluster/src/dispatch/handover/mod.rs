@@ -49,6 +49,8 @@ struct Turn<'a> {
     asked: BTreeSet<u64>,
     /// The asked workers that have no record.
     replied: BTreeSet<u64>,
+    /// The asked workers that have returned no note. The workers after them can then have owned the request id.
+    skipped: BTreeSet<u64>,
 }
 
 /// The result of a turn.
@@ -149,19 +151,23 @@ impl ResilientCall<'_> {
             asked: BTreeSet::new(),
             named: BTreeSet::new(),
             replied: BTreeSet::new(),
+            skipped: BTreeSet::new(),
         };
         // A worker that has replied to an attempt with its note is asked like one that a note names.
         state.named.extend(self.notes().map(|(worker, _)| name_of(worker)));
 
-        let mut workers = self.possible_owners(target, &records).await?;
         loop {
-            if let Some(end) = self.ask_all(workers, &mut state).await? {
-                return Ok(end);
+            let mut workers = self.possible_owners(target, &records, &state.skipped).await?;
+            workers.retain(|worker| !state.asked.contains(&name_of(worker.instance().id)));
+            if workers.is_empty() {
+                workers = self.find_named(&state).await;
             }
 
-            workers = self.find_named(&state).await;
             if workers.is_empty() {
                 break;
+            }
+            if let Some(end) = self.ask_all(workers, &mut state).await? {
+                return Ok(end);
             }
         }
 
@@ -210,10 +216,12 @@ impl ResilientCall<'_> {
                     turn.named.extend(note.targets.into_iter().filter(|name| Some(*name) != query.target));
                     turn.replied.insert(name);
                 }
-                Ok(Reply::NoHandover | Reply::NoRecord) => {
+                Ok(Reply::SameRecords) => _ = turn.replied.insert(name),
+                Ok(Reply::NoHandover | Reply::Rejected) => {
                     turn.replied.insert(name);
+                    turn.skipped.insert(name);
                 }
-                Ok(Reply::Unreachable) => {}
+                Ok(Reply::Unreachable) => _ = turn.skipped.insert(name),
                 Err(status) => end = Err((worker, status)),
             }
         }

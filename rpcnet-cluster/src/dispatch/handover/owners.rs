@@ -2,13 +2,14 @@
 
 use std::{
     cmp::Reverse,
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use rpcnet::private::{Handover, ServerRecords};
 
-use super::Failure;
+use super::{Failure, name_of};
 use crate::{
     balance::request_id_score,
     dispatch::resilient_call::{ResilientCall, now},
@@ -21,7 +22,7 @@ const CONNECTS_AHEAD: usize = 8;
 impl ResilientCall<'_> {
     /// Returns the workers that must be asked before `target` runs the request. In a stable cluster, there are none.
     ///
-    /// All clients rank the workers alike, and the first reachable one owns the request id. The result has:
+    /// All clients rank the workers alike, and the first one that is reachable and not `skipped` owns the request id. The result has:
     ///
     /// - each worker before the target, because a later call can go there;
     /// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
@@ -30,8 +31,13 @@ impl ResilientCall<'_> {
         &self,
         target: &Arc<Endpoint>,
         target_records: &ServerRecords,
+        skipped: &BTreeSet<u64>,
     ) -> Result<Vec<Arc<Endpoint>>, Failure> {
-        let ranking = self.ranking();
+        let mut ranking = self.ranking();
+        ranking.retain(|worker| {
+            !skipped.contains(&name_of(worker.instance().id)) || Arc::ptr_eq(worker, target)
+        });
+
         let timeout = self.schedule.deadline().saturating_duration_since(self.started_at.into_std());
         let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
         let mut search = Search::Start;

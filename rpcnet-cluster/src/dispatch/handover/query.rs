@@ -27,9 +27,11 @@ pub(super) enum Reply {
     Note(HandoverNote),
     /// The worker is of an earlier release, and would run a query like a call.
     NoHandover,
-    /// The worker does not run this call, or shares its records with the target.
-    NoRecord,
-    /// Connecting has failed, or the worker has left the registry.
+    /// The worker shares its records with the target.
+    SameRecords,
+    /// The worker does not run this call.
+    Rejected,
+    /// Connecting has failed, or the worker has stopped or left the registry.
     Unreachable,
 }
 
@@ -42,9 +44,11 @@ impl ResilientCall<'_> {
         shares_with: Option<Uuid>,
     ) -> Result<Reply, Status> {
         let Some(records) = self.reach(worker).await? else { return Ok(Reply::Unreachable) };
-        let cannot_read = !records.reads_plain_json && self.request.payload.starts_with(plain_json::PREFIX);
-        if cannot_read || Some(records.id) == shares_with {
-            return Ok(Reply::NoRecord);
+        if Some(records.id) == shares_with {
+            return Ok(Reply::SameRecords);
+        }
+        if !records.reads_plain_json && self.request.payload.starts_with(plain_json::PREFIX) {
+            return Ok(Reply::Rejected);
         }
         if records.terms.is_none() {
             return Ok(Reply::NoHandover);
@@ -59,10 +63,12 @@ impl ResilientCall<'_> {
         };
 
         // A layer can respond in place of the method. It will do the same for the call.
-        let Err(status) = result else { return Ok(Reply::NoRecord) };
+        let Err(status) = result else { return Ok(Reply::Rejected) };
         match HandoverNote::of(&status) {
             Some(note) => Ok(Reply::Note(note.clone())),
-            None if is_rejection(&status) => Ok(Reply::NoRecord),
+            // A draining worker replies to queries for as long as it has records.
+            None if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
+            None if is_rejection(&status) => Ok(Reply::Rejected),
             None => Err(query_error(status)),
         }
     }

@@ -66,6 +66,8 @@ pub(super) struct Violation {
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
 /// Twice the time that a readiness report needs to reach all nodes.
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
+/// The time after a slow provider in which a healthy worker can be ejected: its overdue calls end, and two ejections pass.
+const STALL_EJECTION_TIME: Duration = Duration::from_secs(3 + 1 + 2);
 /// A client process ejects a worker after four or five failures, and probes it later.
 const FAILURES_PER_PROCESS_MAX: usize = 12;
 /// The retries that a default budget permits without any calls: three per second, for 10 s.
@@ -177,6 +179,7 @@ impl Checker<'_> {
         let is_other_broken = |refusing| {
             faults().any(|fault| match fault.cause {
                 Cause::Fails(worker) | Cause::Stalls(worker) | Cause::NotReady(worker) => worker != refusing,
+                Cause::SlowProvider => ended.call.at < fault.during.end + STALL_EJECTION_TIME,
                 _ => false,
             })
         };
