@@ -34,7 +34,7 @@ function start(client: SamplesClient, step: Step) {
   const isWide = step.method === "pay" || step.method === "find";
   const args = Object.entries(step.args ?? {}).map(([name, value]) => [name, isWide ? BigInt(Number(value)) : value]);
 
-  const method = Reflect.get(client, step.method === "watch_and_fail" ? "watchAndFail" : step.method);
+  const method = Reflect.get(client, step.method.replace(/_(.)/g, (_, letter) => letter.toUpperCase()));
   return step.args ? method.call(client, Object.fromEntries(args), options) : method.call(client, options);
 }
 

@@ -7,18 +7,22 @@ import uuid
 from scripted import (
     PATIENCE,
     Node,
+    await_probes,
     close,
     events,
     fail,
+    freeze,
     hang,
     ok,
     respond,
     steps,
+    stop,
     stopped_node,
 )
 
 ONCE = {"method": "fail", "args": {"message": "tea"}}
 IDEMPOTENT = {"method": "ping"}
+READ = {"method": "echo_nullable", "args": {"value": None}}
 KEYED = {"method": "pay", "args": {"cents": 5}}
 TYPED = {"method": "find", "args": {"id": 1}}
 STREAM = {"method": "watch_and_fail", "args": {"count": 1}}
@@ -65,10 +69,15 @@ class Rules(Scenario):
             self.assertEqual((outcomes[1]["error"], outcomes[1]["executed"]), ("OutcomeUnknown", "unknown"))
             self.assertEqual((len(first.requests), len(second.requests)), (2, 0))
 
-    def test_repeats_an_idempotent_call_without_a_key(self):
+    def test_repeats_a_read_without_a_key(self):
         node = self.node(close, respond(502, "<html>"), fail(504, "DeadlineExceeded", "yes"), ok(None))
-        self.check([node], IDEMPOTENT, {"result": None})
+        self.check([node], READ, {"result": None})
         self.assertEqual(node.header("Idempotency-Key") + node.header("Rpcnet-Retry-Age-Ms"), [None] * 8)
+
+    def test_repeats_an_idempotent_write_only_if_its_node_has_stopped(self):
+        for step in [close, respond(502, "<html>")]:
+            self.check([self.node(step), self.node(ok(None))], IDEMPOTENT, {"error": "OutcomeUnknown"})
+        self.check([self.node(stop), self.node(ok(None))], IDEMPOTENT, {"result": None})
 
     def test_keeps_the_key_and_marks_a_retry_once_an_attempt_may_have_run(self):
         node = self.node(fail(503, "Draining", "no"), close, fail(429, "Overloaded", "no"), ok(7), ok(8))
@@ -180,19 +189,42 @@ class Rules(Scenario):
         self.check([self.node(respond(404, ""))], ONCE, {"reason": "UnknownMethod", "executed": "no"})
 
     def test_sends_a_backup_past_a_node_that_hangs_and_stays_with_the_next(self):
-        first = self.node(hang)
-        second = self.node(steps(lambda _: first.called.wait(PATIENCE), ok(7)), ok(None))
-        outcomes = self.calls([first, second], [KEYED, ONCE], timeout=PATIENCE, backup_after=0.3)
+        first, second = self.node(steps(freeze, hang)), self.node(ok("backup"), ok(None))
+        outcomes = self.calls([first, second], [READ, ONCE], timeout=PATIENCE, backup_after=0.05)
+        self.assertEqual(outcomes, [{"result": "backup"}, {"result": None}])
 
-        self.assertEqual(outcomes, [{"result": 7}, {"result": None}])
-        self.assertEqual(first.header("Idempotency-Key"), second.header("Idempotency-Key")[:1])
-        self.assertGreaterEqual(int(second.header("Rpcnet-Retry-Age-Ms")[0]), 300)
+    def test_runs_a_slow_read_once_on_a_healthy_node(self):
+        first, second = self.node(steps(await_probes, ok("first"))), self.node(ok("backup"))
+        self.check([first, second], READ, {"result": "first"}, backup_after=0.05)
+        self.assertEqual(second.requests, [])
 
-    def test_waits_for_a_slow_node_if_the_backup_fails(self):
-        refused = threading.Event()
-        first = self.node(steps(lambda _: refused.wait(PATIENCE), ok(7)))
-        second = self.node(steps(fail(500, "OutcomeUnknown", "unknown"), lambda _: refused.set()))
-        self.check([first, second], KEYED, {"result": 7}, backup_after=0.05)
+    def test_sends_no_backup_of_a_write(self):
+        for call, result in [(IDEMPOTENT, None), (KEYED, 7)]:
+            # `cancelled` is set when the client has given up on a probe.
+            first = self.node(steps(freeze, lambda handler: handler.server.cancelled.wait(PATIENCE), ok(result)))
+            second = self.node(ok(result))
+            self.check([first, second], call, {"result": result}, backup_after=0.05)
+            self.assertEqual(second.requests, [])
+
+    def test_sends_no_write_to_a_silent_node(self):
+        first, second = self.node(hang), self.node(ok(7))
+        first.is_frozen = True
+        self.check([first, second], KEYED, {"result": 7})
+        self.assertEqual((first.requests, second.header("Rpcnet-Retry-Age-Ms")), ([], [None]))
+
+    def test_ends_with_the_outcome_of_the_first_attempt_if_the_backup_fails(self):
+        for step, expected in [(ok("first"), {"result": "first"}), (fail(500, "Panicked", "yes"), {"reason": "Panicked"})]:
+            # The third node gets its attempt only after the client has handled the error of the second.
+            refused = threading.Event()
+            third = self.node(steps(REFUSED, lambda _, refused=refused: refused.set()))
+            first = self.node(steps(freeze, lambda _, refused=refused: refused.wait(PATIENCE), step))
+            second = self.node(fail(422, "MethodError", "yes"))
+            self.check([first, second, third], READ, expected, backup_after=0.05)
+
+    def test_an_overloaded_method_does_not_move_the_calls_of_another(self):
+        first, second = self.node(fail(429, "Overloaded", "no"), ok("first")), self.node(ok(None), ok(None))
+        outcomes = self.calls([first, second], [ONCE, READ, ONCE], timeout=PATIENCE)
+        self.assertEqual(outcomes, [{"result": None}, {"result": "first"}, {"result": None}])
 
     def test_ends_at_the_deadline_and_then_avoids_the_node(self):
         first, second = self.node(hang), self.node(ok(None))

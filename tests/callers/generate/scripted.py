@@ -46,6 +46,26 @@ def hang(handler):
     handler.server.cancelled.set()
 
 
+def freeze(handler):
+    """Lets the node ignore probes from now on."""
+    handler.server.is_frozen = True
+
+
+def stop(handler):
+    """Closes the port, and then the connection."""
+    handler.server.shutdown()
+    handler.server.socket.close()
+    close(handler)
+
+
+def await_probes(handler):
+    """Waits until the node has responded to five further probes."""
+    for _ in range(5):
+        handler.server.probed.clear()
+        if not handler.server.probed.wait(PATIENCE):
+            return
+
+
 def events(text):
     """Starts a stream, which ends with the connection. Sends single bytes, to split characters and lines."""
 
@@ -75,6 +95,15 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_OPTIONS(self):
         self.start(204, {})
 
+    def do_GET(self):
+        if self.server.is_frozen:
+            hang(self)
+            return
+
+        with contextlib.suppress(ConnectionError):
+            respond(200, "ok", {"Connection": "close"})(self)
+        self.server.probed.set()
+
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.requests.append(types.SimpleNamespace(path=self.path, headers=self.headers, body=body))
@@ -93,6 +122,8 @@ class Node(http.server.ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.script = list(script)
         self.requests = []
+        self.is_frozen = False
+        self.probed = threading.Event()
         self.called = threading.Event()
         self.cancelled = threading.Event()
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()

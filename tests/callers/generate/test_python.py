@@ -131,12 +131,13 @@ class Table(unittest.TestCase):
 
         with table.open("pay", "running") as running:
             running.running.append(5)
+            use("ship", "1", since=6)
             for number in range(history.IDS_MAX + 1):
                 use("pay", str(number), since=7)
             use("pay", "refused")
 
-            found = [use("pay", "0"), use("pay", "1"), use("refund", "1"), use("pay", "running")]
-            self.assertEqual(found, [math.inf, 7, math.inf, 5])
+            found = [use("pay", "0"), use("pay", "1"), use("refund", "1"), use("pay", "running"), use("ship", "1")]
+            self.assertEqual(found, [math.inf, 7, math.inf, 5, 6])
 
 
 class Names(Scenario, unittest.TestCase):

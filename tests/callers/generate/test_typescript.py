@@ -87,14 +87,15 @@ class Table(unittest.TestCase):
 
         await table.open("pay", "running", async ({ running }) => {
           running.push(5);
+          await use("ship", "1", 6);
           for (let number = 0; number <= IDS_MAX; number++) await use("pay", `${number}`, 7);
           await use("pay", "refused");
 
           const found = [await use("pay", "0"), await use("pay", "1"), await use("refund", "1"), await use("pay", "running")];
-          console.log(JSON.stringify(found));
+          console.log(JSON.stringify([...found, await use("ship", "1")]));
         });
         """
-        self.assertEqual(run(script), ["Infinity", "7", "Infinity", "5"])
+        self.assertEqual(run(script), ["Infinity", "7", "Infinity", "5", "6"])
 
 
 class Names(Scenario, unittest.TestCase):

@@ -46,7 +46,7 @@ class Method(Generic[T]):
     path: str
     arguments: Codec
     result: Codec
-    retry: Literal["idempotent", "keyed"] | None = None
+    retry: Literal["read", "idempotent", "keyed"] | None = None
     timeout_ms: int | None = None
     error: tuple[type[MethodError], Codec] | None = None
 

@@ -8,7 +8,7 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Any, Self, TypeVar
+from typing import Any, Literal, Self, TypeVar
 
 import httpx
 
@@ -22,9 +22,11 @@ T = TypeVar("T")
 
 _TIMEOUT_DEFAULT = 10.0
 _CONNECT_TIMEOUT = 3.0
+_CHECK_TIMEOUT_MIN = 1.0
+_RESPONSE_AGE_MAX = 1.0
 
-# A failed attempt, with the seconds of its `Retry-After`.
-_Failure = tuple[RpcError, float]
+# A failed attempt, with the seconds of its `Retry-After`, and whether a retry is safe if it has run.
+_Failure = tuple[RpcError, float, bool]
 
 
 def _base_url(node: str) -> str:
@@ -57,8 +59,9 @@ class BaseClient:
             token: A bearer token, or a function that returns one for each call.
             timeout: The seconds for a call whose method has no timeout. Default: 10, and
                 no limit for a stream that has started.
-            backup_after: The seconds without a response after which a call that is safe
-                to retry also goes to the next node. Default: half of the remaining time.
+            backup_after: The seconds without a response between two probes of the node. If it
+                ignores a probe, a `read` call also goes to the next node. Default: a quarter
+                of the timeout.
             headers: Further headers of each call.
             tls: The trusted roots and the client certificate.
         """
@@ -66,7 +69,10 @@ class BaseClient:
         if not self._urls:
             raise ValueError("no nodes: pass at least one URL")
 
-        self._preferred = self._urls[0]
+        # The first node by method, so that the errors of one method do not move the calls of another.
+        self._preferred: dict[str, str] = {}
+        self._preferred_default = self._urls[0]
+        self._responded_at: dict[str, float] = {}
         self._token = token
         self._timeout = check_timeout(timeout)
         self._backup_after = check_timeout(backup_after)
@@ -119,32 +125,42 @@ class BaseClient:
 
     async def _attempt(self, call: Call[T], accept: str) -> httpx.Response:
         """Makes attempts until one succeeds."""
-        first = self._urls.index(self._preferred)
+        path = call.method.path
+        first = self._urls.index(self._preferred.setdefault(path, self._preferred_default))
         timeout = call.timeout or _TIMEOUT_DEFAULT
         retries = Retries(
             self._urls[first:] + self._urls[:first],
             call.history,
             now=time.monotonic(),
             timeout=timeout,
-            is_repeatable=call.method.retry is not None,
-            backup_after=self._backup_after,
+            is_read=call.method.retry == "read",
             random=random.random,
         )
 
         running: dict[asyncio.Task[httpx.Response | _Failure], str] = {}
+        watches: dict[str, asyncio.Task[None]] = {}
         try:
             while (now := time.monotonic()) < retries.deadline:
                 start, url = retries.next_attempt(now) or (retries.deadline, "")
                 if start <= now:
                     age = retries.handle_start(url, now)
-                    running[asyncio.create_task(self._send(call, url, accept, retries.deadline, age))] = url
+                    running[asyncio.create_task(self._run(call, url, accept, retries.deadline, age))] = url
+                    if len(self._urls) > 1:
+                        watches[url] = asyncio.create_task(self._wait_until_stuck(url, timeout))
                 elif running:
-                    done, _ = await asyncio.wait(running, timeout=start - now, return_when="FIRST_COMPLETED")
-                    if done:
-                        task = done.pop()
+                    tasks: list[asyncio.Task[Any]] = [*running, *watches.values()]
+                    await asyncio.wait(tasks, timeout=start - now, return_when="FIRST_COMPLETED")
+
+                    for url in [url for url, watch in watches.items() if watch.done()]:
+                        watches.pop(url).result()
+                        retries.handle_stuck(url)
+
+                    for task in [task for task in running if task.done()]:
                         url, result = running.pop(task), task.result()
+                        if watch := watches.pop(url, None):
+                            watch.cancel()
                         if isinstance(result, httpx.Response):
-                            self._preferred = url
+                            self._preferred[path] = url
                             return result
                         retries.handle_failure(url, *result, time.monotonic())
                 elif url:
@@ -153,22 +169,68 @@ class BaseClient:
                     break
 
             for url in running.values():
-                self._avoid(url)
+                self._avoid(url, path)
             message = f"no response within {timeout} s"
             timed_out = call.error(message, "deadline_exceeded", "DeadlineExceeded", "no")
             raise retries.outcome(timed_out, call.first_sent_at())
         finally:
             retries.handle_end()
-            for task in running:
-                task.cancel()
+            for unfinished in (*running, *watches.values()):
+                unfinished.cancel()
             for unused in await asyncio.gather(*running, return_exceptions=True):
                 if isinstance(unused, httpx.Response):
                     await unused.aclose()
 
-    async def _send(
+    async def _run(
         self, call: Call[T], url: str, accept: str, deadline: float, age: float | None
     ) -> httpx.Response | _Failure:
-        """Makes one attempt. httpx neither retries it nor follows a redirect."""
+        """Makes one attempt, with the probes that a write needs before and after it."""
+        rule = call.method.retry
+        started_at = time.monotonic()
+        limit = min(_CONNECT_TIMEOUT, (deadline - started_at) / 2)
+
+        # A write gets no backup, so it can leave a silent node only before it is sent.
+        is_doubtful = started_at - self._responded_at.get(url, -math.inf) > _RESPONSE_AGE_MAX
+        can_fail_over = rule in ("idempotent", "keyed") and len(self._urls) > 1 and limit >= _CHECK_TIMEOUT_MIN
+        if is_doubtful and can_fail_over and await self._probe(url, limit) == "silent":
+            message = f"cannot connect to {url}: no response to GET /livez"
+            return call.error(message, "unavailable", "ConnectFailed", "no"), 0, True
+
+        age = None if age is None else age + time.monotonic() - started_at
+        result = await self._send(call, url, accept, deadline, age)
+        if isinstance(result, httpx.Response):
+            return result
+
+        # Unless its node has stopped, the attempt of an idempotent write can still be running.
+        error, retry_after = result
+        if rule == "idempotent" and error.status is None and error.executed != "no":
+            return error, retry_after, await self._probe(url, limit) == "stopped"
+        return error, retry_after, rule in ("read", "keyed")
+
+    async def _wait_until_stuck(self, url: str, timeout: float) -> None:
+        while True:
+            await asyncio.sleep(self._backup_after or timeout / 4)
+            if await self._probe(url, min(_CONNECT_TIMEOUT, timeout / 4)) == "silent":
+                return
+
+    async def _probe(self, url: str, limit: float) -> Literal["reachable", "stopped", "silent"]:
+        """Sends `GET /livez`. Any status counts, because a proxy or a mounted router may lack this path."""
+        try:
+            async with asyncio.timeout(limit):
+                await self._pool().get(f"{url}/livez", timeout=None)
+        except TimeoutError:
+            self._avoid_for_all_methods(url)
+            return "silent"
+        except (httpx.RequestError, OSError) as cause:
+            return "stopped" if isinstance(cause, httpx.ConnectError) else "reachable"
+
+        self._responded_at[url] = time.monotonic()
+        return "reachable"
+
+    async def _send(
+        self, call: Call[T], url: str, accept: str, deadline: float, age: float | None
+    ) -> httpx.Response | tuple[RpcError, float]:
+        """Sends one request. httpx neither retries it nor follows a redirect."""
         remaining = max(deadline - time.monotonic(), 0.001)
         headers = call.headers | {"content-type": "application/json", "accept": accept}
         if call.timeout:
@@ -187,6 +249,8 @@ class BaseClient:
         retry_after = ""
         try:
             response = await self._pool().send(request, stream=True)
+            self._responded_at[url] = time.monotonic()
+
             is_result = response.status_code == 200 and accept in response.headers.get("content-type", "")
             if not is_result or accept == "application/json":
                 async with aclosing(response):
@@ -203,18 +267,26 @@ class BaseClient:
                 error.status = 404
         except (httpx.ConnectError, httpx.ConnectTimeout) as cause:
             error = call.error(f"cannot connect to {url}: {cause!r}", "unavailable", "ConnectFailed", "no")
+            self._avoid_for_all_methods(url)
         except (httpx.RequestError, OSError) as cause:
             message = f"lost the connection to {url}: {cause!r}"
             error = call.error(message, "unavailable", "ConnectionLost", "unknown")
 
         if is_transient(error):
-            self._avoid(url)
+            self._avoid(url, call.method.path)
         return error, float(retry_after) if retry_after.isdecimal() else 0
 
-    def _avoid(self, url: str) -> None:
-        """Lets further calls start with the node after this one."""
-        if self._preferred == url:
-            self._preferred = self._urls[(self._urls.index(url) + 1) % len(self._urls)]
+    def _avoid(self, url: str, path: str) -> None:
+        """Lets further calls of the method start with the node after this one."""
+        self._preferred[path] = self._skip(url, self._preferred[path])
+
+    def _avoid_for_all_methods(self, url: str) -> None:
+        self._preferred_default = self._skip(url, self._preferred_default)
+        for path in self._preferred:
+            self._avoid(url, path)
+
+    def _skip(self, url: str, preferred: str) -> str:
+        return self._urls[(self._urls.index(url) + 1) % len(self._urls)] if preferred == url else preferred
 
 
 class AsyncClient(BaseClient):

@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -31,11 +31,11 @@ class History:
 
 
 class Histories:
-    """The histories of the running calls, and of the last `IDS_MAX` ids that may have run."""
+    """The histories of the running calls, and of the last `IDS_MAX` ids per method that may have run."""
 
     def __init__(self) -> None:
         self._open: dict[str, History] = {}
-        self._closed: OrderedDict[str, float] = OrderedDict()
+        self._closed: defaultdict[str, OrderedDict[str, float]] = defaultdict(OrderedDict)
 
     @contextmanager
     def open(self, path: str, request_id: str | None) -> Iterator[History]:
@@ -45,18 +45,18 @@ class Histories:
 
         # Servers ignore the case of a UUID.
         key = f"{path} {request_id.lower() if _UUID.fullmatch(request_id) else request_id}"
-        history = self._open.setdefault(key, History(self._closed.pop(key, math.inf)))
+        history = self._open.setdefault(key, History(self._closed[path].pop(key, math.inf)))
         history.calls += 1
         try:
             yield history
         finally:
             history.calls -= 1
             if history.calls == 0:
-                self._close(key)
+                self._close(key, self._closed[path])
 
-    def _close(self, key: str) -> None:
+    def _close(self, key: str, closed: OrderedDict[str, float]) -> None:
         history = self._open.pop(key)
         if history.doubt_since < math.inf:
-            self._closed[key] = history.doubt_since
-        if len(self._closed) > IDS_MAX:
-            self._closed.popitem(last=False)
+            closed[key] = history.doubt_since
+        if len(closed) > IDS_MAX:
+            closed.popitem(last=False)

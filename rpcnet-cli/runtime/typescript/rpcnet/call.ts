@@ -31,7 +31,7 @@ export interface Method {
   path: string;
   arguments: Codec;
   result: Codec;
-  retry?: "idempotent" | "keyed";
+  retry?: "read" | "idempotent" | "keyed";
   timeoutMs?: number;
   error?: [new (message: string, details: Details, error: never) => MethodError, Codec];
 }

@@ -8,6 +8,9 @@ import { isTransient, type Node, Retries } from "./retries.js";
 import { firstWithin, noticeClosedConnections } from "./wait.js";
 
 const TIMEOUT_DEFAULT = 10_000;
+const PROBE_TIMEOUT_MAX = 3000;
+const CHECK_TIMEOUT_MIN = 1000;
+const RESPONSE_AGE_MAX = 1000;
 
 /** The options of a client. */
 export interface ClientOptions {
@@ -16,8 +19,8 @@ export interface ClientOptions {
   /** The time for a call whose method has no timeout. Default: 10 000, and no limit for a stream that has started. */
   timeoutMs?: number | undefined;
   /**
-   * The time without a response after which a call that is safe to retry also goes to the next node.
-   * Default: half of the remaining time.
+   * The time without a response between two probes of the node. If it ignores a probe, a `read` call also goes to the next node.
+   * Default: a quarter of the timeout.
    */
   backupAfterMs?: number | undefined;
   /** Further headers of each call. */
@@ -35,7 +38,8 @@ interface Attempt {
 }
 
 type Success = { attempt: Attempt; response: Response; body: string };
-type Failure = { attempt: Attempt; error: RpcError; retryAfter: number };
+type Failure = { attempt: Attempt; error: RpcError; retryAfter: number; isRepeatable?: boolean };
+type Stuck = { stuck: Attempt };
 
 function baseUrl(node: string): string {
   try {
@@ -61,7 +65,10 @@ export class Channel {
   readonly #urls: string[];
   readonly #options: ClientOptions;
   readonly #histories = new Histories();
-  #preferred = 0;
+  /** The index of the first node by method, so that the errors of one method do not move the calls of another. */
+  readonly #preferred = new Map<string, number>();
+  readonly #respondedAt = new Map<string, number>();
+  #preferredDefault = 0;
 
   constructor(nodes: string | readonly string[], options: ClientOptions = {}) {
     this.#urls = [...new Set([nodes].flat().map(baseUrl))];
@@ -122,16 +129,20 @@ export class Channel {
 
   /** Makes attempts until one succeeds. */
   async #attempt(call: Call, accept: Attempt["accept"]): Promise<Success> {
-    const urls = [...this.#urls.slice(this.#preferred), ...this.#urls.slice(0, this.#preferred)];
+    const { path, retry } = call.method;
+    const first = this.#preferred.get(path) ?? this.#preferredDefault;
+    this.#preferred.set(path, first);
+
+    const urls = [...this.#urls.slice(first), ...this.#urls.slice(0, first)];
     const timeout = Math.min(call.timeoutMs ?? TIMEOUT_DEFAULT, 2e9);
     const retries = new Retries(urls, call.history, performance.now(), {
       timeout,
-      isRepeatable: call.method.retry !== undefined,
-      backupAfter: this.#options.backupAfterMs,
+      isRead: retry === "read",
       random: Math.random,
     });
 
     const running = new Map<Attempt, Promise<Success | Failure>>();
+    const watches = new Map<Attempt, { stuck: Promise<Stuck>; controller: AbortController }>();
     try {
       for (let now = performance.now(); now < retries.deadline; now = performance.now()) {
         call.signal?.throwIfAborted();
@@ -142,33 +153,116 @@ export class Channel {
           const { node } = next;
           const age = retries.handleStart(node, now);
           const attempt = { node, accept, age, deadline: retries.deadline, controller: new AbortController() };
-          running.set(attempt, this.#send(call, attempt));
+          running.set(attempt, this.#run(call, attempt));
+          if (urls.length > 1) watches.set(attempt, this.#watch(attempt, timeout));
           continue;
         }
 
-        const result = await firstWithin(running.values(), (next?.start ?? retries.deadline) - now, call.signal);
+        const events = [...running.values(), ...Array.from(watches.values(), ({ stuck }) => stuck)];
+        const wait = (next?.start ?? retries.deadline) - now;
+        const result = await firstWithin<Success | Failure | Stuck>(events, wait, call.signal);
         if (!result) continue;
+
+        if ("stuck" in result) {
+          watches.delete(result.stuck);
+          retries.handleStuck(result.stuck.node);
+          continue;
+        }
 
         const { node } = result.attempt;
         running.delete(result.attempt);
+        watches.get(result.attempt)?.controller.abort();
+        watches.delete(result.attempt);
         if ("response" in result) {
-          this.#preferred = this.#urls.indexOf(node.url);
+          this.#preferred.set(path, this.#urls.indexOf(node.url));
           return result;
         }
-        if (isTransient(result.error)) this.#avoid(node);
-        retries.handleFailure(node, result.error, result.retryAfter, performance.now());
+
+        if (result.error.reason === "ConnectFailed" && result.error.status === undefined) this.#avoidForAllMethods(node);
+        else if (isTransient(result.error)) this.#avoid(node, path);
+        retries.handleFailure(node, result.error, result.retryAfter, result.isRepeatable ?? false, performance.now());
       }
 
-      for (const { node } of running.keys()) this.#avoid(node);
+      for (const { node } of running.keys()) this.#avoid(node, path);
       const message = `no response within ${timeout} ms`;
       throw retries.outcome(call.error(message, "deadline_exceeded", "DeadlineExceeded", "no"), call.firstSentAt());
     } finally {
       retries.handleEnd();
-      for (const { controller } of running.keys()) controller.abort();
+      for (const { controller } of [...running.keys(), ...watches.values()]) controller.abort();
     }
   }
 
-  /** Makes one attempt. */
+  /** Makes one attempt, with the probes that a write needs before and after it. */
+  async #run(call: Call, attempt: Attempt): Promise<Success | Failure> {
+    const { node, controller } = attempt;
+    const rule = call.method.retry;
+    const startedAt = performance.now();
+    const limit = Math.min(PROBE_TIMEOUT_MAX, (attempt.deadline - startedAt) / 2);
+
+    // A write gets no backup, so it can leave a silent node only before it is sent.
+    const isDoubtful = startedAt - (this.#respondedAt.get(node.url) ?? -Infinity) > RESPONSE_AGE_MAX;
+    const canFailOver = (rule === "idempotent" || rule === "keyed") && this.#urls.length > 1 && limit >= CHECK_TIMEOUT_MIN;
+    if (isDoubtful && canFailOver && (await this.#probe(node, limit, controller.signal)) === "silent") {
+      const message = `cannot connect to ${node.url}: no response to GET /livez`;
+      return { attempt, error: call.error(message, "unavailable", "ConnectFailed", "no"), retryAfter: 0 };
+    }
+
+    if (attempt.age !== undefined) attempt.age += performance.now() - startedAt;
+    const result = await this.#send(call, attempt);
+    if ("response" in result) return result;
+
+    // Unless its node has stopped, the attempt of an idempotent write can still be running.
+    if (rule === "idempotent" && result.error.status === undefined && result.error.executed !== "no") {
+      return { ...result, isRepeatable: (await this.#probe(node, limit, controller.signal)) === "stopped" };
+    }
+    return { ...result, isRepeatable: rule === "read" || rule === "keyed" };
+  }
+
+  /** Probes the node of an attempt until it is silent, or until the returned controller is aborted. */
+  #watch(attempt: Attempt, timeout: number): { stuck: Promise<Stuck>; controller: AbortController } {
+    const controller = new AbortController();
+    const limit = Math.min(PROBE_TIMEOUT_MAX, timeout / 4);
+
+    const stuck = new Promise<Stuck>((resolve) => {
+      const check = async () => {
+        if ((await this.#probe(attempt.node, limit, controller.signal)) === "silent") resolve({ stuck: attempt });
+        else if (!controller.signal.aborted) timer = schedule();
+      };
+      const schedule = () => setTimeout(check, this.#options.backupAfterMs ?? timeout / 4);
+
+      let timer = schedule();
+      controller.signal.addEventListener("abort", () => clearTimeout(timer));
+    });
+    return { stuck, controller };
+  }
+
+  /** Sends `GET /livez`. Any status counts, because a proxy or a mounted router may lack this path. */
+  async #probe(node: Node, limit: number, signal: AbortSignal): Promise<"reachable" | "stopped" | "silent"> {
+    const controller = new AbortController();
+    const send = async () => {
+      await noticeClosedConnections();
+      const init: RequestInit = { signal: controller.signal, redirect: "manual", cache: "no-store" };
+      return (await (this.#options.fetch ?? fetch)(`${node.url}/livez`, init)).text();
+    };
+
+    try {
+      // An aborted signal would leave the rejection of `send` unhandled.
+      signal.throwIfAborted();
+      if ((await firstWithin([send()], limit, signal)) === undefined) {
+        this.#avoidForAllMethods(node);
+        return "silent";
+      }
+      this.#respondedAt.set(node.url, performance.now());
+      return "reachable";
+    } catch (thrown) {
+      // A browser hides the cause of a failure.
+      return isConnectError(Object(thrown).cause ?? thrown) || "origin" in globalThis ? "stopped" : "reachable";
+    } finally {
+      controller.abort();
+    }
+  }
+
+  /** Sends one request. */
   async #send(call: Call, attempt: Attempt): Promise<Success | Failure> {
     const { node, accept, deadline, age, controller } = attempt;
     await noticeClosedConnections();
@@ -188,6 +282,7 @@ export class Channel {
         // A redirect would send the request again.
         redirect: "manual",
       });
+      this.#respondedAt.set(node.url, performance.now());
 
       const isResult = response.status === 200 && response.headers.get("content-type")?.includes(accept);
       const body = isResult && accept === "text/event-stream" ? "" : await response.text();
@@ -210,8 +305,17 @@ export class Channel {
     }
   }
 
-  /** Lets further calls start with the node after this one. */
-  #avoid({ url }: Node): void {
-    if (this.#urls[this.#preferred] === url) this.#preferred = (this.#preferred + 1) % this.#urls.length;
+  /** Lets further calls of the method start with the node after this one. */
+  #avoid(node: Node, path: string): void {
+    this.#preferred.set(path, this.#skip(node, this.#preferred.get(path) ?? this.#preferredDefault));
+  }
+
+  #avoidForAllMethods(node: Node): void {
+    this.#preferredDefault = this.#skip(node, this.#preferredDefault);
+    for (const path of this.#preferred.keys()) this.#avoid(node, path);
+  }
+
+  #skip({ url }: Node, preferred: number): number {
+    return this.#urls[preferred] === url ? (preferred + 1) % this.#urls.length : preferred;
   }
 }

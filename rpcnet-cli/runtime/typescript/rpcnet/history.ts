@@ -22,19 +22,22 @@ export class History {
   }
 }
 
-/** The histories of the running calls, and of the last `IDS_MAX` ids that may have run. */
+/** The histories of the running calls, and of the last `IDS_MAX` ids per method that may have run. */
 export class Histories {
   readonly #open = new Map<string, History>();
-  readonly #closed = new Map<string, number>();
+  readonly #closed = new Map<string, Map<string, number>>();
 
   async open<T>(path: string, requestId: string | undefined, work: (history: History) => Promise<T>): Promise<T> {
     if (requestId === undefined) return work(new History());
 
+    const closed = this.#closed.get(path) ?? new Map<string, number>();
+    this.#closed.set(path, closed);
+
     // Servers ignore the case of a UUID.
     const key = `${path} ${UUID.test(requestId) ? requestId.toLowerCase() : requestId}`;
     const history = this.#open.get(key) ?? new History();
-    history.addDoubt(this.#closed.get(key) ?? Infinity);
-    this.#closed.delete(key);
+    history.addDoubt(closed.get(key) ?? Infinity);
+    closed.delete(key);
     this.#open.set(key, history);
 
     history.calls += 1;
@@ -42,17 +45,17 @@ export class Histories {
       return await work(history);
     } finally {
       history.calls -= 1;
-      if (history.calls === 0) this.#close(key, history);
+      if (history.calls === 0) this.#close(key, history, closed);
     }
   }
 
-  #close(key: string, history: History): void {
+  #close(key: string, history: History, closed: Map<string, number>): void {
     this.#open.delete(key);
-    if (history.doubtSince < Infinity) this.#closed.set(key, history.doubtSince);
+    if (history.doubtSince < Infinity) closed.set(key, history.doubtSince);
 
-    if (this.#closed.size > IDS_MAX) {
-      const [oldest = key] = this.#closed.keys();
-      this.#closed.delete(oldest);
+    if (closed.size > IDS_MAX) {
+      const [oldest = key] = closed.keys();
+      closed.delete(oldest);
     }
   }
 }

@@ -18,12 +18,14 @@ export interface Node {
   pause: number;
   /** The start of the running attempt. */
   sentAt?: number | undefined;
+  /** Whether the node has ignored a probe during the running attempt. */
+  isStuck?: boolean;
+  hasFailedBackup?: boolean;
 }
 
 interface Settings {
   timeout: number;
-  isRepeatable: boolean;
-  backupAfter: number | undefined;
+  isRead: boolean;
   random: () => number;
 }
 
@@ -34,7 +36,7 @@ export class Retries {
   readonly #history: History;
   readonly #settings: Settings;
   readonly #lastStart: number;
-  #backupAt = Infinity;
+  #result: RpcError | undefined;
   #error: RpcError | undefined;
   #refusal: RpcError | undefined;
   #isFinal = false;
@@ -50,12 +52,16 @@ export class Retries {
   }
 
   nextAttempt(now: number): { start: number; node: Node } | undefined {
-    const idle = this.#nodes.filter((node) => node.sentAt === undefined);
+    const busy = this.#nodes.filter((node) => node.sentAt !== undefined);
+    const isRunning = busy.length > 0;
+    // A client cannot confirm a cancellation, so the backup of a write could overwrite a later write.
+    if (isRunning && !(this.#settings.isRead && busy.every((node) => node.isStuck))) return undefined;
+
+    const idle = this.#nodes.filter((node) => node.sentAt === undefined && !(isRunning && node.hasFailedBackup));
     const [node] = idle.sort((a, b) => a.readyAt - b.readyAt);
     if (!node || this.#isFinal) return undefined;
 
-    const isRunning = this.#running().length > 0;
-    const start = Math.max(now, node.readyAt, isRunning ? this.#backupAt : now);
+    const start = Math.max(now, node.readyAt);
     const isFirst = !this.#error && !isRunning;
     return isFirst || start < this.#lastStart ? { start, node } : undefined;
   }
@@ -66,21 +72,29 @@ export class Retries {
 
     node.sentAt = now;
     this.#history.running.push(now);
-    if (this.#settings.isRepeatable) {
-      this.#backupAt = now + (this.#settings.backupAfter ?? (this.deadline - now) / 2);
-    }
     return since === Infinity ? undefined : now - since;
   }
 
-  /** Throws the error if it is the outcome of the call. */
-  handleFailure(node: Node, error: RpcError, retryAfter: number, now: number): void {
-    const isOutcome = error.executed === "yes" || (error instanceof MethodError && error.executed !== "no");
-    if (isOutcome && !isTransient(error)) throw error;
+  handleStuck(node: Node): void {
+    node.isStuck = true;
+  }
 
+  /** Records a failed attempt. `isRepeatable` permits a retry even if the attempt may have run. */
+  handleFailure(node: Node, error: RpcError, retryAfter: number, isRepeatable: boolean, now: number): void {
+    const isBackup = node.sentAt !== Math.min(...this.#running());
     this.#endAttempt(node, error.executed !== "no");
 
     node.readyAt = now + Math.max(retryAfter, (node.pause * (1 + this.#settings.random())) / 2);
     node.pause = Math.min(node.pause * 2, PAUSE_MAX);
+
+    // If all attempts fail, the call ends as it would have without its backups.
+    if (isBackup || this.#isFinal) {
+      node.hasFailedBackup = !isTransient(error);
+      return;
+    }
+
+    const isOutcome = error.executed === "yes" || (error instanceof MethodError && error.executed !== "no");
+    if (isOutcome && !isTransient(error)) this.#result = error;
     this.#error = error;
 
     // During a rolling upgrade, another node may know the method or the argument.
@@ -88,7 +102,7 @@ export class Retries {
     if (isRefusal && !isTransient(error)) {
       this.#refusal = error;
       node.readyAt = Infinity;
-    } else if (!isTransient(error) || (error.executed !== "no" && !this.#settings.isRepeatable)) {
+    } else if (!isTransient(error) || (error.executed !== "no" && !isRepeatable)) {
       this.#refusal = undefined;
       this.#isFinal = true;
     } else if (this.#refusal && this.#history.doubtSince === Infinity) {
@@ -103,6 +117,8 @@ export class Retries {
 
   /** Returns the error of a call that makes no further attempt. */
   outcome(timedOut: RpcError, firstSentAt: number | undefined): RpcError {
+    if (this.#result) return this.#result;
+
     const isRunning = this.#running().length > 0;
     const error = isRunning ? timedOut : (this.#error ?? timedOut);
     if (this.#history.firstSentAt() === Infinity) return this.#refusal ?? error;
@@ -117,6 +133,7 @@ export class Retries {
     if (mayHaveRun) this.#history.addDoubt(node.sentAt);
     running.splice(running.indexOf(node.sentAt), 1);
     node.sentAt = undefined;
+    node.isStuck = false;
   }
 
   #running(): number[] {

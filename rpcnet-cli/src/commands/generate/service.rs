@@ -117,7 +117,8 @@ fn obstacle(service: &str, name: &str, method: &PlainMethod) -> Option<&'static 
 /// Returns the name that the runtimes have for the retry rule of a method.
 pub(super) fn retry_rule(method: &PlainMethod) -> Option<&'static str> {
     match method.idempotency {
-        Idempotency::Read | Idempotency::Idempotent => Some("idempotent"),
+        Idempotency::Read => Some("read"),
+        Idempotency::Idempotent => Some("idempotent"),
         Idempotency::Keyed => Some("keyed"),
         _ => None,
     }
