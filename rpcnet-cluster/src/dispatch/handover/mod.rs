@@ -35,7 +35,7 @@ use crate::{
     endpoint::Endpoint,
 };
 
-/// The longest wait for a worker that a note names and the registry lacks. Gossip announces a new worker within one second.
+/// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new worker within one second.
 const UNKNOWN_WORKER_WAIT: Duration = Duration::from_secs(2);
 
 /// One try to hand the request id over. The sets contain the names of workers.
@@ -233,7 +233,7 @@ impl ResilientCall<'_> {
         let mut missing: BTreeSet<_> = turn.named.difference(&turn.asked).copied().collect();
         let mut registry = self.shared.registry.watch();
         let until =
-            connect_deadline(self.schedule.deadline().into()).min(Instant::now() + UNKNOWN_WORKER_WAIT);
+            connect_deadline(self.schedule.deadline().into()).min(self.started_at + UNKNOWN_WORKER_WAIT);
 
         while !missing.is_empty() {
             let snapshot = Arc::clone(&registry.borrow_and_update());

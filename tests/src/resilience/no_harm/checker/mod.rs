@@ -165,7 +165,8 @@ impl Checker<'_> {
         } else if ended.response.is_ok() {
             Some(OTHER_RESPONSE)
         } else if executions.iter().all(|execution| execution.started_at > ended.ended_at) {
-            (!self.may_lack_workers(ended) && !self.may_lack_token(ended)).then_some(KEYED_FAILED)
+            (!self.may_lack_workers(ended) && !self.may_lack_token(ended) && !self.may_be_untraceable(ended))
+                .then_some(KEYED_FAILED)
         } else {
             let mut started = executions.iter().filter(|execution| execution.started_at <= ended.ended_at);
             let is_prevented = started.any(|execution| !is_in_time(execution, ended) || is_lost(execution));
@@ -186,6 +187,20 @@ impl Checker<'_> {
 
         ended.response.as_ref().is_err_and(|error| error == REFUSAL)
             && faults().any(|fault| matches!(fault.cause, Cause::Refuses(worker) if is_other_broken(worker)))
+    }
+
+    /// Returns whether the outcome is unknown because an earlier call can have offered the id to a refusing worker that has stopped since.
+    /// No client can tell that it has not run there.
+    fn may_be_untraceable(&self, ended: &EndedCall) -> bool {
+        let has_stopped = |fault: &Fault| matches!(fault.cause, Cause::Refuses(worker) if self.has_stopped(worker, ended.ended_at));
+        let was_refused = |other: &EndedCall| {
+            other.call.task.key == ended.call.task.key
+                && other.response.as_ref().is_err_and(|error| error == REFUSAL)
+        };
+
+        ended.response.as_ref().is_err_and(|error| error.starts_with("outcome unknown"))
+            && self.plan.faults.iter().any(has_stopped)
+            && self.history.calls.iter().any(was_refused)
     }
 
     /// Returns whether a call has a token that no worker has accepted yet.
