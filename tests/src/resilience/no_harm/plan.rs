@@ -3,6 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use fastrand::Rng;
+use rpcnet_cluster::ClusterMembership;
 use serde::{Deserialize, Serialize};
 
 /// Everything that happens in a run. Times count from the end of `idle_time`.
@@ -102,7 +103,7 @@ pub(super) struct Task {
     pub(super) first: Duration,
     /// The time that each further execution takes.
     pub(super) further: Duration,
-    /// Whether the first execution panics, so that the call needs the retry budget.
+    /// Whether the first execution panics at its end, so that the call needs a retry.
     pub(super) panics: bool,
 }
 
@@ -151,6 +152,12 @@ impl Plan {
         }
         if rng.u8(..4) == 0 {
             plan.draw_new_token(rng);
+        }
+        if plan.calls.iter().all(|call| call.method != Method::Compact) {
+            plan.draw_hedged_locks(rng);
+        }
+        if rng.bool() {
+            plan.draw_replacement(rng);
         }
         if !is_long && rng.u8(..12) == 0 {
             plan.add_interrupted_write();
@@ -269,6 +276,35 @@ impl Plan {
         for _ in 0..30 {
             let call = Call::new(Method::Pay, self.calls.len(), millis(rng, BUSY));
             self.calls.push(Call { has_token: true, ..call });
+        }
+    }
+
+    /// Adds short calls whose hedges fail at the lock of their first attempts. In two of them, the first attempt then panics.
+    fn draw_hedged_locks(&mut self, rng: &mut Rng) {
+        let mut at = millis(rng, 0..5_000);
+        for number in 0..24 {
+            let mut call = Call::new(Method::Compact, self.calls.len(), at);
+            call.is_hedged = true;
+            call.task.panics = number % 12 == 6;
+            if call.task.panics || rng.u8(..4) > 0 {
+                call.task.first = millis(rng, 120..200);
+            }
+
+            self.calls.push(call);
+            at += millis(rng, 200..300);
+        }
+    }
+
+    /// Adds a worker that replaces a draining one. Payments start before it joins, and are repeated when the old server stops.
+    fn draw_replacement(&mut self, rng: &mut Rng) {
+        let Some(start) = self.workers.iter().find_map(|worker| worker.drains_at) else { return };
+        let stops_at = start + ClusterMembership::DRAIN_NOTICE;
+        self.workers.push(Lifetime { joins_at: Some(start + millis(rng, 900..1_200)), drains_at: None });
+
+        for _ in 0..30 {
+            let call = Call::new(Method::Pay, self.calls.len(), start + millis(rng, 400..800));
+            self.calls.push(call);
+            self.calls.push(Call { process: 1, at: stops_at - millis(rng, 0..12), ..call });
         }
     }
 

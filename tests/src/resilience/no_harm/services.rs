@@ -150,11 +150,11 @@ impl Handler {
         };
         let _guard = EndGuard { run: &self.run, number };
 
+        sleep_until(self.run.epoch + execution.due_at).await;
         if execution.response.as_ref().is_err_and(|error| error == PANIC) {
             // `resume_unwind` skips the panic hook, which would print a message.
             std::panic::resume_unwind(Box::new(PANIC));
         }
-        sleep_until(self.run.epoch + execution.due_at).await;
         execution.response.map_err(AppError::msg)
     }
 
@@ -179,7 +179,7 @@ impl Handler {
         let (response, due_at) = if fault(Cause::Fails(self.worker)).is_some() {
             (Err(format!("execution {number} failed")), now)
         } else if task.panics && is_first {
-            (Err(PANIC.to_owned()), now)
+            (Err(PANIC.to_owned()), now + task.first)
         } else if method == Method::Compact && earlier().any(|execution| execution.ended_at > now) {
             (Err("already running".to_owned()), now)
         } else {

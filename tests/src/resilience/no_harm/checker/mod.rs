@@ -42,7 +42,7 @@ harms! {
     LOST_RESULT = "lost_result", "rule 2: another call lost the result of its first attempt";
     WRITE_OUTLIVED = "write_outlived", "rule 2: an attempt of a write was at work after the call had returned";
     NO_CANCEL_OUTLIVED = "no_cancel_outlived", "rule 2: an attempt of a `no_cancel` write was at work after the call had returned";
-    NEEDLESS_BACKUP = "needless_backup", "rule 2: a call of the usual length ran twice on healthy workers";
+    NEEDLESS_BACKUP = "needless_backup", "rule 2: a call of the usual length ran twice on healthy workers, or any call twice on one";
     FORBIDDEN_BACKUP = "forbidden_backup", "rule 2: a call of a method with `no_backup` ran twice at the same time";
     EJECTED_FOR_BACKUP = "ejected_for_backup", "rule 2: a healthy worker was ejected for the errors of further attempts";
     IDLE_SERVICE_FAILED = "idle_service_failed", "rule 3: a call to an idle service failed";
@@ -254,15 +254,21 @@ impl Checker<'_> {
         let was_offline =
             self.plan.period(Cause::Offline).is_some_and(|during| during.start < ended.ended_at);
         let would_succeed = first.response.is_ok() && is_in_time(first, ended) && !was_offline;
+        // Its retry would succeed on any worker.
+        let needs_retry = ended.call.task.panics && self.plan.faults.is_empty();
+        let overlaps_on_one_worker = executions[1..]
+            .iter()
+            .any(|other| other.worker == first.worker && other.started_at < first.ended_at);
         let overlaps = executions.get(1).is_some_and(|second| second.started_at < first.ended_at);
         let is_outlived = executions.iter().any(|execution| execution.ended_at > ended.ended_at);
 
         match (ended.call.method, ended.response.is_ok()) {
-            (Method::Compact, false) if would_succeed => Some(LOST_TO_LOCK),
+            (Method::Compact, false) if would_succeed || needs_retry => Some(LOST_TO_LOCK),
             (_, false) if would_succeed => Some(LOST_RESULT),
             (Method::Put | Method::Compact, true) if is_outlived => Some(WRITE_OUTLIVED),
             (Method::PutNoCancel, true) if is_outlived => Some(NO_CANCEL_OUTLIVED),
             (Method::Export, _) if overlaps => Some(FORBIDDEN_BACKUP),
+            _ if overlaps_on_one_worker => Some(NEEDLESS_BACKUP),
             (Method::Report, _) if executions.len() > 1 && self.was_healthy(first) => Some(NEEDLESS_BACKUP),
             _ => None,
         }
