@@ -39,6 +39,8 @@ pub(crate) struct Snapshot {
     pub(crate) workers: Vec<Worker>,
     /// The workers that failed recently, sorted by id.
     pub(crate) failed_workers: Vec<FailedWorker>,
+    /// The workers that this registry has had and lost, the latest one last. Some can be back.
+    pub(crate) departed: Arc<[NodeId]>,
     /// Whether further workers are expected soon, so that the absence of a worker proves nothing. A broadcast or a key would
     /// otherwise select from a part of the workers. A new snapshot follows when this changes.
     pub(crate) is_loading: bool,

@@ -1,6 +1,6 @@
 //! The task that keeps a registry up to date.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::mpsc, time::Instant};
 
@@ -11,7 +11,7 @@ use super::{
     state::{RegistryState, Snapshot},
     worker::Worker,
 };
-use crate::{balance::needs_subset, endpoint::NodeReport};
+use crate::{balance::needs_subset, base::NodeId, endpoint::NodeReport};
 
 /// In a large cluster: the time without calls after which a connection is closed, and the interval of this check.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -115,15 +115,37 @@ impl RegistryTask {
             }
         }
 
-        let snapshot = Snapshot {
+        let mut snapshot = Snapshot {
             failed_workers: self.failed_workers.list(),
             is_loading: self.is_loading,
             stale_since: self.stale_since,
             ..self.state.snapshot()
         };
-        mark_appeared_workers(&self.publisher.snapshot(), &snapshot, now);
+
+        let before = self.publisher.snapshot();
+        snapshot.departed = departed_workers(&before, &snapshot);
+        mark_appeared_workers(&before, &snapshot, now);
         self.publisher.publish(snapshot, cluster_events);
     }
+}
+
+/// Adds the workers that `after` lacks to those that have departed.
+fn departed_workers(before: &Snapshot, after: &Snapshot) -> Arc<[NodeId]> {
+    /// Enough for the deployment of a large cluster.
+    const DEPARTED_MAX: usize = 1024;
+
+    let mut lost =
+        before.workers.iter().map(|worker| worker.id).filter(|id| !has_worker(after, *id)).peekable();
+    if lost.peek().is_none() {
+        return Arc::clone(&before.departed);
+    }
+
+    let departed: Vec<_> = before.departed.iter().copied().chain(lost).collect();
+    departed[departed.len().saturating_sub(DEPARTED_MAX)..].into()
+}
+
+fn has_worker(snapshot: &Snapshot, id: NodeId) -> bool {
+    snapshot.workers.binary_search_by_key(&id, |worker| worker.id).is_ok()
 }
 
 /// Marks the workers that `after` adds. A process can be much older, for example if the cluster has reported it as failed for a while.
@@ -132,7 +154,6 @@ fn mark_appeared_workers(before: &Snapshot, after: &Snapshot, now: std::time::In
         return;
     }
 
-    let is_new =
-        |worker: &&Worker| before.workers.binary_search_by_key(&worker.id, |known| known.id).is_err();
+    let is_new = |worker: &&Worker| !has_worker(before, worker.id);
     after.workers.iter().filter(is_new).for_each(|worker| worker.endpoint().handle_appeared(now));
 }

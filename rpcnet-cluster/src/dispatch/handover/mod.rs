@@ -33,6 +33,7 @@ use super::{attempt::connect_deadline, resilient_call::ResilientCall};
 use crate::{
     base::{NodeId, jittered_backoff},
     endpoint::Endpoint,
+    registry::Snapshot,
 };
 
 /// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new worker within one second.
@@ -47,10 +48,18 @@ struct Turn<'a> {
     /// The workers that can have run the request according to a note.
     named: BTreeSet<u64>,
     asked: BTreeSet<u64>,
-    /// The asked workers that have no record.
-    replied: BTreeSet<u64>,
     /// The asked workers that have returned no note. The workers after them can then have owned the request id.
     skipped: BTreeSet<u64>,
+}
+
+impl Turn<'_> {
+    /// Returns whether a note names a worker that was not asked, and is not known to have departed. It can be alive and have the record.
+    ///
+    /// A departed worker does not count: it may only have refused the request, which could then not run anywhere.
+    fn names_unknown_worker(&self, snapshot: &Snapshot) -> bool {
+        let has_departed = |name: &u64| snapshot.departed.iter().any(|id| name_of(*id) == *name);
+        !self.named.difference(&self.asked).all(has_departed)
+    }
 }
 
 /// The result of a turn.
@@ -63,7 +72,7 @@ enum TurnEnd {
     Stays(Arc<Endpoint>),
     /// A worker has accepted this later turn.
     Lost(u64),
-    /// The request can have run on a worker that cannot be asked.
+    /// The request can have run on a worker that this client cannot ask for its result.
     Untraceable,
 }
 
@@ -150,7 +159,6 @@ impl ResilientCall<'_> {
             records,
             asked: BTreeSet::new(),
             named: BTreeSet::new(),
-            replied: BTreeSet::new(),
             skipped: BTreeSet::new(),
         };
         // A worker that has replied to an attempt with its note is asked like one that a note names.
@@ -171,10 +179,8 @@ impl ResilientCall<'_> {
             }
         }
 
-        // The schedule knows whether the attempts of this call have run.
-        let tried: BTreeSet<_> = self.log.failures().map(|(worker, _)| name_of(worker)).collect();
-        let is_traced = |name: &u64| state.replied.contains(name) || tried.contains(name);
-        Ok(if state.named.iter().all(is_traced) { TurnEnd::Released } else { TurnEnd::Untraceable })
+        let is_untraceable = state.names_unknown_worker(&self.shared.registry.snapshot());
+        Ok(if is_untraceable { TurnEnd::Untraceable } else { TurnEnd::Released })
     }
 
     /// Asks these workers at the same time. Returns `None` if the turn goes on.
@@ -214,14 +220,9 @@ impl ResilientCall<'_> {
                     }
                     // The attempt itself finds a note on its target.
                     turn.named.extend(note.targets.into_iter().filter(|name| Some(*name) != query.target));
-                    turn.replied.insert(name);
                 }
-                Ok(Reply::SameRecords) => _ = turn.replied.insert(name),
-                Ok(Reply::NoHandover | Reply::Rejected) => {
-                    turn.replied.insert(name);
-                    turn.skipped.insert(name);
-                }
-                Ok(Reply::Unreachable) => _ = turn.skipped.insert(name),
+                Ok(Reply::SameRecords) => {}
+                Ok(Reply::NoHandover | Reply::Rejected | Reply::Unreachable) => _ = turn.skipped.insert(name),
                 Err(status) => end = Err((worker, status)),
             }
         }
@@ -230,27 +231,24 @@ impl ResilientCall<'_> {
 
     /// Returns the named workers that were not asked yet. Waits briefly if the registry has none of them: they can have just joined.
     async fn find_named(&self, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
-        let mut missing: BTreeSet<_> = turn.named.difference(&turn.asked).copied().collect();
         let mut registry = self.shared.registry.watch();
         let until =
             connect_deadline(self.schedule.deadline().into()).min(self.started_at + UNKNOWN_WORKER_WAIT);
 
-        while !missing.is_empty() {
+        loop {
             let snapshot = Arc::clone(&registry.borrow_and_update());
-            let found = snapshot.workers.iter().filter(|worker| missing.contains(&name_of(worker.id)));
+            let is_due = |name| turn.named.contains(&name) && !turn.asked.contains(&name);
+            let found = snapshot.workers.iter().filter(|worker| is_due(name_of(worker.id)));
             let found: Vec<_> = found.map(|worker| Arc::clone(worker.endpoint())).collect();
-            drop(snapshot);
 
-            // A worker that this call has tried is not new, so it has left.
-            missing.retain(|name| self.log.failures().all(|(worker, _)| name_of(worker) != *name));
-            if !found.is_empty() || missing.is_empty() {
+            if !found.is_empty() || !turn.names_unknown_worker(&snapshot) {
                 return found;
             }
+            drop(snapshot);
             if !matches!(tokio::time::timeout_at(until, registry.changed()).await, Ok(Ok(()))) {
-                break;
+                return found;
             }
         }
-        Vec::new()
     }
 
     /// Returns the workers that have replied to an attempt of this call with a note, and their notes.

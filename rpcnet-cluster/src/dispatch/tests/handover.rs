@@ -334,7 +334,7 @@ async fn a_silent_earlier_owner_delays_the_first_calls_but_does_not_fail_them() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_went_to_a_worker_that_cannot_be_asked_has_an_unknown_outcome() {
+async fn a_request_that_went_to_an_unknown_worker_has_an_unknown_outcome() {
     let cluster = Cluster::with_old_workers(1..2).await;
     cluster.start_worker(2).await;
     let current = cluster.process(1, 1..3).await;
@@ -399,4 +399,20 @@ async fn a_stable_cluster_needs_no_queries() {
     let started_at = tokio::time::Instant::now();
     assert_eq!(process.pay(1..2).await, [owner]);
     assert!(started_at.elapsed() < ms(100), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_id_runs_after_a_worker_that_has_refused_it_has_left() {
+    let cluster = Cluster::with_old_workers(1..4).await;
+    let process = cluster.process(1, 1..4).await;
+
+    *cluster.bank.refusing.lock() = [1, 2, 3].into();
+    let refused = join_all((1..11).map(|id| process.payments.pay(Uuid::from_u128(id), 10))).await;
+    assert!(refused.iter().all(Result::is_err));
+
+    cluster.bank.refusing.lock().clear();
+    process.apply(ClusterEvent::NodeLeft(node(3, 1))).await;
+    sleep(Duration::from_secs(30)).await;
+    process.pay(1..11).await;
+    cluster.assert_paid_once(10);
 }

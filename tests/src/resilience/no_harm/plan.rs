@@ -304,7 +304,11 @@ impl Plan {
         for _ in 0..30 {
             let call = Call::new(Method::Pay, self.calls.len(), start + millis(rng, 400..800));
             self.calls.push(call);
-            self.calls.push(Call { process: 1, at: stops_at - millis(rng, 0..12), ..call });
+            self.calls.push(Call {
+                process: 1,
+                at: stops_at + millis(rng, 0..40) - millis(rng, 0..25),
+                ..call
+            });
         }
     }
 

@@ -190,7 +190,7 @@ impl Checker<'_> {
     }
 
     /// Returns whether the outcome is unknown because an earlier call can have offered the id to a refusing worker that has stopped since.
-    /// No client can tell that it has not run there.
+    /// A process that has started later cannot tell that it has not run there.
     fn may_be_untraceable(&self, ended: &EndedCall) -> bool {
         let has_stopped = |fault: &Fault| matches!(fault.cause, Cause::Refuses(worker) if self.has_stopped(worker, ended.ended_at));
         let was_refused = |other: &EndedCall| {
@@ -199,6 +199,7 @@ impl Checker<'_> {
         };
 
         ended.response.as_ref().is_err_and(|error| error.starts_with("outcome unknown"))
+            && self.plan.processes[ended.call.process].is_some()
             && self.plan.faults.iter().any(has_stopped)
             && self.history.calls.iter().any(was_refused)
     }
