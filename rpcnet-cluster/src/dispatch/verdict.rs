@@ -42,7 +42,7 @@ pub(crate) enum Retry {
     IfIdempotent,
 }
 
-/// What a failed attempt and its retry use up.
+/// The limits that a failed attempt and its retry count against.
 ///
 /// The distinction between `Unsent` and `Budget` is that of transparent and configured retries in gRPC's proposal A6,
 /// <https://github.com/grpc/proposal/blob/master/A6-client-retries.md>.

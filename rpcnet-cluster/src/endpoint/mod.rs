@@ -142,7 +142,7 @@ struct EndpointState {
     appeared_at: Option<std::time::Instant>,
 }
 
-/// What a failed attempt shows about its endpoint.
+/// The effect of a failed attempt on its endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     ConnectionLost,

@@ -97,7 +97,7 @@ impl From<HandoverNote> for Status {
     }
 }
 
-/// What a client knows about the records of the server to which it is connected.
+/// The records of a server, as its hello describes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerRecords {
     /// Servers with the same id share their records.

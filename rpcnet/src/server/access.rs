@@ -12,7 +12,7 @@ pub(crate) struct AccessRules {
     pub(super) anonymous_calls: AnonymousCalls,
 }
 
-/// What happens to a call of a restricted method that arrives without an identity.
+/// The treatment of a call of a restricted method that arrives without an identity.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AnonymousCalls {
     #[default]

@@ -36,7 +36,8 @@ use crate::{
     registry::Snapshot,
 };
 
-/// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new worker within one second.
+/// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new
+/// worker within one second.
 const UNKNOWN_WORKER_WAIT: Duration = Duration::from_secs(2);
 
 /// One try to hand the request id over. The sets contain the names of workers.

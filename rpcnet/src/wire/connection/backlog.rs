@@ -41,7 +41,7 @@ impl Connection {
             && !self.inbound_calls.memory.unread.needs_backpressure()
     }
 
-    /// Returns whether so many responses wait that the client has to show that it reads them.
+    /// Returns whether the unsent responses exceed the amount from which the client has to show that it reads them.
     #[inline]
     pub(super) fn has_backlog(&self) -> bool {
         self.role == Role::Acceptor

@@ -305,7 +305,7 @@ impl Checker<'_> {
 
     /// Checks the number of attempts that the outage has rejected.
     fn check_attempts(&self) -> Vec<Violation> {
-        // A keyed call can ask several workers for its record, which is no retry.
+        // A keyed call can ask several workers for its record. These queries do not count as retries.
         let Some((outage, during)) = self.plan.outage().filter(|(outage, _)| *outage != Outage::Store) else {
             return Vec::new();
         };
