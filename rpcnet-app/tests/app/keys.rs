@@ -106,7 +106,8 @@ async fn workers_with_different_identities_refuse_keys_unless_they_trust_each_ot
     let secrets = Secrets::new();
     let files = ["eu", "us"].map(|zone| secrets.file(&format!("workers/{zone}")));
 
-    for (trusted, successes) in [(&[][..], 1), (&["spiffe://test/workers/*"], 2)] {
+    // The owner of the key is new, so it must ask the other worker too.
+    for (trusted, successes) in [(&[][..], 0), (&["spiffe://test/workers/*"], 2)] {
         let mut cluster = TestCluster::default();
         let first = cluster.start(&files[0], trusted, inventory).await;
         let second = cluster.start(&files[1], trusted, inventory).await;
@@ -119,7 +120,7 @@ async fn workers_with_different_identities_refuse_keys_unless_they_trust_each_ot
             responses.iter().partition(|response| response.starts_with("200"));
 
         assert_eq!(paid.len(), successes, "{responses:?}");
-        assert_eq!(reservation(paid[0]), reservation(paid[successes - 1]));
+        assert!(paid.iter().all(|response| reservation(response) == reservation(paid[0])), "{paid:?}");
         for response in refused {
             assert_contains(response, &["trust_gateways", "rpcnet-executed: no"]);
         }
