@@ -10,7 +10,7 @@
 //! | it has noted the target, and names further targets | the client asks those too |
 //! | it has accepted a later turn | the client starts again with a later one |
 //! | it is of a release without handovers | the client starts again, with that worker as the target |
-//! | it cannot be reached, or never runs this call | the client continues without it |
+//! | it cannot be reached, is out of service, or never runs this call | the client continues without it |
 //! | it fails in another way | the attempt fails |
 //!
 //! Two clients cannot both run the request if they contact one common worker. That worker names the target of the earlier turn to the

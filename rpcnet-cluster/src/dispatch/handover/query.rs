@@ -11,16 +11,17 @@ use uuid::Uuid;
 
 use crate::{
     dispatch::{
-        attempt::{connect_deadline, may_be_draining, record_fault},
+        attempt::{may_be_draining, record_fault},
         resilient_call::ResilientCall,
-        verdict::{Cost, Verdict},
+        verdict::{Cost, Retry, Verdict},
     },
     endpoint::Endpoint,
 };
 
-/// The longest wait for a reply before the client checks whether the worker is reachable. A shorter pause of its process must not
-/// move its request ids.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The time without a reply after which the worker gets a ping. Further calls then avoid a connection that may be dead.
+const PING_DELAY: Duration = Duration::from_millis(250);
+/// The time after the ping from which a new connection decides whether the worker is reachable.
+const PONG_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of a query.
 pub(super) enum Reply {
@@ -31,7 +32,7 @@ pub(super) enum Reply {
     SameRecords,
     /// The worker does not run this call.
     Rejected,
-    /// Connecting has failed, or the worker has stopped or left the registry.
+    /// Connecting has failed, or the worker is out of service, has stopped or has left the registry.
     Unreachable,
 }
 
@@ -68,6 +69,7 @@ impl ResilientCall<'_> {
             Some(note) => Ok(Reply::Note(note.clone())),
             // A draining worker replies to queries for as long as it has records.
             None if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
+            None if is_out_of_service(&status) => Ok(Reply::Unreachable),
             None if is_rejection(&status) => Ok(Reply::Rejected),
             None => Err(query_error(status)),
         }
@@ -119,12 +121,12 @@ impl ResilientCall<'_> {
         }
     }
 
-    /// Completes if the worker is silent for long, and a new connection fails. A static list has no other way to find this out.
+    /// Completes if the worker is silent, and a new connection fails. A static list has no other way to find this out.
     async fn found_unreachable(&self, worker: &Arc<Endpoint>, since: Instant) {
-        tokio::time::sleep_until(connect_deadline(self.schedule.deadline().into()).min(since + SILENCE_MAX))
-            .await;
-
+        tokio::time::sleep_until(since + PING_DELAY).await;
         worker.channel().ping_if_silent_since(since);
+        tokio::time::sleep(PONG_TIMEOUT).await;
+
         if !matches!(self.reach(worker).await, Ok(None)) {
             std::future::pending::<()>().await;
         }
@@ -162,6 +164,13 @@ pub(super) fn is_rejection(status: &Status) -> bool {
     let rejects_all =
         matches!(status.reason(), Reason::Draining | Reason::UnknownMethod | Reason::RequestIdReused);
     status.executed() == Executed::No && (is_refused || rejects_all)
+}
+
+/// Returns whether a status shows that the worker cannot look up any record now: its store has failed, or a layer rejects its calls.
+/// Waiting for it would fail the calls of all request ids for which it is a possible owner.
+fn is_out_of_service(status: &Status) -> bool {
+    let verdict = Verdict::of(status);
+    verdict.cost == Cost::Budget && matches!(verdict.retry, Retry::Always | Retry::Elsewhere)
 }
 
 /// Returns the error of an attempt whose query has failed. A query runs nothing, so its outcome is never unknown.
