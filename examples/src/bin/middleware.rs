@@ -21,6 +21,8 @@ trait Accounts {
     async fn audit(&self) -> rpcnet::Result<()>;
 }
 
+static AUDIT_STARTED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+
 #[derive(Default)]
 struct AccountsService {
     cents: parking_lot::Mutex<std::collections::BTreeMap<String, i64>>,
@@ -39,6 +41,7 @@ impl Accounts for AccountsService {
     }
 
     async fn audit(&self) -> rpcnet::Result<()> {
+        AUDIT_STARTED.notify_one();
         std::future::pending().await
     }
 }
@@ -97,8 +100,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let admin = AccountsClient::new(channel.layer(layers));
     println!("write as administrator: {} cents", admin.deposit("savings".into(), 500).await?);
 
-    // Calls on one connection start in order, so the audit takes the only permit of the server.
-    let (audit, deposit) = tokio::join!(admin.audit(), admin.deposit("savings".into(), 500));
+    // The audit takes the only permit of the server.
+    let deposit = async {
+        AUDIT_STARTED.notified().await;
+        admin.deposit("savings".into(), 500).await
+    };
+    let (audit, deposit) = tokio::join!(admin.audit(), deposit);
     println!("write during the audit: {}", describe_outcome(deposit));
     println!("audit: {}", describe_outcome(audit));
     println!("write after the audit: {} cents", admin.deposit("savings".into(), 500).await?);
