@@ -103,7 +103,7 @@ pub const METRICS: [Metric; 15] = [
         labels: &["worker", "to"],
         ..counter_metric(
             CIRCUIT_CHANGES,
-            "state changes of a worker's circuit breaker, to `closed`, `open` or `half_open`",
+            "changes of a worker's ejection, to `open` (ejected), `half_open` (a call tests it) or `closed`",
         )
     },
 ];
