@@ -119,7 +119,7 @@ use crate::{
 /// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method. A worker
 ///    that has [announced its services](crate::ClusterMembership::announce_services) gets only calls to these.
 /// 2. Workers below [`load_max`](Self::load_max), if it is set. If there are none, the call fails with
-///    [`Reason::Overloaded`].
+///    [`Overloaded`](rpcnet::Reason::Overloaded).
 /// 3. Workers that are ready and not ejected.
 /// 4. Workers that the call has tried least often.
 /// 5. Workers that are neither suspected by the cluster nor degraded.
@@ -252,7 +252,7 @@ impl ResilientClient {
 
     /// Rejects calls while all workers are busy: a worker gets a call only if this process has fewer calls in flight to it than
     /// `load` times its [capacity](crate::ClusterMembershipBuilder::capacity) (0.8 keeps 20 % free). If no worker qualifies, the
-    /// call fails at once with [`Reason::Overloaded`] and has not run.
+    /// call fails at once with [`Overloaded`](rpcnet::Reason::Overloaded) and has not run.
     ///
     /// No effect for workers without a capacity. An idle worker always gets the call.
     #[must_use]
