@@ -193,15 +193,16 @@ impl ShopWorker {
         let worker = self.clone();
         let server = Server::builder()
             .transport(network.host(worker_addr(number).ip()))
-            .layer(AuthorizeLayer::new(move |_| worker.admit()))
+            .layer(AuthorizeLayer::new(move |call| worker.admit(call.context().request_id().is_some())))
             .service(ShopServer::new(self.clone()));
         tokio::spawn(server.bind(worker_addr(number)).await.expect("the address is free").serve());
     }
 
     /// Counts an attempt, and returns the status of the faults that keep a call from its method.
-    fn admit(&self) -> Result<(), Status> {
+    fn admit(&self, is_keyed: bool) -> Result<(), Status> {
         let mut state = self.0.lock();
-        state.attempts += 1;
+        // The queries of handovers pass here too, so `pay` counts its own attempts.
+        state.attempts += u64::from(!is_keyed);
 
         let reason = match state.fault {
             Some((Fault::CannotDecode, _)) => Reason::UndecodableArguments,
@@ -269,6 +270,7 @@ impl Shop for ShopWorker {
     }
 
     async fn pay(&self, _request_id: Uuid, order: u64) -> rpcnet::Result<u64> {
+        self.0.lock().attempts += 1;
         self.respond(order).await
     }
 

@@ -32,8 +32,6 @@ async fn run(seed: u64) -> Report {
     for (worker_count, rate, strategy, kind) in LOADS {
         let mut cluster = ShopCluster::start(worker_count, strategy.into(), seed).await;
         cluster.set_business_error_rate(0.3);
-        // While workers are new, the queries of keyed calls would count as attempts.
-        tokio::time::sleep(secs(600)).await;
 
         for _ in 0..secs(3_600).div_duration_f64(CHECK_INTERVAL) as u32 {
             cluster.run_load(kind, rate, CHECK_INTERVAL).await;
