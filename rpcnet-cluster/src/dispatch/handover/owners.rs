@@ -26,7 +26,7 @@ impl ResilientCall<'_> {
     ///
     /// - each worker before the target, because a later call can go there;
     /// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
-    /// - each further worker that is older than all before it, while those are new. Of n workers, these are about ln n.
+    /// - each further worker that is older than all before it, while those are new. These are about ln n of n workers.
     pub(super) async fn possible_owners(
         &self,
         target: &Arc<Endpoint>,

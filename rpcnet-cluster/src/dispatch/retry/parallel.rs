@@ -42,7 +42,7 @@ impl RetrySchedule {
 
     /// Returns whether an attempt that has run for `elapsed` needs a backup. `usual` has the method's times on all workers.
     ///
-    /// A long time alone is no evidence: the method may need it on each worker.
+    /// A long time alone does not show a stuck worker: the method may need it on each worker.
     pub(crate) fn is_stuck(
         &self,
         now: Instant,
