@@ -8,6 +8,7 @@ from scripted import (
     PATIENCE,
     Node,
     await_probes,
+    behind_nginx,
     close,
     events,
     fail,
@@ -18,6 +19,7 @@ from scripted import (
     steps,
     stop,
     stopped_node,
+    unreachable_node,
 )
 
 ONCE = {"method": "fail", "args": {"message": "tea"}}
@@ -185,8 +187,21 @@ class Rules(Scenario):
         nodes = [self.node(unknown), self.node(unknown), self.enterContext(stopped_node())]
         self.check(nodes, ONCE, {"reason": "UnknownMethod", "executed": "no"})
 
-    def test_a_call_with_a_wrong_prefix_has_not_run(self):
-        self.check([self.node(respond(404, ""))], ONCE, {"reason": "UnknownMethod", "executed": "no"})
+    def test_a_404_of_a_proxy_is_no_proof_that_the_call_did_not_run(self) -> None:
+        crashing, second = self.node(close, close), self.node(ok(7))
+        nodes = [self.enterContext(behind_nginx(crashing)), second]
+
+        self.check(nodes, ONCE, {"error": "OutcomeUnknown", "executed": "unknown", "status": 404})
+        self.assertEqual((len(crashing.requests), second.requests), (1, []))
+
+        self.check(nodes, KEYED, {"result": 7})
+        self.assertIsNotNone(second.header("Rpcnet-Retry-Age-Ms")[0])
+
+    def test_a_read_passes_a_node_with_a_wrong_prefix(self) -> None:
+        self.check([self.node(respond(404, "")), self.node(ok(None))], READ, {"result": None})
+
+    def test_fails_over_past_a_host_that_drops_syns(self) -> None:
+        self.check([self.enterContext(unreachable_node()), self.node(ok(None))], ONCE, {"result": None}, timeout=4)
 
     def test_sends_a_backup_past_a_node_that_hangs_and_stays_with_the_next(self):
         first, second = self.node(steps(freeze, hang)), self.node(ok("backup"), ok(None))

@@ -3,9 +3,13 @@
 import contextlib
 import http.server
 import json
+import pathlib
 import socket
+import subprocess
+import tempfile
 import threading
 import types
+from collections.abc import Iterator
 
 CORS = {"Access-Control-Allow-Origin": "*", "Access-Control-Allow-Headers": "*", "Access-Control-Expose-Headers": "*"}
 PATIENCE = 60
@@ -142,3 +146,35 @@ def stopped_node():
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         yield types.SimpleNamespace(url=f"http://127.0.0.1:{unused.getsockname()[1]}")
+
+
+@contextlib.contextmanager
+def unreachable_node() -> Iterator[types.SimpleNamespace]:
+    """Holds a port that drops SYNs, because the queue of its connections is full."""
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        yield types.SimpleNamespace(url=f"http://127.0.0.1:{full.getsockname()[1]}")
+
+
+@contextlib.contextmanager
+def behind_nginx(node: Node) -> Iterator[types.SimpleNamespace]:
+    """Runs nginx with the error page of its sample configuration, but without the file of that page."""
+    with tempfile.TemporaryDirectory() as folder, socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        paths = "".join(f"{kind}_temp_path {folder}/temp;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
+        pathlib.Path(folder, "nginx.conf").write_text(f"""
+            daemon off; pid {folder}/pid; events {{}}
+            http {{ access_log off; {paths} server {{
+                listen {address};
+                location / {{ proxy_pass {node.url}; }}
+                error_page 500 502 503 504 /50x.html;
+                location = /50x.html {{ root /nonexistent; }}
+            }} }}""")
+
+        # nginx takes over the sockets in this variable, which must not block.
+        listener.setblocking(False)
+        command = ["/usr/sbin/nginx", "-e", f"{folder}/log", "-c", f"{folder}/nginx.conf"]
+        with subprocess.Popen(command, env={"NGINX": f"{listener.fileno()};"}, pass_fds=[listener.fileno()]) as nginx:
+            try:
+                yield types.SimpleNamespace(url=f"http://{address}")
+            finally:
+                nginx.terminate()

@@ -3,6 +3,7 @@
 import json
 import pathlib
 import subprocess
+import time
 import unittest
 import urllib.parse
 
@@ -51,6 +52,20 @@ class NodeJs(Rules, StreamRules, unittest.TestCase):
         """
         node = self.node(steps(events("data: 1\n\n"), hang), hang)
         self.assertEqual(run(script, node.url), [{"status": "rejected", "reason": "stop"}] * 2)
+
+    def test_a_long_call_outlasts_the_timeouts_of_fetch(self) -> None:
+        script = """
+        const { SamplesClient } = await import("./clients/samples.js");
+        const client = new SamplesClient(process.argv[1], { timeoutMs: 1e6 });
+
+        // These timeouts stand for the default of 300 s.
+        await client.ping();
+        const global = Symbol.for("undici.globalDispatcher.1");
+        globalThis[global] = new globalThis[global].constructor({ headersTimeout: 1, bodyTimeout: 1 });
+        console.log(JSON.stringify(await client.echoNullable({ value: null })));
+        """
+        node = self.node(ok(None), steps(lambda _: time.sleep(2), ok("late")))
+        self.assertEqual(run(script, node.url), "late")
 
     def test_marks_a_call_during_and_after_a_cancelled_one(self):
         script = """

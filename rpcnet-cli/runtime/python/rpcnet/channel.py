@@ -262,8 +262,9 @@ class BaseClient:
             executed = response.headers.get("rpcnet-executed")
             error = call.decode_error(response.content, response.status_code, executed)
             if error.status == 404 and error.reason == "Unspecified" and executed is None:
-                message = f"status 404 from {request.url}: check the port and the prefix of the node"
-                error = call.error(message, "unimplemented", "UnknownMethod", "no")
+                # No proof: nginx also responds with 404 if it lacks the error page for a lost connection.
+                message = f"status 404 from {request.url}: check the port and the prefix of the node, and its proxy"
+                error = call.error(message, "unimplemented", "UnknownMethod", "unknown")
                 error.status = 404
         except (httpx.ConnectError, httpx.ConnectTimeout) as cause:
             error = call.error(f"cannot connect to {url}: {cause!r}", "unavailable", "ConnectFailed", "no")

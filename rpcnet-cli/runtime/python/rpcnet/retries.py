@@ -103,11 +103,12 @@ class Retries:
         self._error = error
 
         # During a rolling upgrade, another node may know the method or the argument.
-        is_refusal = error.executed == "no" and error.reason in ("UnknownMethod", "UndecodableArguments")
+        may_retry = error.executed == "no" or is_repeatable
+        is_refusal = may_retry and error.reason in ("UnknownMethod", "UndecodableArguments")
         if is_refusal and not is_transient(error):
             self._refusal = error
             node.ready_at = math.inf
-        elif not is_transient(error) or (error.executed != "no" and not is_repeatable):
+        elif not is_transient(error) or not may_retry:
             self._refusal = None
             self._is_final = True
         elif self._refusal and self._history.doubt_since == math.inf:

@@ -113,10 +113,14 @@ export class Call {
     return new RpcError(`${this.method.path}: ${message}`, details);
   }
 
-  /** Returns the error for a response of another web server. */
+  /**
+   * Returns the error for a response of another web server. The call may have run: nginx also responds with 404 if it lacks the
+   * error page for a lost connection.
+   */
   notFound(url: string): RpcError {
-    const details = this.#identify({ code: "unimplemented", reason: "UnknownMethod", executed: "no", status: 404 });
-    return new RpcError(`${this.method.path}: status 404 from ${url}: check the port and the prefix of the node`, details);
+    const details = this.#identify({ code: "unimplemented", reason: "UnknownMethod", executed: "unknown", status: 404 });
+    const message = `status 404 from ${url}: check the port and the prefix of the node, and its proxy`;
+    return new RpcError(`${this.method.path}: ${message}`, details);
   }
 
   decodeResult(body: string): unknown {

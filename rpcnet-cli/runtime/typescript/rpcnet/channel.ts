@@ -5,7 +5,7 @@ import type { RpcError } from "./errors.js";
 import { readItems } from "./events.js";
 import { Histories } from "./history.js";
 import { isTransient, type Node, Retries } from "./retries.js";
-import { firstWithin, noticeClosedConnections } from "./wait.js";
+import { firstWithin, noticeClosedConnections, patienceFor } from "./wait.js";
 
 const TIMEOUT_DEFAULT = 10_000;
 const PROBE_TIMEOUT_MAX = 3000;
@@ -199,9 +199,9 @@ export class Channel {
     const startedAt = performance.now();
     const limit = Math.min(PROBE_TIMEOUT_MAX, (attempt.deadline - startedAt) / 2);
 
-    // A write gets no backup, so it can leave a silent node only before it is sent.
+    // A write gets no backup, so it can leave a silent node only before it is sent. `fetch` does not show whether it has connected.
     const isDoubtful = startedAt - (this.#respondedAt.get(node.url) ?? -Infinity) > RESPONSE_AGE_MAX;
-    const canFailOver = (rule === "idempotent" || rule === "keyed") && this.#urls.length > 1 && limit >= CHECK_TIMEOUT_MIN;
+    const canFailOver = rule !== "read" && this.#urls.length > 1 && limit >= CHECK_TIMEOUT_MIN;
     if (isDoubtful && canFailOver && (await this.#probe(node, limit, controller.signal)) === "silent") {
       const message = `cannot connect to ${node.url}: no response to GET /livez`;
       return { attempt, error: call.error(message, "unavailable", "ConnectFailed", "no"), retryAfter: 0 };
@@ -281,6 +281,8 @@ export class Channel {
         signal: controller.signal,
         // A redirect would send the request again.
         redirect: "manual",
+        // Another `fetch` can have its own dispatcher.
+        ...(this.#options.fetch ? {} : patienceFor(deadline - performance.now())),
       });
       this.#respondedAt.set(node.url, performance.now());
 

@@ -98,11 +98,12 @@ export class Retries {
     this.#error = error;
 
     // During a rolling upgrade, another node may know the method or the argument.
-    const isRefusal = error.executed === "no" && ["UnknownMethod", "UndecodableArguments"].includes(error.reason);
+    const mayRetry = error.executed === "no" || isRepeatable;
+    const isRefusal = mayRetry && ["UnknownMethod", "UndecodableArguments"].includes(error.reason);
     if (isRefusal && !isTransient(error)) {
       this.#refusal = error;
       node.readyAt = Infinity;
-    } else if (!isTransient(error) || (error.executed !== "no" && !isRepeatable)) {
+    } else if (!isTransient(error) || !mayRetry) {
       this.#refusal = undefined;
       this.#isFinal = true;
     } else if (this.#refusal && this.#history.doubtSince === Infinity) {
