@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: The circuit breaker for {{ $labels.worker }} does not close
 
+      - alert: RpcNetStoreUnhealthy
+        expr: rpc_store_healthy{job=~"rpcnet.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Node {{ $labels.instance }} cannot use its {{ $labels.store }} store, and rejects keyed calls
+
       - alert: RpcNetCertificateExpiring
         expr: rpc_certificate_expiry_timestamp_seconds{job=~"rpcnet.*"} - time() < 7 * 86400
         for: 5m

@@ -62,7 +62,8 @@ def start(name, *command, **options):
 class TestCluster:
     """A bridge, a DNS server for the headless service, and the secrets. Each test file can create one."""
 
-    def __init__(self):
+    def __init__(self, has_stores=False):
+        self.has_stores = has_stores
         assert os.environ.get("RPCNET_ISOLATED"), "this test changes network and mounts; start it with tests/operations/run"
         shell(f"""mount -t tmpfs tmpfs /run
             ip link add pods address 02:00:00:00:00:01 type bridge
@@ -85,7 +86,7 @@ class TestCluster:
         self.client_tls.check_hostname = False
 
     def start_pod(self, role="worker"):
-        pod = Pod(next(self.numbers), role, self.client_tls)
+        pod = Pod(next(self.numbers), role, self.client_tls, self.has_stores)
         self.pods.append(pod)
         self.update_dns()
         return pod
@@ -124,7 +125,7 @@ class TestCluster:
 class Pod:
     """A worker, or the load generator if `role` is "client"."""
 
-    def __init__(self, number, role, client_tls):
+    def __init__(self, number, role, client_tls, has_store):
         self.name, self.ip, self.role, self.client_tls = f"{role}-{number}", f"10.0.0.{number}", role, client_tls
         self.is_ready, self.deleted_at, self.liveness = False, float("inf"), []
         shell(f"""ip netns add {self.name}
@@ -136,7 +137,8 @@ class Pod:
         mount = CONTAINER["volumeMounts"][0]["mountPath"]
         script = f'mkdir -p {mount} && mount --bind {SECRETS / role} {mount} && exec "$0" "$@"'
         command = [shutil.which("ip"), "netns", "exec", self.name, "sh", "-c", script, PROGRAM]
-        self.process = start(self.name, *command, *([role] if role == "client" else []), env=self.environment())
+        store = {"RPCNET_STORE": f"redb:{RUN / self.name}.redb"} if has_store else {}
+        self.process = start(self.name, *command, *([role] if role == "client" else []), env=self.environment() | store)
         for probe in [("readinessProbe", self.set_ready), ("livenessProbe", self.liveness.append)]:
             threading.Thread(target=self.run_probe, args=probe, daemon=True).start()
 

@@ -39,6 +39,10 @@ class Manifest(unittest.TestCase):
         version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
         self.assertIn(f"FROM rust:{version}-", (DEPLOY / "Containerfile").read_text())
 
+    def test_the_last_stage_of_the_image_gets_root_certificates(self) -> None:
+        last_stage = (DEPLOY / "Containerfile").read_text().split("\nFROM ")[-1]
+        self.assertIn("COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/\n", last_stage)
+
 
 class RollingRestart(unittest.TestCase):
     @classmethod

@@ -32,6 +32,7 @@ ALERT_CASES = {
     "RpcNetSlowCalls": ("rpc_server_call_duration_seconds_bucket", 'le="5"', "0+100x20", "0+98x20"),
     "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
     "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
+    "RpcNetStoreUnhealthy": ("rpc_store_healthy", 'store="redis"', "1x19 0", "0x20"),
     "RpcNetCertificateExpiring": ("rpc_certificate_expiry_timestamp_seconds", "", "700000x20", "600000x20"),
 }
 OTHER_SERIES = [
@@ -92,7 +93,7 @@ def http_test(metric, labels, per_minute, alerts):
 class Prometheus(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = TestCluster()
+        cls.cluster = TestCluster(has_stores=True)
         cls.cluster.start_workers(3)
         cls.client = cls.cluster.start_pod("client")
         run("install", "-Dt", RUN / "secrets/prometheus", SECRETS / "ca.crt", SECRETS / "monitoring.token")
