@@ -15,6 +15,7 @@ mod store;
 #[cfg(test)]
 #[cfg(feature = "testkit")]
 mod tests;
+mod turns;
 
 use std::{
     fmt,
@@ -28,11 +29,14 @@ use std::{
 
 use tokio::{sync::oneshot, time::sleep};
 
-use self::renewal::{Renewal, Schedule};
 pub use self::{
     error::LeaseError,
     held::Lease,
     store::{Grant, LeaseRequest, LeaseStore},
+};
+use self::{
+    renewal::{Renewal, Schedule},
+    turns::Turns,
 };
 use crate::agent::clock;
 
@@ -59,6 +63,7 @@ pub struct Leases {
     store: Arc<dyn LeaseStore>,
     holder: String,
     duration: Duration,
+    turns: Arc<Turns>,
 }
 
 impl Leases {
@@ -68,7 +73,7 @@ impl Leases {
     /// Creates a handle for the leases in `store`.
     pub fn new(store: impl LeaseStore) -> Self {
         let holder = format!("process {}", std::process::id());
-        Self { store: Arc::new(store), holder, duration: Self::DURATION_DEFAULT }
+        Self { store: Arc::new(store), holder, duration: Self::DURATION_DEFAULT, turns: Arc::default() }
     }
 
     /// Sets the time after which a lease expires unless it is renewed: from 100 ms to one day. The default is 15 s.
@@ -91,7 +96,8 @@ impl Leases {
     /// Waits for the lease `name`, runs `job` while it renews the lease, and then releases the lease.
     ///
     /// The wait has no timeout, and continues while the store is unreachable. The next waiting node runs its job after the release.
-    /// A job that must run only once therefore has to record that it is done.
+    /// A job that must run only once therefore has to record that it is done. After a release, this handle and its clones leave the
+    /// lease to other nodes for an eighth of its duration, at most 2 s, so that a job that fails on one node moves to another.
     ///
     /// If no renewal succeeds, the future of the job is dropped after four fifths of the lease's duration. This does not stop tasks
     /// and threads that the job has started: they can use [`Lease::ended`] and [`Lease::is_held`].
@@ -109,7 +115,10 @@ impl Leases {
     ) -> Result<F::Output, LeaseError> {
         let invalid = |cause| LeaseError::Invalid { name: name.to_owned(), cause };
         let request = self.request(name).map_err(invalid)?;
+
+        self.turns.wait(&request.name).await;
         let (grant, requested_at) = self.acquire(&request).await.map_err(invalid)?;
+        let _turn = self.turns.start(&request.name, Schedule::new(request.duration).yield_time());
 
         let (renewal, lease) = Renewal::new(&request.name, grant, requested_at);
         tracing::info!(lease = lease.name(), token = lease.token(), "lease acquired");

@@ -15,6 +15,9 @@ use tokio::{
 use super::{DURATION_MAX, Grant, Lease};
 use crate::agent::clock;
 
+/// Limits the pause of a node that repeats a job with a long lease.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// The times of a lease, as shares of its duration.
 ///
 /// They count from before a request was sent. The store counts from a later moment, so the holder's time ends first.
@@ -38,7 +41,12 @@ impl Schedule {
     }
 
     pub(super) fn retry_delay(self) -> Duration {
-        self.duration / 16
+        (self.duration / 16).min(RETRY_DELAY_MAX)
+    }
+
+    /// The time for which a holder leaves a released lease to others. Each waiting node asks within one and a half retry delays.
+    pub(super) fn yield_time(self) -> Duration {
+        2 * self.retry_delay()
     }
 
     /// Limits a request, so that a renewal on a dead connection leaves time for another one.

@@ -56,6 +56,35 @@ async fn a_job_keeps_its_lease_until_it_ends_and_the_next_one_follows_at_once() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_holder_whose_job_fails_at_once_lets_a_waiting_node_go_first() {
+    for duration in [DURATION, Duration::from_secs(3_600)] {
+        let (_cluster, a, b) = two_nodes().await;
+        let (broken, healthy) = (a.leases().duration(duration), b.leases().duration(duration));
+
+        let mut failures = 0;
+        let fail_repeatedly = async {
+            loop {
+                broken
+                    .run_while_held("report", async |_| sleep(Duration::from_millis(20)).await)
+                    .await
+                    .unwrap();
+                failures += 1;
+            }
+        };
+        let wait = async {
+            sleep(Duration::from_millis(10)).await;
+            hold(healthy).await
+        };
+
+        tokio::select! {
+            _ = fail_repeatedly => {}
+            _ = wait => {}
+        }
+        assert_eq!(failures, 1, "{duration:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn leases_with_different_names_are_independent() {
     let (_cluster, a, b) = two_nodes().await;
     let (report, _task) = hold(a.leases()).await;
