@@ -65,3 +65,48 @@ async fn a_retry_runs_if_the_first_call_was_not_executed() {
         assert!(matches!(error, CallError::App(PaymentError::TooExpensive(500))));
     }
 }
+
+#[rpc_trait]
+trait Shop {
+    async fn order(&self, ctx: Context, request_id: Uuid, cents: u64) -> rpcnet::Result<()>;
+}
+
+struct ShopService {
+    payments: PaymentsClient,
+}
+
+impl Shop for ShopService {
+    // ANCHOR: nested
+    async fn order(&self, ctx: Context, request_id: Uuid, cents: u64) -> rpcnet::Result<()> {
+        // If no worker has run the payment, a retry of the order can run.
+        let payment = self.payments.pay(request_id, cents).await;
+        Ok(payment.map_err(|error| ctx.not_executed_if_rejected(error))?)
+    }
+    // ANCHOR_END: nested
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn only_the_error_of_a_nested_call_that_ran_is_recorded() {
+    let folder = tempfile::tempdir().unwrap();
+    let address = format!("unix:{}", folder.path().join("payments").display());
+    let payments = PaymentsClient::new(rpcnet::Channel::builder(address.as_str()).connect_lazy());
+    let shop = ShopClient::in_process(ShopService { payments });
+
+    let request_id = Uuid::new_v4();
+    let order = async || shop.order(request_id, 100).await.unwrap_err().to_string();
+    let unreachable = order().await;
+
+    let server = Server::builder().service(PaymentsServer::new(PaymentService::default()));
+    tokio::spawn(server.bind(address).await.unwrap().serve());
+
+    // The channel pauses between its attempts to connect.
+    let started_at = std::time::Instant::now();
+    while order().await != PaymentError::Unavailable.to_string() {
+        assert!(started_at.elapsed().as_secs() < 60, "the error was recorded: {unreachable}");
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+
+    // A second execution would succeed.
+    assert_eq!(order().await, PaymentError::Unavailable.to_string());
+}

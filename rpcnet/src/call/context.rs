@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::{DrainNotice, HttpCaller, RetryHistory};
 use crate::{
     base::{
-        Metadata, TraceContext,
+        CallError, Executed, Metadata, TraceContext,
         trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
     },
     transport::Identity,
@@ -274,7 +274,8 @@ impl Context {
     /// like a response, and retries get the same error until the record expires. The mark has no effect if the method returns `Ok`
     /// or panics.
     ///
-    /// **Return the error immediately.** If the handler continues and changes data, a retry can repeat the change.
+    /// **Return the error immediately.** If the handler continues and changes data, a retry can repeat the change. For the error of a
+    /// nested call, use [`not_executed_if_rejected`](Self::not_executed_if_rejected).
     ///
     /// ```
     /// use rpcnet::prelude::*;
@@ -304,6 +305,26 @@ impl Context {
     pub fn not_executed<E>(&self, error: E) -> E {
         self.set_not_executed(true);
         error
+    }
+
+    /// Marks the error of a nested call as [not executed](Self::not_executed) if that call did not run, and returns it.
+    ///
+    /// With a plain `?`, a keyed method would record an error such as "no worker" as its result, and each retry would get it. Use
+    /// this method for a nested call before which the handler has changed nothing:
+    ///
+    /// ```
+    /// # use rpcnet::prelude::*;
+    /// # #[rpc_trait]
+    /// # trait Bank {
+    /// #     async fn pay(&self, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
+    /// # }
+    /// async fn order(ctx: Context, request_id: Uuid, bank: &BankClient) -> rpcnet::Result<u64> {
+    ///     Ok(bank.pay(request_id, 500).await.map_err(|error| ctx.not_executed_if_rejected(error))?)
+    /// }
+    /// ```
+    #[must_use = "return the error, so that the call ends"]
+    pub fn not_executed_if_rejected<E>(&self, error: CallError<E>) -> CallError<E> {
+        if error.executed() == Executed::No { self.not_executed(error) } else { error }
     }
 
     pub(crate) fn set_not_executed(&self, is_marked: bool) {
