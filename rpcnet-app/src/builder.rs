@@ -55,7 +55,7 @@ impl App {
     /// |---|---|---|
     /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946` |
     /// | `RPCNET_SECURITY` | none | the [file](Security) with certificates and gossip keys, for RPC, gossip and HTTP |
-    /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL. It needs a [feature](crate#features) |
+    /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL with its settings. It needs a [feature](crate#features) |
     /// | `RPCNET_GOSSIP_ADDRESS` | `127.0.0.1:0` | the address for gossip |
     /// | `RPCNET_RPC_ADDRESS` | the host for gossip, port 0 | the address for calls |
     /// | `RPCNET_HTTP_ADDRESS` | `127.0.0.1:0` | the address for health checks, metrics, the live page and calls with JSON |
@@ -170,6 +170,7 @@ impl AppBuilder {
         let http = self.bind_http().await?;
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
+        let store = server.configured_store();
         let server = server.http(&http).bind(&self.environment.rpc_address).await?;
 
         // Before the join, so that a worker that fails at each start does not disturb the cluster.
@@ -179,6 +180,10 @@ impl AppBuilder {
 
         // Clients of all releases send no calls to a node with this tag.
         let node = self.node_builder().tag(DRAINING_TAG, "starting").advertise(server.local_addr());
+        if let Some(store) = store {
+            let cluster = node.configured_cluster_name().to_owned();
+            store::warn_if_shared(&*store, &cluster).await;
+        }
         let node = node.http(&http).join().await?;
 
         let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);

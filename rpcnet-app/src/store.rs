@@ -1,15 +1,16 @@
 //! Opens the store that `RPCNET_STORE` names.
 
-use rpcnet::ServerBuilder;
+use rpcnet::{CacheLimits, ServerBuilder, private::StoreUrl, store::RecordStore};
 
 use crate::error::StartError;
 
 /// Opens the store at `url`, and passes it to the server. No error contains the URL, which can have a password.
 pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<ServerBuilder, StartError> {
-    let (scheme, _) = url.split_once(':').unwrap_or((url, ""));
+    let (scheme, _) = url.split_once([':', '?']).unwrap_or((url, ""));
     let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
 
     match scheme {
+        "memory" if url.contains('?') => Ok(server.cache_limits(split_limits(url)?.1)),
         "memory" => Ok(server),
         #[cfg(feature = "redis")]
         _ if is_redis => {
@@ -35,16 +36,44 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
     }
 }
 
+/// Logs a warning if another cluster has used the store last. Each would answer calls with the responses of the other one.
+pub(crate) async fn warn_if_shared(store: &dyn RecordStore, cluster: &str) {
+    match store.replace_cluster_name(cluster).await {
+        Ok(Some(other)) if other != cluster => tracing::warn!(
+            cluster,
+            other,
+            "another cluster uses the same records: a keyed call gets its response if the method, the caller and the request id are \
+             equal; give each application its own `namespace` in the URL of the store"
+        ),
+        Ok(_) => {}
+        Err(error) => tracing::debug!(%error, "cannot record the name of the cluster in the store"),
+    }
+}
+
+/// Returns a URL without its parameters, and the limits that they set.
+fn split_limits(url: &str) -> Result<(&str, CacheLimits), StartError> {
+    let mut url = StoreUrl::new(url);
+    let mut limits = CacheLimits::default();
+
+    url.set_limits(&mut limits).map_err(|problem| invalid(&problem))?;
+    url.warn_about_unknown_parameters(|_| false);
+    Ok((url.base(), limits))
+}
+
 #[cfg(feature = "redb")]
 async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
-    let path =
-        url.strip_prefix("redb://").or_else(|| url.strip_prefix("redb:")).unwrap_or_default().to_owned();
+    let rest = url.strip_prefix("redb://").or_else(|| url.strip_prefix("redb:")).unwrap_or_default();
+    // Earlier releases take a question mark as a part of the name.
+    let has_parameters = rest.contains('?') && !std::path::Path::new(rest).exists();
+    let (path, limits) = if has_parameters { split_limits(rest)? } else { (rest, CacheLimits::default()) };
+
+    let path = path.to_owned();
     if path.is_empty() {
         return Err(invalid("the path is missing; use for example `redb:/var/lib/orders/records.redb`"));
     }
 
     // After a crash, opening repairs the file.
-    let open = move || rpcnet::store::RedbStore::open(path, Default::default());
+    let open = move || rpcnet::store::RedbStore::open(path, limits);
     let store = tokio::task::spawn_blocking(open).await.expect("opening a store does not panic");
     store.map_err(StartError::Store)
 }

@@ -2,6 +2,9 @@
 
 use std::{io, time::Duration};
 
+/// The SQLSTATE of a write to a standby.
+pub(crate) const READ_ONLY: &str = "25006";
+
 /// An error of PostgreSQL or of the connection to it. Its message is safe to send to the caller of an RPC.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseError {
@@ -40,7 +43,17 @@ impl DatabaseError {
     /// Returns whether a new connection can succeed: this one is broken, or leads to a server that is no longer the primary.
     pub(crate) fn needs_new_connection(&self) -> bool {
         matches!(self, Self::Connection(_) | Self::Tls | Self::Protocol)
-            || matches!(self.code(), Some("25006" | "57P01" | "57P02" | "57P05"))
+            || matches!(self.code(), Some(READ_ONLY | "08P01" | "57P01" | "57P02" | "57P05"))
+    }
+
+    /// Returns whether a server has refused a connection that it may accept in a moment.
+    pub(crate) fn is_starting(&self) -> bool {
+        matches!(self, Self::Connection(io::ErrorKind::ConnectionRefused))
+            || matches!(self.code(), Some("53300" | "57P03"))
+    }
+
+    pub(crate) fn is_lock_timeout(&self) -> bool {
+        self.code() == Some("55P03")
     }
 }
 
@@ -66,7 +79,7 @@ impl From<sqlx::Error> for DatabaseError {
 /// Continues a sentence that starts with "PostgreSQL". The codes are in appendix A of its manual.
 fn explain_code(code: &str) -> &'static str {
     match code {
-        "25006" => "is read-only: connect to the primary",
+        READ_ONLY => "is read-only: connect to the primary",
         "25P02" => "aborted the transaction, because one of its statements had failed",
         "25P03" => "ended a transaction that was idle for too long",
         "28000" | "28P01" => "rejected the login: check the user, the password and pg_hba.conf",
@@ -77,7 +90,8 @@ fn explain_code(code: &str) -> &'static str {
         "40001" => "could not serialize the transaction: retry it",
         "40P01" => "detected a deadlock: retry the transaction",
         "42501" => {
-            "denied a permission: let an administrator create the schema `rpcnet` and grant access to it"
+            "denied a permission: let an administrator create the schema `rpcnet` and grant access to it, or give this \
+             application its own `namespace`"
         }
         "53100" => "has a full disk",
         "53300" => "has too many connections",
@@ -87,5 +101,16 @@ fn explain_code(code: &str) -> &'static str {
         "RN001" => "has another request store than at the start: restart this process",
         _ if code.starts_with("23") => "found that the transaction violates a constraint",
         _ => "rejected the statement: its log has the details",
+    }
+}
+
+/// Runs an operation with a timeout.
+pub(crate) async fn within<T, E: Into<DatabaseError>>(
+    timeout: Duration,
+    operation: impl Future<Output = Result<T, E>>,
+) -> Result<T, DatabaseError> {
+    match tokio::time::timeout(timeout, operation).await {
+        Ok(result) => result.map_err(Into::into),
+        Err(_) => Err(DatabaseError::Timeout(timeout)),
     }
 }

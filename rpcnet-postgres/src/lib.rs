@@ -5,16 +5,21 @@
 //!
 //! [`PostgresLeases`] grants the leases that run a job on one node at a time, and [`fence`] refuses the writes of a former holder.
 //!
-//! All tables are in the schema `rpcnet`. The crate needs PostgreSQL 13 or later, and is tested with version 15.
+//! All tables are in the schema `rpcnet`, unless the store has a [namespace](PostgresSettings::namespace). The crate needs
+//! PostgreSQL 13 or later, and is tested with version 15.
 
+mod connections;
 mod error;
 mod lease;
 mod schema;
+mod sql;
 mod store;
 #[cfg(all(unix, feature = "__test_server"))]
 #[doc(hidden)]
+pub mod test_proxy;
+#[cfg(all(unix, feature = "__test_server"))]
+#[doc(hidden)]
 pub mod test_server;
-mod url;
 
 pub use lease::{FenceError, PostgresLeases, fence};
 /// The driver, in the version that this crate uses.

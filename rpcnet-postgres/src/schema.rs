@@ -1,4 +1,4 @@
-//! Creates and upgrades the tables in the schema `rpcnet`.
+//! Creates and upgrades the tables in the schema `rpcnet`, or in that of a namespace.
 
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
@@ -6,6 +6,9 @@ use crate::error::DatabaseError;
 
 /// The advisory lock that serializes concurrent upgrades: "rpcnet" in ASCII.
 const UPGRADE_LOCK: i64 = 0x7270_636e_6574;
+
+/// The name of the schema without a namespace, which the SQL files use.
+pub(crate) const DEFAULT_SCHEMA: &str = "rpcnet";
 
 /// The tables of one part of this crate. Each part has its own version in the table `rpcnet.versions`.
 #[derive(Debug)]
@@ -18,13 +21,13 @@ pub(crate) struct Schema {
 
 impl Schema {
     /// Returns one SQL statement that applies the missing steps. It is atomic, and can run repeatedly.
-    pub(crate) fn script(&self) -> String {
+    pub(crate) fn script(&self, schema: &str) -> String {
         let part = self.part;
 
         let mut script = format!(
             "DO $rpcnet$ BEGIN
 PERFORM pg_advisory_xact_lock({UPGRADE_LOCK});
-IF to_regnamespace('rpcnet') IS NULL THEN CREATE SCHEMA rpcnet; END IF;
+IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA {schema}; END IF;
 CREATE TABLE IF NOT EXISTS rpcnet.versions (part text, version integer, PRIMARY KEY (part, version));
 "
         );
@@ -39,21 +42,25 @@ END IF;
             );
         }
 
-        script + "END $rpcnet$;\n"
+        script.replace("rpcnet.", &format!("{schema}.")) + "END $rpcnet$;\n"
     }
 
     /// Applies the missing steps. If none is missing, the user of the connection needs no right to create tables.
-    pub(crate) async fn install(&self, connection: &mut PgConnection) -> Result<(), DatabaseError> {
+    pub(crate) async fn install(
+        &self,
+        connection: &mut PgConnection,
+        schema: &str,
+    ) -> Result<(), DatabaseError> {
         let supported = self.steps.len() as i32;
 
-        if self.installed_version(connection).await? < supported {
+        if self.installed_version(connection, schema).await? < supported {
             // At a stricter level, the script would not see the work of the process for which it has waited.
             let mut transaction = connection.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
-            transaction.execute(AssertSqlSafe(self.script())).await?;
+            transaction.execute(AssertSqlSafe(self.script(schema))).await?;
             transaction.commit().await?;
         }
 
-        match self.installed_version(connection).await? {
+        match self.installed_version(connection, schema).await? {
             found if found > supported => {
                 Err(DatabaseError::NewerSchema { part: self.part, found, supported })
             }
@@ -61,15 +68,20 @@ END IF;
         }
     }
 
-    async fn installed_version(&self, connection: &mut PgConnection) -> Result<i32, DatabaseError> {
+    async fn installed_version(
+        &self,
+        connection: &mut PgConnection,
+        schema: &str,
+    ) -> Result<i32, DatabaseError> {
         // Without prepared statements, which PgBouncer does not always support.
-        let exists = connection.fetch_one("SELECT to_regclass('rpcnet.versions') IS NOT NULL").await?;
+        let exists = format!("SELECT to_regclass('{schema}.versions') IS NOT NULL");
+        let exists = connection.fetch_one(AssertSqlSafe(exists)).await?;
         if !exists.try_get::<bool, _>(0)? {
             return Ok(0);
         }
 
         let version =
-            format!("SELECT coalesce(max(version), 0) FROM rpcnet.versions WHERE part = '{}'", self.part);
+            format!("SELECT coalesce(max(version), 0) FROM {schema}.versions WHERE part = '{}'", self.part);
         Ok(connection.fetch_one(AssertSqlSafe(version)).await?.try_get(0)?)
     }
 }
@@ -86,7 +98,7 @@ mod tests {
         Schema { part: "orders", steps: &[CREATE, "ALTER TABLE rpcnet.orders ADD note text;"] };
 
     async fn install(schema: &Schema, url: &str) -> Result<(), DatabaseError> {
-        schema.install(&mut PgConnection::connect(url).await?).await
+        schema.install(&mut PgConnection::connect(url).await?, DEFAULT_SCHEMA).await
     }
 
     #[tokio::test]
@@ -99,7 +111,7 @@ mod tests {
         for schema in [&FIRST, &SECOND] {
             tokio::try_join!(install(schema, &url), install(schema, &url), install(schema, &url)).unwrap();
         }
-        assert_eq!(postgres.sql(&SECOND.script()), "");
+        assert_eq!(postgres.sql(&SECOND.script(DEFAULT_SCHEMA)), "");
         assert_eq!(postgres.sql("SELECT count(note) FROM rpcnet.orders"), "0");
 
         let error = install(&FIRST, &url).await.unwrap_err().to_string();

@@ -79,7 +79,12 @@ impl TestPostgres {
         self.address.path().join("primary")
     }
 
-    /// Restarts the server with a port on loopback, which requires TLS and a password. Returns the port.
+    /// Returns the path of the Unix socket.
+    pub fn socket(&self) -> PathBuf {
+        self.socket_folder().join(format!(".s.PGSQL.{}", self.port))
+    }
+
+    /// Restarts the server with a port on loopback, which requires TLS and a password. Returns the port, which a further call keeps.
     pub fn listen_with_tls(&mut self, certificate_pem: &str, key_pem: &str) -> u16 {
         self.crash();
 
@@ -92,23 +97,28 @@ impl TestPostgres {
             give_to_server(&path);
         }
 
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        self.port = free.expect("loopback has a free port").port();
-        self.settings.extend(["ssl=on", "listen_addresses=127.0.0.1"].map(str::to_owned));
+        if !self.settings.iter().any(|setting| setting == "ssl=on") {
+            let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+            self.port = free.expect("loopback has a free port").port();
+            self.settings.extend(["ssl=on", "listen_addresses=127.0.0.1"].map(str::to_owned));
+        }
         self.start_again();
         self.port
     }
 
-    /// Adds a synchronous standby, crashes the primary, and promotes the standby. The URL stays the same, and leads to the standby
-    /// while that is still read-only.
-    pub fn fail_over(&mut self) {
+    /// Starts an asynchronous standby of this server.
+    pub fn start_standby(&self) -> Self {
         let mut standby = Self::create(self.programs.clone(), self.settings.clone());
         let mut backup = self.command("pg_basebackup");
         run(backup
             .args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "-D"])
             .arg(standby.folder.path().join("data")));
         standby.start_again();
+        standby
+    }
 
+    /// Lets each further commit wait for the standby.
+    pub fn require_standby(&self) {
         self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'");
         self.sql("SELECT pg_reload_conf()");
         let deadline = Instant::now() + START_TIMEOUT;
@@ -119,12 +129,49 @@ impl TestPostgres {
         // This commit waits until the standby has all earlier ones.
         thread::sleep(Duration::from_millis(200));
         self.sql("SELECT pg_logical_emit_message(true, 'test', '')");
-        self.crash();
+    }
 
-        mem::swap(&mut self.folder, &mut standby.folder);
-        self.process = standby.process.take();
-        self.link_primary();
+    /// Adds a synchronous standby, crashes the primary, and promotes the standby.
+    pub fn fail_over(&mut self) {
+        let standby = self.start_standby();
+        self.require_standby();
+        self.crash();
+        self.replace_by(standby);
+    }
+
+    /// Promotes a standby while the primary keeps running, read-only and with its sessions, as a planned maintenance does. Returns
+    /// the former primary.
+    pub fn switch_over(&mut self) -> Self {
+        let standby = self.start_standby();
+        self.require_standby();
+        self.sql("ALTER SYSTEM SET default_transaction_read_only = on");
+        self.sql("SELECT pg_reload_conf()");
+
+        // Transactions that began earlier can still write. They must reach the standby.
+        let deadline = Instant::now() + START_TIMEOUT;
+        let writers = "SELECT count(*) FROM pg_stat_activity WHERE backend_xid IS NOT NULL";
         thread::sleep(Duration::from_millis(200));
+        while self.sql(writers) != "0" {
+            assert!(Instant::now() < deadline, "a transaction does not end");
+        }
+        self.replace_by(standby)
+    }
+
+    /// Promotes a standby, and returns the former primary. The URL stays the same, and leads to the standby while that is still
+    /// read-only.
+    pub fn replace_by(&mut self, mut standby: Self) -> Self {
+        mem::swap(&mut self.folder, &mut standby.folder);
+        mem::swap(&mut self.process, &mut standby.process);
+        self.link_primary();
+        standby.link_primary();
+
+        thread::sleep(Duration::from_millis(200));
+        self.promote();
+        standby
+    }
+
+    /// Makes this standby a primary.
+    pub fn promote(&self) {
         run(self.command("pg_ctl").arg("promote"));
     }
 

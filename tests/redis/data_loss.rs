@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use rpcnet::{prelude::*, store::RedisSettings};
-use rpcnet_tests::redis::{DURABLE, RedisNode, is_installed, wait_until};
+use rpcnet::{Reason, prelude::*, store::RedisSettings};
+use rpcnet_tests::redis::{DURABLE, RedisNode, ReplicatedRedis, is_installed, wait_until};
 
 use crate::payments::{Log, TestServer, eventually};
 
@@ -55,6 +55,96 @@ async fn write_that_a_failover_has_lost_is_detected_by_a_new_server() {
     assert!(log.contains(LOSS_WARNING));
 }
 
+fn evict_a_cache_entry(redis: &RedisNode) {
+    // Otherwise a slow retry could seem older than the store.
+    redis.command("HSET {rpcnet}:meta forgotten 0");
+
+    redis.run("SET cached page EX 3600");
+    redis.run("CONFIG SET maxmemory-policy volatile-lru maxmemory 1");
+    wait_until("the entry is evicted", || redis.command("EXISTS cached") == "0");
+    redis.run("CONFIG SET maxmemory 100mb");
+}
+
+#[tokio::test]
+async fn evictions_of_keys_with_a_ttl_are_no_loss() {
+    if !is_installed() {
+        return;
+    }
+    let (log, redis) = (Log::capture(), RedisNode::start("maxmemory 100mb\nmaxmemory-policy volatile-lru"));
+    let server = TestServer::start(&redis.url()).await;
+    let payment = server.pay().await;
+    let sent_at = Instant::now();
+
+    evict_a_cache_entry(&redis);
+    server.send(Uuid::new_v4(), Some(sent_at)).await.unwrap();
+    server.assert_replays(&payment).await;
+    assert!(!log.contains(LOSS_WARNING));
+}
+
+#[tokio::test]
+async fn writes_to_a_former_primary_after_the_promotion_count_as_lost() {
+    if !is_installed() {
+        return;
+    }
+    let former = RedisNode::start("repl-diskless-sync-delay 0");
+    let replica =
+        RedisNode::start(&format!("replicaof {} {}", former.address().ip(), former.address().port()));
+    wait_until("the replica is in sync", || replica.has_info(&["master_link_status:up"]));
+    let server = TestServer::start(&former.url()).await;
+    wait_until("the replica has the store", || replica.command("EXISTS {rpcnet}:meta") == "1");
+
+    replica.run("REPLICAOF NO ONE");
+    let new = TestServer::start(&replica.url()).await;
+    new.assert_rejects_retry(&server.pay().await).await;
+
+    // The end of the failover.
+    replica.command("HSET {rpcnet}:meta doubt_until 0");
+    eventually("a retry of a later call runs", async || new.send(Uuid::new_v4(), Some(Instant::now())).await)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_retry_runs_twice_after_a_planned_failover_during_which_a_server_starts() {
+    if !is_installed() {
+        return;
+    }
+    let redis = ReplicatedRedis::with_sentinels("");
+    let first = TestServer::start(&redis.url()).await;
+    let former = &redis.pair[redis.wait_until_stable()];
+    first.pay().await;
+
+    // The sentinels demote the former primary only after the test.
+    for sentinel in &redis.voters {
+        sentinel.run("SENTINEL DEBUG info-period 600000 publish-period 2000");
+    }
+    tokio::task::block_in_place(|| redis.switch_over());
+    let second = TestServer::start(&redis.url()).await;
+
+    let mut payments = Vec::new();
+    eventually("both servers have left the former primary", async || {
+        let payment = first.pay().await;
+        let retry = second.send(payment.id, Some(payment.sent_at)).await;
+        let records = former.command("HGET {rpcnet}:meta entries");
+        payments.push(payment);
+
+        payments.push(first.pay().await);
+        let has_left = retry.is_ok() && former.command("HGET {rpcnet}:meta entries") == records;
+        has_left.then_some(()).ok_or(retry)
+    })
+    .await;
+
+    for payment in payments {
+        for server in [&first, &second] {
+            let retry = server.send(payment.id, Some(payment.sent_at)).await;
+            assert!(
+                retry == Ok(payment.receipt.clone()) || retry == Err(Reason::DedupWindowExceeded),
+                "{retry:?}"
+            );
+        }
+    }
+    assert!(former.has_info(&["role:master"]));
+}
+
 #[tokio::test]
 async fn eviction_that_is_turned_on_later_is_detected() {
     if !is_installed() {
@@ -63,13 +153,14 @@ async fn eviction_that_is_turned_on_later_is_detected() {
     let (log, redis) = (Log::capture(), RedisNode::start(""));
     let server = TestServer::start(&redis.url()).await;
     let oldest = server.pay().await;
-    let key = redis.command("KEYS {rpcnet}:r:*");
 
-    // Only this record can be evicted, so that the test does not depend on which keys Redis samples.
-    redis.command(&format!("EXPIRE {key} 3600"));
-    redis.run("CONFIG SET maxmemory-policy volatile-lru maxmemory 1");
-    wait_until("the record is evicted", || redis.command(&format!("EXISTS {key}")) == "0");
-    redis.run("CONFIG SET maxmemory 0");
+    // The record is deleted by the test, so that the result does not depend on which keys Redis samples.
+    evict_a_cache_entry(&redis);
+    redis.command(&format!("DEL {}", redis.command("KEYS {rpcnet}:r:*")));
+    server.send(Uuid::new_v4(), Some(Instant::now())).await.unwrap();
+    redis.run("CONFIG SET maxmemory-policy allkeys-lru");
+    // The store sees only that the number of evictions has changed.
+    redis.run("CONFIG RESETSTAT");
 
     server.assert_rejects_retry(&oldest).await;
     assert!(log.contains(LOSS_WARNING) && log.contains("evicted"));

@@ -1,11 +1,11 @@
 //! TLS, ACLs, Sentinel and Redis Cluster.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
 use rpcnet::{
     Reason,
     prelude::*,
-    store::{RedisSettings, RedisStore},
+    store::{RecordStore, RedisSettings, RedisStore, WhenUnavailable},
     transport::tls::development::CertificateAuthority,
 };
 use rpcnet_tests::{
@@ -212,4 +212,70 @@ async fn errors_and_logs_contain_no_password() {
         redis.kill();
     }
     assert!(!log.contains("secret"));
+}
+
+#[tokio::test]
+async fn namespaces_separate_applications_and_an_unknown_parameter_changes_nothing() {
+    if !is_installed() {
+        return;
+    }
+    let (log, redis) = (Log::capture(), RedisNode::start("user shop on >secret ~{rpcnet_shop}* +@all"));
+    let payment = TestServer::start(&redis.url()).await.pay().await;
+
+    let shop = TestServer::start(&format!("redis://shop:secret@{}?namespace=shop", redis.address())).await;
+    assert_ne!(shop.send(payment.id, None).await.unwrap(), payment.receipt);
+    assert!(!log.contains("unknown parameter"));
+
+    let store = RedisStore::connect(&redis.url(), RedisSettings::default()).await.unwrap();
+    for (name, previous) in [("shop", None), ("billing", Some("shop"))] {
+        assert_eq!(store.replace_cluster_name(name).await.unwrap().as_deref(), previous);
+    }
+
+    // Release 0.2.1 ignores `prefix`, and has the records of such a URL under the default.
+    TestServer::start(&format!("{}?prefix=secret", redis.url())).await.assert_replays(&payment).await;
+    assert!(log.contains("unknown parameter") && log.contains("namespace") && !log.contains("secret"));
+}
+
+#[tokio::test]
+async fn url_carries_each_setting() {
+    if !is_installed() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (of_server, mut expected) = mutual_tls(folder.path());
+    let redis = RedisNode::start(&of_server);
+
+    expected.prefix = "{a}".to_owned();
+    expected.limits.window = Duration::from_secs(3_600);
+    [expected.lease, expected.timeout, expected.finish_timeout] = [7, 60, 9].map(Duration::from_secs);
+    expected.when_unavailable = WhenUnavailable::RunUnrecorded;
+
+    let url = format!(
+        "rediss://{}?key_prefix=%7Ba%7D&window=1h&lease=7s&timeout=60&finish_timeout=9s&when_unavailable=run_unrecorded\
+         &tls_roots={folder}/ca.crt&tls_certificate={folder}/tls.crt&tls_key={folder}/tls.key",
+        redis.address(),
+        folder = folder.path().display()
+    );
+    let store = RedisStore::connect(&url, RedisSettings::default()).await.unwrap();
+    assert!(format!("{store:?}").contains(&format!("{expected:?}")), "{store:?}");
+
+    let error = connect_error(&format!("{url}&replicas=1"), RedisSettings::default()).await;
+    assert!(error.contains("0 replicas are online"), "{error}");
+}
+
+#[tokio::test]
+async fn replica_or_user_that_can_only_read_is_refused() {
+    if !is_installed() {
+        return;
+    }
+    let primary = RedisNode::start("user reader on >secret ~* +@all -@write");
+    let replica =
+        RedisNode::start(&format!("replicaof {} {}", primary.address().ip(), primary.address().port()));
+
+    for (url, cause) in
+        [(replica.url(), "read only"), (format!("redis://reader:secret@{}", primary.address()), "can't run")]
+    {
+        let error = connect_error(&url, RedisSettings::default()).await;
+        assert!(error.contains(cause), "{error}");
+    }
 }

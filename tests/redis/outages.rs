@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rpcnet::{Executed, Reason, prelude::*, store::RedisSettings};
+use rpcnet_postgres::test_proxy::TestProxy;
 use rpcnet_tests::redis::{DURABLE, RedisNode, is_installed};
 
 use crate::payments::{Log, TestServer, eventually, wait_for};
@@ -164,4 +165,38 @@ async fn caller_gets_the_response_and_no_details_while_redis_stays_down() {
     let error = server.client().pay(Uuid::new_v4(), 0).await.unwrap_err().to_string();
     assert!(error.contains("log of the server") && !error.contains("refused"), "{error}");
     assert!(log.contains("refused"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stall_that_is_longer_than_the_lease_causes_no_rerun() {
+    if !is_installed() {
+        return;
+    }
+    let redis = RedisNode::start("");
+    let proxies = [(); 2].map(|()| TestProxy::start(redis.socket(), Duration::ZERO));
+    let holder = TestServer::start(&format!("redis://{}", proxies[0].address())).await;
+    let other = TestServer::start(&format!("redis://{}", proxies[1].address())).await;
+
+    let (id, gate, client) = (Uuid::new_v4(), holder.ledger.gate.write().await, holder.client());
+    let first = tokio::spawn(async move { client.reserve(id).await });
+    wait_for("the handler runs", || holder.ledger.executions(id) == 1).await;
+
+    let client = other.client();
+    let repeat = tokio::spawn(async move {
+        while client.reserve(id).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
+
+    // The repeat reaches Redis before the renewal.
+    std::thread::scope(|scope| {
+        scope.spawn(|| proxies[0].stall(Duration::from_millis(4_000)));
+        proxies[1].stall(Duration::from_millis(3_500));
+    });
+    wait_for("the lease is revived", || redis.command("ZCARD {rpcnet}:running") == "1").await;
+    drop(gate);
+
+    first.await.unwrap().unwrap();
+    repeat.await.unwrap();
+    assert_eq!(other.ledger.executions(id), 0);
 }

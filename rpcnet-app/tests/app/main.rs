@@ -8,5 +8,7 @@ mod gossip_keys;
 mod keys;
 mod mistakes;
 mod separate_builders;
+#[cfg(unix)]
+mod stores;
 mod support;
 mod workers;

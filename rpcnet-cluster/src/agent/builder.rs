@@ -197,6 +197,12 @@ impl ClusterMembershipBuilder {
         self
     }
 
+    /// Returns the name of the cluster, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn configured_cluster_name(&self) -> &str {
+        self.config.cluster_name()
+    }
+
     /// Sets all settings of the membership protocol. This replaces an earlier [`cluster_name`](Self::cluster_name) and
     /// [`quorum`](Self::quorum).
     pub fn config(mut self, config: MembershipConfig) -> Self {

@@ -2,30 +2,36 @@
 
 mod fence;
 
-use std::{io, time::Duration};
+use std::{fmt, io, time::Duration};
 
-use rpcnet::transport::BoxFuture;
+use rpcnet::{private::StoreUrl, transport::BoxFuture};
 use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore};
-use sqlx::{
-    AssertSqlSafe, Connection, PgConnection, PgPool, Postgres, Row,
-    pool::PoolConnection,
-    postgres::{PgConnectOptions, PgPoolOptions, PgRow},
-};
+use sqlx::{Connection, PgPool, Row, postgres::PgRow};
 
 pub use self::fence::{FenceError, fence};
-use crate::{error::DatabaseError, schema::Schema};
+use crate::{
+    connections::{Connections, Target},
+    error::DatabaseError,
+    schema::{DEFAULT_SCHEMA, Schema},
+    sql,
+};
 
 const SCHEMA: Schema = Schema { part: "leases", steps: &[include_str!("v1.sql")] };
 
 /// The statements are short, so few connections serve many leases.
-const CONNECTIONS_MAX: u32 = 4;
-/// Covers the login and the creation of the table.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECTIONS_MAX: usize = 3;
+/// Covers the first login and the creation of the table.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for the first login at one host. It leaves time for two further hosts.
+const FIRST_LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for a later login at one host, unless the statement has more.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits the wait on a silent connection if the lease is long.
+const STATEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Replaces the defaults of the database for one transaction. A grant must survive a crash, and a statement that its client has given
 /// up must not wait for a lock.
-const TRANSACTION_SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-    SET LOCAL synchronous_commit = on; SET LOCAL lock_timeout = '1s'";
+const TRANSACTION_SETTINGS: &str = "SET LOCAL synchronous_commit = on; SET LOCAL lock_timeout = '1s'";
 
 /// A [`LeaseStore`] in PostgreSQL. Protect the writes of a job with [`fence`].
 ///
@@ -41,73 +47,79 @@ const TRANSACTION_SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITT
 ///
 /// The store opens up to four connections of its own, so that a busy pool of the application cannot delay a renewal. The clock of the
 /// database decides when a lease expires.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct PostgresLeases {
-    pool: PgPool,
+    connections: Connections,
 }
 
 impl PostgresLeases {
-    /// Connects to the database at `url`, and creates the table `rpcnet.leases` and its functions if they are missing.
+    /// Connects to the database at `url`, and creates the table `rpcnet.leases` and its functions if they are missing. The URL
+    /// can have several hosts, of which the primary is used. Leases have no namespace: their names apply to the whole database.
     ///
     /// # Errors
     ///
-    /// Returns an error if the URL is invalid, the login fails or takes more than 30 s, or the table cannot be created or belongs to a
+    /// Returns an error if the URL is invalid, the login fails or takes more than 10 s, or the table cannot be created or belongs to a
     /// newer release.
     pub async fn connect(url: &str) -> io::Result<Self> {
-        Self::connect_with(crate::url::parse(url).map_err(io_error)?).await
+        Self::connect_with(Target::from_url(StoreUrl::new(url)).map_err(io_error)?).await
     }
 
-    /// Connects with the settings of `pool`, without using its connections.
+    /// Connects with the current settings of `pool`, without using its connections.
     ///
     /// # Errors
     ///
     /// The same as for [`connect`](Self::connect).
     pub async fn from_pool(pool: &PgPool) -> io::Result<Self> {
-        Self::connect_with(PgConnectOptions::clone(&pool.connect_options())).await
+        Self::connect_with(Target::Pool(pool.clone())).await
     }
 
     /// Returns the SQL that creates the table and its functions, for an administrator or a migration tool. It can run repeatedly.
     pub fn schema_sql() -> String {
-        SCHEMA.script()
+        SCHEMA.script(DEFAULT_SCHEMA)
     }
 
-    async fn connect_with(options: PgConnectOptions) -> io::Result<Self> {
+    async fn connect_with(target: Target) -> io::Result<Self> {
         let install = async {
-            let mut connection = PgConnection::connect_with(&options).await?;
-            SCHEMA.install(&mut connection).await?;
+            let mut connection = target.connect(FIRST_LOGIN_TIMEOUT).await?;
+            SCHEMA.install(&mut connection, DEFAULT_SCHEMA).await?;
             connection.close().await.map_err(DatabaseError::from)
         };
-        let installed = tokio::time::timeout(CONNECT_TIMEOUT, install).await;
+        // Boxed, so that the future of the caller stays small.
+        let installed = tokio::time::timeout(INSTALL_TIMEOUT, Box::pin(install)).await;
         installed.unwrap_or(Err(DatabaseError::NoConnection)).map_err(io_error)?;
 
-        Ok(Self { pool: PgPoolOptions::new().max_connections(CONNECTIONS_MAX).connect_lazy_with(options) })
+        Ok(Self { connections: Connections::new(target, CONNECTIONS_MAX, LOGIN_TIMEOUT) })
     }
 
-    /// Runs a statement in a transaction of its own, and returns its rows after the commit.
-    ///
-    /// The whole transaction is one message, so a paused process holds no lock. Such a message cannot have parameters.
-    async fn execute(&self, statement: String) -> io::Result<Vec<PgRow>> {
-        let mut guard = CloseIfCancelled(None);
-        let connection = guard.0.insert(self.pool.acquire().await.map_err(io_error)?);
+    /// Runs a statement for a lease of this duration, and returns its row after the commit.
+    async fn execute(&self, statement: &str, duration: Duration) -> io::Result<PgRow> {
+        // `Leases` gives up after the same share of the duration.
+        let timeout = (duration / 4).min(STATEMENT_TIMEOUT_MAX);
 
-        let sql = AssertSqlSafe(format!("{TRANSACTION_SETTINGS}; {statement}"));
-        let rows = sqlx::raw_sql(sql).fetch_all(&mut **connection).await;
+        let row = self.connections.run(&format!("{TRANSACTION_SETTINGS}; {statement}"), timeout).await;
+        row.map_err(|error| match error {
+            // The message would name a setting that leases do not have.
+            DatabaseError::Timeout(_) => io_error(DatabaseError::Connection(io::ErrorKind::TimedOut)),
+            error => io_error(error),
+        })
+    }
+}
 
-        guard.0 = None;
-        rows.map_err(io_error)
+impl fmt::Debug for PostgresLeases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresLeases").finish_non_exhaustive()
     }
 }
 
 impl LeaseStore for PostgresLeases {
     fn acquire<'a>(&'a self, request: &'a LeaseRequest) -> BoxFuture<'a, io::Result<Option<Box<dyn Grant>>>> {
         Box::pin(async move {
-            let name_sql = text_to_sql(&request.name);
-            let holder_sql = text_to_sql(&request.holder);
-            let micros = request.duration.as_nanos().div_ceil(1_000);
+            let name_sql = sql::text(&request.name);
+            let holder_sql = sql::text(&request.holder);
+            let duration_sql = sql::interval(request.duration);
 
-            let statement =
-                format!("SELECT rpcnet.acquire_lease({name_sql}, {holder_sql}, '{micros} microseconds')");
-            let Some(row) = self.execute(statement).await?.pop() else { return Ok(None) };
+            let statement = format!("SELECT rpcnet.acquire_lease({name_sql}, {holder_sql}, {duration_sql})");
+            let row = self.execute(&statement, request.duration).await?;
             let token: Option<i64> = row.try_get(0).map_err(io_error)?;
 
             let grant =
@@ -127,13 +139,14 @@ struct PostgresGrant {
 impl PostgresGrant {
     /// Sets the expiry to an SQL expression, and returns whether this grant held the lease.
     async fn set_expiry(&self, expiry_sql: &str) -> io::Result<bool> {
-        let Self { store, name_sql, token, .. } = self;
+        let Self { store, name_sql, token, duration } = self;
 
         let statement = format!(
-            "UPDATE rpcnet.leases SET expires_at = {expiry_sql} \
-             WHERE name = {name_sql} AND token = {token} AND expires_at > clock_timestamp() RETURNING token"
+            "WITH held AS (UPDATE rpcnet.leases SET expires_at = {expiry_sql} \
+             WHERE name = {name_sql} AND token = {token} AND expires_at > clock_timestamp() RETURNING token) \
+             SELECT count(*) > 0 FROM held"
         );
-        Ok(!store.execute(statement).await?.is_empty())
+        store.execute(&statement, *duration).await?.try_get(0).map_err(io_error)
     }
 }
 
@@ -153,21 +166,6 @@ impl Grant for PostgresGrant {
     fn release(self: Box<Self>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move { self.set_expiry("clock_timestamp()").await.map(drop) })
     }
-}
-
-/// Closes a connection whose statement was cancelled. The pool would wait for the response, which a dead connection never sends.
-struct CloseIfCancelled(Option<PoolConnection<Postgres>>);
-
-impl Drop for CloseIfCancelled {
-    fn drop(&mut self) {
-        drop(self.0.take().map(PoolConnection::detach));
-    }
-}
-
-/// Returns an SQL expression for a text. Hexadecimal digits need no escaping, whatever the settings of the server are.
-fn text_to_sql(text: &str) -> String {
-    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("convert_from(decode('{digits}', 'hex'), 'UTF8')")
 }
 
 fn io_error(error: impl Into<DatabaseError>) -> io::Error {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use rpcnet::store::{ClaimedRecord, RequestOutcome, StoreError, StoredResponse};
-use sqlx::{Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Postgres, Transaction};
 use tokio::time::{Instant, sleep};
 
-use super::{connections::within, records::Records};
-use crate::error::DatabaseError;
+use super::records::Records;
+use crate::error::{DatabaseError, within};
 
 /// The pause between two attempts to learn the result of a commit.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,7 +73,8 @@ async fn complete_and_commit(
     response: &StoredResponse,
 ) -> Result<(), Failure> {
     let settings = &records.settings;
-    let complete = sqlx::query_scalar("SELECT rpcnet.complete($1::uuid, $2, $3, $4)")
+    let complete = format!("SELECT {}.complete($1::uuid, $2, $3, $4)", records.database.schema);
+    let complete = sqlx::query_scalar(AssertSqlSafe(complete))
         .bind(format!("{:032x}", claimed.record.to_bits()))
         .bind(claimed.fence.cast_signed())
         .bind(records.bytes_to_store(response))

@@ -6,10 +6,13 @@ use parking_lot::Mutex;
 use rpcnet::store::RecordId;
 use tokio::time::Instant;
 
-use super::connections::{Connections, uuid};
-use crate::error::DatabaseError;
+use super::database::Database;
+use crate::{
+    error::DatabaseError,
+    sql::{random_bigint, uuid},
+};
 
-/// Later ones are not remembered. In an outage, only the first claims have reached the database.
+/// Later ones are not remembered. In an outage, only the first claims are sent.
 const LOST_CLAIMS_MAX: usize = 1024;
 /// The time for which a release is repeated, because a delayed claim can arrive after it.
 const RELEASE_PERIOD: Duration = Duration::from_secs(30);
@@ -25,18 +28,15 @@ struct LostClaim {
 }
 
 impl LostClaims {
-    /// Creates the token of a claim. The claim counts as lost if the result is dropped without [`SentClaim::confirm`].
+    /// Creates the token of a claim.
     pub(super) fn track(&self, record: RecordId) -> SentClaim<'_> {
-        // From the operating system, because processes that seed their generator alike must get different tokens.
-        let token = rpcnet::prelude::Uuid::new_v4().as_u64_pair().1.cast_signed() & i64::MAX;
-
-        SentClaim { lost_claims: self, record, token, is_confirmed: false }
+        SentClaim { lost_claims: self, record, token: random_bigint(), is_in_doubt: false }
     }
 
     /// Releases the lost claims of one record, or of all.
     pub(super) async fn release(
         &self,
-        connections: &Connections,
+        database: &Database,
         only: Option<RecordId>,
     ) -> Result<(), DatabaseError> {
         let is_selected = |claim: &LostClaim| only.is_none_or(|record| record == claim.record);
@@ -45,14 +45,19 @@ impl LostClaims {
             return Ok(());
         }
 
+        // A claim that waits for a standby is invisible until that is back, however long this takes.
+        let may_arrive_later = database.connections.has_overdue();
         let started_at = Instant::now();
+
         let ids: Vec<_> = claims.iter().map(|claim| uuid(claim.record.to_bits())).collect();
         let tokens: Vec<_> = claims.iter().map(|claim| claim.token).collect();
-        connections
-            .select(&format!("rpcnet.release(ARRAY[{}]::uuid[], ARRAY{tokens:?}::bigint[])", ids.join(", ")))
+        database
+            .call(&format!("release(ARRAY[{}]::uuid[], ARRAY{tokens:?}::bigint[])", ids.join(", ")))
             .await?;
 
-        self.0.lock().retain(|claim| !is_selected(claim) || started_at < claim.lost_at + RELEASE_PERIOD);
+        self.0.lock().retain(|claim| {
+            may_arrive_later || !is_selected(claim) || started_at < claim.lost_at + RELEASE_PERIOD
+        });
         Ok(())
     }
 }
@@ -62,18 +67,13 @@ pub(super) struct SentClaim<'a> {
     lost_claims: &'a LostClaims,
     record: RecordId,
     pub(super) token: i64,
-    is_confirmed: bool,
-}
-
-impl SentClaim<'_> {
-    pub(super) fn confirm(mut self) {
-        self.is_confirmed = true;
-    }
+    /// Whether PostgreSQL may have recorded the claim. It counts as lost if this is true at the drop.
+    pub(super) is_in_doubt: bool,
 }
 
 impl Drop for SentClaim<'_> {
     fn drop(&mut self) {
-        if self.is_confirmed {
+        if !self.is_in_doubt {
             return;
         }
 

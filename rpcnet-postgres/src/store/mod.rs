@@ -1,9 +1,11 @@
 //! Stores the records of keyed calls in PostgreSQL, where several servers share them.
 
 mod commit;
-mod connections;
+mod database;
+mod history;
 mod lost_claims;
 mod records;
+mod renewals;
 mod settings;
 
 use std::{
@@ -14,16 +16,24 @@ use std::{
 
 use rpcnet::{
     Context,
+    private::StoreUrl,
     store::{
         Claim, ClaimResult, ClaimedRecord, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture,
         StoredResponse,
     },
 };
 use serde::Serialize;
-use sqlx::{PgPool, Postgres, Transaction, postgres::PgConnectOptions};
+use sqlx::{PgPool, Postgres, Transaction};
 
-use self::records::{Records, SCHEMA};
 pub use self::{commit::CommitError, settings::PostgresSettings};
+use self::{
+    records::{Records, SCHEMA},
+    settings::schema_name,
+};
+use crate::{
+    connections::{Connections, Target},
+    schema::DEFAULT_SCHEMA,
+};
 
 /// The time between two clean-ups.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +83,8 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// - Effects outside the transaction, such as an email, can happen again in a rerun. An expired lease does not stop the first execution.
 /// - The records are as durable as the database. A failover with asynchronous replication can lose a record together with its
-///   transaction, although the caller has got the response.
+///   transaction, although the caller has got the response. The store detects the failover, and rejects the retries of earlier calls
+///   that have no record, unless the method has `on_unknown = "rerun"`. A repeat that is not marked as a retry runs again.
 /// - The number of records is limited only by [`PostgresSettings::window`].
 ///
 /// # Cost
@@ -89,15 +100,21 @@ impl PostgresStore {
     /// Connects to `postgres://user:password@host:5432/database`, and creates or upgrades the [schema](Self::schema) if necessary.
     /// Reconnects automatically.
     ///
-    /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA.
+    /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA. Each new connection
+    /// reads the file. Of several hosts, as in `@one:5432,two:5432/`, the store uses the primary. Further parameters override the
+    /// [settings](PostgresSettings), as in `?namespace=shop&window=24h`. An unknown parameter causes a warning.
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Open`] if the URL or a setting is invalid, if the connection or the login fails, or if the schema cannot be
-    /// created or has a newer version.
-    pub async fn connect(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
-        let options = crate::url::parse(url).map_err(open_error)?;
-        Self::open(&options, settings, None).await
+    /// Returns [`StoreError::Open`] if the URL or a setting is invalid, if the connection or the login fails, if the schema cannot be
+    /// created or has a newer version, or if the server or the user can only read.
+    pub async fn connect(url: &str, mut settings: PostgresSettings) -> Result<Self, StoreError> {
+        let mut url = StoreUrl::new(url);
+        let namespace = url.take("namespace");
+        settings.apply_url(&mut url).map_err(open_error)?;
+
+        let target = Target::from_url(url).map_err(open_error)?;
+        Self::open(target, namespace.as_deref().or(settings.namespace), settings).await
     }
 
     /// Connects to the database of `pool`, like [`connect`](Self::connect).
@@ -109,14 +126,23 @@ impl PostgresStore {
     ///
     /// The same as for [`connect`](Self::connect).
     pub async fn with_pool(pool: &PgPool, settings: PostgresSettings) -> Result<Self, StoreError> {
-        Self::open(&pool.connect_options(), settings, Some(pool.clone())).await
+        Self::open(Target::Pool(pool.clone()), settings.namespace, settings).await
     }
 
     /// Returns the SQL that creates or upgrades the tables, for your migration tool. It is one statement, and can run repeatedly.
     ///
     /// After it has run, the store needs only `USAGE` on the schema `rpcnet`, and `SELECT`, `INSERT`, `UPDATE` and `DELETE` on its tables.
     pub fn schema() -> String {
-        SCHEMA.script()
+        SCHEMA.script(DEFAULT_SCHEMA)
+    }
+
+    /// Returns the SQL of [`schema`](Self::schema) for a [namespace](PostgresSettings::namespace).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Open`] if the namespace is invalid.
+    pub fn namespace_schema(namespace: &str) -> Result<String, StoreError> {
+        Ok(SCHEMA.script(&schema_name(Some(namespace)).map_err(open_error)?))
     }
 
     /// Commits the transaction of a handler together with its result, and returns that result. Use the call as the last expression of
@@ -146,40 +172,40 @@ impl PostgresStore {
     }
 
     /// Rejects retries of calls that were first sent before now and have no record, unless their method has `on_unknown = "rerun"`.
-    /// **Call this once after you have restored a backup**, or after a failover that may have lost writes.
+    /// **Call this once after you have restored a dump or a snapshot.** The store itself detects a failover, and a recovery to a point
+    /// in time.
     ///
     /// # Errors
     ///
     /// Returns an error if PostgreSQL is unavailable.
     pub async fn mark_restored(&self) -> Result<(), StoreError> {
-        Ok(self.records.mark_restored().await?)
+        self.records.database.call("mark_restored()").await?;
+        Ok(())
     }
 
     async fn open(
-        options: &PgConnectOptions,
+        target: Target,
+        namespace: Option<&str>,
         settings: PostgresSettings,
-        pool: Option<PgPool>,
     ) -> Result<Self, StoreError> {
         settings.validate().map_err(open_error)?;
+        let schema = schema_name(namespace).map_err(open_error)?;
 
         // Boxed, so that the future of the caller stays small.
-        let records = Arc::new(Box::pin(Records::open(options, settings)).await.map_err(open_error)?);
-        tokio::spawn(maintain(Arc::downgrade(&records), pool));
+        let records = Arc::new(Box::pin(Records::open(target, schema, settings)).await.map_err(open_error)?);
+        tokio::spawn(clean_up_periodically(Arc::downgrade(&records), records.database.connections.clone()));
         Ok(Self { records })
     }
 }
 
-/// Cleans up, and follows the options of the user's pool, whose password can rotate. Ends when the store is dropped.
-async fn maintain(records: Weak<Records>, pool: Option<PgPool>) {
+/// Ends when the store is dropped.
+async fn clean_up_periodically(records: Weak<Records>, connections: Connections) {
     let mut has_failed = false;
 
     loop {
-        tokio::time::sleep(CLEAN_UP_INTERVAL).await;
+        // An overdue transaction can be a claim that was reported as not executed. A retry must not find it.
+        let _ = tokio::time::timeout(CLEAN_UP_INTERVAL, connections.overdue_ended()).await;
         let Some(records) = records.upgrade() else { return };
-
-        if let Some(pool) = &pool {
-            records.set_options(&pool.connect_options());
-        }
 
         let result = records.clean_up().await;
         if let (Err(error), false) = (&result, has_failed) {
@@ -213,7 +239,15 @@ impl RecordStore for PostgresStore {
     }
 
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
-        Box::pin(self.records.renew(record, fence))
+        Box::pin(self.records.renewals.renew(record, fence))
+    }
+
+    fn committed_outcome(&self, record: RecordId, fence: u64) -> StoreFuture<'_, Option<RequestOutcome>> {
+        Box::pin(self.records.committed_outcome(record, fence))
+    }
+
+    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
+        Box::pin(async { Ok(history::replace_cluster_name(&self.records.database, name).await?) })
     }
 
     /// Returns a third of the lease, so that a renewal can fail before the lease expires.

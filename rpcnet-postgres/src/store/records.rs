@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use rpcnet::store::{Claim, ClaimResult, RecordId, RequestOutcome, StoreError, StoredResponse};
-use sqlx::{
-    ConnectOptions, Connection, Executor, Row,
-    postgres::{PgConnectOptions, PgRow},
-};
+use sqlx::{AssertSqlSafe, Connection, Executor, Row, postgres::PgRow};
 
 use super::{
-    PostgresSettings,
-    connections::{Connections, bytea, interval, own_options, uuid, within},
-    lost_claims::LostClaims,
+    PostgresSettings, database::Database, history::Timeline, lost_claims::LostClaims, renewals::Renewals,
 };
-use crate::{error::DatabaseError, schema::Schema};
+use crate::{
+    connections::{Connections, Target, check_writable},
+    error::{DatabaseError, within},
+    schema::Schema,
+    sql::{bytea, interval, uuid},
+};
 
 pub(super) const SCHEMA: Schema = Schema { part: "records", steps: &[include_str!("v1.sql")] };
 
@@ -23,31 +23,34 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The rows per transaction of the expiry, which takes some milliseconds then.
 const EXPIRY_BATCH: i32 = 500;
-/// The SQLSTATE of `lock_timeout`.
-const LOCK_NOT_AVAILABLE: &str = "55P03";
 
 pub(super) struct Records {
     pub(super) settings: PostgresSettings,
     pub(super) secret: u128,
-    connections: Connections,
-    /// Separate, so that a burst of claims cannot delay a renewal.
-    renewals: Connections,
+    pub(super) database: Database,
+    pub(super) renewals: Renewals,
+    timeline: Option<Timeline>,
     lost_claims: LostClaims,
 }
 
 impl Records {
+    /// Returns an error unless the store can record requests.
     pub(super) async fn open(
-        options: &PgConnectOptions,
+        target: Target,
+        schema: String,
         settings: PostgresSettings,
     ) -> Result<Self, DatabaseError> {
-        // Not from the pool, which would report a refused connection as a timeout.
-        let mut connection = within(settings.timeout, own_options(options).connect()).await?;
-        within(INSTALL_TIMEOUT, SCHEMA.install(&mut connection)).await?;
+        let timeout = settings.timeout;
+        let mut connection = target.connect(timeout).await?;
+        within(timeout, check_writable(&mut connection)).await?;
+        within(INSTALL_TIMEOUT, SCHEMA.install(&mut connection, &schema)).await?;
 
-        let query = "SELECT uuid_send(secret), current_setting('fsync') = 'off' OR current_setting('synchronous_commit') = 'off' \
-                     FROM rpcnet.record_store";
-        let row = within(settings.timeout, connection.fetch_one(query)).await?;
-        let _ = within(settings.timeout, connection.close()).await;
+        let query = format!(
+            "SELECT uuid_send(secret), current_setting('fsync') = 'off' OR current_setting('synchronous_commit') = 'off' \
+             FROM {schema}.record_store"
+        );
+        let row = within(timeout, connection.fetch_one(AssertSqlSafe(query))).await?;
+        let _ = within(timeout, connection.close()).await;
 
         if row.try_get(1)? {
             tracing::warn!(
@@ -55,50 +58,55 @@ impl Records {
             );
         }
 
-        Ok(Self {
+        let connections = Connections::new(target, settings.connections as usize, timeout);
+        let database = Database { connections, schema, timeout };
+        let records = Self {
             settings,
             secret: u128::from_be_bytes(row.try_get(0)?),
-            connections: Connections::new(options, settings.connections, settings.timeout),
-            renewals: Connections::new(options, 1, settings.timeout),
+            renewals: Renewals::start(database.clone(), settings.lease),
+            timeline: Timeline::open(&database).await?,
+            database,
             lost_claims: LostClaims::default(),
-        })
-    }
+        };
 
-    pub(super) fn set_options(&self, options: &PgConnectOptions) {
-        self.connections.set_options(options);
-        self.renewals.set_options(options);
+        records.check_health().await?;
+        Ok(records)
     }
 
     pub(super) async fn claim(&self, claim: &Claim) -> Result<ClaimResult, StoreError> {
-        self.lost_claims.release(&self.connections, Some(claim.record)).await?;
+        let Database { connections, schema, timeout } = &self.database;
+        self.lost_claims.release(&self.database, Some(claim.record)).await?;
 
         // The commit of the handler flushes its claim too, which is earlier in the log of PostgreSQL.
         let skips_flush = claim.rerun_on_unknown && !self.settings.flush_claims;
         let set_flush = if skips_flush { ", set_config('synchronous_commit', 'off', true)" } else { "" };
 
-        let sent = self.lost_claims.track(claim.record);
+        // A retry can arrive before the health check has recorded a failover.
+        let is_retry = claim.first_attempt_age().is_some();
+        let has_failed_over = if is_retry { self.has_failed_over_sql() } else { "false".to_owned() };
+
+        let mut sent = self.lost_claims.track(claim.record);
         let query = format!(
-            "*{set_flush} FROM rpcnet.claim({}, {}, {}, {}, {}, {}, {}, {})",
+            "SELECT *, {has_failed_over} AS has_failed_over{set_flush} FROM {schema}.claim({}, {}, {}, {}, {}, {}, {}, {})",
             uuid(self.secret),
             uuid(claim.record.to_bits()),
             uuid(claim.fingerprint.to_bits()),
             uuid(claim.value_fingerprint.to_bits()),
             sent.token,
-            claim.rerun_on_unknown,
+            claim.rerun_on_unknown && !claim.defers_takeover,
             interval(self.settings.lease),
             interval(self.settings.window),
         );
 
-        let result = match self.connections.select(&query).await {
+        let result = match connections.run_tracked(&query, *timeout, &mut sent.is_in_doubt).await {
             Ok(row) => self.check_age(claim, &row).await?,
-            Err(error) if error.code() == Some(LOCK_NOT_AVAILABLE) => {
-                // Stays unconfirmed: the lock can belong to an earlier attempt of this claim.
+            Err(error) if error.is_lock_timeout() => {
                 return Ok(ClaimResult::InFlight { retry_after: POLL_INTERVAL });
             }
             Err(error) => return Err(error.into()),
         };
 
-        sent.confirm();
+        sent.is_in_doubt = false;
         Ok(result)
     }
 
@@ -130,18 +138,13 @@ impl Records {
             RequestOutcome::NotExecuted => ("not_executed", None),
         };
 
-        let query = format!(
-            "rpcnet.finish({}, {fence}, '{state}', {})",
-            uuid(record.to_bits()),
-            bytea(response.as_deref())
-        );
-        check_not_fenced(&self.connections.select(&query).await?)
-    }
-
-    pub(super) async fn renew(&self, record: RecordId, fence: u64) -> Result<(), StoreError> {
-        let query =
-            format!("rpcnet.renew({}, {fence}, {})", uuid(record.to_bits()), interval(self.settings.lease));
-        check_not_fenced(&self.renewals.select(&query).await?)
+        let finish =
+            format!("finish({}, {fence}, '{state}', {})", uuid(record.to_bits()), bytea(response.as_deref()));
+        match self.database.call(&finish).await?.try_get(0) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(StoreError::Fenced),
+            Err(_) => Err(StoreError::UnknownFormat),
+        }
     }
 
     /// Returns whether the execution with this fence has committed, or `None` if another one has taken over.
@@ -150,8 +153,31 @@ impl Records {
         record: RecordId,
         fence: u64,
     ) -> Result<Option<bool>, DatabaseError> {
-        let query = format!("rpcnet.is_committed({}, {fence})", uuid(record.to_bits()));
-        Ok(self.connections.select(&query).await?.try_get(0)?)
+        let is_committed = format!("is_committed({}, {fence})", uuid(record.to_bits()));
+        Ok(self.database.call(&is_committed).await?.try_get(0)?)
+    }
+
+    pub(super) async fn committed_outcome(
+        &self,
+        record: RecordId,
+        fence: u64,
+    ) -> Result<Option<RequestOutcome>, StoreError> {
+        // The first statement waits for the transaction of the handler, and the second one sees its result.
+        let (schema, id) = (&self.database.schema, uuid(record.to_bits()));
+        let statements = format!(
+            "SELECT {schema}.is_committed({id}, {fence}); SELECT state = 'responded', response \
+             FROM (SELECT) AS one LEFT JOIN {schema}.records ON id = {id} AND fence = {fence}"
+        );
+
+        let row = self.database.run(&statements).await?;
+        let response: Option<Vec<u8>> = row.try_get(1).map_err(DatabaseError::from)?;
+        let response = response.as_deref().and_then(StoredResponse::from_bytes);
+
+        match row.try_get(0).map_err(DatabaseError::from)? {
+            Some(true) => Ok(Some(response.map_or(RequestOutcome::Unknown, RequestOutcome::Responded))),
+            Some(false) => Ok(None),
+            None => Err(StoreError::Fenced),
+        }
     }
 
     /// Returns the content of the column `response`.
@@ -159,33 +185,43 @@ impl Records {
         (response.len() <= self.settings.response_bytes_max).then(|| response.to_bytes())
     }
 
-    /// Fails where a claim would: it needs the same rights, a primary, and the same store. Writes nothing.
+    /// Fails where a claim would: it needs the same rights, a primary, and the same store. Writes only after a failover.
     pub(super) async fn check_health(&self) -> Result<(), DatabaseError> {
-        let query = format!(
-            "rpcnet.release('{{}}', '{{}}'), (SELECT secret = {} FROM rpcnet.record_store)",
-            uuid(self.secret)
+        let schema = &self.database.schema;
+        let statements = format!(
+            "INSERT INTO {schema}.records SELECT * FROM {schema}.records WHERE false; \
+             SELECT {schema}.release('{{}}', '{{}}'), (SELECT secret = {} FROM {schema}.record_store), {}",
+            uuid(self.secret),
+            self.has_failed_over_sql()
         );
 
-        match self.connections.select(&query).await?.try_get(1)? {
-            Some(true) => Ok(()),
-            _ => Err(DatabaseError::Rejected { code: "RN001".to_owned() }),
+        let row = self.database.run(&statements).await?;
+        if row.try_get::<Option<bool>, _>(1)? != Some(true) {
+            return Err(DatabaseError::Rejected { code: "RN001".to_owned() });
         }
-    }
 
-    pub(super) async fn mark_restored(&self) -> Result<(), DatabaseError> {
-        self.connections.select("rpcnet.mark_restored()").await.map(drop)
+        match (&self.timeline, row.try_get(2)?) {
+            (Some(timeline), true) => timeline.record_change(&self.database).await,
+            _ => Ok(()),
+        }
     }
 
     /// Releases lost claims, and removes the records whose window has passed.
     pub(super) async fn clean_up(&self) -> Result<(), DatabaseError> {
         loop {
-            self.lost_claims.release(&self.connections, None).await?;
+            self.lost_claims.release(&self.database, None).await?;
 
-            let row = self.connections.select(&format!("rpcnet.expire({EXPIRY_BATCH})")).await?;
+            let row = self.database.call(&format!("expire({EXPIRY_BATCH})")).await?;
             if row.try_get::<i32, _>(0)? < EXPIRY_BATCH {
                 return Ok(());
             }
         }
+    }
+
+    fn has_failed_over_sql(&self) -> String {
+        let timeline = self.timeline.as_ref();
+        timeline
+            .map_or_else(|| "false".to_owned(), |timeline| timeline.has_changed_sql(&self.database.schema))
     }
 }
 
@@ -195,6 +231,7 @@ fn parse_claim(row: &PgRow) -> Option<(ClaimResult, Duration)> {
     let response: Option<Vec<u8>> = row.try_get("stored_response").ok()?;
     // Negative if the clock of the database was set back.
     let complete_for = row.try_get::<i64, _>("complete_for_micros").ok()?.try_into().unwrap_or(0);
+    let complete_for = if row.try_get("has_failed_over").ok()? { 0 } else { complete_for };
 
     let result = match (row.try_get("result").ok()?, response) {
         ("run", _) => ClaimResult::Run { fence, is_rerun: false },
@@ -207,14 +244,6 @@ fn parse_claim(row: &PgRow) -> Option<(ClaimResult, Duration)> {
         _ => return None,
     };
     Some((result, Duration::from_micros(complete_for)))
-}
-
-fn check_not_fenced(row: &PgRow) -> Result<(), StoreError> {
-    match row.try_get(0) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(StoreError::Fenced),
-        Err(_) => Err(StoreError::UnknownFormat),
-    }
 }
 
 impl From<DatabaseError> for StoreError {

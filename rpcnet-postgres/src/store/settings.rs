@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-/// The settings of a [`PostgresStore`](crate::PostgresStore). Servers that share the records can use different ones.
+use rpcnet::private::{StoreUrl, namespace_name};
+
+use crate::schema::DEFAULT_SCHEMA;
+
+/// The settings of a [`PostgresStore`](crate::PostgresStore). Servers that share the records can use different ones,
+/// except for the namespace. A parameter of the URL overrides the setting of the same name.
 ///
 /// ```
 /// let mut settings = rpcnet_postgres::PostgresSettings::default();
@@ -11,6 +16,9 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct PostgresSettings {
+    /// Separates the records from those of other applications in the database. With `shop`, the tables are in the schema `rpcnet_shop`.
+    /// It has 1 to 48 of the characters a-z, 0-9 and _. The default is none: the schema `rpcnet`.
+    pub namespace: Option<&'static str>,
     /// The time for which a record is kept after its request has ended. The default is 1 h, and the maximum is 100 years.
     pub window: Duration,
     /// The maximum size of a recorded response. A larger one is sent to the caller, but a repeat gets `AlreadyCompleted`. The default
@@ -35,6 +43,7 @@ pub struct PostgresSettings {
 impl Default for PostgresSettings {
     fn default() -> Self {
         Self {
+            namespace: None,
             window: Duration::from_secs(60 * 60),
             response_bytes_max: 1 << 20,
             lease: Duration::from_secs(3),
@@ -46,6 +55,16 @@ impl Default for PostgresSettings {
 }
 
 impl PostgresSettings {
+    /// Takes the settings that the URL has, except for the namespace.
+    pub(super) fn apply_url(&mut self, url: &mut StoreUrl<'_>) -> Result<(), String> {
+        url.set_duration("window", &mut self.window)?;
+        url.set_number("response_bytes_max", &mut self.response_bytes_max)?;
+        url.set_duration("lease", &mut self.lease)?;
+        url.set_duration("timeout", &mut self.timeout)?;
+        url.set_number("connections", &mut self.connections)?;
+        url.set_choice("flush_claims", &mut self.flush_claims, [("true", true), ("false", false)])
+    }
+
     /// Returns an error if a value cannot work, or would overflow a type of PostgreSQL.
     pub(super) fn validate(&self) -> Result<(), String> {
         let hour = Duration::from_secs(60 * 60);
@@ -71,4 +90,9 @@ impl PostgresSettings {
         }
         Ok(())
     }
+}
+
+/// Returns the name of the schema of a namespace.
+pub(super) fn schema_name(namespace: Option<&str>) -> Result<String, String> {
+    namespace.map_or_else(|| Ok(DEFAULT_SCHEMA.to_owned()), namespace_name)
 }

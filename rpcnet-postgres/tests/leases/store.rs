@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore, Leases};
-use rpcnet_postgres::{PostgresLeases, fence, test_server::TestPostgres};
+use rpcnet_postgres::{PostgresLeases, fence, test_proxy::TestProxy, test_server::TestPostgres};
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 
 pub(crate) const BEGIN_AT_EACH_LEVEL: [&str; 3] = [
@@ -84,14 +84,15 @@ async fn a_fenced_transaction_delays_the_next_holder_but_no_renewal() {
 async fn an_old_token_writes_nothing_even_if_the_error_is_ignored() {
     let Some((postgres, store, pool)) = start().await else { return };
     postgres.sql("CREATE TABLE reports (id integer)");
-    let leases = Leases::new(store).duration(HOUR);
+    // A new handle does not wait for its turn.
+    let leases = || Leases::new(store.clone()).duration(HOUR);
 
     for begin in BEGIN_AT_EACH_LEVEL {
-        let old = leases.run_while_held("report", async |lease| lease).await.unwrap();
+        let old = leases().run_while_held("report", async |lease| lease).await.unwrap();
         let mut transaction = pool.begin_with(begin).await.unwrap();
         transaction.execute("INSERT INTO reports VALUES (1)").await.unwrap();
 
-        leases.run_while_held("report", async |_| ()).await.unwrap();
+        leases().run_while_held("report", async |_| ()).await.unwrap();
         fence(&mut transaction, &old).await.expect_err(begin);
         let _ = transaction.commit().await;
     }
@@ -127,4 +128,35 @@ async fn works_with_a_printed_schema_and_a_user_that_cannot_create_tables() {
          GRANT SELECT, INSERT, UPDATE ON rpcnet.leases TO shop",
     );
     assert!(acquire(&PostgresLeases::connect(&url).await.unwrap(), "report").await.is_some());
+}
+
+#[tokio::test]
+async fn the_first_request_after_a_switchover_reaches_the_new_primary() {
+    let Some((mut postgres, store, _)) = start().await else { return };
+    let (held, ..) = tokio::join!(acquire(&store, "report"), acquire(&store, "a"), acquire(&store, "b"));
+
+    let _former_primary = postgres.switch_over();
+    assert!(held.unwrap().renew().await.unwrap());
+
+    postgres.sql(EXPIRE);
+    assert!(acquire(&store, "report").await.is_some());
+}
+
+#[tokio::test]
+async fn a_job_outlasts_connections_that_go_silent() {
+    if std::env::var_os("RPCNET_LONG_TESTS").is_none() {
+        return;
+    }
+    let Some(postgres) = TestPostgres::start() else { return };
+    let proxy = TestProxy::start(postgres.socket(), Duration::ZERO);
+    let store =
+        PostgresLeases::connect(&format!("postgres://postgres@{}/postgres", proxy.address())).await.unwrap();
+    tokio::join!(acquire(&store, "a"), acquire(&store, "b"), acquire(&store, "c"));
+
+    let duration = Duration::from_secs(6);
+    let job = async |_| {
+        proxy.silence_open_connections();
+        tokio::time::sleep(duration).await;
+    };
+    Leases::new(store).duration(duration).run_while_held("report", job).await.unwrap();
 }

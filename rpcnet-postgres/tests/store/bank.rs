@@ -60,6 +60,9 @@ pub(crate) fn patient_settings() -> PostgresSettings {
     settings
 }
 
+/// The same settings as parameters of a URL.
+pub(crate) const PATIENT: &str = "lease=1h&timeout=120s";
+
 /// Starts PostgreSQL with the table `ledger`. Its default isolation level is the one that suits the store least.
 pub(crate) fn start_postgres() -> Option<TestPostgres> {
     let postgres = TestPostgres::start_with(&["default_transaction_isolation=serializable"])?;
@@ -113,7 +116,16 @@ impl TestServer {
         let pool =
             PgPoolOptions::new().max_connections(10).acquire_timeout(PATIENCE).connect_lazy(url).unwrap();
         let store = PostgresStore::with_pool(&pool, settings).await.unwrap();
+        Self::serve(store, pool).await
+    }
 
+    /// Opens the store with only the settings in `url`. The handlers connect to `postgres` directly.
+    pub(crate) async fn from_url(url: &str, postgres: &TestPostgres) -> Self {
+        let store = PostgresStore::connect(url, PostgresSettings::default()).await.unwrap();
+        Self::serve(store, PgPool::connect_lazy(&postgres.url()).unwrap()).await
+    }
+
+    async fn serve(store: PostgresStore, pool: PgPool) -> Self {
         let (sender, executions) = mpsc::unbounded_channel();
         let server = Server::builder().service(BankServer::new(BankService(sender))).store(store.clone());
         let server = server.bind("127.0.0.1:0").await.unwrap();
@@ -157,7 +169,7 @@ impl TestServer {
         self.repeat(client.print_cheque(Uuid::from_u128(id), 5)).await
     }
 
-    pub(crate) async fn repeat(&mut self, call: impl Future<Output = CallResult>) -> CallResult {
+    pub(crate) async fn repeat<T>(&mut self, call: impl Future<Output = T>) -> T {
         tokio::select! {
             _ = self.executions.recv() => panic!("the handler ran"),
             result = call => result,

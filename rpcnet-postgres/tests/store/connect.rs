@@ -4,7 +4,8 @@ use std::{fs, process::Stdio, time::Duration};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rpcnet::store::RecordStore;
-use rpcnet_postgres::{PostgresSettings, PostgresStore};
+use rpcnet_cluster::lease::Leases;
+use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
 
 use crate::bank::*;
 
@@ -69,6 +70,154 @@ async fn the_printed_schema_serves_a_user_that_cannot_create_tables() {
     server.store.check_health().await.unwrap();
 }
 
+#[tokio::test]
+async fn a_standby_or_a_user_that_can_only_read_is_refused() {
+    let Some(postgres) = start_postgres() else { return };
+    postgres.sql(&PostgresStore::schema());
+    postgres.sql("CREATE ROLE bank LOGIN; GRANT USAGE ON SCHEMA rpcnet TO bank");
+
+    for rights in ["SELECT", "UPDATE, DELETE"] {
+        postgres.sql(&format!("GRANT {rights} ON ALL TABLES IN SCHEMA rpcnet TO bank"));
+        let message = connect_error(&format!("{}&user=bank", postgres.url()), patient_settings()).await;
+        assert!(message.contains("denied a permission"), "{message}");
+    }
+
+    let standby = postgres.start_standby();
+    let message = connect_error(&standby.url(), patient_settings()).await;
+    assert!(message.contains("connect to the primary"), "{message}");
+}
+
+#[tokio::test]
+async fn a_user_that_cannot_write_the_table_of_versions_still_has_a_store() {
+    let Some(postgres) = start_postgres() else { return };
+    postgres.sql(&PostgresStore::schema());
+    postgres.sql(
+        "CREATE ROLE bank LOGIN; GRANT USAGE ON SCHEMA rpcnet TO bank; GRANT ALL ON ALL TABLES IN SCHEMA rpcnet TO bank; \
+         REVOKE INSERT, UPDATE, DELETE ON rpcnet.versions FROM bank",
+    );
+
+    let mut server = TestServer::start(&format!("{}&user=bank", postgres.url())).await;
+    assert_eq!(server.start_cheque(1).await.finish(Ok(1)).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn namespaces_separate_the_records_of_applications_and_of_their_users() {
+    let Some(postgres) = start_postgres() else { return };
+    postgres.sql("CREATE ROLE shop LOGIN; GRANT CREATE ON DATABASE postgres TO shop");
+    postgres.sql(&PostgresStore::namespace_schema("billing").unwrap());
+
+    let mut servers = Vec::new();
+    for (row, parameters) in (1..).zip(["", "&user=shop&namespace=shop", "&namespace=billing"]) {
+        let mut server =
+            TestServer::from_url(&format!("{}&{PATIENT}{parameters}", postgres.url()), &postgres).await;
+        let call = server.start_payment(1).await;
+        assert_eq!(server.pay(call, row).await.unwrap(), row);
+        servers.push(server);
+    }
+
+    let mut settings = patient_settings();
+    settings.namespace = Some("shop");
+    assert_eq!(TestServer::start_with(&postgres.url(), settings).await.repeat_payment(1).await.unwrap(), 2);
+    assert_eq!(servers[0].repeat_payment(1).await.unwrap(), 1);
+
+    for (name, previous) in [("a'", None), ("a'", None), ("b", Some("a'"))] {
+        assert_eq!(servers[0].store.replace_cluster_name(name).await.unwrap().as_deref(), previous);
+    }
+    assert_eq!(servers[1].store.replace_cluster_name("c").await.unwrap(), None);
+
+    let message = connect_error(&format!("{}&namespace=hunter2;", postgres.url()), settings).await;
+    assert!(message.contains("`namespace` is invalid"), "{message}");
+}
+
+#[tokio::test]
+async fn the_url_carries_each_setting() {
+    let Some(postgres) = start_postgres() else { return };
+    let url = format!(
+        "{}&{PATIENT}&window=2h&response_bytes_max=7&connections=3&flush_claims=false",
+        postgres.url()
+    );
+
+    let mut expected = patient_settings();
+    (expected.window, expected.response_bytes_max) = (Duration::from_secs(7_200), 7);
+    (expected.connections, expected.flush_claims) = (3, false);
+
+    let store = PostgresStore::connect(&url, PostgresSettings::default()).await.unwrap();
+    assert!(format!("{store:?}").contains(&format!("{expected:?}")), "{store:?}");
+}
+
+#[tokio::test]
+async fn of_several_hosts_the_store_uses_the_current_primary() {
+    let Some(mut primary) = start_postgres() else { return };
+    let (standby, stopped) = (primary.start_standby(), tempfile::tempdir().unwrap());
+
+    let hosts = [stopped.path().to_owned(), standby.socket_folder(), primary.socket_folder()];
+    let hosts = hosts.map(|folder| format!("{}:5432", folder.display()).replace('/', "%2F")).join(",");
+    let url = format!("postgres://postgres@{hosts}/postgres?target_session_attrs=read-write&{PATIENT}");
+    let mut server = TestServer::from_url(&url, &primary).await;
+
+    primary.require_standby();
+    server.start_cheque(1).await.finish(Ok(1)).await.unwrap();
+    primary.crash();
+    standby.promote();
+
+    assert_eq!(server.repeat_cheque(1).await.unwrap(), 1);
+    assert_eq!(server.start_cheque(2).await.finish(Ok(2)).await.unwrap(), 2);
+}
+
+/// Gives the server a certificate of a new authority. Returns the port, and the certificate of the authority.
+fn renew_certificate(postgres: &mut TestPostgres, name: &str) -> (u16, String) {
+    let (authority, key) = (certificate_authority(name), KeyPair::generate().unwrap());
+    let certificate =
+        CertificateParams::new(["localhost".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+
+    let port = postgres.listen_with_tls(&certificate.pem(), &key.serialize_pem());
+    postgres.sql("ALTER ROLE postgres PASSWORD 'hunter2'");
+    (port, authority.pem())
+}
+
+#[tokio::test]
+async fn new_connections_read_a_renewed_root_certificate() {
+    let Some(mut postgres) = start_postgres() else { return };
+    let roots = tempfile::NamedTempFile::new().unwrap();
+    let (port, authority) = renew_certificate(&mut postgres, "first");
+    fs::write(&roots, authority).unwrap();
+
+    let url = format!(
+        "postgres://postgres:hunter2@localhost:{port}/postgres?sslmode=verify-full&sslrootcert={}",
+        roots.path().display()
+    );
+    let from_url = PostgresStore::connect(&url, patient_settings()).await.unwrap();
+    let from_pool = TestServer::start(&url).await;
+    // The pool now has the certificates in its options.
+    from_pool.pool.acquire().await.unwrap();
+
+    fs::write(&roots, renew_certificate(&mut postgres, "second").1).unwrap();
+    from_url.check_health().await.unwrap();
+    from_pool.store.check_health().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_roots_of_the_system_verify_the_server() {
+    const URL_VARIABLE: &str = "URL_WITH_SYSTEM_ROOTS";
+    if let Ok(url) = std::env::var(URL_VARIABLE) {
+        return drop(PostgresStore::connect(&url, patient_settings()).await.unwrap());
+    }
+
+    let Some(mut postgres) = start_postgres() else { return };
+    let (port, authority) = renew_certificate(&mut postgres, "ours");
+    let url = format!("postgres://postgres:hunter2@localhost:{port}/postgres?sslrootcert=system");
+    assert!(connect_error(&url, patient_settings()).await.contains("TLS handshake"));
+
+    // In another process, because only its environment can replace the roots of the system.
+    let roots = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&roots, authority).unwrap();
+    let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+    test.arg("the_roots_of_the_system_verify_the_server").env("SSL_CERT_FILE", roots.path());
+
+    let output = test.env(URL_VARIABLE, url).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+}
+
 fn certificate_authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -121,7 +270,7 @@ impl Drop for Bouncer {
 }
 
 #[tokio::test]
-async fn the_connections_of_the_store_work_through_pgbouncer_in_transaction_mode() {
+async fn the_store_and_the_leases_work_through_pgbouncer_in_transaction_mode() {
     if !fs::exists(PGBOUNCER).unwrap() {
         assert!(std::env::var_os("CI").is_none(), "install the package `pgbouncer`");
         return eprintln!("skipped: PgBouncer is not installed");
@@ -149,4 +298,7 @@ async fn the_connections_of_the_store_work_through_pgbouncer_in_transaction_mode
         servers[0].start_cheque(id).await.finish(Ok(7)).await.unwrap();
         assert_eq!(servers[1].repeat_cheque(id).await.unwrap(), 7);
     }
+
+    let leases = Leases::new(PostgresLeases::connect(&url).await.unwrap()).duration(PATIENCE);
+    assert!(leases.run_while_held("report", async |lease| lease.is_held()).await.unwrap());
 }

@@ -7,6 +7,8 @@ mod bank;
 mod commit;
 mod connect;
 mod format;
+mod maintenance;
+mod other_driver;
 mod outages;
 mod proxy;
 mod records;

@@ -1,6 +1,12 @@
 //! The record of a running request, for a store that completes it in the transaction of the handler.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use parking_lot::Mutex;
 
@@ -19,11 +25,13 @@ pub struct ClaimedRecord {
     /// Identifies the store that holds the record.
     pub(super) store_secret: [u8; 16],
     reported: Arc<Mutex<Option<RequestOutcome>>>,
+    /// Whether the handler has got the record, and so may have committed it.
+    is_taken: Arc<AtomicBool>,
 }
 
 impl ClaimedRecord {
     pub(super) fn new(record: RecordId, fence: u64, store_secret: [u8; 16]) -> Self {
-        Self { record, fence, store_secret, reported: Arc::default() }
+        Self { record, fence, store_secret, reported: Arc::default(), is_taken: Arc::default() }
     }
 
     /// Tells the server how the handler's transaction has ended.
@@ -34,12 +42,21 @@ impl ClaimedRecord {
     /// | `NotExecuted` | rolled back | an error of the handler counts as [not executed](crate::Context::not_executed) |
     /// | `Unknown` | it may have committed, or another execution has taken over | the caller gets `StoreUnavailable` with an unknown outcome |
     ///
-    /// `Responded` is final. A later report replaces the other two, so that a handler can retry its transaction.
+    /// `Responded` is final. A later report replaces the other two, so that a handler can retry its transaction. Without a report,
+    /// the server [asks the store](super::store::RecordStore::committed_outcome).
     pub fn report(&self, outcome: RequestOutcome) {
         let mut reported = self.reported.lock();
         if !matches!(*reported, Some(RequestOutcome::Responded(_))) {
             *reported = Some(outcome);
         }
+    }
+
+    pub(super) fn mark_taken(&self) {
+        self.is_taken.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_taken(&self) -> bool {
+        self.is_taken.load(Ordering::Acquire)
     }
 
     pub(crate) fn reported_outcome(&self) -> Option<RequestOutcome> {

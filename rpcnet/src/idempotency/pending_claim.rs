@@ -8,39 +8,28 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::task::JoinSet;
-use tracing::Instrument;
 
 use super::{
     cache::{ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, SharedResult},
-    claimed_record::ClaimedRecord,
     handover::MovedRequest,
     key::RequestKey,
     legacy::{self, LegacyLookup},
-    outcome::{RequestOutcome, StoredResponse},
+    outcome::RequestOutcome,
     statuses,
-    store::{Claim, ClaimResult, RecordStore, StoreError},
+    store::{Claim, ClaimResult, RecordStore},
+    store_lease::StoreLease,
 };
 use crate::{
     base::{Executed, Status},
-    call::{Context, Response},
     descriptor::MethodLayout,
     transport::Identity,
 };
 
-/// The pause before a failed `finish` is repeated.
-const FINISH_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The pause between two looks at a lease that has expired during a stall of the store.
+const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum time before its deadline at which a call stops waiting for a lease. The error must reach the client in time.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(250);
-
-/// A request's claim in the store.
-#[derive(Debug, Clone)]
-pub(super) struct StoreLease {
-    store: Arc<dyn RecordStore>,
-    /// The fence of the claim, or `None` until the store has granted the claim and after the handler has committed the record.
-    fence: Option<u64>,
-}
 
 /// A request that is not running in this process and must be looked up in the store. Repeats that arrive meanwhile wait
 /// for its result.
@@ -77,7 +66,7 @@ impl IdempotencyCache {
             Entry::Occupied(_) => self.attach(&mut state, claim.record),
             Entry::Vacant(vacant) => {
                 vacant.insert(claim.fingerprints());
-                let store_lease = StoreLease { store: Arc::clone(store), fence: None };
+                let store_lease = StoreLease::new(Arc::clone(store));
                 let lease = self.create_lease(claim.record, call, false, Some(store_lease));
                 KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None, moved }))
             }
@@ -127,18 +116,32 @@ impl PendingClaim {
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
     pub(crate) async fn resolve(self) -> Result<ExecutionLease, SharedResult> {
         let Self { lease, mut claim, legacy, mut moved } = self;
+        let mut expired_at = None;
+        claim.defers_takeover = lease.cache.is_shared();
+
         loop {
-            let store_lease = lease.store_lease.as_ref().expect("a pending claim has a store");
+            let store = &*lease.store_lease.as_ref().expect("a pending claim has a store").store;
+            let health = &lease.cache.store_health;
+
+            let started_at = tokio::time::Instant::now();
             let result = match &legacy {
-                Some(legacy) => legacy.claim(&*store_lease.store, &mut claim).await,
-                None => store_lease.store.claim(&claim).await,
+                Some(legacy) => legacy.claim(store, &mut claim).await,
+                None => store.claim(&claim).await,
             };
+            health.record_duration(store, started_at);
+
             match result {
                 Ok(ClaimResult::InFlight { retry_after }) => {
-                    // The call is now known to be a retry. It must not run if the store loses the record meanwhile.
-                    claim.age_at_arrival.get_or_insert_default();
-                    lease.cache.state.lock().waiting_for_lease.insert(lease.record);
-                    tokio::time::sleep(retry_after).await;
+                    (expired_at, claim.defers_takeover) = (None, lease.cache.is_shared());
+                    lease.wait_for_holder(&mut claim, retry_after).await;
+                }
+                Ok(ClaimResult::OutcomeUnknown) if claim.defers_takeover => {
+                    let found_at = *expired_at.get_or_insert_with(tokio::time::Instant::now);
+                    if health.may_have_delayed_renewals(store, found_at) {
+                        lease.wait_for_holder(&mut claim, RENEWAL_POLL_INTERVAL).await;
+                    } else {
+                        claim.defers_takeover = false;
+                    }
                 }
                 Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
                 // The request has started here, so no note keeps it from running again.
@@ -177,6 +180,13 @@ impl ExecutionLease {
         self.store_lease.is_some()
     }
 
+    async fn wait_for_holder(&self, claim: &mut Claim, pause: Duration) {
+        // The call is now known to be a retry. It must not run if the store loses the record meanwhile.
+        claim.age_at_arrival.get_or_insert_default();
+        self.cache.state.lock().waiting_for_lease.insert(self.record);
+        tokio::time::sleep(pause).await;
+    }
+
     /// Records that the store has granted the claim.
     fn granted(mut self, fence: u64, is_rerun: bool) -> Self {
         self.cache.state.lock().waiting_for_lease.remove(&self.record);
@@ -190,118 +200,8 @@ impl ExecutionLease {
         self.close(now(), RequestOutcome::NotExecuted, &result);
         result
     }
-
-    /// Returns the record for a handler that completes it itself, or `None` if it is not in a store.
-    pub(super) fn store_record(&self) -> Option<ClaimedRecord> {
-        let store_lease = self.store_lease.as_ref()?;
-        Some(ClaimedRecord::new(self.record, store_lease.fence?, store_lease.store.secret()))
-    }
-
-    /// Returns the result of the call, given that of its handler and what the store has reported about its transaction.
-    pub(crate) fn apply_report(
-        &mut self,
-        context: &Context,
-        result: Result<Response, Status>,
-    ) -> Result<Response, Status> {
-        let Some(StoreLease { store, fence }) = &mut self.store_lease else { return result };
-        let claimed = ClaimedRecord::from_context(context, &**store);
-
-        match claimed.ok().and_then(|claimed| claimed.reported_outcome()) {
-            None => result,
-            Some(RequestOutcome::Responded(response)) => {
-                // The claim has ended with the commit.
-                *fence = None;
-                context.set_not_executed(false);
-                Ok(response.to_response())
-            }
-            Some(RequestOutcome::NotExecuted) => {
-                context.set_not_executed(true);
-                result
-            }
-            Some(RequestOutcome::Unknown) => Err(statuses::commit_unresolved(self.request_id)),
-        }
-    }
-
-    /// Records how the request ended. This is done before the caller gets its response, so that a repeat gets the same
-    /// one.
-    ///
-    /// If the store keeps failing, the caller still gets its response. A repeat then gets `OutcomeUnknown`, or runs again if
-    /// the method has `on_unknown = "rerun"`.
-    pub(crate) async fn finish(self, result: Result<StoredResponse, &Status>) {
-        if let Some(StoreLease { store, fence: Some(fence) }) = &self.store_lease {
-            let recorded = self.record_outcome(&**store, *fence, &self.outcome_for(&result)).await;
-            if let Err(error) = recorded {
-                tracing::error!(id = %self.request_id, %error, "cannot record the result of a keyed call: its repeats get `OutcomeUnknown` or run again");
-            }
-        }
-        self.complete(now(), result);
-    }
-
-    /// Writes the outcome to the store, and repeats this for a limited time while the store is unavailable.
-    async fn record_outcome(
-        &self,
-        store: &dyn RecordStore,
-        fence: u64,
-        outcome: &RequestOutcome,
-    ) -> Result<(), StoreError> {
-        let started_at = tokio::time::Instant::now();
-        loop {
-            let result = store.finish(self.record, fence, outcome).await;
-            self.cache.store_health.record_write(&result);
-
-            let is_temporary = matches!(result, Err(StoreError::Unavailable(_) | StoreError::QueueFull(_)));
-            if !is_temporary || started_at.elapsed() >= store.finish_timeout() {
-                return result;
-            }
-            tokio::time::sleep(FINISH_RETRY_DELAY).await;
-        }
-    }
-
-    /// Renews the claim until the returned set is dropped. The renewal has its own task, so that a handler that blocks its thread
-    /// keeps its claim.
-    pub(crate) fn start_renewal(&self) -> Option<JoinSet<()>> {
-        let StoreLease { store, fence } = self.store_lease.clone()?;
-        let (interval, fence) = (store.renew_interval()?, fence?);
-        let (cache, record, id) = (Arc::clone(&self.cache), self.record, self.request_id);
-
-        let renew_periodically = async move {
-            loop {
-                tokio::time::sleep(interval).await;
-
-                let renewed = store.renew(record, fence).await;
-                cache.store_health.record_write(&renewed);
-                match renewed {
-                    Ok(()) => {}
-                    Err(StoreError::Fenced) => {
-                        return tracing::error!(%id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
-                    }
-                    Err(error) => {
-                        tracing::warn!(%id, %error, "cannot renew the claim of a running keyed call");
-                    }
-                }
-            }
-        };
-
-        let mut renewal = JoinSet::new();
-        renewal.spawn(renew_periodically.in_current_span());
-        Some(renewal)
-    }
-
-    /// Records the outcome as unknown, if a runtime is available. Otherwise the store finds out when the claim expires
-    /// or the store is opened again.
-    pub(super) fn abandon_in_store(&mut self) {
-        let Some(StoreLease { store, fence: Some(fence) }) = self.store_lease.take() else { return };
-        let record = self.record;
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
-                if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await {
-                    tracing::warn!(%error, "cannot record that a keyed call was aborted");
-                }
-            });
-        }
-    }
 }
 
-fn now() -> Instant {
+pub(super) fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }

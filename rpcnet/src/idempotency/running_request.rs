@@ -41,11 +41,13 @@ impl ClaimedRecord {
     ///
     /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`.
     pub fn from_context(context: &crate::Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
-        let request = context.running_request().map(|request| request as &dyn Any);
-        let record =
-            request.and_then(|request| request.downcast_ref::<RunningRequest>()?.store_record.clone());
+        let record = Self::of_handler(context).filter(|record| record.store_secret == store.secret());
+        record.inspect(|record| record.mark_taken()).cloned().ok_or(StoreError::ForeignContext)
+    }
 
-        record.filter(|record| record.store_secret == store.secret()).ok_or(StoreError::ForeignContext)
+    pub(super) fn of_handler(context: &crate::Context) -> Option<&Self> {
+        let request: &dyn Any = context.running_request()?;
+        request.downcast_ref::<RunningRequest>()?.store_record.as_ref()
     }
 }
 

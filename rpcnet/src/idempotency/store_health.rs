@@ -7,8 +7,13 @@ use tokio::time::Instant;
 
 use super::store::{RecordStore, StoreError};
 
-/// The pause between two checks of a store.
+/// The pause between two checks of a store, unless its claims are renewed more often.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The number of check intervals after a stall in which other servers can reconnect and renew their claims: one default lease.
+const RECOVERY_INTERVALS: u32 = 3;
 
 /// The time after which a check without a result has failed.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +42,10 @@ struct TrackerState {
     failed_check: Option<StoreError>,
     failed_operation: Option<(Instant, StoreError)>,
     failed_operations: u64,
+    /// The time at which the running or next check is due.
+    check_due_at: Option<Instant>,
+    /// The last time at which an operation or a check has failed or was slow.
+    stalled_at: Option<Instant>,
 }
 
 impl HealthTracker {
@@ -61,15 +70,42 @@ impl HealthTracker {
         let mut state = self.0.lock();
         state.failed_operation = Some((Instant::now(), error.clone()));
         state.failed_operations += 1;
+        state.stalled_at = Some(Instant::now());
+    }
+
+    /// Records the end of an operation, which reveals a stall if it was slow.
+    pub(super) fn record_duration(&self, store: &dyn RecordStore, started_at: Instant) {
+        if is_slow(store, started_at) {
+            self.0.lock().stalled_at = Some(Instant::now());
+        }
+    }
+
+    /// Returns whether the holder of a lease that was found expired at `found_at` may still renew it, because the store has stalled
+    /// or failed recently. An expired lease proves only that no renewal has arrived.
+    ///
+    /// The wait has a limit, so that a store that is always slow does not block takeovers.
+    pub(super) fn may_have_delayed_renewals(&self, store: &dyn RecordStore, found_at: Instant) -> bool {
+        let recovery = RECOVERY_INTERVALS * check_interval(store);
+        let state = self.0.lock();
+
+        let is_stalling = state.check_due_at.is_some_and(|due_at| is_slow(store, due_at));
+        let has_stalled = state.stalled_at.is_some_and(|at| at.elapsed() < recovery);
+        (is_stalling || has_stalled) && found_at.elapsed() < 2 * recovery
     }
 
     /// Checks the store while the future is polled, and logs each change of the result.
     pub(super) async fn check_periodically(&self, store: &Arc<dyn RecordStore>) -> Infallible {
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            let due_at = Instant::now() + check_interval(&**store);
+            self.0.lock().check_due_at = Some(due_at);
+            tokio::time::sleep_until(due_at).await;
 
             let checked = tokio::time::timeout(CHECK_TIMEOUT, store.check_health()).await;
             let error = checked.unwrap_or_else(|elapsed| Err(StoreError::unavailable(elapsed))).err();
+            if error.is_some() || is_slow(&**store, due_at) {
+                self.0.lock().stalled_at = Some(Instant::now());
+            }
+
             let previous = std::mem::replace(&mut self.0.lock().failed_check, error.clone());
 
             match (previous, error) {
@@ -81,4 +117,13 @@ impl HealthTracker {
             }
         }
     }
+}
+
+/// A stall that lets a lease expire lasts for two renewal intervals, and so delays a check by at least one.
+fn check_interval(store: &dyn RecordStore) -> Duration {
+    store.renew_interval().unwrap_or(CHECK_INTERVAL).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL)
+}
+
+fn is_slow(store: &dyn RecordStore, started_at: Instant) -> bool {
+    started_at.elapsed() >= check_interval(store) / 2
 }

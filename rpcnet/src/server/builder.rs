@@ -498,6 +498,12 @@ impl ServerBuilder {
         Ok(InProcessChannel::from_router(router, self.settings))
     }
 
+    /// Returns the store, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn configured_store(&self) -> Option<Arc<dyn RecordStore>> {
+        self.settings.store.clone()
+    }
+
     /// Returns whether the transport rejects clients without credentials, for `rpcnet-http`.
     #[doc(hidden)]
     pub fn requires_credentials(&self) -> bool {

@@ -145,16 +145,14 @@ async fn execute(
         Err(status) => Err(status),
         Ok(mut execution) => {
             execution.request.context.set_running_request(lease.running_request());
-            let renewal = lease.start_renewal();
+            lease.start_renewal();
             if lease.is_in_store() {
                 // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
                 requeue().await;
             }
 
             let result = (&mut execution).await;
-            drop(renewal);
-
-            let result = lease.apply_report(&execution.request.context, result);
+            let result = lease.apply_report(&execution.request.context, result).await;
             if execution.request.context.is_marked_not_executed() {
                 lease.mark_not_executed();
             }

@@ -29,6 +29,8 @@ mod redis;
 #[cfg(test)]
 #[cfg(all(feature = "redb", feature = "redis", feature = "tls", feature = "tower"))]
 mod tests;
+#[cfg(feature = "__store_url")]
+pub(crate) mod url;
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
@@ -99,9 +101,29 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     -> StoreFuture<'a, ()>;
 
     /// Returns for how long the server repeats a [`finish`](Self::finish) that has failed. The caller waits meanwhile. The default
-    /// is 3 s.
+    /// is 3 s. If the store has a [`renew_interval`](Self::renew_interval), the server then continues for a minute without the caller.
     fn finish_timeout(&self) -> Duration {
         FINISH_TIMEOUT_DEFAULT
+    }
+
+    /// Returns the outcome that the transaction of a handler has committed for this execution, or `None` if it has committed none
+    /// and no longer can. The outcome is `Unknown` if the record lacks the response. The default returns `None`.
+    ///
+    /// The server calls it after a handler that has taken its [`ClaimedRecord`] without a [report](ClaimedRecord::report).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Fenced`] if another execution has taken over, and another error if the result is not known yet.
+    fn committed_outcome(&self, record: RecordId, fence: u64) -> StoreFuture<'_, Option<RequestOutcome>> {
+        let _ = (record, fence);
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Records the name of the cluster that uses the store, and returns the previous one. For `rpcnet-app`.
+    #[doc(hidden)]
+    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
+        let _ = name;
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Returns the size and age of the records for [`Server::keyed_gauge`](crate::Server::keyed_gauge). The default is
@@ -111,11 +133,11 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Renews the claim of a running request. The server calls it every [`renew_interval`](Self::renew_interval). The
-    /// default does nothing.
+    /// default does nothing. A claim that has expired should become valid again, unless the request was started anew.
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::Fenced`] if the claim has expired, and another error if it could not be renewed.
+    /// Returns [`StoreError::Fenced`] if another execution has taken over, and another error if it could not be renewed.
     fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
         let _ = (record, fence);
         Box::pin(std::future::ready(Ok(())))
@@ -164,6 +186,14 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
 
     fn finish_timeout(&self) -> Duration {
         (**self).finish_timeout()
+    }
+
+    fn committed_outcome(&self, record: RecordId, fence: u64) -> StoreFuture<'_, Option<RequestOutcome>> {
+        (**self).committed_outcome(record, fence)
+    }
+
+    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
+        (**self).replace_cluster_name(name)
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {
@@ -218,6 +248,9 @@ pub struct Claim {
     pub may_have_run_elsewhere: bool,
     /// Whether the request may run again if the outcome of an earlier run is not known.
     pub rerun_on_unknown: bool,
+    /// Whether a record with an unknown outcome yields [`ClaimResult::OutcomeUnknown`] despite `rerun_on_unknown`. The server claims
+    /// again without it once the holder has had time to renew. If a store ignores it, its own stalls can cause reruns.
+    pub defers_takeover: bool,
 }
 
 impl Claim {

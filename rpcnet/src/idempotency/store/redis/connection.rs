@@ -9,7 +9,12 @@ use parking_lot::Mutex;
 use redis::{ErrorKind, RedisResult, ScriptInvocation, Value, aio::MultiplexedConnection};
 use tokio::{sync::OnceCell, time::Instant};
 
-use super::{RedisSettings, discovery::Discovery, location::Location, script::millis};
+use super::{
+    RedisSettings,
+    discovery::{Discovery, Primary},
+    location::Location,
+    script::millis,
+};
 
 /// The minimum time between two attempts to connect, so that a lasting error does not cause a connection per call.
 const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -26,7 +31,7 @@ pub(super) struct RedisConnection {
 /// One attempt to connect. Concurrent operations share its result, and replace it only once.
 struct Generation {
     not_before: Instant,
-    connection: OnceCell<RedisResult<MultiplexedConnection>>,
+    connection: OnceCell<RedisResult<Primary>>,
 }
 
 impl RedisConnection {
@@ -34,7 +39,7 @@ impl RedisConnection {
     pub(super) fn new(location: Location, settings: &RedisSettings) -> Self {
         let first = Generation { not_before: Instant::now(), connection: OnceCell::new() };
         Self {
-            discovery: Arc::new(Discovery::new(location, settings)),
+            discovery: Discovery::new(location, settings),
             replicas: settings.replicas,
             replica_timeout: settings.timeout / 2,
             current: Mutex::new(Arc::new(first)),
@@ -42,7 +47,7 @@ impl RedisConnection {
     }
 
     pub(super) async fn primary(&self) -> RedisResult<MultiplexedConnection> {
-        self.connect(&self.current()).await
+        Ok(self.connect(&self.current()).await?.connection)
     }
 
     /// Runs a script, and waits for the replicas. After an error, repeats this once on a new connection.
@@ -65,8 +70,13 @@ impl RedisConnection {
         may_have_run: &mut bool,
     ) -> RedisResult<Vec<Value>> {
         let generation = self.current();
-        let mut connection = self.connect(&generation).await.inspect_err(|_| self.replace(&generation))?;
+        let primary = self.connect(&generation).await.inspect_err(|_| self.replace(&generation))?;
+        if self.discovery.is_replaced(&primary) {
+            self.replace(&generation);
+            return Err((ErrorKind::Client, "the sentinels name another primary").into());
+        }
 
+        let mut connection = primary.connection;
         let reply = script.invoke_async(&mut connection).await.inspect_err(|error| {
             // An error with a code is a reply of Redis, which refuses a script before its first write.
             *may_have_run |= error.code().is_none();
@@ -101,7 +111,7 @@ impl RedisConnection {
         Arc::clone(&self.current.lock())
     }
 
-    async fn connect(&self, generation: &Generation) -> RedisResult<MultiplexedConnection> {
+    async fn connect(&self, generation: &Generation) -> RedisResult<Primary> {
         let connect = async || {
             if Instant::now() < generation.not_before {
                 tokio::time::sleep_until(generation.not_before).await;

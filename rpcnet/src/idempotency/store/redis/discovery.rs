@@ -3,41 +3,72 @@
 //! All keys of a store are in one slot, so Redis Cluster also needs only one connection. `ClusterConnection` of redis-rs does not
 //! fit: it reconnects on its own, but `WAIT` confirms only the writes of its own connection.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::Path,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use redis::{
-    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ErrorKind, InfoDict, RedisError,
-    RedisResult, TlsCertificates, TlsMode, Value,
-    aio::MultiplexedConnection,
-    sentinel::{SentinelClientBuilder, SentinelServerType},
+    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, ErrorKind, InfoDict,
+    RedisError, RedisResult, TlsCertificates, Value, aio::MultiplexedConnection,
 };
 use tokio::task::JoinSet;
 
 use super::{
     RedisSettings,
     location::{Location, SentinelLocation},
+    sentinels::{Report, SentinelReports},
 };
+
+/// The pause between two requests to a sentinel. Without `replicas`, a planned failover loses the records of about this time.
+const SENTINEL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A connection to the server that accepts writes.
+#[derive(Clone)]
+pub(super) struct Primary {
+    pub(super) connection: MultiplexedConnection,
+    address: ConnectionAddr,
+}
 
 pub(super) struct Discovery {
     location: Location,
     settings: RedisSettings,
     /// In a cluster: the primary and the replicas of the slot at the last search. They can replace seeds that have failed.
     shard: Mutex<Vec<ConnectionAddr>>,
+    reports: SentinelReports,
 }
 
 impl Discovery {
-    pub(super) fn new(location: Location, settings: &RedisSettings) -> Self {
+    pub(super) fn new(location: Location, settings: &RedisSettings) -> Arc<Self> {
         if location.uses_tls() {
             // redis-rs uses the provider of the process, and panics if there is none and rustls has both ring and AWS-LC. An
             // error means that the program has installed one.
             let _ = crate::transport::tls::provider().install_default();
         }
-        Self { location, settings: settings.clone(), shard: Mutex::default() }
+
+        let discovery = Arc::new(Self {
+            location,
+            settings: settings.clone(),
+            shard: Mutex::default(),
+            reports: SentinelReports::default(),
+        });
+        if discovery.location.sentinel.is_some() {
+            for seed in &discovery.location.seeds {
+                tokio::spawn(watch_sentinel(Arc::downgrade(&discovery), seed.addr().clone()));
+            }
+        }
+        discovery
+    }
+
+    /// Returns whether the sentinels name another primary by now.
+    pub(super) fn is_replaced(&self, primary: &Primary) -> bool {
+        self.reports.latest_primary().is_some_and(|latest| latest != primary.address)
     }
 
     /// Asks all known servers at the same time, so that one that does not respond causes no delay.
-    pub(super) async fn connect_to_primary(self: &Arc<Self>) -> RedisResult<MultiplexedConnection> {
+    pub(super) async fn connect_to_primary(self: &Arc<Self>) -> RedisResult<Primary> {
         let mut addresses: Vec<_> = self.location.seeds.iter().map(|seed| seed.addr().clone()).collect();
         for address in self.shard.lock().iter() {
             if !addresses.contains(address) {
@@ -54,7 +85,7 @@ impl Discovery {
         let mut errors = Vec::new();
         while let Some(result) = searches.join_next().await {
             match result {
-                Ok(Ok(connection)) => return Ok(connection),
+                Ok(Ok(primary)) => return Ok(primary),
                 Ok(Err(error)) => errors.push(error),
                 Err(aborted) => errors.push(std::io::Error::other(aborted).into()),
             }
@@ -64,58 +95,56 @@ impl Discovery {
         Err(errors.into_iter().min_by_key(RedisError::is_io_error).expect("a location has a seed"))
     }
 
-    async fn search_from(&self, address: ConnectionAddr) -> RedisResult<MultiplexedConnection> {
+    async fn search_from(&self, address: ConnectionAddr) -> RedisResult<Primary> {
         if let Some(sentinel) = &self.location.sentinel {
-            return self.connect(self.ask_sentinel(address, sentinel).await?).await;
+            let named = self.ask_sentinel(&address, sentinel, &mut None).await?;
+            let mut primary = self.connect(self.reports.latest_primary().unwrap_or(named)).await?;
+
+            let role: Vec<Value> = redis::cmd("ROLE").query_async(&mut primary.connection).await?;
+            return match role.first() {
+                Some(Value::BulkString(role)) if role == b"master" => Ok(primary),
+                _ => Err((ErrorKind::Client, "the server that the sentinels name is not a primary").into()),
+            };
         }
 
-        let mut connection = self.connect(address.clone()).await?;
-        let info: InfoDict = redis::cmd("INFO").query_async(&mut connection).await?;
+        let mut server = self.connect(address.clone()).await?;
+        let info: InfoDict = redis::cmd("INFO").query_async(&mut server.connection).await?;
         match info.get::<String>("redis_mode").as_deref() {
             Some("sentinel") => {
                 Err(configuration_error("the server is a sentinel: use a URL with `redis+sentinel://`"))
             }
             _ if info.get("cluster_enabled") == Some(1) => {
-                self.connect(self.ask_cluster_node(&address, &mut connection).await?).await
+                self.connect(self.ask_cluster_node(&address, &mut server.connection).await?).await
             }
             _ if self.location.seeds.len() > 1 => Err(configuration_error(
                 "the URL has several hosts, but they are not a Redis Cluster: name one server, or use `redis+sentinel://`",
             )),
-            _ => Ok(connection),
+            _ => Ok(server),
         }
     }
 
-    /// Returns the primary that a sentinel names. redis-rs checks that this server has the role.
+    /// Returns the primary that a sentinel names, and keeps its report. `idle` has the connection to it between two requests.
     async fn ask_sentinel(
         &self,
-        address: ConnectionAddr,
+        address: &ConnectionAddr,
         sentinel: &SentinelLocation,
+        idle: &mut Option<MultiplexedConnection>,
     ) -> RedisResult<ConnectionAddr> {
-        let mut builder =
-            SentinelClientBuilder::new([address], &sentinel.primary_name, SentinelServerType::Master)?;
-        let login = self.location.seeds[0].redis_settings();
+        let request = async {
+            let info = self.location.seeds[0].clone().set_addr(address.clone());
+            let mut connection = match idle.take() {
+                Some(connection) => connection,
+                None => self.open(info.set_redis_settings(sentinel.login.clone())).await?,
+            };
 
-        if let Some(user) = login.username() {
-            builder = builder.set_client_to_redis_username(user);
-        }
-        if let Some(password) = login.password() {
-            builder = builder.set_client_to_redis_password(password);
-        }
-        if let Some(user) = sentinel.login.username() {
-            builder = builder.set_client_to_sentinel_username(user);
-        }
-        if let Some(password) = sentinel.login.password() {
-            builder = builder.set_client_to_sentinel_password(password);
-        }
-        if let Some(certificates) = self.certificates()? {
-            builder = builder
-                .set_client_to_redis_tls_mode(TlsMode::Secure)
-                .set_client_to_redis_certificates(certificates.clone())
-                .set_client_to_sentinel_certificates(certificates);
-        }
+            let report = Report::request(&mut connection, address, &sentinel.primary_name).await?;
+            *idle = Some(connection);
+            RedisResult::Ok(report)
+        };
 
-        let primary = builder.build()?.async_get_client().await?;
-        Ok(primary.get_connection_info().addr().clone())
+        let report = request.await;
+        self.reports.set(address, report.as_ref().ok().cloned());
+        Ok(report?.primary)
     }
 
     /// Returns the primary of the store's slot, as the node at `address` sees it.
@@ -152,8 +181,12 @@ impl Discovery {
         Ok(primary)
     }
 
-    async fn connect(&self, address: ConnectionAddr) -> RedisResult<MultiplexedConnection> {
-        let info = self.location.seeds[0].clone().set_addr(address);
+    async fn connect(&self, address: ConnectionAddr) -> RedisResult<Primary> {
+        let connection = self.open(self.location.seeds[0].clone().set_addr(address.clone())).await?;
+        Ok(Primary { connection, address })
+    }
+
+    async fn open(&self, info: ConnectionInfo) -> RedisResult<MultiplexedConnection> {
         let client = match self.certificates()? {
             Some(certificates) => Client::build_with_tls(info, certificates)?,
             None => Client::open(info)?,
@@ -185,6 +218,20 @@ impl Discovery {
             None => None,
         };
         Ok(Some(TlsCertificates { client_tls, root_cert }))
+    }
+}
+
+/// Keeps the report of a sentinel current until the store is dropped.
+async fn watch_sentinel(discovery: Weak<Discovery>, address: ConnectionAddr) {
+    let mut idle = None;
+    while let Some(discovery) = discovery.upgrade() {
+        if let Some(sentinel) = &discovery.location.sentinel {
+            // The search for the primary reports the errors.
+            let _ = discovery.ask_sentinel(&address, sentinel, &mut idle).await;
+        }
+
+        drop(discovery);
+        tokio::time::sleep(SENTINEL_INTERVAL).await;
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     reply::{reply_number, reply_text},
 };
 
-/// Returns an error if Redis can evict keys. Logs a warning if a crash or a failover can lose records.
+/// Returns an error if Redis can evict keys without a TTL. Logs a warning if a crash or a failover can lose records.
 pub(super) async fn check_configuration(
     primary: &mut MultiplexedConnection,
     settings: &RedisSettings,
@@ -17,8 +17,11 @@ pub(super) async fn check_configuration(
     let info: InfoDict = redis::cmd("INFO").query_async(primary).await.map_err(|error| error.to_string())?;
 
     let policy = info.get::<String>("maxmemory_policy").unwrap_or_else(|| "unknown".to_owned());
-    if info.get("maxmemory") != Some(0_u64) && policy != "noeviction" {
-        return Err(format!("it can evict records: `maxmemory-policy` is {policy}, and must be noeviction"));
+    let keeps_records = policy == "noeviction" || policy.starts_with("volatile-");
+    if info.get("maxmemory") != Some(0_u64) && !keeps_records {
+        return Err(format!(
+            "it can evict records: `maxmemory-policy` is {policy}, and must be noeviction or start with `volatile-`"
+        ));
     }
 
     if info.get("aof_enabled") != Some(1) || has_delayed_fsync(primary).await {
@@ -31,7 +34,7 @@ pub(super) async fn check_configuration(
     if settings.replicas == 0 && info.get("connected_slaves") > Some(0) {
         tracing::warn!(
             "a failover of Redis can lose records of keyed calls, and repeats that are not marked as retries then run twice: set \
-             `RedisSettings::replicas`"
+             `replicas` in the URL or in `RedisSettings`"
         );
     }
     Ok(())
@@ -61,7 +64,9 @@ impl LossLog {
         }
 
         let cause = match reply_text(reply, index + 1) {
-            Some("eviction") => "Redis has evicted keys: set `maxmemory-policy` to noeviction",
+            Some("eviction") => {
+                "Redis has evicted keys: set `maxmemory-policy` to noeviction or volatile-lru"
+            }
             Some("empty") => {
                 "Redis has lost the store: it was flushed, has restarted without its data, or has evicted keys"
             }

@@ -65,6 +65,16 @@ impl Location {
         Ok(Self { seeds, sentinel })
     }
 
+    /// Returns whether a parameter has an effect in a URL of this form.
+    pub(super) fn reads_parameter(&self, name: &str) -> bool {
+        match name {
+            "protocol" => true,
+            "sentinel_user" | "sentinel_pass" => self.sentinel.is_some(),
+            "user" | "pass" | "db" => matches!(self.seeds[0].addr(), ConnectionAddr::Unix(_)),
+            _ => false,
+        }
+    }
+
     pub(super) fn uses_tls(&self) -> bool {
         matches!(self.seeds[0].addr(), ConnectionAddr::TcpTls { .. })
     }
@@ -85,11 +95,7 @@ impl SentinelLocation {
             login = match &*key {
                 "sentinel_user" => login.set_username(value),
                 "sentinel_pass" => login.set_password(value),
-                "protocol" => login,
-                _ => {
-                    return Err("only the parameters `sentinel_user`, `sentinel_pass` and `protocol` exist"
-                        .to_owned());
-                }
+                _ => login,
             };
         }
         Ok((Self { primary_name: name.to_owned(), login }, rest))
@@ -151,7 +157,6 @@ mod tests {
             "redis://secret:1#secret@a",
             "redis://a/secret",
             "redis+sentinel://:secret@a",
-            "redis+sentinel://a/main?secret",
             "redis+unix://secret/x",
         ] {
             let error = Location::parse(url).err().unwrap_or_else(|| panic!("{url} is valid"));

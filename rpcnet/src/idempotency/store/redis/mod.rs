@@ -7,6 +7,7 @@ mod location;
 mod lost_claims;
 mod reply;
 mod script;
+mod sentinels;
 mod settings;
 #[cfg(test)]
 pub(super) mod tests;
@@ -27,7 +28,8 @@ use self::{
     script::{Operation, RecordScript, millis},
 };
 use super::{
-    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture, unknown_version_cause,
+    Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreError, StoreFuture,
+    unknown_version_cause, url::StoreUrl,
 };
 use crate::idempotency::{KeyedCallStats, key::HashSecret};
 
@@ -38,7 +40,8 @@ use crate::idempotency::{KeyedCallStats, key::HashSecret};
 ///
 /// If the lease expires because the process has stopped or stalls, the outcome is unknown: repeats get `OutcomeUnknown`, or
 /// run the request again if the method has `#[rpc(on_unknown = "rerun")]`. A process that continues after its lease has
-/// expired can still record its response, unless the request was started again.
+/// expired gets it back and can record its response, unless the request was started again. After a stall of Redis itself, the
+/// servers wait for such renewals before they take a request over.
 ///
 /// # What is not guaranteed
 ///
@@ -54,7 +57,7 @@ use crate::idempotency::{KeyedCallStats, key::HashSecret};
 /// | Redis is not reachable, or has reached `maxmemory` | new requests are rejected, see [`WhenUnavailable`] |
 /// | Redis is flushed, or restarts | it loses the records that are not on disk. `appendonly yes` and `appendfsync always` prevent this for a restart |
 /// | failover to a replica | it can lack the last records. [`RedisSettings::replicas`] prevents this |
-/// | Redis evicts keys | it loses any records. [`connect`](Self::connect) returns an error if Redis has such a policy |
+/// | Redis evicts keys without a TTL | it loses any records. [`connect`](Self::connect) returns an error if Redis has an `allkeys` policy |
 /// | the clock of Redis is set back | leases and records last longer by the difference |
 /// | the clock of Redis jumps ahead | leases and records expire too early. A request from before the jump can run twice after its record has expired |
 ///
@@ -87,6 +90,8 @@ struct RedisInner {
     loss_log: LossLog,
     /// The numbers of the last health check.
     stats: Mutex<Option<KeyedCallStats>>,
+    /// The replication history of the primary at the last health check.
+    history: Mutex<String>,
 }
 
 impl RedisStore {
@@ -102,13 +107,20 @@ impl RedisStore {
     /// For TLS, write `rediss` instead of `redis`. If the sentinels require a login too, append
     /// `?sentinel_user=name&sentinel_pass=password`.
     ///
+    /// Parameters of the URL override the [settings](RedisSettings) of the same name, as in `?replicas=1&window=1h`.
+    /// `namespace=shop` separates the records from those of other applications. An unknown parameter causes a warning.
+    ///
     /// # Errors
     ///
     /// Returns [`StoreError::Open`] if the URL is invalid, if the connection or the login fails, if Redis is configured to evict
-    /// keys, or if the keys have a newer format version. The error contains no password.
-    pub async fn connect(url: &str, settings: RedisSettings) -> Result<Self, StoreError> {
-        let location =
-            Location::parse(url).map_err(|cause| StoreError::Open { what: "in Redis".to_owned(), cause })?;
+    /// keys without a TTL, or if the keys have a newer format version. The error contains no password.
+    pub async fn connect(url: &str, mut settings: RedisSettings) -> Result<Self, StoreError> {
+        let invalid = |cause| StoreError::Open { what: "in Redis".to_owned(), cause };
+
+        let mut url = StoreUrl::new(url);
+        settings.apply_url(&mut url).map_err(invalid)?;
+        let location = Location::parse(&url.with_base(url.base())).map_err(invalid)?;
+        url.warn_about_unknown_parameters(|name| location.reads_parameter(name));
         let what = location.to_string();
 
         let inner = RedisInner::connect(location, settings)
@@ -158,6 +170,7 @@ impl RedisInner {
             lost_claims: LostClaims::default(),
             loss_log: LossLog::default(),
             stats: Mutex::default(),
+            history: Mutex::default(),
         }
     }
 
@@ -201,12 +214,14 @@ impl RedisInner {
     }
 
     async fn check_health(&self) -> Result<(), StoreError> {
-        let reply = self.script.invoke("check", None, &[]).await?;
+        let history = self.history.lock().clone();
+        let reply = self.script.invoke("check", None, &[history.as_bytes()]).await?;
         if reply_text(&reply, 0) != Some("checked") {
             return Err(StoreError::UnknownFormat);
         }
 
         self.loss_log.report(&reply, 4);
+        *self.history.lock() = reply_text(&reply, 6).unwrap_or_default().to_owned();
         *self.stats.lock() = Some(KeyedCallStats {
             entries: reply_number(&reply, 1)? as usize,
             response_bytes: reply_number(&reply, 2)? as usize,
@@ -253,7 +268,11 @@ impl RedisInner {
         let value_fingerprint = format!("{:032x}", claim.value_fingerprint.to_bits());
         let caller = claim.caller.to_bits().map_or(0, |caller| caller.max(1)).to_string();
         let age = self.first_attempt_age(claim).map(|age| age.to_string()).unwrap_or_default();
-        let rerun_on_unknown: &[u8] = if claim.rerun_on_unknown { b"1" } else { b"0" };
+        let rerun: &[u8] = match (claim.rerun_on_unknown, claim.defers_takeover) {
+            (false, _) => b"0",
+            (true, false) => b"1",
+            (true, true) => b"2",
+        };
         let former_fingerprint =
             claim.former_fingerprint.map(|former| format!("{:032x}", former.to_bits())).unwrap_or_default();
         let former_records: Vec<_> =
@@ -263,7 +282,7 @@ impl RedisInner {
             caller.as_bytes(),
             fingerprint.as_bytes(),
             age.as_bytes(),
-            rerun_on_unknown,
+            rerun,
             token.as_bytes(),
             former_fingerprint.as_bytes(),
             value_fingerprint.as_bytes(),
@@ -359,6 +378,13 @@ impl RecordStore for RedisStore {
 
     fn finish_timeout(&self) -> Duration {
         self.inner.settings.finish_timeout
+    }
+
+    fn replace_cluster_name<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let reply = self.inner.script.invoke("cluster", None, &[name.as_bytes()]).await?;
+            Ok(reply_text(&reply, 1).map(str::to_owned))
+        })
     }
 
     fn stats(&self) -> Option<KeyedCallStats> {

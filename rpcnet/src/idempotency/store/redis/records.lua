@@ -3,8 +3,8 @@
 -- All keys start with the prefix in KEYS[1]:
 --   meta          hash: secret, fence (the last one given out), entries (number of records), bytes (of all responses), clock
 --                 (the latest time seen), forgotten (the latest end time of all removed records), version (of this
---                 format; 1 if it is missing), history and evictions (see `detect_loss`), lost_at and loss (the time and cause
---                 of the last loss of data)
+--                 format; 1 if it is missing), history, evictions and evicts (see `detect_loss`), lost_at and loss (the time
+--                 and cause of the last loss of data), doubt_until (see `FAILOVER_DURATION`), cluster (the last one that started)
 --   r:<id>        hash, one per record: s (state), f (fingerprint), c (caller, 0 without an identity), n (fence), t (token of
 --                 the claim), g (1 if it may have run before), e (end time), a (response), v (fingerprint of the decoded
 --                 arguments; f if it is missing), w (window)
@@ -29,6 +29,8 @@ local EXPIRED_PER_CHECK_MAX = 256
 local DEFAULT_WINDOW = 300000
 -- Longer than TCP tries to deliver the last bytes of a closed connection.
 local RELEASED_DURATION = 900000
+-- After a promotion, the former primary accepts writes until it is demoted, which takes Sentinel about 10 s. They are all lost.
+local FAILOVER_DURATION = 15000
 local INDEXED_PER_BATCH = 1000
 local RUNNING, RESPONDED, RESPONSE_DISCARDED, OUTCOME_UNKNOWN = '0', '1', '2', '3'
 
@@ -43,7 +45,7 @@ local function time()
     return tonumber(parts[1]) * 1000 + math.floor(tonumber(parts[2]) / 1000)
 end
 
-local header = redis.call('HMGET', meta, 'secret', 'entries', 'bytes', 'clock', 'forgotten', 'version')
+local header = redis.call('HMGET', meta, 'secret', 'entries', 'bytes', 'clock', 'forgotten', 'version', 'doubt_until')
 -- Each operation checks the version before its first write, because another server can raise it at any time.
 if header[6] and header[6] ~= FORMAT_VERSION then return { 'unknown_version', header[6], FORMAT_VERSION } end
 -- If the clock of Redis is set back, time stands still.
@@ -77,6 +79,12 @@ end
 
 local entries, bytes, forgotten = tonumber(header[2]) or 0, tonumber(header[3]) or 0, tonumber(header[5])
 
+-- `forgotten` follows the clock until the end of a failover. Earlier releases cannot read a time in the future.
+if forgotten and forgotten < (tonumber(header[7]) or 0) then
+    forgotten = math.min(now, tonumber(header[7]))
+    redis.call('HSET', meta, 'forgotten', integer(forgotten))
+end
+
 -- Records that requests which started before now may have run, even if they have no record. The fences continue at the time, so
 -- that they are greater than all earlier ones: Redis runs fewer than 1000 claims per millisecond.
 local function forget_earlier_calls()
@@ -91,17 +99,30 @@ local function record_loss(cause)
 end
 
 -- Compares the state of Redis with that at the last check. Redis starts a new replication history at each start and each promotion,
--- which are the moments at which it can lose its last writes. Returns whether Redis shows its history.
+-- which are the moments at which it can lose its last writes. Returns the history, if Redis shows it, and whether it began with a
+-- promotion.
 local function detect_loss()
-    local history = string.match(info('replication'), 'master_replid:(%x+)') or ''
+    local replication = info('replication')
+    local history = string.match(replication, 'master_replid:(%x+)') or ''
+    local is_promoted = string.find(replication, 'master_replid2:0*[1-9a-f]') ~= nil
     local evictions = string.match(info('stats'), 'evicted_keys:(%d+)') or ''
-    local last = redis.call('HMGET', meta, 'history', 'evictions')
-    if last[1] == history and last[2] == evictions then return history ~= '' end
+    local last = redis.call('HMGET', meta, 'history', 'evictions', 'evicts')
 
+    -- The other policies evict only keys with a TTL, which the store does not set.
+    local policy = string.match(info('memory'), 'maxmemory_policy:([%w-]+)')
+    local evicts = policy ~= nil and policy ~= 'noeviction' and not string.find(policy, '^volatile')
+    if evicts then redis.call('HSET', meta, 'evicts', 1) elseif last[3] then redis.call('HDEL', meta, 'evicts') end
+    if last[1] == history and last[2] == evictions then return history, is_promoted end
+
+    if last[1] == history then
+        if evicts or last[3] or not policy then record_loss('eviction') end
     -- The first server of this release finds no earlier state. Later, the data must be from before its start.
-    if last[1] or (header[1] and operation ~= 'open') then record_loss(last[1] == history and 'eviction' or 'restart') end
+    elseif last[1] or (header[1] and operation ~= 'open') then
+        record_loss('restart')
+        if is_promoted then redis.call('HSET', meta, 'doubt_until', integer(now + FAILOVER_DURATION)) end
+    end
     redis.call('HSET', meta, 'history', history, 'evictions', evictions)
-    return history ~= ''
+    return history, is_promoted
 end
 
 -- Returns the time and the cause of a loss within the window, or two empty texts.
@@ -293,7 +314,8 @@ local function set_running(caller, token, is_rerun)
     return run_reply(fence, is_rerun)
 end
 
-local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, token, former_fingerprint, value_fingerprint, former_ids)
+-- `rerun` is 0 if a request with an unknown outcome must not run, 1 if it may, and 2 if it may run only without a record.
+local function claim(caller, fingerprint, first_attempt_age, rerun, token, former_fingerprint, value_fingerprint, former_ids)
     -- The command was delayed, and its server no longer waits for the reply.
     if redis.call('ZSCORE', key('released'), token) then return { 'released' } end
 
@@ -320,7 +342,7 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
         end
         if state == RESPONDED then return { 'responded', redis.call('HGET', key('r:' .. id), 'a') } end
         if state == RESPONSE_DISCARDED then return { 'response_discarded' } end
-        if not rerun_on_unknown then return { 'outcome_unknown' } end
+        if rerun ~= '1' then return { 'outcome_unknown' } end
         remove_from_ended(id, row[3])
         -- Otherwise the record keeps the fingerprint of the first call, by which release 92f950c recognizes its retries.
         if is_former then set_fingerprints(fingerprint, value_fingerprint) end
@@ -333,7 +355,7 @@ local function claim(caller, fingerprint, first_attempt_age, rerun_on_unknown, t
 
     if first_attempt_age ~= '' then detect_loss() end
     local may_have_run = first_attempt_age ~= '' and now - tonumber(first_attempt_age) <= forgotten
-    if may_have_run and not rerun_on_unknown then return { 'maybe_forgotten', recent_loss() } end
+    if may_have_run and rerun == '0' then return { 'maybe_forgotten', recent_loss() } end
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
 
     local full = make_room(caller)
@@ -362,9 +384,15 @@ local function finish(fence, outcome, response)
     return { 'finished' }
 end
 
+-- Also revives a lease that has expired, as long as the request was not started again.
 local function renew(fence)
-    local row = redis.call('HMGET', key('r:' .. id), 's', 'n')
-    if row[1] ~= RUNNING or row[2] ~= fence then return { 'fenced' } end
+    local row = redis.call('HMGET', key('r:' .. id), 's', 'n', 'c')
+    if row[2] ~= fence then return { 'fenced' } end
+    if row[1] == RESPONDED or row[1] == RESPONSE_DISCARDED then return { 'finished' } end
+    if row[1] == OUTCOME_UNKNOWN then
+        remove_from_ended(id, row[3])
+        redis.call('HSET', key('r:' .. id), 's', RUNNING)
+    end
     redis.call('ZADD', key('running'), integer(now + lease), id)
     return { 'renewed' }
 end
@@ -384,13 +412,21 @@ local function mark_restored()
 end
 
 local function open()
-    local shows_history = detect_loss()
+    local shows_history = detect_loss() ~= ''
     return { 'opened', redis.call('HGET', meta, 'secret'), shows_history and '1' or '0', recent_loss() }
 end
 
+local function replace_cluster(name)
+    local previous = redis.call('HGET', meta, 'cluster')
+    redis.call('HSET', meta, 'cluster', name)
+    return { 'replaced', previous }
+end
+
 -- Does the work that needs no call, and returns the state of the store.
-local function check()
-    detect_loss()
+local function check(history_of_server)
+    local history, is_promoted = detect_loss()
+    -- This server may have written to the former primary until now, however long ago the promotion was.
+    if is_promoted and history_of_server ~= '' and history_of_server ~= history then forget_earlier_calls() end
     local has_freed_memory = expire_records(EXPIRED_PER_CHECK_MAX)
 
     -- The total is wrong if Redis has evicted `meta` or one of the sets.
@@ -402,7 +438,8 @@ local function check()
     end
 
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
-    return { 'checked', integer(entries), integer(bytes), integer(now - forgotten), recent_loss() }
+    local lost_at, cause = recent_loss()
+    return { 'checked', integer(entries), integer(bytes), integer(now - forgotten), lost_at, cause, history }
 end
 
 -- Adds a batch of the records of callers without an identity to `ended:0`, which release 2b7d8f3 does not write. Returns the
@@ -419,12 +456,13 @@ local function index_anonymous(cursor)
 end
 
 if operation == 'claim' then
-    return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 1) })
+    return claim(ARGV[13], ARGV[14], ARGV[15], ARGV[16], ARGV[17], ARGV[18], ARGV[19], { unpack(ARGV, 20, #ARGV - 1) })
 end
 if operation == 'finish' then return finish(ARGV[13], ARGV[14], ARGV[15]) end
 if operation == 'renew' then return renew(ARGV[13]) end
 if operation == 'release' then return release(ARGV[13]) end
-if operation == 'check' then return check() end
+if operation == 'check' then return check(ARGV[13]) end
+if operation == 'cluster' then return replace_cluster(ARGV[13]) end
 if operation == 'restored' then return mark_restored() end
 if operation == 'index' then return index_anonymous(ARGV[13]) end
 if operation == 'open' then return open() end

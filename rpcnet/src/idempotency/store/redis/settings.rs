@@ -4,7 +4,10 @@ use std::{path::PathBuf, time::Duration};
 
 use crate::idempotency::{
     CacheLimits,
-    store::{Claim, ClaimResult, FINISH_TIMEOUT_DEFAULT, StoreError},
+    store::{
+        Claim, ClaimResult, FINISH_TIMEOUT_DEFAULT, StoreError,
+        url::{StoreUrl, namespace_name},
+    },
 };
 
 /// The settings of a [`RedisStore`](super::RedisStore). All servers that share records need the same prefix, and should have
@@ -24,6 +27,8 @@ use crate::idempotency::{
 pub struct RedisSettings {
     /// The prefix of all keys. Use one prefix per group of servers that share records. In Redis Cluster, it must contain a
     /// hash tag, such as `{payments}`.
+    ///
+    /// In a URL, `namespace=shop` sets it to `{rpcnet_shop}`, and `key_prefix` to any text.
     pub prefix: String,
     /// The limits of the records, for all servers together. A record has the `window` of the server that runs its request.
     pub limits: CacheLimits,
@@ -35,8 +40,8 @@ pub struct RedisSettings {
     pub timeout: Duration,
     /// The behavior for keyed calls while Redis is unavailable.
     pub when_unavailable: WhenUnavailable,
-    /// The time for which the server tries to record a response while Redis is unavailable. The caller then gets the response
-    /// without a record, and its repeats get `OutcomeUnknown` or run again.
+    /// The time for which the server tries to record a response while Redis is unavailable. The caller then gets the response,
+    /// and the server tries for another minute. Without a record, repeats get `OutcomeUnknown` or run again.
     pub finish_timeout: Duration,
     /// The number of replicas that must confirm each operation. If it covers all replicas that can be promoted, a failover loses
     /// no record. Redis counts as unavailable while fewer are online.
@@ -50,6 +55,45 @@ pub struct RedisSettings {
 impl RedisSettings {
     /// The minimum of [`lease`](Self::lease).
     pub(super) const LEASE_MIN: Duration = Duration::from_secs(1);
+
+    /// Takes the settings that the URL has.
+    pub(super) fn apply_url(&mut self, url: &mut StoreUrl<'_>) -> Result<(), String> {
+        // Not `prefix`: earlier releases ignore it, so a URL that has it must keep its records.
+        match (url.take("namespace"), url.take("key_prefix")) {
+            (Some(namespace), None) => self.prefix = format!("{{{}}}", namespace_name(&namespace)?),
+            (None, Some(prefix)) => self.prefix = prefix,
+            (None, None) => {}
+            (Some(_), Some(_)) => {
+                return Err("the URL has `namespace` and `key_prefix`: remove one".to_owned());
+            }
+        }
+
+        url.set_limits(&mut self.limits)?;
+        url.set_duration("lease", &mut self.lease)?;
+        url.set_duration("timeout", &mut self.timeout)?;
+        url.set_duration("finish_timeout", &mut self.finish_timeout)?;
+        url.set_number("replicas", &mut self.replicas)?;
+
+        let choices =
+            [("reject", WhenUnavailable::Reject), ("run_unrecorded", WhenUnavailable::RunUnrecorded)];
+        url.set_choice("when_unavailable", &mut self.when_unavailable, choices)?;
+
+        if let Some(roots) = url.take("tls_roots") {
+            self.tls_roots = Some(roots.into());
+        }
+        match (url.take("tls_certificate"), url.take("tls_key")) {
+            (Some(certificate), Some(key)) => {
+                self.tls_certificate_and_key = Some((certificate.into(), key.into()));
+            }
+            (None, None) => {}
+            _ => {
+                return Err(
+                    "the URL has only one of `tls_certificate` and `tls_key`: add the other".to_owned()
+                );
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Default for RedisSettings {

@@ -272,6 +272,27 @@ async fn renewed_lease_does_not_expire() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn expired_lease_that_no_other_server_has_taken_is_revived() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    let _frozen_time = freeze_time();
+    let store = redis.connect_store(RedisSettings::default()).await;
+    let claim = Claim { rerun_on_unknown: true, ..claim_for(&cache_over(&store), &keyed_call(1, b"")) };
+    let (fence, _) = claim_execution(&store, &claim).await;
+
+    tokio::time::advance(LEASE).await;
+    let deferred = store.claim(&Claim { defers_takeover: true, ..claim.clone() }).await;
+    assert_eq!(deferred.expect("Redis is available"), ClaimResult::OutcomeUnknown);
+
+    // The record must also outlast the window that began when its lease expired.
+    for _ in 0..2 {
+        store.renew(claim.record, fence).await.expect("the fence is unchanged");
+        let result = store.claim(&claim).await.expect("Redis is available");
+        assert!(matches!(result, ClaimResult::InFlight { .. }), "{result:?}");
+        tokio::time::advance(CacheLimits::default().window).await;
+    }
+}
+
 #[tokio::test]
 async fn next_claim_releases_a_claim_with_a_lost_response() {
     let Some(redis) = TestRedis::start(&[]) else { return };

@@ -1,0 +1,53 @@
+//! The store in `RPCNET_STORE`, and its settings.
+
+use rpcnet::{Reason, prelude::*};
+use rpcnet_postgres::test_server::TestPostgres;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_worker_does_not_start_with_a_standby() {
+    let Some(postgres) = TestPostgres::start() else { return };
+    postgres.sql(&rpcnet_postgres::PostgresStore::schema());
+    let standby = postgres.start_standby();
+
+    let error = app(&[("RPCNET_STORE", &format!("{}&timeout=60s", standby.url()))]).bind().await.unwrap_err();
+    assert_contains(error, &["RPCNET_STORE", "connect to the primary"]);
+}
+
+#[tokio::test]
+async fn clusters_with_different_names_in_one_namespace_cause_a_warning() {
+    let Some(postgres) = TestPostgres::start() else { return };
+
+    for (cluster, namespace, is_shared) in
+        [("shop", "a", false), ("shop", "a", false), ("billing", "b", false), ("billing", "a", true)]
+    {
+        let warnings = Warnings::capture();
+        let url = format!("{}&timeout=60s&namespace={namespace}", postgres.url());
+        let _worker = app(&[("RPCNET_STORE", &url)])
+            .with_node(move |node| node.cluster_name(cluster))
+            .bind()
+            .await
+            .unwrap();
+
+        assert_eq!(warnings.text().contains("another cluster"), is_shared, "{}", warnings.text());
+    }
+}
+
+#[tokio::test]
+async fn the_url_sets_the_limits_of_records_in_memory_and_on_disk() {
+    let folder = tempfile::tempdir().unwrap();
+
+    for store in ["memory".to_owned(), format!("redb:{}", folder.path().join("records").display())] {
+        let warnings = Warnings::capture();
+        let worker =
+            app(&[("RPCNET_STORE", &format!("{store}?entries_max=1&windw=1h"))]).bind().await.unwrap();
+        assert_contains(warnings.text(), &["unknown parameter", "windw"]);
+
+        let worker = RunningApp::start(worker.service(InventoryServer::new(Stock(1)))).await;
+        let client = InventoryClient::connect(&worker.rpc).await.unwrap();
+        client.reserve(Uuid::new_v4()).await.unwrap();
+        assert_eq!(client.reserve(Uuid::new_v4()).await.unwrap_err().reason(), Some(Reason::Overloaded));
+    }
+    assert!(folder.path().join("records").exists());
+}

@@ -1,0 +1,30 @@
+//! Writes values as SQL. A transaction that is sent as one message cannot have parameters.
+
+use std::time::Duration;
+
+use data_encoding::HEXLOWER;
+
+/// Returns a literal of the type `uuid`.
+pub(crate) fn uuid(bits: u128) -> String {
+    format!("'{bits:032x}'")
+}
+
+/// Returns a literal of the type `interval`.
+pub(crate) fn interval(duration: Duration) -> String {
+    format!("'{} microseconds'", duration.as_nanos().div_ceil(1_000))
+}
+
+/// Returns an expression of the type `bytea`.
+pub(crate) fn bytea(bytes: Option<&[u8]>) -> String {
+    bytes.map_or_else(|| "NULL".to_owned(), |bytes| format!("decode('{}', 'hex')", HEXLOWER.encode(bytes)))
+}
+
+/// Returns an expression of the type `text`. Hexadecimal digits need no escaping, whatever the settings of the server are.
+pub(crate) fn text(text: &str) -> String {
+    format!("convert_from({}, 'UTF8')", bytea(Some(text.as_bytes())))
+}
+
+/// Returns a positive `bigint` from the operating system, because processes that seed their generator alike need different ones.
+pub(crate) fn random_bigint() -> i64 {
+    rpcnet::prelude::Uuid::new_v4().as_u64_pair().1.cast_signed() & i64::MAX
+}

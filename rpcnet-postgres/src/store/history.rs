@@ -1,0 +1,88 @@
+//! The facts about its database that a store remembers: the timeline, and the cluster that has used it last.
+//!
+//! They are rows of the table `versions`. A new table would need rights that the users of existing stores lack, and a new version of
+//! the schema would lock out earlier releases.
+
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use sqlx::Row;
+
+use super::database::Database;
+use crate::{error::DatabaseError, sql::text};
+
+/// Each promotion of a standby, and each recovery to a point in time, starts a new timeline.
+const TIMELINE: &str = "CASE WHEN pg_is_in_recovery() THEN 0 \
+    ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::integer END";
+
+/// These rows need no standby: after their loss, they are written again.
+const COMMIT_LOCALLY: &str = "SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '500ms'";
+
+/// Detects failovers, which lose the last records if the replication is asynchronous.
+pub(super) struct Timeline {
+    /// The timeline at the last check of this process, which can write to a former primary for longer than other processes.
+    last_seen: AtomicI32,
+}
+
+impl Timeline {
+    /// Returns `None`, and logs a warning, if the database or the user cannot track timelines.
+    pub(super) async fn open(database: &Database) -> Result<Option<Self>, DatabaseError> {
+        let schema = &database.schema;
+        let probe = format!(
+            "DELETE FROM {schema}.versions WHERE false; INSERT INTO {schema}.versions SELECT '', 0 WHERE false; \
+             UPDATE {schema}.record_store SET forgotten = forgotten WHERE false; SELECT {TIMELINE}"
+        );
+
+        match database.run(&probe).await {
+            Ok(row) => Ok(Some(Self { last_seen: AtomicI32::new(row.try_get(0)?) })),
+            // A missing right, or a service with its own storage that lacks the functions.
+            Err(error) if matches!(error.code(), Some("42501" | "42883" | "0A000" | "55000" | "XX000")) => {
+                tracing::warn!(
+                    %error,
+                    "cannot track the timeline of PostgreSQL: if a failover loses records, retries can run twice"
+                );
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns an SQL condition that is true from a failover until it is recorded.
+    pub(super) fn has_changed_sql(&self, schema: &str) -> String {
+        let recorded =
+            format!("SELECT coalesce(max(version), 1) FROM {schema}.versions WHERE part = 'timeline'");
+        format!("({TIMELINE} <> ({recorded}) OR {TIMELINE} <> {})", self.last_seen.load(Ordering::Relaxed))
+    }
+
+    /// Records a failover: earlier requests may have run, even if they have no record.
+    pub(super) async fn record_change(&self, database: &Database) -> Result<(), DatabaseError> {
+        let schema = &database.schema;
+        let statements = format!(
+            "{COMMIT_LOCALLY}; SELECT {schema}.mark_restored(); DELETE FROM {schema}.versions WHERE part = 'timeline'; \
+             INSERT INTO {schema}.versions SELECT 'timeline', {TIMELINE} RETURNING version"
+        );
+
+        let timeline: i32 = database.run(&statements).await?.try_get(0)?;
+        self.last_seen.store(timeline, Ordering::Relaxed);
+        tracing::warn!(
+            timeline,
+            "records of keyed calls may be lost: PostgreSQL has failed over; rejecting retries of earlier calls that have no record"
+        );
+        Ok(())
+    }
+}
+
+/// Records the name of a cluster, and returns the previous one if it differs.
+pub(super) async fn replace_cluster_name(
+    database: &Database,
+    name: &str,
+) -> Result<Option<String>, DatabaseError> {
+    let schema = &database.schema;
+    let part = text(&format!("cluster {name}"));
+
+    let statements = format!(
+        "{COMMIT_LOCALLY}; INSERT INTO {schema}.versions VALUES ({part}, 0) ON CONFLICT DO NOTHING; \
+         WITH others AS (DELETE FROM {schema}.versions WHERE part LIKE 'cluster %' AND part <> {part} RETURNING part) \
+         SELECT max(substr(part, length('cluster ') + 1)) FROM others"
+    );
+    Ok(database.run(&statements).await?.try_get(0)?)
+}
