@@ -3,10 +3,14 @@
 //! | store | workers | events |
 //! |---|---|---|
 //! | `redb` | one, because only one process can open the file | it is killed and restarted, many times per second |
-//! | `redis` | two to four in a cluster | they join, drain, restart, are killed, and pause for longer than their leases. Redis is killed and restarted |
-//! | `redis-sentinel`, `redis-cluster` | the same | the same, and the primary fails over: after a crash, after a pause, and on request |
+//! | `redis` | two to four in a cluster | they join, drain, restart, are killed, and pause for about the lease time. Redis is killed and restarted |
+//! | `redis-sentinel`, `redis-cluster` | the same | the same, and the primary fails over after a crash or a pause |
 //! | `postgres` | the same | the same as for `redis`, and a failover to a synchronous standby. Requests use all three isolation levels |
 //! | `memory` | two to four in a cluster | they join, drain, restart and are killed |
+//!
+//! A database also gets maintenance: planned switchovers, stalls of about the lease time and, unless it tells the workers its own
+//! addresses, connections that go silent. During some of them, one worker has 300 long calls that would run again if they lost their
+//! leases. The stores have only settings that their URL carries.
 //!
 //! In a cluster, two clients repeat each other's request ids. With records in memory, such a request can run again after one of
 //! these events. The program checks that each duplicate execution has such a cause.

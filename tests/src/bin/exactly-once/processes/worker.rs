@@ -16,8 +16,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{database, log::LogWriter};
 use crate::store::StoreKind;
 
-/// The lease of a running request in Redis. It is short, so that other workers soon take over the requests of a paused worker.
-pub(super) const LEASE_DURATION: Duration = Duration::from_millis(500);
+/// The lease of a running request. It is short, so that other workers soon take over the requests of a paused worker.
+pub(super) const LEASE_DURATION: Duration = Duration::from_secs(2);
 
 /// The time in which running calls can end after SIGTERM.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +29,10 @@ const CLIENT_METADATA: &str = "client";
 pub(super) trait Payments {
     /// Pays once per request id. Each execution returns another random number, so that a second execution is detected.
     async fn pay(&self, ctx: Context, request_id: Uuid, cents: u64) -> rpcnet::Result<u64>;
+
+    /// Like `pay`, but takes this time, and runs again if its lease is lost.
+    #[rpc(on_unknown = "rerun")]
+    async fn pay_slowly(&self, ctx: Context, request_id: Uuid, duration: Duration) -> rpcnet::Result<u64>;
 }
 
 #[derive(Debug)]
@@ -39,8 +43,12 @@ struct LoggingPayments {
 
 impl Payments for LoggingPayments {
     async fn pay(&self, ctx: Context, request_id: Uuid, _cents: u64) -> rpcnet::Result<u64> {
+        self.pay_slowly(ctx, request_id, Duration::from_millis(fastrand::u64(0..6))).await
+    }
+
+    async fn pay_slowly(&self, ctx: Context, request_id: Uuid, duration: Duration) -> rpcnet::Result<u64> {
         self.log.record_begin(request_id, self.process, client_of(&ctx)?)?;
-        tokio::time::sleep(Duration::from_millis(fastrand::u64(0..6))).await;
+        tokio::time::sleep(duration).await;
         let response = fastrand::u64(..);
         self.log.record_end(request_id, response)?;
         Ok(response)

@@ -1,9 +1,10 @@
 //! A cluster whose workers join, drain, restart and are killed, while two clients repeat each other's requests.
 
 mod callers;
+mod long_calls;
 mod workers;
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use fastrand::Rng;
 use tokio::task::JoinSet;
@@ -29,9 +30,12 @@ pub(super) async fn run(
         callers.spawn(caller.clone().call_until_stopped(Rng::with_seed(seed << 8 | number)));
     }
     let mut rng = Rng::with_seed(seed ^ 0x5eed);
-    for _ in 0..events {
-        workers.inject_event(&mut rng).await?;
+    let mut counts = BTreeMap::<_, u64>::new();
+    for number in 1..=events {
+        *counts.entry(workers.inject_event(number, &mut rng, results).await?).or_default() += 1;
     }
+    println!("events: {counts:?}");
+
     results.stop();
     while callers.join_next().await.is_some() {}
     workers.log_executions()

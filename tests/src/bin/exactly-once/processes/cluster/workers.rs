@@ -11,15 +11,22 @@ use rpcnet_cluster::{ClusterMembership, LoadBalancing, WorkerRegistry};
 use rpcnet_tests::process::{ChildProcess, Signal};
 use tokio::time::sleep;
 
-use super::super::{
-    database::{self, Database},
-    log::LogWriter,
-    worker::{self, LEASE_DURATION},
+use super::{
+    super::{
+        database::{self, Database},
+        log::LogWriter,
+        results::CallerResults,
+        worker::{self, LEASE_DURATION},
+    },
+    long_calls,
 };
 use crate::store::StoreKind;
 
 const WORKERS_MIN: usize = 2;
 const WORKERS_MAX: usize = 4;
+
+/// The number of events in which the database gets maintenance twice: in the middle, and at the end with long calls.
+const EVENTS_PER_ROUND: u64 = 14;
 
 /// The time in which the clients must see a change of the workers.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,25 +82,50 @@ impl ClusterWorkers {
         database.log_executions(&self.log).map_err(|error| error.to_string())
     }
 
-    /// Disturbs the database or changes a random worker, and waits until both clients see the change.
-    pub(super) async fn inject_event(&mut self, rng: &mut Rng) -> Result<(), String> {
+    /// Disturbs the database or changes a random worker, and waits until both clients see the change. Returns the kind of event.
+    pub(super) async fn inject_event(
+        &mut self,
+        number: u64,
+        rng: &mut Rng,
+        results: &CallerResults,
+    ) -> Result<String, String> {
         sleep(Duration::from_millis(rng.u64(0..200))).await;
 
-        if let Some(database) = &mut self.database
-            && rng.u32(0..4) == 0
-        {
-            database.disturb(rng)?;
-            return self.wait_until_settled().await;
-        }
+        let round = (number - 1) / EVENTS_PER_ROUND;
+        let event = match (&mut self.database, number % EVENTS_PER_ROUND) {
+            (Some(database), position) if position == EVENTS_PER_ROUND / 2 => {
+                database.maintain(round, rng).to_owned()
+            }
+            (Some(database), 0) => {
+                let workers = self.registries[0].workers();
+                let (Some(first), Some(last)) = (workers.first(), workers.last()) else {
+                    return Err("the client sees no worker".to_owned());
+                };
 
+                let calls = long_calls::start([first.addr, last.addr], results, rng).await;
+                let event = database.maintain(round, rng);
+                calls.join_all().await;
+                format!("{event} with long calls")
+            }
+            (Some(database), _) if rng.u32(0..5) == 0 => {
+                database.disturb(rng).map(|()| "failure of the database".to_owned())?
+            }
+            _ => self.change_worker(rng).await.map(|()| "change of a worker".to_owned())?,
+        };
+
+        self.wait_until_settled().await?;
+        Ok(event)
+    }
+
+    async fn change_worker(&mut self, rng: &mut Rng) -> Result<(), String> {
         let victim = rng.usize(0..self.workers.len());
         match rng.u32(0..5) {
             0 if self.workers.len() < WORKERS_MAX => self.add_worker().await?,
             0 | 1 if self.workers.len() > WORKERS_MIN => self.end_worker(victim, Signal::TERM).await?,
-            // A pause that is longer than the leases. With records in memory, it has no effect on them.
+            // A pause that is about as long as the leases. With records in memory, it has no effect on them.
             2 if self.store_kind.is_shared() => {
                 self.workers[victim].1.send_signal(Signal::STOP);
-                sleep(LEASE_DURATION + Duration::from_millis(rng.u64(0..2_000))).await;
+                sleep(LEASE_DURATION.mul_f64(0.5 + rng.f64())).await;
                 self.workers[victim].1.send_signal(Signal::CONT);
             }
             3 => {
@@ -105,7 +137,7 @@ impl ClusterWorkers {
                 self.add_worker().await?;
             }
         }
-        self.wait_until_settled().await
+        Ok(())
     }
 
     async fn add_worker(&mut self) -> Result<(), String> {

@@ -3,13 +3,13 @@
 mod postgres;
 mod redis;
 
-use std::{error::Error, fs, io, path::Path};
+use std::{error::Error, fs, io, path::Path, time::Duration};
 
 use fastrand::Rng;
 use rpcnet::{CacheLimits, ServerBuilder, store::RedbStore};
 
 pub(super) use self::postgres::LedgerClient;
-use super::log::LogWriter;
+use super::{log::LogWriter, worker::LEASE_DURATION};
 use crate::store::StoreKind;
 
 /// The file from which the workers read the URL of the database.
@@ -17,15 +17,29 @@ const URL_FILE_NAME: &str = "url";
 
 /// A running database. Dropping it stops its processes. The methods block.
 pub(super) trait Database {
+    /// Returns the URL of the store, with its settings. A second line has the URL for the handlers, if they need one.
     fn url(&self) -> String;
 
     /// Causes a random restart or failover, and waits until the database works again.
     fn disturb(&mut self, rng: &mut Rng) -> Result<(), String>;
 
+    /// Causes an event in which no data is lost, waits until the database works again, and returns the name of the event. `round`
+    /// selects each kind in turn.
+    fn maintain(&mut self, round: u64, rng: &mut Rng) -> &'static str;
+
     /// Adds the executions to the log, if the workers have stored them in the database instead.
     fn log_executions(&self, _log: &LogWriter) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Returns a time after which some leases have expired, or all.
+fn stall_duration(rng: &mut Rng) -> Duration {
+    LEASE_DURATION.mul_f64(0.6 + 0.8 * rng.f64())
+}
+
+fn lease_parameter() -> String {
+    format!("lease={}ms", LEASE_DURATION.as_millis())
 }
 
 /// Starts the database for this kind of store, if it needs one.
@@ -54,7 +68,7 @@ pub(super) async fn add_store(
             server.store(RedbStore::open(folder.join("records.redb"), CacheLimits::default())?)
         }
         StoreKind::Redis | StoreKind::RedisSentinel | StoreKind::RedisCluster => {
-            server.store(redis::open_store(kind, &url()?).await?)
+            server.store(redis::open_store(&url()?).await?)
         }
         StoreKind::Postgres => postgres::configure(server, &url()?, process).await?,
     })

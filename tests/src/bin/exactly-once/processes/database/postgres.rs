@@ -7,12 +7,13 @@ use rpcnet::{ServerBuilder, prelude::*};
 use rpcnet_postgres::{
     PostgresSettings, PostgresStore,
     sqlx::{self, PgPool, Postgres, Transaction, postgres::PgPoolOptions},
+    test_proxy::TestProxy,
     test_server::TestPostgres,
 };
 
 use super::{
     super::{log::LogWriter, worker},
-    Database,
+    Database, lease_parameter, stall_duration,
 };
 
 /// The ledger has no unique key, so that a second execution leaves a second row. The few accounts cause serialization failures.
@@ -76,49 +77,81 @@ impl Ledger for LedgerService {
 }
 
 pub(super) fn start() -> Result<Box<dyn Database>, String> {
-    let postgres = TestPostgres::start().ok_or("install the package `postgresql`")?;
-    postgres.sql(TABLES);
-    Ok(Box::new(postgres))
+    let server = TestPostgres::start().ok_or("install the package `postgresql`")?;
+    server.sql(TABLES);
+    Ok(Box::new(HostedPostgres {
+        network: TestProxy::start(server.socket(), Duration::from_millis(1)),
+        server,
+    }))
 }
 
 /// Adds the store and the ledger to the server of a worker.
 pub(super) async fn configure(
     server: ServerBuilder,
-    url: &str,
+    urls: &str,
     process: usize,
 ) -> Result<ServerBuilder, Box<dyn Error>> {
-    let mut settings = PostgresSettings::default();
-    settings.lease = Duration::from_secs(1);
-    settings.flush_claims = process.is_multiple_of(2);
+    let (store_url, handler_url) = urls.split_once('\n').ok_or("the URL for the handlers is missing")?;
+    let store_url = format!("{store_url}&flush_claims={}", process.is_multiple_of(2));
 
-    let pool = PgPoolOptions::new().acquire_timeout(settings.timeout).connect_lazy(url)?;
-    let store = PostgresStore::with_pool(&pool, settings).await?;
+    let store = PostgresStore::connect(&store_url, PostgresSettings::default()).await?;
+    let pool = PgPoolOptions::new().acquire_timeout(Duration::from_secs(2)).connect_lazy(handler_url)?;
     Ok(server.service(LedgerServer::new(LedgerService { pool, store: store.clone(), process })).store(store))
 }
 
-impl Database for TestPostgres {
+struct HostedPostgres {
+    server: TestPostgres,
+    /// Carries the connections of the stores. The pools of the handlers would wait forever on a silent one.
+    network: TestProxy,
+}
+
+impl Database for HostedPostgres {
     fn url(&self) -> String {
-        self.url()
+        format!(
+            "postgres://postgres@{}/postgres?{}\n{}",
+            self.network.address(),
+            lease_parameter(),
+            self.server.url()
+        )
     }
 
     fn disturb(&mut self, rng: &mut Rng) -> Result<(), String> {
         if rng.bool() {
-            self.fail_over();
+            self.server.fail_over();
         } else {
-            self.crash();
+            self.server.crash();
             std::thread::sleep(Duration::from_millis(rng.u64(0..1_000)));
-            self.start_again();
+            self.server.start_again();
         }
         Ok(())
+    }
+
+    fn maintain(&mut self, round: u64, rng: &mut Rng) -> &'static str {
+        match round % 3 {
+            0 => {
+                let _former_primary = self.server.switch_over();
+                std::thread::sleep(Duration::from_secs(1));
+                "switchover"
+            }
+            1 => {
+                self.network.stall(stall_duration(rng));
+                "stall"
+            }
+            _ => {
+                self.network.silence_open_connections();
+                "silent connections"
+            }
+        }
     }
 
     fn log_executions(&self, log: &LogWriter) -> io::Result<()> {
         println!(
             "{}",
-            self.sql("SELECT isolation || ': rows=' || count(*) FROM ledger GROUP BY isolation ORDER BY 1")
+            self.server
+                .sql("SELECT isolation || ': rows=' || count(*) FROM ledger GROUP BY isolation ORDER BY 1")
         );
 
-        for row in self.sql("SELECT request_id, process, client, response FROM ledger").lines() {
+        for row in self.server.sql("SELECT request_id, process, client, response FROM ledger").lines() {
             let (id, process, client, response) =
                 parse_row(row).ok_or_else(|| io::Error::other(format!("invalid row {row}")))?;
             log.record_begin(id, process, client)?;

@@ -4,13 +4,11 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use rpcnet::store::{RedisSettings, RedisStore, StoreError};
+use rpcnet_postgres::test_proxy::TestProxy;
 use rpcnet_tests::redis::{self, RedisNode, ReplicatedRedis};
 
-use super::{super::worker::LEASE_DURATION, Database};
+use super::{Database, lease_parameter, stall_duration};
 use crate::store::StoreKind;
-
-/// Longer than any outage, so that no caller gets a response without a record.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The time for which a new worker tries to connect. An overloaded machine can cause a failover at any time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,19 +21,17 @@ pub(super) fn start(kind: StoreKind) -> Result<Box<dyn Database>, String> {
     Ok(match kind {
         StoreKind::RedisSentinel => Box::new(ReplicatedRedis::with_sentinels("")),
         StoreKind::RedisCluster => Box::new(ReplicatedRedis::cluster("")),
-        _ => Box::new(RedisNode::start(redis::DURABLE)),
+        _ => {
+            let server = RedisNode::start(redis::DURABLE);
+            Box::new(SingleRedis { network: TestProxy::start(server.socket(), Duration::ZERO), server })
+        }
     })
 }
 
-pub(super) async fn open_store(kind: StoreKind, url: &str) -> Result<RedisStore, StoreError> {
-    let mut settings = RedisSettings::default();
-    settings.lease = LEASE_DURATION;
-    settings.finish_timeout = FINISH_TIMEOUT;
-    settings.replicas = usize::from(kind != StoreKind::Redis);
-
+pub(super) async fn open_store(url: &str) -> Result<RedisStore, StoreError> {
     let started_at = Instant::now();
     loop {
-        match RedisStore::connect(url, settings.clone()).await {
+        match RedisStore::connect(url, RedisSettings::default()).await {
             Err(_) if started_at.elapsed() < CONNECT_TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
@@ -44,32 +40,62 @@ pub(super) async fn open_store(kind: StoreKind, url: &str) -> Result<RedisStore,
     }
 }
 
-impl Database for RedisNode {
+struct SingleRedis {
+    server: RedisNode,
+    network: TestProxy,
+}
+
+impl Database for SingleRedis {
     fn url(&self) -> String {
-        self.url()
+        format!("redis://{}?{}", self.network.address(), lease_parameter())
     }
 
     fn disturb(&mut self, rng: &mut Rng) -> Result<(), String> {
-        self.kill();
+        self.server.kill();
         std::thread::sleep(Duration::from_millis(rng.u64(0..1_000)));
-        self.start_again();
+        self.server.start_again();
         Ok(())
+    }
+
+    fn maintain(&mut self, round: u64, rng: &mut Rng) -> &'static str {
+        if round.is_multiple_of(2) {
+            self.network.silence_open_connections();
+            return "silent connections";
+        }
+        stall(&self.server, rng)
     }
 }
 
 impl Database for ReplicatedRedis {
     fn url(&self) -> String {
-        self.url()
+        format!("{}?replicas=1&{}", self.url(), lease_parameter())
     }
 
     fn disturb(&mut self, rng: &mut Rng) -> Result<(), String> {
-        match rng.u32(0..4) {
+        match rng.u32(0..3) {
             0 => self.crash_primary(),
             1 => self.stall_primary(),
-            2 => self.switch_over(),
             _ => self.pair[rng.usize(0..2)].start_again(),
         }
         self.wait_until_stable();
         Ok(())
     }
+
+    fn maintain(&mut self, round: u64, rng: &mut Rng) -> &'static str {
+        let event = if round.is_multiple_of(2) {
+            self.switch_over();
+            "switchover"
+        } else {
+            stall(&self.pair[self.wait_until_stable()], rng)
+        };
+        self.wait_until_stable();
+        event
+    }
+}
+
+fn stall(server: &RedisNode, rng: &mut Rng) -> &'static str {
+    server.pause();
+    std::thread::sleep(stall_duration(rng));
+    server.resume();
+    "stall"
 }
