@@ -36,7 +36,7 @@ pub(crate) struct Caller {
     /// See [`Source::arrived_at`](crate::source::Source::arrived_at).
     pub(crate) arrived_at: Option<Instant>,
     /// Whether the client was accepted only because it seems to be on this host, as each client behind a local proxy does.
-    is_unverified: bool,
+    pub(crate) is_unverified: bool,
 }
 
 impl Caller {

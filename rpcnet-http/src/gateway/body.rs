@@ -27,18 +27,38 @@ const UNRESERVED_BYTES_MAX: usize = 4 << 10;
 #[derive(Debug)]
 pub(super) struct Bodies {
     limits: HttpLimits,
-    /// One permit per byte of `all_bodies_bytes_max`.
-    bytes: Semaphore,
+    /// One permit per byte. A body takes them as it arrives, so a client that sends nothing holds nothing.
+    shared: Semaphore,
+    /// Room for one body of the maximum size. A body takes all its remaining bytes from here at once. Otherwise many bodies could each
+    /// hold a part of `shared`, and wait for each other.
+    spare: Semaphore,
 }
 
 /// The memory of one body.
-pub(super) struct Reservation<'b>(Option<SemaphorePermit<'b>>);
+#[derive(Default)]
+pub(super) struct Reservation<'b> {
+    shared: Option<SemaphorePermit<'b>>,
+    spare: Option<SemaphorePermit<'b>>,
+}
+
+impl Reservation<'_> {
+    fn bytes(&self) -> usize {
+        self.shared.iter().chain(&self.spare).map(SemaphorePermit::num_permits).sum()
+    }
+
+    /// Releases the bytes that a complete body has not needed.
+    fn shrink_to(&mut self, bytes: usize) {
+        let unused = self.bytes().saturating_sub(bytes);
+        drop(self.spare.as_mut().and_then(|spare| spare.split(unused)));
+    }
+}
 
 impl Bodies {
     pub(super) fn new(mut limits: HttpLimits) -> Self {
         limits.all_bodies_bytes_max =
             limits.all_bodies_bytes_max.clamp(limits.body_bytes_max, Semaphore::MAX_PERMITS);
-        Self { limits, bytes: Semaphore::new(limits.all_bodies_bytes_max) }
+        let shared = Semaphore::new(limits.all_bodies_bytes_max - limits.body_bytes_max);
+        Self { limits, shared, spare: Semaphore::new(limits.body_bytes_max) }
     }
 
     /// Returns the JSON of the body behind the prefix of `dialect`, and its memory. An empty body stands for no arguments.
@@ -58,17 +78,18 @@ impl Bodies {
         let mut message = Vec::with_capacity(prefix.len() + declared_bytes.min(UNRESERVED_BYTES_MAX));
         message.extend_from_slice(prefix);
 
-        let mut reservation = Reservation(None);
+        let mut reservation = Reservation::default();
         let start = message.len();
 
         let read = async {
             if is_gzip {
                 Box::pin(self.read_gzip(body, &mut message, &mut reservation)).await
             } else {
-                self.read(body, declared_bytes, &mut message, &mut reservation).await
+                self.read(body, &mut message, &mut reservation).await
             }
         };
         timeout(self.limits.read_timeout, read).await.map_err(|_| self.timed_out())??;
+        reservation.shrink_to(message.len() - start);
 
         let json = rpcnet::private::text::decode(&message[start..]);
         let json = json
@@ -86,18 +107,16 @@ impl Bodies {
     async fn read<'b>(
         &'b self,
         body: Body,
-        declared_bytes: usize,
         message: &mut Vec<u8>,
         reservation: &mut Reservation<'b>,
     ) -> Result<(), Failure> {
         let start = message.len();
+        let final_bytes = body.size_hint().exact().and_then(|bytes| bytes.try_into().ok());
         let mut chunks = body.into_data_stream();
 
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(unreadable)?;
-
-            // Reserves the whole body at once. Otherwise many bodies could each hold a part, and wait for each other.
-            self.reserve(reservation, declared_bytes.max(message.len() - start + chunk.len())).await?;
+            self.reserve(reservation, message.len() - start + chunk.len(), final_bytes).await?;
             message.extend_from_slice(&chunk);
         }
         Ok(())
@@ -126,25 +145,40 @@ impl Bodies {
                     0 => return Err(invalid_gzip(std::io::ErrorKind::InvalidData.into())),
                     count => rest = &rest[count..],
                 }
-                self.reserve(reservation, decoder.get_ref().len() - start).await?;
+                self.reserve(reservation, decoder.get_ref().len() - start, None).await?;
             }
         }
 
         let message = decoder.finish().map_err(invalid_gzip)?;
-        Ok(self.reserve(reservation, message.len() - start).await?)
+        let bytes = message.len() - start;
+        Ok(self.reserve(reservation, bytes, Some(bytes)).await?)
     }
 
-    /// Extends `reservation` to a body of `bytes`.
-    async fn reserve<'b>(&'b self, reservation: &mut Reservation<'b>, bytes: usize) -> Result<(), Status> {
+    /// Extends `reservation` to `bytes`. `final_bytes` is the size of the whole body, if it is known.
+    async fn reserve<'b>(
+        &'b self,
+        reservation: &mut Reservation<'b>,
+        bytes: usize,
+        final_bytes: Option<usize>,
+    ) -> Result<(), Status> {
         self.check_size(bytes)?;
-        let missing = bytes.saturating_sub(reservation.0.as_ref().map_or(0, SemaphorePermit::num_permits));
-        if missing == 0 {
+        let reserved = reservation.bytes();
+        if bytes <= reserved {
             return Ok(());
         }
 
         // `body_bytes_max` fits into 32 bits.
-        let acquire = self.bytes.acquire_many(missing as u32);
-        let Ok(Ok(permit)) = timeout(self.limits.queue_timeout, acquire).await else {
+        let missing = (bytes - reserved) as u32;
+        let remaining = (final_bytes.unwrap_or(self.limits.body_bytes_max).max(bytes) - reserved) as u32;
+        let acquire = async {
+            tokio::select! {
+                biased;
+                Ok(permit) = self.shared.acquire_many(missing) => (permit, &mut reservation.shared),
+                Ok(permit) = self.spare.acquire_many(remaining) => (permit, &mut reservation.spare),
+            }
+        };
+
+        let Ok((permit, held)) = timeout(self.limits.queue_timeout, acquire).await else {
             let HttpLimits { all_bodies_bytes_max, queue_timeout, .. } = self.limits;
             let message = format!(
                 "request rejected: the bodies of the running HTTP requests left no room within their {all_bodies_bytes_max} bytes \
@@ -153,9 +187,9 @@ impl Bodies {
             return Err(Status::new(Reason::Overloaded, Executed::No, message).with_retry_after(RETRY_AFTER));
         };
 
-        match &mut reservation.0 {
-            Some(reserved) => reserved.merge(permit),
-            None => reservation.0 = Some(permit),
+        match held {
+            Some(held) => held.merge(permit),
+            None => *held = Some(permit),
         }
         Ok(())
     }

@@ -94,6 +94,12 @@ impl Gateway {
         let options = headers::call_options(headers, dialect)?;
         let encoding = dialect.encoding(headers)?;
         let options = keys::mark_retry(options, headers, dialect, caller.arrived_at)?;
+
+        // A rejected caller gets no memory. `invoke` checks again, because the server can start while the body arrives.
+        if caller.is_unverified {
+            self.check_access(&caller, name)?;
+        }
+
         let (payload, _permit) = self.bodies.read_arguments(dialect, headers, body).await?;
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
@@ -107,6 +113,19 @@ impl Gateway {
             }
             (None, kind) => Err(Failure::from_method_error(kind, &response.payload, encoding)),
         }
+    }
+
+    /// Returns an error if an anonymous caller may not use the credentials that the call needs.
+    fn check_access(&self, caller: &Caller, name: &str) -> Result<(), Status> {
+        let process = &self.process;
+        if find_method(&process.server_schema(), name).is_some() {
+            let requires_credentials = process.server_requires_credentials.get() == Some(&true);
+            return if requires_credentials { caller.check_secured_call() } else { Ok(()) };
+        }
+
+        let lends_credentials = process.forwarded.is_none()
+            && process.client.lock().as_ref().is_some_and(forward::has_credentials);
+        if lends_credentials && self.may_forward(name) { caller.check_secured_forwarding() } else { Ok(()) }
     }
 
     async fn invoke(

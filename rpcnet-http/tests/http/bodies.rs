@@ -104,6 +104,29 @@ async fn bodies_wait_for_memory_without_blocking_each_other() {
 }
 
 #[tokio::test]
+async fn bodies_that_are_only_declared_take_no_memory() {
+    let (http, _) = &start(HttpServer::builder().queue_timeout(SOON)).await;
+    let head = format!(
+        "POST /api/Files/upload HTTP/1.1\r\nHost: localhost\r\n{JSON}\r\nContent-Length: 4194304\r\n"
+    );
+
+    let mut waiting = Vec::new();
+    for _ in 0..40 {
+        let mut stream = connect(http).await;
+        stream.write_all(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes()).await.unwrap();
+        stream.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
+        stream.write_all(b"{").await.unwrap();
+        waiting.push(stream);
+    }
+
+    for bytes in [13, 4 << 20] {
+        request(http, "POST /api/Files/upload", &[JSON], &arguments(bytes))
+            .await
+            .assert(200, &(bytes - 11).to_string());
+    }
+}
+
+#[tokio::test]
 async fn rejects_a_body_for_which_no_memory_becomes_free() {
     let http = HttpServer::builder().body_bytes_max(1000).all_bodies_bytes_max(1500).queue_timeout(SOON);
     let (http, gate) = &start(http).await;
