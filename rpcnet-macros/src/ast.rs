@@ -49,6 +49,8 @@ pub(crate) struct Method {
 /// A parameter of a method.
 pub(crate) struct Parameter {
     pub(crate) attrs: Vec<Attribute>,
+    /// Former names of an argument, which the server still accepts.
+    pub(crate) aliases: Vec<syn::LitStr>,
     pub(crate) pat: Pat,
     pub(crate) ty: Type,
     pub(crate) role: ParameterRole,
@@ -165,10 +167,10 @@ fn without_visibility(input: ParseStream<'_>) -> syn::Result<(Visibility, TraitI
 
 impl Method {
     fn parse(item: TraitItemFn, errors: &mut Errors) -> Self {
-        let TraitItemFn { mut attrs, sig, default, .. } = item;
+        let TraitItemFn { mut attrs, mut sig, default, .. } = item;
         attr::reject_conditional_rpc(&mut attrs, errors);
         let options = MethodOptions::extract(&mut attrs, errors);
-        let parameters = sig.inputs.iter().filter_map(Parameter::parse).collect();
+        let parameters = sig.inputs.iter_mut().filter_map(|input| Parameter::parse(input, errors)).collect();
         let (syntax, return_type) = parse_return_type(&sig);
         Self { attrs, options, sig, parameters, syntax, return_type, default, valid: true }
     }
@@ -317,14 +319,17 @@ fn future_output(ty: &Type) -> Option<&Type> {
 
 impl Parameter {
     /// Returns `None` for the receiver.
-    fn parse(input: &FnArg) -> Option<Self> {
+    fn parse(input: &mut FnArg, errors: &mut Errors) -> Option<Self> {
         let FnArg::Typed(typed) = input else { return None };
         let (pat, ty) = ((*typed.pat).clone(), (*typed.ty).clone());
         let role = match &pat {
             Pat::Ident(pat) => parameter_role(&pat.ident, &ty),
             _ => ParameterRole::Argument,
         };
-        Some(Self { attrs: typed.attrs.clone(), pat, ty, role })
+        let is_argument = role == ParameterRole::Argument;
+        let aliases =
+            if is_argument { attr::extract_argument_aliases(&mut typed.attrs, errors) } else { Vec::new() };
+        Some(Self { attrs: typed.attrs.clone(), aliases, pat, ty, role })
     }
 
     /// The name of the parameter. `None` for a pattern.

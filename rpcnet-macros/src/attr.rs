@@ -126,6 +126,27 @@ impl MethodOptions {
     }
 }
 
+/// Removes the `#[rpc(alias = "…")]` attributes of an argument, and returns their names.
+pub(crate) fn extract_argument_aliases(attrs: &mut Vec<Attribute>, errors: &mut Errors) -> Vec<LitStr> {
+    const ARGUMENTS: AttributeArguments = AttributeArguments {
+        attribute: "`#[rpc(…)]` on an argument",
+        names: &["alias"],
+        usage: "`alias = \"…\"`",
+    };
+
+    let mut aliases = Vec::new();
+    for attr in attrs.extract_if(.., |attr| attr.path().is_ident("rpc") && attr.meta.require_list().is_ok()) {
+        let Meta::List(list) = attr.meta else { continue };
+        for meta in ARGUMENTS.parse(list.tokens, errors) {
+            match ARGUMENTS.argument_name(&meta) {
+                Some("alias") => aliases.extend(parse_wire_name(&meta, errors)),
+                _ => ARGUMENTS.report_unknown(&meta, errors),
+            }
+        }
+    }
+    aliases
+}
+
 /// Rejects `#[rpc(…)]` on the trait itself, and removes it.
 pub(crate) fn reject_rpc_on_trait(attrs: &mut Vec<Attribute>, errors: &mut Errors) {
     for attr in attrs.extract_if(.., |attr| attr.path().is_ident("rpc")) {

@@ -96,8 +96,18 @@ struct Invalid {
     document: Box<RawValue>,
 }
 
+/// The way to clear a field that the book shows.
+#[derive(Debug, Serialize, Deserialize)]
+enum Change {
+    Clear,
+    Set(String),
+}
+
 #[rpc_trait]
 trait Values {
+    async fn update(&self, #[rpc(alias = "note")] value: Option<Change>) -> rpcnet::Result<Option<Change>> {
+        Ok(value)
+    }
     async fn delete(&self, id: u32, dry_run: Option<bool>) -> rpcnet::Result<Option<bool>>;
     async fn bytes(&self, value: Bytes) -> rpcnet::Result<(Vec<u8>, Bytes)>;
     async fn integers(&self, value: (u32, u64, i128)) -> rpcnet::Result<(u32, u64, i128)>;
@@ -272,6 +282,22 @@ async fn accepts_aliases_tags_and_fields_that_are_never_written() {
 
     let login = r#"{"kind":"Login","login":"ann","password":"secret","remember_me":null}"#;
     assert_eq!(ports.call("password", login).await.body, r#""secret""#);
+}
+
+#[tokio::test]
+async fn an_enum_tells_a_cleared_field_from_one_that_is_left_out() {
+    let ports = TestPorts::start().await;
+    for value in ["null", r#""Clear""#, r#"{"Set":"gift"}"#] {
+        ports.assert_unchanged("update", value).await;
+    }
+    assert_eq!(ports.post("/api/Values/update", &[], "{}").await.body, "null");
+    assert_eq!(ports.post("/api/Values/update", &[], r#"{"note":"Clear"}"#).await.body, r#""Clear""#);
+}
+
+#[tokio::test]
+async fn a_syntax_error_has_its_position_and_its_own_advice() {
+    let response = TestPorts::start().await.post("/api/Values/delete", &[], r#"{"id":1,}"#).await;
+    response.assert(400, "invalid JSON: trailing comma at line 1 column 9; correct the syntax");
 }
 
 #[tokio::test]

@@ -128,6 +128,17 @@ fn check_parameters(method: &Method, method_errors: &mut MethodErrors<'_>) {
             "an RPC method can take only one stream: combine them into one stream of an enum",
         );
     }
+
+    let mut taken: Vec<_> =
+        method.parameters.iter().filter_map(Parameter::ident).map(names::unraw_name).collect();
+    for alias in method.parameters.iter().flat_map(|parameter| &parameter.aliases) {
+        if taken.contains(&alias.value()) {
+            method_errors
+                .reject(alias, "this name is already used by a parameter of the method: remove the `alias`");
+        }
+        taken.push(alias.value());
+    }
+
     for parameter in &method.parameters {
         if let Some(attr) = parameter.attrs.first() {
             method_errors

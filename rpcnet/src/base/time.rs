@@ -15,7 +15,25 @@ pub(crate) fn timeout_or_never(timeout: Duration) -> Duration {
     if timeout.is_zero() { DURATION_MAX } else { timeout.min(DURATION_MAX) }
 }
 
-/// Returns the time of the system, even if that of tokio is paused. For measuring computations.
-pub(crate) fn real_now() -> Instant {
-    Instant::now()
+/// The clocks that measure a computation.
+#[derive(Clone, Copy)]
+pub(crate) struct Clocks {
+    pub(crate) now: fn() -> Instant,
+    /// Returns the processor time of this thread, if the system reports it.
+    pub(crate) processor_time: fn() -> Option<Duration>,
+}
+
+impl Clocks {
+    /// They also run if the time of tokio is paused.
+    pub(crate) const SYSTEM: Self = Self { now: Instant::now, processor_time };
+}
+
+#[cfg(target_os = "linux")]
+fn processor_time() -> Option<Duration> {
+    nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().ok().map(Duration::from)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn processor_time() -> Option<Duration> {
+    None
 }

@@ -352,7 +352,10 @@ mod json {
 
     #[test]
     fn invalid_json_is_rejected_with_its_position() {
-        assert_eq!(from_json::<u8>("").unwrap_err(), "EOF while parsing a value at line 1 column 0");
+        assert_eq!(
+            from_json::<u8>("").unwrap_err(),
+            "invalid JSON: EOF while parsing a value at line 1 column 0"
+        );
         for text in
             ["1 2", "01", "+1", "1.", "NaN", "1e999", "256", "-1", "null", "[1]", "1,", "1/**/", "\u{feff}1"]
         {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::{DescribedType, MethodDescriptor};
 use crate::{
     base::MethodId,
-    codec::{CodecError, Codecs, Layout, MessageType},
+    codec::{CodecError, Codecs, Layout, MessageType, Renamed},
     wire::MethodVersions,
 };
 
@@ -43,25 +43,57 @@ pub(crate) type TypePair = &'static [MessageType; 2];
 
 impl MethodLayout {
     fn new(descriptor: &'static MethodDescriptor, [arguments, item]: TypePair, [ok, err]: TypePair) -> Self {
-        let arguments = Layout::new(descriptor.path, *arguments, Some(descriptor.argument_names()));
+        let mut arguments = Layout::new(descriptor.path, *arguments, Some(descriptor.argument_names()));
+        arguments.argument_aliases = descriptor.argument_aliases;
         let [request_item, ok, err] =
             [item, ok, err].map(|message| Layout::new(descriptor.path, *message, None));
-        let description =
-            [&arguments, &request_item, &ok, &err].map(|layout| &*layout.description).join("\n");
-        let hash = MethodId::from_name(&description).to_bits();
-        let streams = u32::from(descriptor.kind.has_request_stream())
-            | u32::from(descriptor.kind.has_response_stream()) << 1;
-        let fingerprint = ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams;
-        Self {
+
+        let mut layout = Self {
             descriptor,
-            fingerprint,
+            fingerprint: 0,
             arguments,
             request_item,
             ok,
             err,
             http_status: OnceLock::new(),
             described_types: OnceLock::new(),
+        };
+        layout.fingerprint = layout.fingerprint_with(layout.arguments.description());
+        layout
+    }
+
+    /// Returns the fingerprint of a version whose arguments have this description.
+    fn fingerprint_with(&self, arguments: String) -> u32 {
+        let [request_item, ok, err] = [&self.request_item, &self.ok, &self.err].map(Layout::description);
+        let hash = MethodId::from_name(&[arguments, request_item, ok, err].join("\n")).to_bits();
+
+        let kind = self.descriptor.kind;
+        let streams = u32::from(kind.has_request_stream()) | u32::from(kind.has_response_stream()) << 1;
+        ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams
+    }
+
+    /// Returns an error if the arguments of a client with this fingerprint have an unknown name at the position of a missing one, and it
+    /// can be another argument instead of a renamed one.
+    pub(crate) fn check_renamed_arguments(&self, message: &[u8], fingerprint: u32) -> Result<(), CodecError> {
+        let renamed = self.arguments.renamed_arguments(message);
+        let has_version = |optional| {
+            self.fingerprint_with(self.arguments.describe_other_version(&renamed, optional)) == fingerprint
+        };
+        if renamed.is_empty() || has_version(None) {
+            return Ok(());
         }
+
+        // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
+        let is_doubtful = |argument: &&Renamed| match self.arguments.is_optional_argument(argument.index) {
+            // Only generated clients write the arguments in the order of the parameters.
+            _ if fingerprint == 0 => true,
+            true => !argument.is_null,
+            false => has_version(Some(argument.index)),
+        };
+        let Some(Renamed { index, name, .. }) = renamed.iter().find(is_doubtful) else { return Ok(()) };
+
+        let (unknown, missing) = (format!("{name:?}"), self.descriptor.argument_names()[*index]);
+        Err(CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{missing}`")))
     }
 
     /// Returns the layouts of all methods that this process has used.

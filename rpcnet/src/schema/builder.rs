@@ -93,7 +93,9 @@ impl Builder {
                 Type::Optional(_) | Type::Unit => Presence::Optional,
                 _ => Presence::Required,
             };
-            Field { name: name.to_owned(), aliases: Vec::new(), value, presence, may_be_omitted: false }
+            let aliases = layout.descriptor.argument_aliases.iter().filter(|(_, present)| *present == name);
+            let aliases = aliases.map(|(alias, _)| (*alias).to_owned()).collect();
+            Field { name: name.to_owned(), aliases, value, presence, may_be_omitted: false }
         };
         names.into_iter().zip(types).map(argument).collect()
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{
     Change, Definition,
     Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
-    Field, MethodSchema, Presence, Report, Schema, ServiceSchema, Severity, Type, Variant, untraced,
+    Field, MethodSchema, Presence, Report, Schema, ServiceSchema, Severity, Type, Variant, hidden, untraced,
 };
 use crate::{codec::NESTING_DEPTH_MAX, descriptor::Idempotency};
 
@@ -20,8 +20,22 @@ pub fn check(old: &Schema, new: &Schema) -> Report {
     let (mut report, empty) = (Report::default(), ServiceSchema::default());
     for name in old.services.keys().chain(new.services.keys()).collect::<BTreeSet<_>>() {
         let [old, new] = [old, new].map(|schema| schema.services.get(name).unwrap_or(&empty));
-        Comparison { old, new, report: &mut report, is_response: false, visited: BTreeSet::new(), depth: 0 }
-            .compare_services(name);
+        let revealed = hidden::reveal(old).zip(hidden::reveal(new));
+
+        let traced = [old, new];
+        let (old, new) = revealed.as_ref().map_or((old, new), |(old, new)| (old, new));
+        let visited = BTreeSet::new();
+        Comparison {
+            old,
+            new,
+            traced,
+            report: &mut report,
+            is_response: false,
+            is_hidden: false,
+            visited,
+            depth: 0,
+        }
+        .compare_services(name);
     }
     report
 }
@@ -29,8 +43,12 @@ pub fn check(old: &Schema, new: &Schema) -> Report {
 struct Comparison<'s> {
     old: &'s ServiceSchema,
     new: &'s ServiceSchema,
+    /// The services without their [`hidden`] types.
+    traced: [&'s ServiceSchema; 2],
     report: &'s mut Report,
     is_response: bool,
+    /// Whether only schemars describes the current type. It does not show aliases, so calls that seem to fail can succeed.
+    is_hidden: bool,
     /// The named types that were compared for the current request or response.
     visited: BTreeSet<(&'s Type, &'s Type)>,
     depth: usize,
@@ -41,7 +59,7 @@ impl<'s> Comparison<'s> {
         let (old_clients, new_clients) =
             if self.is_response { (backward, forward) } else { (forward, backward) };
         let severity = match (old_clients, forward, backward) {
-            (AllFail, ..) => Severity::Breaking,
+            (AllFail, ..) if !self.is_hidden => Severity::Breaking,
             (_, Works, Works | Ignored) => Severity::Info,
             _ => Severity::Warning,
         };
@@ -67,6 +85,16 @@ impl<'s> Comparison<'s> {
             change.severity = Severity::Breaking;
         }
         change
+    }
+
+    /// Adds a change with which calls can succeed with another value than the one that was sent.
+    fn add_changed_value(&mut self, at: &str, description: String) {
+        self.add(at, description, Unknown, Unknown).severity = Severity::Breaking;
+    }
+
+    /// Returns the sender and the receiver in the calls of old clients.
+    fn for_old_clients<T>(&self, old: T, new: T) -> (T, T) {
+        if self.is_response { (new, old) } else { (old, new) }
     }
 
     fn start_message(&mut self, is_response: bool) {
@@ -137,17 +165,36 @@ impl<'s> Comparison<'s> {
 
     /// Matches arguments as a server does: by name, and with equal counts also by position.
     fn compare_arguments(&mut self, at: &str, old: &'s [Field], new: &'s [Field]) {
-        let lacks = |fields: &[Field], field: &Field| fields.iter().all(|other| other.name != field.name);
-        let is_renamed = |(before, after): &(&Field, &Field)| {
-            old.len() == new.len() && lacks(new, before) && lacks(old, after)
+        let reads = |receiver: &Field, sender: &Field| {
+            receiver.name == sender.name || receiver.aliases.contains(&sender.name)
         };
+        let has_other_partner = |field: &Field, fields: &[Field], paired: &Field| {
+            fields.iter().any(|other| other != paired && (reads(field, other) || reads(other, field)))
+        };
+        let is_renamed = |(before, after): &(&Field, &Field)| {
+            old.len() == new.len()
+                && before.name != after.name
+                && !has_other_partner(before, new, after)
+                && !has_other_partner(after, old, before)
+        };
+
         let (mut other_old, mut other_new) = (Vec::from_iter(old), Vec::from_iter(new));
         for (before, after) in old.iter().zip(new).filter(is_renamed) {
-            let description = format!(
-                "argument `{}` renamed to `{}`; it must have the same meaning",
-                before.name, after.name
-            );
-            self.add(at, description, Works, Works).severity = Severity::Warning;
+            let (old_name, name) = (&before.name, &after.name);
+            let is_read = [reads(after, before), reads(before, after)];
+
+            if is_read.contains(&true) {
+                // Without an alias, a server finds an optional argument by its position only if nothing else has changed.
+                let are_required = [before, after].iter().all(|field| field.presence == Presence::Required);
+                let [forward, backward] =
+                    is_read.map(|is_read| if is_read || are_required { Works } else { Unknown });
+                self.add(at, format!("argument `{name}` renamed from `{old_name}`"), forward, backward);
+            } else {
+                self.add_changed_value(at, format!(
+                    "argument `{name}` is in place of `{old_name}`; if it was renamed, add `#[rpc(alias = \"{old_name}\")]` to it, and \
+                     otherwise keep `{old_name}` until no client sends it"
+                ));
+            }
             self.compare_types(&format!("{at}.{}", after.name), &before.value, &after.value);
             other_old.retain(|field| *field != before);
             other_new.retain(|field| *field != after);
@@ -210,7 +257,14 @@ impl<'s> Comparison<'s> {
             (Type::Tuple(old), Type::Tuple(new)) if old.len() == new.len() => {
                 self.compare_elements(at, old, new);
             }
-            (Type::Named(old), Type::Named(new)) => return self.compare_definitions(at, old, new),
+            (Type::Named(old), Type::Named(new)) => {
+                let is_traced =
+                    self.traced[0].types.contains_key(old) && self.traced[1].types.contains_key(new);
+                let outer = std::mem::replace(&mut self.is_hidden, !is_traced);
+                let effects = self.compare_definitions(at, old, new);
+                self.is_hidden = outer;
+                return effects;
+            }
             _ if old == new => {}
             _ => return Some((conversion_effect(old, new), conversion_effect(new, old))),
         }
@@ -292,7 +346,19 @@ impl<'s> Comparison<'s> {
                 label(&field.name)
             ),
         };
-        for pair in pair_by_name(old, new, |field| (&field.name, &field.aliases)) {
+        let pairs = pair_by_name(old, new, |field| (&field.name, &field.aliases));
+        for (old, new) in replacements(&pairs) {
+            if self.for_old_clients(old, new).1.presence == Presence::Optional
+                && self.can_be_renamed(old, new)
+            {
+                self.add_changed_value(at, format!(
+                    "{} can be `{}` with a new name, whose value would be lost; keep the name, or remove `{}` in a later version",
+                    label(&new.name), old.name, old.name
+                ));
+            }
+        }
+
+        for pair in pairs {
             match pair {
                 Pair::Added(new) => {
                     self.add_missing_field(at, describe(new, "added"), missing_effect(new), old_unknown);
@@ -318,7 +384,9 @@ impl<'s> Comparison<'s> {
                             forward,
                             backward,
                         );
-                        if backward == Ignored {
+                        if change.old_clients == Ignored {
+                            change.severity = Severity::Breaking;
+                        } else if backward == Ignored {
                             change.severity = change.severity.max(Severity::Warning);
                         }
                     } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
@@ -328,9 +396,42 @@ impl<'s> Comparison<'s> {
                         );
                         self.add(at, description, forward, backward);
                     }
+                    self.compare_defaults(at, &label(&new.name), old, new);
                     self.compare_types(&format!("{at}.{}", new.name), &old.value, &new.value);
                 }
             }
+        }
+    }
+
+    /// Returns whether a removed and an added field have similar names, or types that hold the same values.
+    fn can_be_renamed(&self, old: &Field, new: &Field) -> bool {
+        let content = |schema: &ServiceSchema, value: &Type| match schema.resolve(value) {
+            Type::Optional(content) => schema.resolve(content).clone(),
+            value => value.clone(),
+        };
+        let letters = |field: &Field| field.name.to_lowercase().replace(['_', '-'], "");
+
+        let (before, after) = (content(self.old, &old.value), content(self.new, &new.value));
+        letters(old) == letters(new)
+            || std::mem::discriminant(&before) == std::mem::discriminant(&after)
+            || conversion_effect(&before, &after) != AllFail
+    }
+
+    /// Reports a field that a sender leaves out at its default, if only one of the two defaults is `None`.
+    fn compare_defaults(&mut self, at: &str, label: &str, old: &Field, new: &Field) {
+        let types = [self.old.resolve(&old.value), self.new.resolve(&new.value)];
+        let [was_option, is_option] = types.map(|value| matches!(value, Type::Optional(_)));
+        let (sender, receiver) = self.for_old_clients(old, new);
+
+        if was_option != is_option
+            && !types.contains(&&Type::Any)
+            && sender.may_be_omitted
+            && receiver.presence == Presence::Optional
+        {
+            self.add_changed_value(
+                at,
+                format!("{label} is left out at its default, but only one version has `None` as the default"),
+            );
         }
     }
 
@@ -356,7 +457,21 @@ impl<'s> Comparison<'s> {
 
         let old_variants = untraced::variants_without_aliases(old, new);
         let new_variants = untraced::variants_without_aliases(new, old);
-        for pair in pair_by_name(&old_variants, &new_variants, |variant| (&variant.name, &variant.aliases)) {
+        let pairs = pair_by_name(&old_variants, &new_variants, |variant| (&variant.name, &variant.aliases));
+        for (old, new) in replacements(&pairs) {
+            if self.for_old_clients(old_accepts, new_accepts).1
+                && old.content.is_none()
+                && new.content.is_none()
+            {
+                let change = format!(
+                    "can be `{}` with a new name, which would arrive as the variant with `other`; keep the name",
+                    old.name
+                );
+                self.add_changed_value(at, describe(new, &change));
+            }
+        }
+
+        for pair in pairs {
             match pair {
                 Pair::Added(new) => {
                     self.add(at, describe(new, "added"), Works, unknown(new, old_accepts));
@@ -368,12 +483,15 @@ impl<'s> Comparison<'s> {
                     if old.name != new.name {
                         let forward = if new_reads { Works } else { unknown(old, new_accepts) };
                         let backward = if old_reads { Works } else { unknown(new, old_accepts) };
-                        self.add(
+                        let change = self.add(
                             at,
                             describe(new, &format!("renamed from `{}`", old.name)),
                             forward,
                             backward,
                         );
+                        if change.old_clients == Ignored {
+                            change.severity = Severity::Breaking;
+                        }
                     }
                     self.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
                 }
@@ -407,6 +525,14 @@ fn pair_by_name<'s, T: Copy>(
     let removed = old.iter().filter(|old| new.iter().all(|new| pair(**old, *new).is_none()));
     let added = new.iter().filter(|new| old.iter().all(|old| pair(*old, **new).is_none()));
     kept.chain(removed.copied().map(Pair::Removed)).chain(added.copied().map(Pair::Added)).collect()
+}
+
+/// Returns each removed item with each added one.
+fn replacements<T: Copy>(pairs: &[Pair<T>]) -> Vec<(T, T)> {
+    let removed =
+        pairs.iter().filter_map(|pair| if let Pair::Removed(old) = pair { Some(*old) } else { None });
+    let added = pairs.iter().filter_map(|pair| if let Pair::Added(new) = pair { Some(*new) } else { None });
+    removed.flat_map(|old| added.clone().map(move |new| (old, new))).collect()
 }
 
 /// Returns the effect of a message without this field on a receiver that has it.

@@ -29,6 +29,7 @@
 
 mod builder;
 mod check;
+mod hidden;
 #[doc(hidden)]
 pub mod plain;
 mod report;
@@ -144,7 +145,7 @@ pub struct ServiceSchema {
     /// Not written, because programs compare the text with their committed files.
     #[serde(skip)]
     formats: plain::Formats,
-    /// The types according to `#[rpc_trait(schemars)]`. The check and release `92f950c` ignore them.
+    /// The types according to `#[rpc_trait(schemars)]`. Release `92f950c` ignores them.
     #[serde(default, skip_serializing_if = "is_default")]
     plain: Option<plain::StoredModel>,
 }

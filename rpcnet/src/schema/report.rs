@@ -61,7 +61,8 @@ pub enum Severity {
     Info,
     /// Some calls can fail, a value is no longer read, or the servers must be upgraded first.
     Warning,
-    /// The effect on old clients is [`Effect::AllFail`], or they lack a field that [may be required](super::Presence::Unknown).
+    /// The effect on old clients is [`Effect::AllFail`], they lack a field that [may be required](super::Presence::Unknown), or a value
+    /// can arrive changed without an error.
     Breaking,
 }
 

@@ -216,3 +216,13 @@ impl FuzzConnection {
 pub fn named_to_json(message: &[u8]) -> Option<Bytes> {
     crate::codec::named_to_json(message).ok()
 }
+
+/// Decodes the plain JSON of the only argument of a method.
+pub fn decode_plain<T: serde::Serialize + serde::de::DeserializeOwned>(
+    json: &[u8],
+) -> Result<T, crate::CodecError> {
+    use crate::codec::{Parameters, plain};
+
+    let message = [plain::PREFIX, b"[", json, b"]"].concat();
+    plain::decode(&message, Parameters { names: &["value"], aliases: &[] }).map(|(value,)| value)
+}

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
+mod check;
 mod described;
 mod formats;
 mod released;

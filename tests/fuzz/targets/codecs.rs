@@ -1,28 +1,19 @@
-//! Decodes arbitrary bytes as values. Decoding must not panic, its memory use must be bounded by a constant times the
+//! Decodes arbitrary bytes as values. Decoding must not panic, its memory and work must be bounded by a constant times the
 //! input, and a decoded value must survive encoding and decoding.
 //!
 //! `cargo fuzz run --fuzz-dir tests/fuzz --target-dir target/fuzz --sanitizer none codecs`
 
 #![no_main]
 
+mod values;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use libfuzzer_sys::fuzz_target;
-use peak_alloc::PeakAlloc;
 use rpcnet::{AppError, Codec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-#[global_allocator]
-static ALLOCATOR: PeakAlloc = PeakAlloc;
-
-/// The bytes that may be allocated per byte of input.
-///
-/// The largest element below takes about 200 bytes and can be announced by one byte. It is stored in a vector that doubles
-/// when it grows and keeps the old half until the elements are moved, which is the factor 3.
-const ALLOCATED_PER_BYTE_MAX: usize = 256 * 3;
-
-/// The bytes that may be allocated for any input: an error with its text, and 1024 elements that take no byte of input.
-const ALLOCATED_BASE_MAX: usize = 128 << 10;
+use self::values::{Document, Event, Lookup, Page, check_cost};
 
 /// A value with one field of each kind.
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,16 +43,8 @@ enum OrderLine {
 struct Chain(Option<Box<Chain>>);
 
 fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
-    let before = ALLOCATOR.current_usage();
-    ALLOCATOR.reset_peak_usage();
-    let value = codec.decode::<T>(bytes);
-    let peak = ALLOCATOR.peak_usage().saturating_sub(before);
-    assert!(
-        peak <= bytes.len() * ALLOCATED_PER_BYTE_MAX + ALLOCATED_BASE_MAX,
-        "{codec:?} allocated {peak} bytes to decode {} bytes as {}",
-        bytes.len(),
-        std::any::type_name::<T>()
-    );
+    let value = check_cost(bytes.len(), || codec.decode::<T>(bytes));
+
     // bincode returns an error for values that start like a JSON message.
     if let Ok(value) = value
         && let Ok(encoded) = codec.encode(&value)
@@ -79,9 +62,15 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
     }
 }
 
+/// For types with buffers, whose values serde can change on the way back.
+fn check_buffers<T: DeserializeOwned>(codec: Codec, bytes: &[u8]) {
+    let _ = check_cost(bytes.len(), || codec.decode::<T>(bytes));
+}
+
 /// Returns a message of the named codec with this value, and the names of the types above.
 fn named_message(value: &[u8]) -> Vec<u8> {
-    const NAMES: &str = "name lines notes numbers blob float id error parent empty None One Pair Nested line others Ok Err $map";
+    const NAMES: &str = "name lines notes numbers blob float id error parent empty None One Pair Nested line others Ok Err $map \
+                         t A B C D l m u e a z n c k r v p";
 
     let mut message = [Codec::JSON_PREFIX, &[1], &(value.len() as u32).to_le_bytes(), value].concat();
     message.push(NAMES.split(' ').count() as u8);
@@ -117,7 +106,7 @@ fuzz_target!(|data: &[u8]| {
         check_conversion(bytes);
     }
 
-    match choice / 3 % 8 {
+    match choice / 3 % 12 {
         0 => check_decode::<Order>(codec, bytes),
         1 => check_decode::<(Vec<f32>, Vec<Vec<f64>>, Option<Option<i128>>)>(codec, bytes),
         2 => check_decode::<OrderLine>(codec, bytes),
@@ -125,6 +114,10 @@ fuzz_target!(|data: &[u8]| {
         4 => check_decode::<Vec<()>>(codec, bytes),
         5 => check_decode::<Vec<Vec<String>>>(codec, bytes),
         6 => check_decode::<BTreeMap<String, OrderLine>>(codec, bytes),
-        _ => check_decode::<(bytes::Bytes, Vec<u8>, [u64; 4], Option<char>)>(codec, bytes),
+        7 => check_decode::<(bytes::Bytes, Vec<u8>, [u64; 4], Option<char>)>(codec, bytes),
+        8 => check_buffers::<Document>(codec, bytes),
+        9 => check_buffers::<Event>(codec, bytes),
+        10 => check_buffers::<BTreeMap<String, Page>>(codec, bytes),
+        _ => check_buffers::<Vec<Lookup>>(codec, bytes),
     }
 });

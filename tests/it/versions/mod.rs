@@ -6,6 +6,7 @@ macro_rules! messages {
 }
 
 mod calls;
+mod changed_values;
 mod deprecated_names;
 mod dynamic_types;
 mod foreign_types;

@@ -194,7 +194,7 @@ async fn arguments_and_methods_changed() {
         async fn optional(&self, id: u8) -> Result<u8, ()> {
             Ok(id)
         }
-        async fn renamed(&self, number: u8) -> Result<u8, ()> {
+        async fn renamed(&self, #[rpc(alias = "id")] number: u8) -> Result<u8, ()> {
             Ok(number)
         }
         async fn reordered(&self, _region: u8, id: u8) -> Result<u8, ()> {

@@ -5,23 +5,23 @@ use serde::de::IgnoredAny;
 use super::cursor::{self, Cursor, unquote};
 use crate::codec::{
     CodecError,
-    arguments::{Arguments, TuplePart, unknown_name},
+    model::arguments::{Arguments, Parameters, TuplePart, unknown_name},
 };
 
 /// Checks the syntax of a text, and reads the arguments by name from an object, or by position from an array.
-pub(super) fn parse<'t>(
-    names: &[&'static str],
+pub(in crate::codec) fn parse<'t>(
+    parameters: Parameters<'_>,
     text: &'t [u8],
 ) -> Result<Arguments<'t, &'t str>, CodecError> {
-    parse_in_order(names, text).map_or_else(|| parse_any(names, cursor::validate(text)?), Ok)
+    parse_in_order(parameters.names, text).map_or_else(|| parse_any(parameters, cursor::validate(text)?), Ok)
 }
 
 /// Like [`parse`], but rejects an argument that the method does not have.
-pub(super) fn parse_known<'t>(
-    names: &[&'static str],
+pub(in crate::codec) fn parse_known<'t>(
+    parameters: Parameters<'_>,
     text: &'t [u8],
 ) -> Result<Arguments<'t, &'t str>, CodecError> {
-    if let Some(arguments) = parse_in_order(names, text) {
+    if let Some(arguments) = parse_in_order(parameters.names, text) {
         return Ok(arguments);
     }
 
@@ -30,12 +30,12 @@ pub(super) fn parse_known<'t>(
     let is_object = cursor.take("{");
     while is_object && !cursor.take("}") {
         let name = cursor.take_string()?;
-        if !names.contains(&&*name) {
-            return Err(unknown_name("argument", &name, names.iter().copied()));
+        if parameters.index_of(&name).is_none() {
+            return Err(unknown_name("argument", &name, parameters.names.iter().copied()));
         }
         cursor.take_value()?;
     }
-    parse_any(names, text)
+    parse_any(parameters, text)
 }
 
 /// Reads the object that a client with the same parameters writes. One pass checks the syntax of a value and finds its end.
@@ -56,13 +56,13 @@ fn parse_in_order<'t>(names: &[&'static str], text: &'t [u8]) -> Option<Argument
     (rest == "}" && !names.is_empty()).then(|| Arguments::by_position(values))
 }
 
-fn parse_any<'t>(names: &[&'static str], text: &'t str) -> Result<Arguments<'t, &'t str>, CodecError> {
+fn parse_any<'t>(parameters: Parameters<'_>, text: &'t str) -> Result<Arguments<'t, &'t str>, CodecError> {
     let mut cursor = Cursor::new(text);
     if cursor.take("{") {
         let take_member =
             |cursor: &mut Cursor<'t>| Ok((unquote(cursor.take_value()?)?, cursor.take_value()?));
         return Arguments::by_name(
-            names,
+            parameters,
             std::iter::from_fn(|| (!cursor.take("}")).then(|| take_member(&mut cursor))),
         );
     }
@@ -70,6 +70,7 @@ fn parse_any<'t>(names: &[&'static str], text: &'t str) -> Result<Arguments<'t, 
         return Err(CodecError::new("the arguments must be an object or an array"));
     }
 
+    let names = parameters.names;
     let values = names.iter().map(|_| cursor.take_value().ok()).collect();
     if !cursor.take("]") {
         return Err(CodecError::new(format_args!("too many arguments: the method takes {}", names.len())));
@@ -78,7 +79,7 @@ fn parse_any<'t>(names: &[&'static str], text: &'t str) -> Result<Arguments<'t, 
 }
 
 /// Returns the text of the tuple, for a [`Cursor`]: it has a comma after the last element too.
-pub(super) fn to_tuple(arguments: &Arguments<'_, &str>) -> String {
+pub(in crate::codec) fn to_tuple(arguments: &Arguments<'_, &str>) -> String {
     let len: usize = arguments.values.iter().map(|value| value.map_or(0, str::len) + 8).sum();
     let mut text = String::with_capacity(len);
 

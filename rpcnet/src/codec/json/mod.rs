@@ -6,11 +6,10 @@
 //! A value for which JSON has no form is an object with a tag. A plain string would not be enough: `#[serde(flatten)]` and
 //! `untagged` read a value before its type is known, and would take the base64 text of bytes for the bytes themselves.
 
-mod arguments;
-mod cursor;
+pub(super) mod arguments;
+pub(super) mod cursor;
+mod lexer;
 pub(super) mod number;
-pub mod plain;
-mod reader;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -19,23 +18,29 @@ use bytes::BytesMut;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::writer::Writer;
-use self::{cursor::Cursor, reader::Reader};
+use self::{
+    cursor::{Cursor, Scratch},
+    lexer::JsonLexer,
+};
 use super::{
     Codec, CodecError, ORIGINAL_SEPARATOR,
-    arguments::{ArgumentNames, locate_argument_error},
-    backtracking,
-    erased::{ErasedDeserializer, ErasedSerialize, Source},
-    outline::{Outline, Tee},
-    position::locate_error,
+    check::outline::{Outline, Tee},
+    model::{
+        arguments::{ArgumentNames, Parameters, Renamed, locate_argument_error},
+        backtracking,
+        erased::{ErasedDeserializer, ErasedSerialize, Source},
+        position::locate_error,
+    },
+    reader::Reader,
 };
-use crate::base::time::real_now;
+use crate::base::time::Clocks;
 
-const BYTES_TAG: &str = r#""$bytes""#;
-const FLOAT_TAG: &str = r#""$float""#;
-const MAP_TAG: &str = r#""$map""#;
-const SOME_TAG: &str = r#""$some""#;
+pub(super) const BYTES_TAG: &str = r#""$bytes""#;
+pub(super) const FLOAT_TAG: &str = r#""$float""#;
+pub(super) const MAP_TAG: &str = r#""$map""#;
+pub(super) const SOME_TAG: &str = r#""$some""#;
 /// The only field that a `RawValue` of serde_json writes. It contains the JSON as a string.
-const RAW_TAG: &str = r#""$serde_json::private::RawValue""#;
+pub(super) const RAW_TAG: &str = r#""$serde_json::private::RawValue""#;
 /// [`RAW_TAG`] without its quotes, which is also the name of the type.
 pub(super) const RAW_KEY: &str = "$serde_json::private::RawValue";
 const TAGS: [&str; 4] = [BYTES_TAG, FLOAT_TAG, MAP_TAG, SOME_TAG];
@@ -58,9 +63,12 @@ pub(super) fn encode(
 }
 
 #[inline(never)]
-pub(super) fn decode<T: DeserializeOwned>(message: &[u8], names: ArgumentNames<'_>) -> Result<T, CodecError> {
+pub(super) fn decode<T: DeserializeOwned>(
+    message: &[u8],
+    parameters: Option<Parameters<'_>>,
+) -> Result<T, CodecError> {
     let mut value = None;
-    decode_with(message, names, &mut |deserializer| {
+    decode_with(message, parameters, &mut |deserializer| {
         value = Some(T::deserialize(deserializer)?);
         Ok(())
     })?;
@@ -69,25 +77,28 @@ pub(super) fn decode<T: DeserializeOwned>(message: &[u8], names: ArgumentNames<'
 
 pub(super) fn decode_with(
     message: &[u8],
-    names: ArgumentNames<'_>,
+    parameters: Option<Parameters<'_>>,
     deserialize: &mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>,
 ) -> Result<(), CodecError> {
     // Only arguments can be followed by their original form.
     let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
-    let arguments = names.map(|names| arguments::parse(names, split(message).0)).transpose()?;
+    let arguments =
+        parameters.map(|parameters| arguments::parse(parameters, split(message).0)).transpose()?;
     let tuple = arguments.as_ref().map(arguments::to_tuple);
     let text = tuple.as_deref().map_or_else(|| cursor::validate(content), Ok)?;
 
-    let needs_buffer = text.contains('\\') || text.contains(BYTES_TAG);
-    let mut buffer = vec![0; if needs_buffer { text.len() } else { 0 }];
-    let mut reader = Reader::new(Cursor::new(text), &mut buffer);
-    let result = backtracking::limit(message.len(), real_now, || {
+    let mut space = Vec::new();
+    let mut reader =
+        Reader::new(JsonLexer { cursor: Cursor::new(text), scratch: Scratch::new(&mut space, text) });
+    let result = backtracking::limit(message.len(), Clocks::SYSTEM, || {
         deserialize(&mut ErasedDeserializer::new(&mut reader, message.len()))
     });
 
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
-    result.map_err(|error| match names {
-        Some(names) => locate_argument_error(names, is_missing, &reader.positions(), error),
+    result.map_err(|error| match parameters {
+        Some(Parameters { names, .. }) => {
+            locate_argument_error(names, is_missing, &reader.positions(), error)
+        }
         None => locate_error("", &reader.positions(), 0, error),
     })
 }
@@ -111,13 +122,20 @@ pub(super) fn reject_nested_raw_key(json: &str) -> Result<(), CodecError> {
 
 /// Returns the source of a valid JSON text without escapes.
 pub(super) fn source(text: &str) -> impl Source<'_> {
-    Reader::new(Cursor::new(text), &mut [])
+    Reader::new(JsonLexer { cursor: Cursor::new(text), scratch: Scratch::Free(&mut []) })
 }
 
-/// Returns an error if [`decode`] would take an unknown argument for a renamed one.
-pub(super) fn reject_renamed_arguments(message: &[u8], names: &[&'static str]) -> Result<(), CodecError> {
-    // `decode` reports all other errors.
-    arguments::parse(names, split(message).0).map_or(Ok(()), |arguments| arguments.reject_renamed())
+/// Returns the arguments that [`decode`] finds by their positions. That function reports all errors.
+pub(super) fn renamed_arguments(message: &[u8], parameters: Parameters<'_>) -> Vec<Renamed> {
+    arguments::parse(parameters, split(message).0).map_or(Vec::new(), |arguments| arguments.renamed("null"))
+}
+
+/// Returns the text of the value that [`decode`] reads.
+pub(super) fn value_text(message: &[u8], parameters: Option<Parameters<'_>>) -> Result<String, CodecError> {
+    match parameters {
+        Some(parameters) => Ok(arguments::to_tuple(&arguments::parse(parameters, split(message).0)?)),
+        None => cursor::validate(split(message).0).map(str::to_owned),
+    }
 }
 
 /// Returns the text of a message, and its original form if it has one.

@@ -4,8 +4,48 @@ use serde::Serialize;
 
 use crate::codec::{
     CodecError,
-    erased::{AnyVisitor, Hint, Scalar, Token},
+    model::{
+        bulk::NumberType,
+        erased::{AnyVisitor, Hint, Scalar, Token},
+    },
 };
+
+/// A number in binary form.
+#[derive(Clone, Copy)]
+pub(in crate::codec) enum Number {
+    Unsigned(u128),
+    Negative(i128),
+    F32(f32),
+    F64(f64),
+}
+
+impl Number {
+    /// Removes the first element of a list of numbers.
+    #[inline]
+    pub(in crate::codec) fn take(number_type: NumberType, numbers: &mut &[u8]) -> Option<Self> {
+        let bytes = numbers.split_off(..number_type.size())?;
+        Some(match number_type {
+            NumberType::U8 => Self::Unsigned(bytes[0].into()),
+            NumberType::F32 => Self::F32(f32::from_le_bytes(bytes.try_into().ok()?)),
+            NumberType::F64 => Self::F64(f64::from_le_bytes(bytes.try_into().ok()?)),
+        })
+    }
+
+    /// Returns the token that its digits would be parsed as.
+    #[inline(always)]
+    pub(in crate::codec) fn to_token<'t>(self, hint: &Hint) -> Result<Token<'t>, CodecError> {
+        match (self, hint) {
+            (Self::Unsigned(value), Hint::Scalar(Scalar::F32 | Scalar::F64)) => convert(value, hint),
+            (Self::Negative(value), Hint::Scalar(Scalar::F32 | Scalar::F64)) => convert(value, hint),
+            (Self::Unsigned(value), _) => Ok(Token::Unsigned(value)),
+            (Self::Negative(value), _) => Ok(Token::Negative(value)),
+            (Self::F32(value), Hint::Scalar(Scalar::F32)) => Ok(Token::Float(value.into())),
+            (Self::F64(value), Hint::Scalar(Scalar::F64)) => Ok(Token::Float(value)),
+            (Self::F32(value), _) => convert_float(widen_quickly(value), hint),
+            (Self::F64(value), _) => convert_float(value, hint),
+        }
+    }
+}
 
 /// Appends the digits of `widen(float)`, if serde_json writes the same ones for `float` itself. This is several times faster.
 pub(super) fn try_write_f32(float: f32, text: &mut Vec<u8>) -> bool {
@@ -35,7 +75,7 @@ pub(super) fn widen(float: f32) -> f64 {
 }
 
 /// Returns `widen(float)`, for a reader that has no digits.
-pub(in crate::codec) fn widen_quickly(float: f32) -> f64 {
+fn widen_quickly(float: f32) -> f64 {
     let mut digits = Vec::with_capacity(16);
     let is_written = try_write_f32(float, &mut digits);
 
@@ -45,12 +85,12 @@ pub(in crate::codec) fn widen_quickly(float: f32) -> f64 {
 
 /// Returns the token that the digits of a finite number would be parsed as.
 #[cold]
-pub(in crate::codec) fn convert<'t>(number: impl Serialize, hint: &Hint) -> Result<Token<'t>, CodecError> {
+fn convert<'t>(number: impl Serialize, hint: &Hint) -> Result<Token<'t>, CodecError> {
     parse(&serde_json::to_string(&number).map_err(CodecError::new)?, hint)
 }
 
 /// Returns the token of a float, or an error if the requested type would change it.
-pub(in crate::codec) fn convert_float<'t>(float: f64, hint: &Hint) -> Result<Token<'t>, CodecError> {
+pub(super) fn convert_float<'t>(float: f64, hint: &Hint) -> Result<Token<'t>, CodecError> {
     match hint {
         Hint::Scalar(Scalar::F32) if float.is_finite() => convert(float, hint),
         // `serde_json::Value` would store `null`.

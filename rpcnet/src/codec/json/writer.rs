@@ -8,8 +8,10 @@ use serde::Serialize;
 use super::{BYTES_TAG, FLOAT_TAG, MAP_TAG, RAW_TAG, SOME_TAG, TAGS, cursor::plain_len, number};
 use crate::codec::{
     Codec,
-    arguments::{ArgumentNames, tuple_depth},
-    erased::{Event, Sink},
+    model::{
+        arguments::{ArgumentNames, tuple_depth},
+        erased::{Event, Sink},
+    },
 };
 
 /// The initial capacity of the text. A message of this size would otherwise be moved seven times while it grows.

@@ -11,11 +11,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{Codecs, Layout, Support};
 use crate::codec::{
     Codec, CodecError, ORIGINAL_SEPARATOR,
-    budget::MemoryBudget,
-    erased::ErasedSerialize,
+    check::outline::{Outline, Strictness},
     json,
+    model::{budget::MemoryBudget, erased::ErasedSerialize},
     named::{self, Excerpt, Written},
-    outline::{Outline, Strictness},
 };
 
 type Result<T = ()> = std::result::Result<T, CodecError>;

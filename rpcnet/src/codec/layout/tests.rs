@@ -234,7 +234,7 @@ fn a_value_whose_bincode_looks_like_json_is_sent_as_json() {
 #[test]
 fn descriptions_differ_if_bincode_or_names_differ() {
     macro_rules! describe {
-        ($($item:item)*) => { [$({ messages!($item); layout::<Vec<Option<T>>>().description }),*] };
+        ($($item:item)*) => { [$({ messages!($item); layout::<Vec<Option<T>>>().description() }),*] };
     }
     let descriptions = describe! {
         struct T { a: u8, b: u8 }

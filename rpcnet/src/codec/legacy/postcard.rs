@@ -3,7 +3,7 @@
 use super::{BinaryWriter, LegacyCodec};
 use crate::codec::{
     NESTING_DEPTH_MAX,
-    erased::{Hint, Scalar},
+    model::erased::{Hint, Scalar},
     reflect::{Graph, SlotId, Trace, Traceable},
 };
 

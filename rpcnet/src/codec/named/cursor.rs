@@ -1,7 +1,7 @@
-//! Splits a message into its parts, and its value into items.
+//! Splits a message into its parts, and its value into elements.
 
 use super::{NAME_BYTES_MAX, NAMES_MAX, PREFIX, tag};
-use crate::codec::{CodecError, ORIGINAL_SEPARATOR, bulk::NumberType};
+use crate::codec::{CodecError, ORIGINAL_SEPARATOR, json::number::Number, model::bulk::NumberType};
 
 type Result<T> = std::result::Result<T, CodecError>;
 
@@ -52,16 +52,13 @@ impl<'m> Message<'m> {
 
 /// A scalar, a list of numbers, or the start or end of a container.
 #[derive(Clone, Copy)]
-pub(super) enum Item<'m> {
+pub(super) enum Element<'m> {
     End,
     Null,
     Bool(bool),
     /// Precedes a `Null` or another `Some`.
     Some,
-    Unsigned(u128),
-    Negative(i128),
-    F32(f32),
-    F64(f64),
+    Number(Number),
     String(&'m str),
     Bytes(&'m [u8]),
     List,
@@ -69,24 +66,11 @@ pub(super) enum Item<'m> {
     Numbers(NumberType, &'m [u8]),
 }
 
-impl Item<'_> {
-    /// Removes the first element of a list of numbers.
-    #[inline]
-    pub(super) fn take_number(number_type: NumberType, numbers: &mut &[u8]) -> Option<Self> {
-        let bytes = numbers.split_off(..number_type.size())?;
-        Some(match number_type {
-            NumberType::U8 => Item::Unsigned(bytes[0].into()),
-            NumberType::F32 => Item::F32(f32::from_le_bytes(bytes.try_into().ok()?)),
-            NumberType::F64 => Item::F64(f64::from_le_bytes(bytes.try_into().ok()?)),
-        })
-    }
-}
-
 /// The unread part of a value.
 pub(super) struct Cursor<'m> {
     rest: &'m [u8],
     names: &'m [&'m str],
-    /// Whether an item was invalid. The rest is then discarded, because a `Deserialize` can ignore the error and read on.
+    /// Whether an element was invalid. The rest is then discarded, because a `Deserialize` can ignore the error and read on.
     has_failed: bool,
 }
 
@@ -115,32 +99,32 @@ impl<'m> Cursor<'m> {
     }
 
     #[inline(always)]
-    pub(super) fn take_item(&mut self) -> Result<Item<'m>> {
+    pub(super) fn take_element(&mut self) -> Result<Element<'m>> {
         let [tag] = self.take_array()?;
         Ok(match tag {
             tag::FIRST_NAME.. => match self.names.get(usize::from(tag - tag::FIRST_NAME)) {
-                Some(name) => Item::String(name),
+                Some(name) => Element::String(name),
                 None => return Err(self.fail("a name is not in the table of the message")),
             },
-            tag::END => Item::End,
-            tag::NULL => Item::Null,
-            tag::FALSE => Item::Bool(false),
-            tag::TRUE => Item::Bool(true),
-            tag::SOME => Item::Some,
-            tag::UNSIGNED => Item::Unsigned(self.take_varint()?),
+            tag::END => Element::End,
+            tag::NULL => Element::Null,
+            tag::FALSE => Element::Bool(false),
+            tag::TRUE => Element::Bool(true),
+            tag::SOME => Element::Some,
+            tag::UNSIGNED => Element::Number(Number::Unsigned(self.take_varint()?)),
             tag::NEGATIVE => match i128::try_from(self.take_varint()?) {
-                Ok(complement) => Item::Negative(!complement),
+                Ok(complement) => Element::Number(Number::Negative(!complement)),
                 Err(_) => return Err(self.fail("an integer has more than 128 bits")),
             },
-            tag::F32 => Item::F32(f32::from_le_bytes(self.take_array()?)),
-            tag::F64 => Item::F64(f64::from_le_bytes(self.take_array()?)),
-            tag::STRING => Item::String(self.take_string()?),
-            tag::BYTES => Item::Bytes(self.take_list(1)?),
-            tag::LIST => Item::List,
-            tag::MAP => Item::Map,
-            tag::U8_LIST => Item::Numbers(NumberType::U8, self.take_list(1)?),
-            tag::F32_LIST => Item::Numbers(NumberType::F32, self.take_list(4)?),
-            tag::F64_LIST => Item::Numbers(NumberType::F64, self.take_list(8)?),
+            tag::F32 => Element::Number(Number::F32(f32::from_le_bytes(self.take_array()?))),
+            tag::F64 => Element::Number(Number::F64(f64::from_le_bytes(self.take_array()?))),
+            tag::STRING => Element::String(self.take_string()?),
+            tag::BYTES => Element::Bytes(self.take_list(1)?),
+            tag::LIST => Element::List,
+            tag::MAP => Element::Map,
+            tag::U8_LIST => Element::Numbers(NumberType::U8, self.take_list(1)?),
+            tag::F32_LIST => Element::Numbers(NumberType::F32, self.take_list(4)?),
+            tag::F64_LIST => Element::Numbers(NumberType::F64, self.take_list(8)?),
             _ => return Err(self.fail("a value starts with an unknown byte")),
         })
     }
@@ -179,25 +163,15 @@ impl<'m> Cursor<'m> {
         Some(f64::from_le_bytes(*bytes))
     }
 
-    /// Skips the next value if it is a list of these numbers, and returns their bytes. `Bytes` count as a list of `u8`.
-    pub(super) fn take_numbers(&mut self, number_type: NumberType) -> Result<Option<&'m [u8]>> {
-        let is_next = match number_type {
-            NumberType::U8 => self.take_tag(tag::U8_LIST) || self.take_tag(tag::BYTES),
-            NumberType::F32 => self.take_tag(tag::F32_LIST),
-            NumberType::F64 => self.take_tag(tag::F64_LIST),
-        };
-        is_next.then(|| self.take_list(number_type.size())).transpose()
-    }
-
     /// Skips the next value, and returns its bytes.
     pub(super) fn take_value(&mut self) -> Result<&'m [u8]> {
         let start = self.rest;
         let mut depth = 0_usize;
         loop {
-            match self.take_item()? {
-                Item::Some => continue,
-                Item::List | Item::Map => depth += 1,
-                Item::End => depth = depth.checked_sub(1).ok_or_else(|| self.missing_value())?,
+            match self.take_element()? {
+                Element::Some => continue,
+                Element::List | Element::Map => depth += 1,
+                Element::End => depth = depth.checked_sub(1).ok_or_else(|| self.missing_value())?,
                 _ => {}
             }
             if depth == 0 {
@@ -259,7 +233,7 @@ impl<'m> Cursor<'m> {
 
     /// Reads the length of a list, and returns the bytes of its elements.
     #[inline]
-    fn take_list(&mut self, element_bytes: usize) -> Result<&'m [u8]> {
+    pub(super) fn take_list(&mut self, element_bytes: usize) -> Result<&'m [u8]> {
         let len = self.take_len()?;
         self.take_slice(len.saturating_mul(element_bytes))
     }

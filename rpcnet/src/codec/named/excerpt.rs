@@ -5,7 +5,7 @@
 //! shortens long strings and lists of numbers.
 //!
 //! The structure of the decoded excerpt is compared by a hash. A difference proves nothing, because a type can reject a short
-//! list or change a value on purpose: an [`Outline`](crate::codec::outline::Outline) of the whole value decides then.
+//! list or change a value on purpose: an [`Outline`](crate::codec::check::outline::Outline) of the whole value decides then.
 
 use std::ops::Range;
 
@@ -19,9 +19,11 @@ use crate::{
     base::MethodId,
     codec::{
         CodecError,
-        arguments::ArgumentNames,
-        bulk::Numbers,
-        erased::{ErasedSerialize, Event, Sink},
+        model::{
+            arguments::ArgumentNames,
+            bulk::Numbers,
+            erased::{ErasedSerialize, Event, Sink},
+        },
         reflect::{Ambiguity, PartId},
     },
 };

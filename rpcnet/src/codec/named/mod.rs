@@ -10,7 +10,7 @@
 
 mod cursor;
 mod excerpt;
-mod reader;
+mod lexer;
 mod to_json;
 mod writer;
 
@@ -21,20 +21,24 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::to_json::to_json;
 use self::{
-    cursor::{Cursor, Item, Message},
-    reader::Reader,
+    cursor::{Cursor, Element, Message},
     writer::Writer,
 };
 pub(super) use self::{excerpt::Excerpt, writer::Written};
 use super::{
     CodecError,
-    arguments::{ArgumentNames, Arguments, TuplePart, locate_argument_error, tuple_depth},
-    backtracking,
-    erased::{ErasedDeserializer, ErasedSerialize},
-    outline::{Outline, Tee},
-    position::locate_error,
+    check::outline::{Outline, Tee},
+    model::{
+        arguments::{
+            ArgumentNames, Arguments, Parameters, Renamed, TuplePart, locate_argument_error, tuple_depth,
+        },
+        backtracking,
+        erased::{ErasedDeserializer, ErasedSerialize},
+        position::locate_error,
+    },
+    reader::Reader,
 };
-use crate::base::time::real_now;
+use crate::base::time::Clocks;
 
 /// The first bytes of each message. They start with the prefix of JSON, because earlier releases keep only that out of bincode.
 pub(super) const PREFIX: &[u8] = b"\xffJSON\x01";
@@ -62,7 +66,7 @@ mod tag {
 }
 
 /// The maximum length of a name in the table. A type can copy a name for each byte that refers to it.
-const NAME_BYTES_MAX: usize = 32;
+pub(super) const NAME_BYTES_MAX: usize = 32;
 
 /// The maximum number of names in the table.
 const NAMES_MAX: usize = 128;
@@ -83,9 +87,12 @@ pub(super) fn encode(
 }
 
 #[inline(never)]
-pub(super) fn decode<T: DeserializeOwned>(message: &[u8], names: ArgumentNames<'_>) -> Result<T, CodecError> {
+pub(super) fn decode<T: DeserializeOwned>(
+    message: &[u8],
+    parameters: Option<Parameters<'_>>,
+) -> Result<T, CodecError> {
     let mut value = None;
-    decode_with(message, names, &mut |deserializer| {
+    decode_with(message, parameters, &mut |deserializer| {
         value = Some(T::deserialize(deserializer)?);
         Ok(())
     })?;
@@ -94,44 +101,51 @@ pub(super) fn decode<T: DeserializeOwned>(message: &[u8], names: ArgumentNames<'
 
 fn decode_with(
     bytes: &[u8],
-    names: ArgumentNames<'_>,
+    parameters: Option<Parameters<'_>>,
     deserialize: &mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>,
 ) -> Result<(), CodecError> {
     let message = Message::parse(bytes)?;
-    let arguments = match (names, &message.argument_names) {
-        (Some(names), Some(sent)) if names != sent => Some(match_arguments(names, sent, message.cursor())?),
-        _ => None,
-    };
+    let arguments = parameters.and_then(|parameters| match_arguments(parameters, &message)).transpose()?;
 
     let tuple = arguments.as_ref().map(to_tuple);
     let mut reader = Reader::new(Cursor::new(tuple.as_deref().unwrap_or(message.value), &message.names));
-    let result = backtracking::limit(bytes.len(), real_now, || {
+    let result = backtracking::limit(bytes.len(), Clocks::SYSTEM, || {
         deserialize(&mut ErasedDeserializer::new(&mut reader, bytes.len()))
     });
 
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
-    result.map_err(|error| match names {
-        Some(names) => locate_argument_error(names, is_missing, &reader.positions(), error),
+    result.map_err(|error| match parameters {
+        Some(Parameters { names, .. }) => {
+            locate_argument_error(names, is_missing, &reader.positions(), error)
+        }
         None => locate_error("", &reader.positions(), 0, error),
     })?;
-    reader.check_end()
+    reader.lexer.check_end()
 }
 
-/// Returns an error if [`decode`] would take an unknown argument for a renamed one.
-pub(super) fn reject_renamed_arguments(bytes: &[u8], names: &[&'static str]) -> Result<(), CodecError> {
-    // `decode` reports all other errors.
-    let Ok(message) = Message::parse(bytes) else { return Ok(()) };
-    let Some(sent) = &message.argument_names else { return Ok(()) };
-    match_arguments(names, sent, message.cursor()).map_or(Ok(()), |arguments| arguments.reject_renamed())
+/// Returns the arguments that [`decode`] finds by their positions. That function reports all errors.
+pub(super) fn renamed_arguments(bytes: &[u8], parameters: Parameters<'_>) -> Vec<Renamed> {
+    let Ok(message) = Message::parse(bytes) else { return Vec::new() };
+    if message.argument_names.as_ref().is_none_or(|sent| sent.len() != parameters.names.len()) {
+        return Vec::new();
+    }
+
+    let arguments = match_arguments(parameters, &message).and_then(Result::ok);
+    arguments.map_or(Vec::new(), |arguments| arguments.renamed(&[tag::NULL]))
 }
 
+/// Returns `None` if the message has the tuple of these parameters.
 fn match_arguments<'m>(
-    names: &[&'static str],
-    sent: &[&'m str],
-    cursor: Cursor<'m>,
-) -> Result<Arguments<'m, &'m [u8]>, CodecError> {
-    let values = split_arguments(cursor, sent.len())?;
-    Arguments::by_name(names, sent.iter().zip(values).map(|(name, value)| Ok((Cow::Borrowed(*name), value))))
+    parameters: Parameters<'_>,
+    message: &'m Message<'_>,
+) -> Option<Result<Arguments<'m, &'m [u8]>, CodecError>> {
+    let sent = message.argument_names.as_ref().filter(|sent| *sent != parameters.names)?;
+    Some(split_arguments(message.cursor(), sent.len()).and_then(|values| {
+        Arguments::by_name(
+            parameters,
+            sent.iter().zip(values).map(|(name, value)| Ok((Cow::Borrowed(*name), value))),
+        )
+    }))
 }
 
 /// Returns the encoded values in a tuple of `count` arguments.
@@ -144,7 +158,7 @@ fn split_arguments(mut cursor: Cursor<'_>, count: usize) -> Result<Vec<&[u8]>, C
             depth -= 1;
         } else if depth == tuple_depth(count) && values.len() < count {
             values.push(cursor.take_value()?);
-        } else if depth < tuple_depth(count) && matches!(cursor.take_item()?, Item::List) {
+        } else if depth < tuple_depth(count) && matches!(cursor.take_element()?, Element::List) {
             depth += 1;
         } else {
             break;

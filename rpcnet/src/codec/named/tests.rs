@@ -43,7 +43,7 @@ fn arguments_have_the_bytes_of_the_specification() {
     let (arguments, names) = ((lines(), vec![1.0_f32]), ["lines", "weights"]);
 
     assert_eq!(encode_arguments(&arguments, &names), bytes);
-    assert_eq!(decode(&bytes, Some(&names)), Ok(arguments));
+    assert_eq!(decode(&bytes, Some(Parameters { names: &names, aliases: &[] })), Ok(arguments));
 }
 
 #[test]
@@ -113,12 +113,14 @@ fn values_are_converted_to_other_types_as_in_json() {
 #[test]
 fn arguments_are_matched_by_name_as_in_json() {
     type Parameters = (u8, Option<u8>);
-    let parameters = Some(&["id", "limit"][..]);
+    let known = super::Parameters { names: &["id", "limit"], aliases: &[("count", "limit")] };
+    let parameters = Some(known);
     let expectations = [
         (encode_arguments((2, 1), &["limit", "id"]), Ok((1, Some(2)))),
         (encode_arguments((1,), &["id"]), Ok((1, None))),
         (encode_arguments((lines(), 1, 2), &["lines", "id", "limit"]), Ok((1, Some(2)))),
         (encode_arguments((1, 2), &["key", "limit"]), Ok((1, Some(2)))),
+        (encode_arguments((2, 1), &["count", "id"]), Ok((1, Some(2)))),
         (encode_arguments((), &[]), Err("missing argument `id`")),
         (encode_arguments((1, 2), &["id", "id"]), Err("duplicate argument `id`")),
         (
@@ -132,9 +134,8 @@ fn arguments_are_matched_by_name_as_in_json() {
         assert_eq!(decode::<Parameters>(&message, parameters), expected);
         assert_eq!(json::decode::<Parameters>(&to_json(&message).unwrap(), parameters), expected);
     }
-    assert!(
-        reject_renamed_arguments(&encode_arguments((1, 2), &["key", "limit"]), &["id", "limit"]).is_err()
-    );
+    let renamed = renamed_arguments(&encode_arguments((1, 2), &["key", "limit"]), known);
+    assert!(matches!(&renamed[..], [Renamed { index: 0, name, is_null: false }] if name == "key"));
     for wrong_count in
         [encode_arguments((1,), &["limit", "id"]), encode_arguments((1, 2, 3), &["limit", "id"])]
     {
@@ -150,7 +151,7 @@ fn the_arguments_of_a_keyed_call_are_identified_by_their_bincode_or_json() {
     let converted = [&named[..], b"\xff\x0e"].concat();
     assert_eq!(original_message(&converted), &[14][..]);
     assert_eq!(to_json(&converted).unwrap(), b"\xffJSON{\"id\":7}\xff\x0e"[..]);
-    assert_eq!(decode(&converted, Some(&["id"])), Ok((7,)));
+    assert_eq!(decode(&converted, Some(Parameters { names: &["id"], aliases: &[] })), Ok((7,)));
 }
 
 #[test]

@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::{
     NAME_BYTES_MAX,
-    cursor::{Cursor, Item, Message},
+    cursor::{Cursor, Element, Message},
     split_arguments, tag,
 };
 use crate::codec::{
     CodecError, NESTING_DEPTH_MAX, ORIGINAL_SEPARATOR,
-    erased::{Event, Sink},
-    json::Writer,
+    json::{Writer, number::Number},
+    model::erased::{Event, Sink},
 };
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
@@ -65,29 +65,29 @@ impl Converter {
             )));
         }
 
-        match cursor.take_item()? {
-            Item::End => return Err(cursor.missing_value()),
-            Item::Some => {
+        match cursor.take_element()? {
+            Element::End => return Err(cursor.missing_value()),
+            Element::Some => {
                 self.writer.write(Event::Some);
                 self.convert_value(cursor, depth_left)?;
             }
-            Item::List => {
+            Element::List => {
                 self.writer.write(Event::List);
                 while !cursor.take_tag(tag::END) {
                     self.convert_value(cursor, depth_left)?;
                 }
             }
-            Item::Map => {
+            Element::Map => {
                 self.writer.write(Event::Struct);
                 while !cursor.take_tag(tag::END) {
                     self.convert_value(cursor, depth_left)?;
                     self.convert_value(cursor, depth_left)?;
                 }
             }
-            Item::Numbers(number_type, mut unread) => {
+            Element::Numbers(number_type, mut unread) => {
                 self.writer.write(Event::List);
-                while let Some(number) = Item::take_number(number_type, &mut unread) {
-                    self.writer.write(scalar_event(number));
+                while let Some(number) = Number::take(number_type, &mut unread) {
+                    self.writer.write(scalar_event(Element::Number(number)));
                 }
             }
             scalar => {
@@ -101,16 +101,20 @@ impl Converter {
     }
 }
 
-fn scalar_event(item: Item<'_>) -> Event<'_> {
+fn scalar_event(item: Element<'_>) -> Event<'_> {
     match item {
-        Item::Null => Event::Unit,
-        Item::Bool(value) => Event::Bool(value),
-        Item::Unsigned(value) => Event::Unsigned { bits: u128::BITS - value.leading_zeros(), value },
-        Item::Negative(value) => Event::Signed { bits: i128::BITS, value },
-        Item::F32(value) => Event::F32(value),
-        Item::F64(value) => Event::F64(value),
-        Item::String(value) => Event::String(value),
-        Item::Bytes(value) => Event::Bytes(value),
-        Item::End | Item::Some | Item::List | Item::Map | Item::Numbers(..) => unreachable!("not a scalar"),
+        Element::Null => Event::Unit,
+        Element::Bool(value) => Event::Bool(value),
+        Element::Number(Number::Unsigned(value)) => {
+            Event::Unsigned { bits: u128::BITS - value.leading_zeros(), value }
+        }
+        Element::Number(Number::Negative(value)) => Event::Signed { bits: i128::BITS, value },
+        Element::Number(Number::F32(value)) => Event::F32(value),
+        Element::Number(Number::F64(value)) => Event::F64(value),
+        Element::String(value) => Event::String(value),
+        Element::Bytes(value) => Event::Bytes(value),
+        Element::End | Element::Some | Element::List | Element::Map | Element::Numbers(..) => {
+            unreachable!("not a scalar")
+        }
     }
 }

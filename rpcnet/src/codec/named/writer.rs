@@ -7,9 +7,11 @@ use bytes::BytesMut;
 use super::{NAME_BYTES_MAX, NAMES_MAX, PREFIX, tag};
 use crate::codec::{
     CodecError,
-    arguments::ArgumentNames,
-    bulk::Numbers,
-    erased::{Event, Sink},
+    model::{
+        arguments::ArgumentNames,
+        bulk::Numbers,
+        erased::{Event, Sink},
+    },
 };
 
 /// The space that is reserved behind a long string or list, so that the rest of the message does not move it.

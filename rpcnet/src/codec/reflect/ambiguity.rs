@@ -1,7 +1,7 @@
 //! Finds the parts of a type in which serde can change a value depending on its content, such as an `untagged` enum.
 
 use super::graph::{Graph, SlotId};
-use crate::codec::erased::{Event, Hint};
+use crate::codec::model::erased::{Event, Hint};
 
 /// Identifies a part of a type in its [`Ambiguity`].
 pub(in crate::codec) type PartId = usize;

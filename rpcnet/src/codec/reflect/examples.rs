@@ -4,8 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{Traceable, formats::FORMATS};
 use crate::codec::{
-    error::{FieldError, observe_field_error},
     json,
+    model::error::{FieldError, observe_field_error},
 };
 
 /// The error for a value that a type does not accept.

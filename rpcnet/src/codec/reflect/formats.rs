@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{Graph, SlotId, Trace, sampler::Probe};
-use crate::codec::erased::{AnyVisitor, ErasedSerialize, Event, Hint, Scalar, Sink};
+use crate::codec::model::erased::{AnyVisitor, ErasedSerialize, Event, Hint, Scalar, Sink};
 
 /// The examples that identify a format.
 pub(super) struct Format {

@@ -5,7 +5,7 @@ use std::{
     ops::Range,
 };
 
-use crate::codec::erased::{AnyVisitor, Hint, Scalar};
+use crate::codec::model::erased::{AnyVisitor, Hint, Scalar};
 
 /// An index into [`Graph::slots`].
 pub(crate) type SlotId = usize;

@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 
 use super::sampler::{NUMBERS, STRINGS};
 use crate::codec::{
-    CodecError,
-    erased::{Hint, Source, Token},
-    error::FieldError,
-    json,
+    CodecError, json,
+    model::{
+        erased::{Hint, Source, Token},
+        error::FieldError,
+    },
 };
 
 /// The maximum number of guesses for one type.

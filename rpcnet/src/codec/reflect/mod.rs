@@ -33,12 +33,17 @@ use self::{
     written::{Mismatch, Written},
 };
 use super::{
-    CodecError, bincode,
-    encoder::{Encoder, Shape, ShapeCheck},
-    erased::{ErasedDeserializer, ErasedSerialize, Hint},
-    error::{FieldError, observe_field_error},
+    CodecError,
+    bincode::{
+        self,
+        encoder::{Encoder, Shape, ShapeCheck},
+    },
+    check::outline::{Outline, Strictness},
     json,
-    outline::{Outline, Strictness},
+    model::{
+        erased::{ErasedDeserializer, ErasedSerialize, Hint},
+        error::{FieldError, observe_field_error},
+    },
 };
 
 /// The maximum number of values in all samples of a type. It limits a trace to a fraction of a second.

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::codec::{
     CodecError,
-    erased::{Hint, Scalar, Source, Token},
+    model::erased::{Hint, Scalar, Source, Token},
 };
 
 // The sample values, in the order in which they are tried. Many types accept only some values.

@@ -3,7 +3,7 @@
 use super::graph::{Graph, Node, SlotId};
 use crate::codec::{
     CodecError,
-    erased::{ErasedSerialize, Event, Hint, Order, Scalar, Sink},
+    model::erased::{ErasedSerialize, Event, Hint, Order, Scalar, Sink},
 };
 
 /// The structure of a serialized value.

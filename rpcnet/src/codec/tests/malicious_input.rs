@@ -209,3 +209,14 @@ fn a_large_untagged_value_cannot_take_quadratic_time() {
     let error = Codec::Json.decode::<Filter>(text.as_bytes()).unwrap_err();
     assert!(error.to_string().contains("attempts to match a variant"), "{error}");
 }
+
+#[test]
+fn references_to_a_name_count_as_copies() {
+    let name = "n".repeat(named::NAME_BYTES_MAX);
+    let value = [&[11][..], &vec![128; 200_000], &[0]].concat();
+    let len = (value.len() as u32).to_le_bytes();
+    let message = [named::PREFIX, &len, &value, &[1, name.len() as u8], name.as_bytes(), &[0]].concat();
+
+    let error = Codec::Named.decode::<Vec<String>>(&message).map(drop).unwrap_err();
+    assert!(error.to_string().starts_with("the decoded value takes more than 32 times"), "{error}");
+}

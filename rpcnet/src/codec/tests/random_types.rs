@@ -359,7 +359,7 @@ proptest! {
             prop_assert_eq!(&out, &named);
 
             CURRENT_TYPE.set(new);
-            let bincode = (sender.description == receiver.description).then_some(bincode);
+            let bincode = (sender.description() == receiver.description()).then_some(bincode);
             for message in [json, named].into_iter().chain(bincode) {
                 prop_assert_eq!(receiver.decode::<Message>(&message).unwrap().0, new.expected(&sent.0), "{:?}", message);
             }

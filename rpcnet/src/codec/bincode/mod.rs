@@ -1,0 +1,49 @@
+//! The bincode 2.0.1 codec, protected against malicious input.
+//!
+//! bincode itself allocates memory for any encoded length, recurses without a limit and ignores bytes after the value.
+//! The [`Decoder`] prevents all three. bincode's own limit is
+//! not used: it counts decoded sizes instead of bytes, and is a const generic, so each limit would need its own copy of
+//! every decoder.
+//!
+//! The version is pinned: 3.0.0 does not compile, and the crate is unmaintained (RUSTSEC-2025-0141).
+
+mod decoder;
+pub(super) mod encoder;
+
+use bytes::BytesMut;
+use serde::{Serialize, de::DeserializeOwned};
+
+use self::{
+    decoder::Decoder,
+    encoder::{Encoder, ShapeCheck},
+};
+use super::{Codec, CodecError};
+
+/// Appends a message to `out`. Leaves `out` unchanged if this fails.
+#[inline]
+pub(super) fn encode<T: Serialize + ?Sized>(
+    value: &T,
+    shapes: ShapeCheck<'_>,
+    out: &mut BytesMut,
+) -> Result<(), CodecError> {
+    let start = out.len();
+    match Encoder::new(out, shapes).put_value(value) {
+        Ok(()) if Codec::of_message(&out[start..]) == Codec::Bincode => Ok(()),
+        result => Err(discard(result.err(), out, start)),
+    }
+}
+
+#[cold]
+fn discard(error: Option<CodecError>, out: &mut BytesMut, start: usize) -> CodecError {
+    out.truncate(start);
+    error.unwrap_or_else(|| CodecError::new("the value starts with the bytes that mark a JSON message"))
+}
+
+/// Not inlined, because calls, traces and conversions to JSON share it.
+#[inline(never)]
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    let mut decoder = Decoder::new(bytes);
+    let value = T::deserialize(&mut decoder)?;
+    decoder.check_end()?;
+    Ok(value)
+}

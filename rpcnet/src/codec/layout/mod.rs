@@ -1,0 +1,395 @@
+//! Selects the codec of each message: bincode if the receiver decodes the same value from it, otherwise one with names.
+
+mod fallback;
+
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{
+        OnceLock,
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::BytesMut;
+use serde::{Serialize, de::DeserializeOwned};
+use tracing::debug;
+
+pub(crate) use self::fallback::FallbackReason;
+use super::{
+    Codec, CodecError,
+    bincode::{
+        self,
+        encoder::{Shape, ShapeCheck},
+    },
+    check::{canonical::CanonicalWriter, dropped, outline::Strictness},
+    json,
+    model::{
+        arguments::{Parameters, Renamed},
+        erased::ErasedSerialize,
+        failures::{Failures, Observer},
+    },
+    named, plain,
+    reflect::{Ambiguity, Trace, Traceable},
+};
+
+/// The codecs that the receiver of a message accepts besides JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Codecs {
+    pub(crate) bincode: bool,
+    pub(crate) named: bool,
+}
+
+impl Codecs {
+    pub(crate) const ALL: Self = Self { bincode: true, named: true };
+    pub(crate) const WITHOUT_NAMED: Self = Self { bincode: true, named: false };
+    pub(crate) const ONLY_JSON: Self = Self { bincode: false, named: false };
+
+    pub(crate) fn contains(self, codec: Codec) -> bool {
+        match codec {
+            Codec::Bincode => self.bincode,
+            Codec::Json => true,
+            Codec::Named => self.named,
+        }
+    }
+
+    /// Returns the codec of the messages that cannot be in bincode.
+    pub(crate) fn fallback(self) -> Codec {
+        if self.named { Codec::Named } else { Codec::Json }
+    }
+}
+
+/// One codec, and JSON.
+impl From<Codec> for Codecs {
+    fn from(codec: Codec) -> Self {
+        Self { bincode: codec == Codec::Bincode, named: codec == Codec::Named }
+    }
+}
+
+/// The type of a message, for code that is not generic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MessageType {
+    /// The type itself, or the elements of a tuple of arguments.
+    pub(crate) parts: &'static [Traceable],
+    is_tuple: bool,
+    /// Decodes a message and passes its value to a function.
+    pub(super) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
+    /// Decodes a message, and encodes its value as a generated client does.
+    encode_again: fn(&Layout, &[u8], &mut BytesMut) -> Result<(), CodecError>,
+}
+
+pub(super) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
+
+impl MessageType {
+    pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {
+        Self { is_tuple: false, ..Self::with_parts::<T>(const { &[Traceable::of::<T>()] }) }
+    }
+
+    pub(crate) const fn with_parts<T: Serialize + DeserializeOwned + 'static>(
+        parts: &'static [Traceable],
+    ) -> Self {
+        Self {
+            parts,
+            is_tuple: true,
+            with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?),
+            encode_again: |layout, message, out| {
+                let value = layout.decode::<T>(message)?;
+                match layout.encode_bincode(&value, out) {
+                    Ok(()) => Ok(()),
+                    Err(_) => layout.encode_with_names(Codec::Json, true, &value, out),
+                }
+            },
+        }
+    }
+}
+
+/// The traced type of a message. It encodes and decodes the values of this type.
+#[derive(Debug)]
+pub(crate) struct Layout {
+    pub(crate) message_type: MessageType,
+    /// The full name of the method, for logs.
+    method: &'static str,
+    argument_names: Option<Vec<&'static str>>,
+    /// Each former name of an argument, with the present one.
+    pub(crate) argument_aliases: &'static [(&'static str, &'static str)],
+    support: Support,
+    /// Present if the sender decodes each of its messages with names to check it, for example because the sample values do not
+    /// reach all parts of the type.
+    check: Option<Strictness>,
+    ambiguity: Ambiguity,
+    /// The sorted names of the fields that a message can leave out without a check, because the trace has checked their defaults.
+    skippable_fields: Vec<&'static str>,
+    /// Whether the type contains a map or a set.
+    has_unordered_parts: bool,
+    /// Whether `Serialize` leaves out or replaces a value that `Deserialize` has read from JSON. Traced at the first use.
+    hides_values: OnceLock<bool>,
+    /// The number of messages that [`check_after_failure`](Self::check_after_failure) still decodes.
+    checks_left: AtomicU32,
+    /// The number of messages that were encoded in JSON and in the named codec, per [`FallbackReason`].
+    fallback_messages: [[AtomicU64; FallbackReason::ALL.len()]; 2],
+    /// The description of each part of the type.
+    descriptions: Vec<String>,
+}
+
+/// The best codec for a type.
+#[derive(Debug)]
+enum Support {
+    /// bincode for values with these sorted shapes.
+    Bincode(Vec<Shape>),
+    /// The codecs with names.
+    Names,
+    /// All codecs would change a value.
+    None(CodecError),
+}
+
+impl Layout {
+    /// The number of messages that are checked after an undecodable one.
+    const CHECKS_AFTER_FAILURE: u32 = 100_000;
+
+    /// Traces a type. `argument_names` is present if it is a tuple of arguments.
+    pub(crate) fn new(
+        method: &'static str,
+        message_type: MessageType,
+        argument_names: Option<Vec<&'static str>>,
+    ) -> Self {
+        let mut descriptions = Vec::new();
+        let (mut shapes, mut needs_json, mut rejection) = (Vec::new(), false, None);
+        let (mut check, mut is_skippable) = (None, BTreeMap::new());
+        let mut has_unordered_parts = false;
+        let mut ambiguity = Ambiguity::default();
+        let mut ambiguous_parts = Vec::new();
+
+        for part in message_type.parts {
+            let trace = Trace::binary(*part);
+            if let Some(reason) = &trace.json_reason {
+                debug!(method, r#type = (part.name)(), reason, "a type is never sent in bincode");
+                needs_json = true;
+            }
+            descriptions.push(trace.graph.describe());
+            ambiguous_parts.push(ambiguity.add_type(&trace.graph));
+            rejection = rejection.or(trace.rejection);
+            shapes.extend(trace.shapes);
+            check = check.max(trace.check);
+            has_unordered_parts |= trace.has_unordered_parts;
+            for (name, is_omitted) in trace.graph.fields() {
+                *is_skippable.entry(name).or_insert(true) &= is_omitted;
+            }
+        }
+
+        if message_type.is_tuple {
+            ambiguity.add_tuple(&ambiguous_parts);
+        }
+        shapes.sort_unstable();
+        shapes.dedup();
+        shapes.shrink_to_fit();
+        let support = match rejection {
+            Some(reason) => Support::None(CodecError::new(reason)),
+            None if needs_json => Support::Names,
+            None => Support::Bincode(shapes),
+        };
+        is_skippable.retain(|_, is_skippable| *is_skippable);
+        let skippable_fields = is_skippable.into_keys().collect();
+        Self {
+            message_type,
+            method,
+            argument_names,
+            argument_aliases: &[],
+            support,
+            check,
+            ambiguity,
+            skippable_fields,
+            has_unordered_parts,
+            hides_values: OnceLock::new(),
+            checks_left: AtomicU32::new(0),
+            fallback_messages: Default::default(),
+            descriptions,
+        }
+    }
+
+    /// Returns the input of the fingerprint: equal for two types only if one can decode the bincode of the other.
+    pub(crate) fn description(&self) -> String {
+        self.describe_other_version(&[], None)
+    }
+
+    /// Returns the description of a version that has other names, and possibly an `Option` around the argument at `optional`.
+    pub(crate) fn describe_other_version(&self, renamed: &[Renamed], optional: Option<usize>) -> String {
+        let mut names: Vec<&str> = self.argument_names.clone().unwrap_or_default();
+        renamed.iter().for_each(|argument| names[argument.index] = &argument.name);
+
+        let mut description = names.join(",");
+        for (index, part) in self.descriptions.iter().enumerate() {
+            description.extend(if optional == Some(index) {
+                [":option(", part, ",)"]
+            } else {
+                [":", part, ""]
+            });
+        }
+        if !matches!(self.support, Support::Bincode(_)) {
+            description += ":json";
+        }
+        description
+    }
+
+    /// Returns whether an argument is known to be an `Option`.
+    pub(crate) fn is_optional_argument(&self, index: usize) -> bool {
+        self.descriptions.get(index).is_some_and(|description| description.starts_with("option("))
+    }
+
+    fn parameters(&self) -> Option<Parameters<'_>> {
+        Some(Parameters { names: self.argument_names.as_deref()?, aliases: self.argument_aliases })
+    }
+
+    /// Appends a message to `out`, in the best of `codecs` that can represent the value. Leaves `out` unchanged if this fails.
+    #[inline]
+    pub(crate) fn encode<T: Serialize + 'static>(
+        &self,
+        codecs: impl Into<Codecs>,
+        value: &T,
+        out: &mut BytesMut,
+    ) -> Result<(), CodecError> {
+        let codecs = codecs.into();
+        let result = match self.support {
+            Support::Bincode(_) if !codecs.bincode => Err(FallbackReason::Peer),
+            _ => self.encode_bincode(value, out),
+        };
+        result.or_else(|reason| self.encode_fallback(codecs, reason, value, out))
+    }
+
+    #[inline]
+    fn encode_bincode<T: Serialize + 'static>(
+        &self,
+        value: &T,
+        out: &mut BytesMut,
+    ) -> Result<(), FallbackReason> {
+        let Support::Bincode(shapes) = &self.support else { return Err(FallbackReason::Type) };
+        bincode::encode(value, ShapeCheck::Allow(shapes), out).map_err(|error| self.log_fallback(&error))
+    }
+
+    #[cold]
+    fn log_fallback(&self, reason: &CodecError) -> FallbackReason {
+        debug!(method = self.method, %reason, "a value is not sent in bincode");
+        FallbackReason::Value
+    }
+
+    /// Returns the unknown arguments of `message` that are at the positions of missing ones.
+    pub(crate) fn renamed_arguments(&self, message: &[u8]) -> Vec<Renamed> {
+        match (Codec::of_message(message), self.parameters()) {
+            (Codec::Named, Some(parameters)) => named::renamed_arguments(message, parameters),
+            // Plain JSON has no unknown names.
+            (Codec::Json, Some(parameters)) if !message.starts_with(plain::PREFIX) => {
+                json::renamed_arguments(message, parameters)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Decodes a message of any codec.
+    #[inline]
+    pub(crate) fn decode<T: Serialize + DeserializeOwned + 'static>(
+        &self,
+        message: &[u8],
+    ) -> Result<T, CodecError> {
+        let decoded = match Codec::of_message(message) {
+            Codec::Bincode => bincode::decode(message),
+            _ => self.decode_with_names(message),
+        };
+        decoded.inspect_err(|_| self.checks_left.store(Self::CHECKS_AFTER_FAILURE, Relaxed))
+    }
+
+    #[inline(never)]
+    fn decode_with_names<T: Serialize + DeserializeOwned>(&self, message: &[u8]) -> Result<T, CodecError> {
+        let parameters = self.parameters();
+        if let Some(parameters) = parameters.filter(|_| message.starts_with(plain::PREFIX)) {
+            return plain::decode(message, parameters);
+        }
+
+        let observer = Failures::observer();
+        let decoded = match Codec::of_message(message) {
+            Codec::Named => named::decode(message, parameters),
+            _ => json::decode(message, parameters),
+        };
+        self.reject_dropped_values(message, decoded.as_ref().map_err(Clone::clone)? as &T, observer)?;
+        decoded
+    }
+
+    fn reject_dropped_values(
+        &self,
+        message: &[u8],
+        value: &dyn ErasedSerialize,
+        observer: Observer,
+    ) -> Result<(), CodecError> {
+        let failures = observer.finish();
+        if !dropped::is_possible(&failures) {
+            return Ok(());
+        }
+
+        let text = || match Codec::of_message(message) {
+            Codec::Named => json::value_text(&named::to_json(message)?, self.parameters()),
+            _ => json::value_text(message, self.parameters()),
+        };
+        dropped::check(text, self.argument_names.as_deref(), value, &failures)
+    }
+
+    /// Returns an error if the message is undecodable. Does nothing unless a recent message of this type was undecodable.
+    #[inline]
+    pub(crate) fn check_after_failure(&self, message: &[u8]) -> Result<(), CodecError> {
+        if self.checks_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
+            return Ok(());
+        }
+        (self.message_type.with_value)(self, message, &mut |_| Ok(()))
+    }
+
+    /// Returns bytes that are equal for all messages with equal values. Returns `None` if the message itself has these bytes, or
+    /// cannot be decoded.
+    pub(crate) fn canonical_message(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let codec = Codec::of_message(message);
+        let has_one_bincode = matches!(self.support, Support::Bincode(_)) && !self.has_unordered_parts;
+        if has_one_bincode && codec == Codec::Bincode {
+            return None;
+        }
+
+        // Two messages that differ only in a value such as a redacted password must not count as equal.
+        let needs_message = codec != Codec::Bincode && self.hides_values();
+        let convert = || {
+            if has_one_bincode && !needs_message {
+                let mut out = BytesMut::new();
+                return (self.message_type.encode_again)(self, message, &mut out).map(|()| out.into());
+            }
+
+            let mut writer = CanonicalWriter::new();
+            (self.message_type.with_value)(self, message, &mut |value| value.write_to(&mut writer))?;
+            match codec {
+                _ if !needs_message => {}
+                Codec::Named => writer.append_message(&named::to_json(message)?)?,
+                _ => writer.append_message(message)?,
+            }
+            Ok(writer.finish())
+        };
+
+        // The handler decodes the message too, and reports an error or a panic.
+        catch_unwind(AssertUnwindSafe(convert)).ok()?.ok()
+    }
+
+    fn hides_values(&self) -> bool {
+        let parts = self.message_type.parts;
+        *self.hides_values.get_or_init(|| parts.iter().any(|part| Trace::human_readable(*part).hides_values))
+    }
+}
+
+/// Returns the arguments of a keyed call in bincode if the client encoded them so first, and otherwise in JSON. They are the same
+/// for all attempts, even if some of the attempts go to servers of another version or release.
+pub(crate) fn original_message(message: &[u8]) -> Cow<'_, [u8]> {
+    match Codec::of_message(message) {
+        Codec::Bincode => message.into(),
+        Codec::Json => json::split(message).1.unwrap_or(message).into(),
+        Codec::Named if let Some(original) = named::original(message) => original.into(),
+        // The handler reports an invalid message.
+        Codec::Named => named::to_json(message).map_or(message.into(), |json| Vec::from(json).into()),
+    }
+}
+
+#[cfg(test)]
+mod fallback_tests;
+#[cfg(test)]
+mod tests;

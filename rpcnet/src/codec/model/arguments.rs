@@ -1,0 +1,182 @@
+//! Matches received arguments with the parameters of a method, by their names.
+
+use std::borrow::Cow;
+
+use super::position::{Position, locate_error};
+use crate::codec::CodecError;
+
+/// The length of the longest tuple that serde supports. The generated code puts more arguments into a tuple of tuples.
+const TUPLE_LEN_MAX: usize = 16;
+
+/// The names of the arguments, if a value is the tuple of a method's arguments.
+pub(in crate::codec) type ArgumentNames<'n> = Option<&'n [&'static str]>;
+
+/// The parameters of a method, for decoding.
+#[derive(Clone, Copy)]
+pub(crate) struct Parameters<'n> {
+    pub(crate) names: &'n [&'static str],
+    /// Each former name, with the present one.
+    pub(crate) aliases: &'n [(&'static str, &'static str)],
+}
+
+impl Parameters<'_> {
+    pub(in crate::codec) fn index_of(&self, name: &str) -> Option<usize> {
+        let name = self.aliases.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
+        self.names.iter().position(|known| *known == name)
+    }
+}
+
+/// An unknown argument at the position of a missing one. Decoding takes it for that one.
+pub(crate) struct Renamed {
+    pub(crate) index: usize,
+    /// The name in the message.
+    pub(crate) name: String,
+    pub(crate) is_null: bool,
+}
+
+/// Returns the number of tuples around each of `count` arguments.
+pub(crate) fn tuple_depth(count: usize) -> usize {
+    count.saturating_sub(1).max(1).ilog(TUPLE_LEN_MAX) as usize + 1
+}
+
+/// The received arguments, in the order of the method's parameters. `V` is an encoded value.
+pub(in crate::codec) struct Arguments<'a, V> {
+    pub(in crate::codec) values: Vec<Option<V>>,
+    /// The arguments that were found by their positions, with their names in the message.
+    renamed: Vec<(usize, Cow<'a, str>)>,
+}
+
+/// A part of the tuple of arguments.
+pub(in crate::codec) enum TuplePart<V> {
+    Start,
+    Value(V),
+    /// A missing argument, or `()` in place of the tuple. An `Option` reads it as `None`.
+    Null,
+    End,
+}
+
+impl<'a, V: Copy> Arguments<'a, V> {
+    pub(in crate::codec) fn by_position(values: Vec<Option<V>>) -> Self {
+        Self { values, renamed: Vec::new() }
+    }
+
+    pub(in crate::codec) fn by_name(
+        parameters: Parameters<'_>,
+        received: impl Iterator<Item = Result<(Cow<'a, str>, V), CodecError>>,
+    ) -> Result<Self, CodecError> {
+        let names = parameters.names;
+        let mut arguments = Self::by_position(vec![None; names.len()]);
+        let mut unknown = vec![None; names.len()];
+        let mut count = 0;
+
+        for argument in received {
+            let (name, value) = argument?;
+            let index = parameters.index_of(&name);
+            if let (None, Some(slot)) = (index, unknown.get_mut(count)) {
+                *slot = Some((name, value));
+            } else if index.and_then(|index| arguments.values[index].replace(value)).is_some() {
+                return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
+            }
+            count += 1;
+        }
+
+        if count == names.len() {
+            for (index, (slot, unknown)) in arguments.values.iter_mut().zip(unknown).enumerate() {
+                if let (None, Some((key, value))) = (&slot, unknown) {
+                    *slot = Some(value);
+                    arguments.renamed.push((index, key));
+                }
+            }
+        }
+        Ok(arguments)
+    }
+
+    /// Passes the parts of the tuple to `write`, in order.
+    pub(in crate::codec) fn write_tuple(&self, write: &mut impl FnMut(TuplePart<V>)) {
+        match self.values.len() {
+            0 => write(TuplePart::Null),
+            count => write_tuple(&self.values, tuple_depth(count), write),
+        }
+    }
+
+    /// Returns the arguments that were found by their positions. `null` is the encoding of `None`.
+    pub(in crate::codec) fn renamed(&self, null: V) -> Vec<Renamed>
+    where
+        V: PartialEq,
+    {
+        let describe = |(index, name): &(usize, Cow<'_, str>)| Renamed {
+            index: *index,
+            name: name.to_string(),
+            is_null: self.values[*index] == Some(null),
+        };
+        self.renamed.iter().map(describe).collect()
+    }
+
+    pub(in crate::codec) fn is_missing(&self, index: usize) -> bool {
+        self.values[index].is_none()
+    }
+}
+
+fn write_tuple<V: Copy>(values: &[Option<V>], depth: usize, write: &mut impl FnMut(TuplePart<V>)) {
+    write(TuplePart::Start);
+    for chunk in values.chunks(TUPLE_LEN_MAX.pow(depth as u32 - 1)) {
+        match depth {
+            1 => write(chunk[0].map_or(TuplePart::Null, TuplePart::Value)),
+            _ => write_tuple(chunk, depth - 1, write),
+        }
+    }
+    write(TuplePart::End);
+}
+
+/// Returns the error for an argument or a field that the type does not have, with the nearest known name.
+pub(in crate::codec) fn unknown_name<'k>(
+    kind: &str,
+    name: &str,
+    known: impl Iterator<Item = &'k str>,
+) -> CodecError {
+    /// Limits the time of the comparisons. The names in a map come from the request too.
+    const COMPARED_MAX: usize = 128;
+
+    let shorten = |name: &str| name.chars().take(64).collect::<String>();
+    let letters = |name: &str| shorten(name).to_lowercase().replace(['_', '-'], "");
+
+    let wanted = letters(name);
+    let known = known.take(COMPARED_MAX).filter(|known| *known != name);
+    let nearest = known.min_by_key(|known| strsim::osa_distance(&wanted, &letters(known)));
+
+    let advice = match nearest {
+        Some(nearest) => format!("the nearest name is `{}`", shorten(nearest).escape_debug()),
+        None => "remove it".to_owned(),
+    };
+    CodecError::new(format_args!("unknown {kind} `{}` ({advice})", shorten(name).escape_debug()))
+}
+
+/// Adds its position to an error in the tuple of arguments, starting with the name of the argument.
+pub(in crate::codec) fn locate_argument_error(
+    names: &[&'static str],
+    is_missing: impl FnOnce(usize) -> bool,
+    positions: &[Position<'_>],
+    error: CodecError,
+) -> CodecError {
+    let depth = tuple_depth(names.len());
+    let indices = positions.iter().take(depth).map(|position| position.count.saturating_sub(1));
+    let index = indices.fold(0, |outer, index| outer * TUPLE_LEN_MAX + index);
+
+    match names.get(index) {
+        Some(name) if is_missing(index) => CodecError::new(format_args!("missing argument `{name}`")),
+        Some(name) => locate_error(name, positions, depth, error),
+        None => error,
+    }
+}
+
+/// Adds its position to an error about a value that the message contains.
+pub(in crate::codec) fn locate_in_message(
+    names: ArgumentNames<'_>,
+    positions: &[Position<'_>],
+    error: CodecError,
+) -> CodecError {
+    match names {
+        Some(names) => locate_argument_error(names, |_| false, positions, error),
+        None => locate_error("", positions, 0, error),
+    }
+}

@@ -1,0 +1,66 @@
+//! Limits the memory of a decoded value to a multiple of the length of its message.
+//!
+//! The decoders count the size of all elements, and of values behind a pointer such as `Box`. Otherwise a list of large enums,
+//! each encoded in one byte, could take hundreds of times the memory of the message.
+
+use std::cell::Cell;
+
+use crate::codec::CodecError;
+
+/// The memory of the decoded value per byte of the message. Usual data takes up to 24 bytes: an empty `String`.
+const MEMORY_PER_BYTE: usize = 32;
+
+/// The memory that the value of any message may take, so that short lists can contain large elements.
+const MEMORY_MIN: usize = 1 << 20;
+
+thread_local! {
+    /// The memory of the values that this thread has decoded, in bytes. Wraps around.
+    static DECODED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Also returns the memory of the lists, maps and boxes that `decode` has decoded, in bytes.
+#[inline]
+pub(crate) fn measure_decoded<T>(decode: impl FnOnce() -> T) -> (T, usize) {
+    let before = DECODED_BYTES.get();
+    (decode(), DECODED_BYTES.get().wrapping_sub(before))
+}
+
+/// The memory that the value of a message may take, in bytes.
+#[derive(Debug)]
+pub(in crate::codec) struct MemoryBudget {
+    total: usize,
+    left: usize,
+}
+
+impl MemoryBudget {
+    #[inline]
+    pub(in crate::codec) fn bytes_for(message_len: usize) -> usize {
+        message_len.saturating_mul(MEMORY_PER_BYTE).saturating_add(MEMORY_MIN)
+    }
+
+    #[inline]
+    pub(in crate::codec) fn for_message_len(message_len: usize) -> Self {
+        let total = Self::bytes_for(message_len);
+        Self { total, left: total }
+    }
+
+    #[inline]
+    pub(in crate::codec) fn consume(&mut self, bytes: usize) -> Result<(), CodecError> {
+        self.left = self.left.checked_sub(bytes).ok_or_else(exceeded)?;
+        Ok(())
+    }
+}
+
+impl Drop for MemoryBudget {
+    fn drop(&mut self) {
+        DECODED_BYTES.set(DECODED_BYTES.get().wrapping_add(self.total - self.left));
+    }
+}
+
+#[cold]
+fn exceeded() -> CodecError {
+    CodecError::new(format_args!(
+        "the decoded value takes more than {MEMORY_PER_BYTE} times the memory of its message; put large fields that are often \
+         empty into a `Box`, or send several messages"
+    ))
+}

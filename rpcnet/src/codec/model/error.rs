@@ -1,0 +1,170 @@
+//! The error of encoding and decoding.
+
+use std::{cell::Cell, fmt::Display};
+
+use serde::{de, ser};
+
+use super::{
+    backtracking,
+    failures::{Failure, Failures, Found},
+};
+use crate::codec::NESTING_DEPTH_MAX;
+
+/// An error that occurred while a value was encoded or decoded.
+///
+/// ```
+/// use rpcnet::Codec;
+///
+/// let truncated = Codec::Bincode.decode::<String>(&[5, b'h', b'i']);
+/// println!("{}", truncated.unwrap_err());
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct CodecError(Box<Details>);
+
+/// Boxed, so that a result fits into a register. This shortens the code that is compiled for each type.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Details {
+    message: String,
+    field: Option<FieldError>,
+    is_syntax: bool,
+}
+
+/// An error about a field, an element or a variant. A trace finds required fields and aliases through these errors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::codec) enum FieldError {
+    Missing(&'static str),
+    Duplicate(&'static str),
+    /// A tuple or list has too few or too many elements.
+    Length,
+    /// Contains the known variants.
+    UnknownVariant(&'static [&'static str]),
+}
+
+thread_local! {
+    static LAST_FIELD_ERROR: Cell<Option<FieldError>> = const { Cell::new(None) };
+}
+
+/// Also returns the last [`FieldError`] that `decode` has created. An `untagged` enum discards the errors of its variants.
+pub(in crate::codec) fn observe_field_error<T>(decode: impl FnOnce() -> T) -> (T, Option<FieldError>) {
+    LAST_FIELD_ERROR.set(None);
+    (decode(), LAST_FIELD_ERROR.get())
+}
+
+impl CodecError {
+    /// The maximum length of a message. Some messages quote text of the peer, which can be long.
+    pub(in crate::codec) const MESSAGE_BYTES_MAX: usize = 1 << 10;
+
+    #[cold]
+    pub(crate) fn new(message: impl Display) -> Self {
+        Failures::record(Failure::Unreadable, "");
+        Self::with_field(message.to_string(), None)
+    }
+
+    pub(in crate::codec) fn invalid_json(cause: impl Display) -> Self {
+        let mut error = Self::new(format_args!("invalid JSON: {cause}"));
+        error.0.is_syntax = true;
+        error
+    }
+
+    /// Returns whether the message is not JSON, so that its types do not matter.
+    pub(crate) fn is_syntax(&self) -> bool {
+        self.0.is_syntax
+    }
+
+    fn with_field(mut message: String, field: Option<FieldError>) -> Self {
+        if message.len() > Self::MESSAGE_BYTES_MAX {
+            message = format!("{}…", &message[..message.floor_char_boundary(Self::MESSAGE_BYTES_MAX)]);
+        }
+        if field.is_some() {
+            LAST_FIELD_ERROR.set(field);
+        }
+        Self(Box::new(Details { message, field, is_syntax: false }))
+    }
+
+    /// Creates an error of a `Deserialize`.
+    #[cold]
+    fn mismatch(message: impl Display, failure: Failure, field: Option<FieldError>) -> Self {
+        backtracking::count_failure();
+        let message = message.to_string();
+        Failures::record(failure, &message);
+        Self::with_field(message, field)
+    }
+
+    pub(in crate::codec) fn trailing_bytes(bytes: usize) -> Self {
+        Self::new(format_args!("unexpected data: {bytes} bytes after the value"))
+    }
+
+    #[cold]
+    pub(in crate::codec) fn too_deep() -> Self {
+        Self::new(format_args!("nested deeper than {NESTING_DEPTH_MAX} levels"))
+    }
+
+    pub(in crate::codec) fn partly_read() -> Self {
+        Self::new("a `Deserialize` stopped or ignored an error in the middle of its value")
+    }
+
+    pub(in crate::codec) fn field_error(&self) -> Option<FieldError> {
+        self.0.field
+    }
+}
+
+impl ser::Error for CodecError {
+    fn custom<T: Display>(message: T) -> Self {
+        Self::new(message)
+    }
+}
+
+impl de::Error for CodecError {
+    fn custom<T: Display>(message: T) -> Self {
+        Self::mismatch(message, Failure::Custom, None)
+    }
+
+    fn invalid_type(found: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        let shown = if found == de::Unexpected::Unit { de::Unexpected::Other("null") } else { found };
+        Self::mismatch(
+            format_args!("invalid type: {shown}, expected {expected}"),
+            Failure::Type(found.into()),
+            None,
+        )
+    }
+
+    fn invalid_value(found: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        Self::mismatch(
+            format_args!("invalid value: {found}, expected {expected}"),
+            Failure::Value(found.into()),
+            None,
+        )
+    }
+
+    fn invalid_length(len: usize, expected: &dyn de::Expected) -> Self {
+        let message = de::value::Error::invalid_length(len, expected);
+        Self::mismatch(message, Failure::Value(Found::List), Some(FieldError::Length))
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Self::mismatch(
+            format_args!("missing field `{field}`"),
+            Failure::Missing(field),
+            Some(FieldError::Missing(field)),
+        )
+    }
+
+    fn duplicate_field(field: &'static str) -> Self {
+        let message = format_args!("duplicate field `{field}`");
+        Self::mismatch(message, Failure::Duplicate(field), Some(FieldError::Duplicate(field)))
+    }
+
+    fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
+        let message = de::value::Error::unknown_field(field, expected);
+        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into()), None)
+    }
+
+    fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+        backtracking::count_failure();
+        Failures::record(Failure::UnknownVariant(de::Unexpected::Str(variant).into()), variant);
+
+        let message = de::value::Error::unknown_variant(variant, expected);
+        Self::with_field(message.to_string(), Some(FieldError::UnknownVariant(expected)))
+    }
+}

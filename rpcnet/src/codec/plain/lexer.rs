@@ -1,0 +1,352 @@
+//! Splits plain JSON into items, and records which values serde has copied into a buffer.
+
+use std::collections::BTreeSet;
+
+use super::{Result, scalar};
+use crate::codec::{
+    json::cursor::{self, Cursor, Scratch},
+    model::erased::{AnyVisitor, Hint, Scalar, Token},
+    reader::{Item, Lexer, Next},
+};
+
+const BUFFER: Hint = Hint::Any(AnyVisitor::Buffer);
+
+/// The name in probes that no field and no variant has.
+pub(super) const UNKNOWN_NAME: &str = "\0";
+
+/// The meaning of a value in a buffer, whose type the lexer cannot see.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Form {
+    AsWritten,
+    /// A string as a number, `5.0` as an integer, or a key as the JSON that it contains.
+    Converted,
+    Base64,
+}
+
+/// A change of the message, whose effect shows how a type reads a value.
+#[derive(Clone, Copy)]
+pub(super) enum Probe {
+    Replace(Replacement),
+    /// Repeats a key after its value, with [`Replacement::Poison`].
+    Repeat,
+    /// Starts an object with this member, with [`Replacement::Poison`].
+    Insert(&'static str),
+}
+
+/// A value that is not in the message.
+#[derive(Clone, Copy)]
+pub(super) enum Replacement {
+    Text(&'static str),
+    /// Bytes that are not UTF-8.
+    Binary,
+    EmptyList,
+    /// A list with such bytes and then `true`, which no usual type accepts.
+    Poison,
+}
+
+/// Why a value needs a review.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mark {
+    None,
+    /// It is in a buffer.
+    Hidden,
+    /// A struct has ignored it.
+    Ignored,
+    /// It is a number that a type of unknown precision has got as a float.
+    Untyped,
+}
+
+/// The findings of a lexer besides the items. Values are identified by their [places](Cursor::place).
+#[derive(Default)]
+pub(super) struct Observations {
+    /// Empty if no value has a mark.
+    marks: Vec<Mark>,
+    /// The address and the place of each string in a buffer.
+    strings: Vec<(usize, usize)>,
+    /// The container in which the lexer has advanced last.
+    pub(super) last_container: usize,
+    /// The last value that a struct has ignored, and the fields of this struct.
+    pub(super) last_ignored: Option<(usize, &'static [&'static str])>,
+}
+
+impl Observations {
+    pub(super) fn has_marks(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
+    pub(super) fn mark(&self, place: usize) -> Mark {
+        self.marks.get(place).copied().unwrap_or(Mark::None)
+    }
+
+    pub(super) fn place_of_string(&self, address: usize) -> Option<usize> {
+        self.strings.iter().rfind(|(known, _)| *known == address).map(|(_, place)| *place)
+    }
+}
+
+pub(super) struct PlainLexer<'t> {
+    cursor: Cursor<'t>,
+    /// The [offset](Cursor::offset_in_key) of the places, inside a key.
+    offset: usize,
+    /// The cursors and offsets behind the keys whose content is being read as JSON.
+    outer: Vec<(Cursor<'t>, usize)>,
+    text_len: usize,
+    scratch: Scratch<'t>,
+    /// The form for each place. Empty if all values are read as they are written.
+    forms: &'t [Form],
+    probe: Option<(Probe, &'t BTreeSet<usize>)>,
+    /// The next items of a probe, starting with the last.
+    injected: Vec<Injected<'t>>,
+    pub(super) observed: Observations,
+}
+
+#[derive(Clone, Copy)]
+enum Injected<'t> {
+    Key(&'t str),
+    True,
+    Value(Replacement),
+}
+
+/// An open container.
+#[derive(Clone, Copy)]
+pub(super) enum Container<'t> {
+    Array {
+        place: usize,
+    },
+    Object {
+        place: usize,
+        /// Present for a struct.
+        fields: Option<&'static [&'static str]>,
+        /// The key that a probe adds next.
+        added_key: Option<&'t str>,
+    },
+    /// A list of a probe, with this length.
+    Injected(usize),
+}
+
+type PlainItem<'t> = Item<'t, Container<'t>>;
+
+impl<'t> PlainLexer<'t> {
+    /// `probe` comes with the places to which it applies.
+    pub(super) fn new(
+        text: &'t str,
+        space: &'t mut Vec<u8>,
+        forms: &'t [Form],
+        probe: Option<(Probe, &'t BTreeSet<usize>)>,
+    ) -> Self {
+        Self {
+            cursor: Cursor::new(text),
+            offset: 0,
+            outer: Vec::new(),
+            text_len: text.len(),
+            scratch: Scratch::with_keys(space, text),
+            forms,
+            probe,
+            injected: Vec::new(),
+            observed: Observations::default(),
+        }
+    }
+
+    /// Returns the place of the next value. Continues behind a key whose JSON has ended.
+    #[inline]
+    fn next_place(&mut self) -> usize {
+        if self.cursor.peek().is_none()
+            && let Some(outer) = self.outer.pop()
+        {
+            (self.cursor, self.offset) = outer;
+        }
+        self.offset + self.cursor.place()
+    }
+
+    fn mark(&mut self, place: usize, mark: Mark) {
+        self.observed.marks.resize(self.text_len + 1, Mark::None);
+        self.observed.marks[place] = mark;
+    }
+
+    #[inline]
+    fn probe_at(&self, place: usize) -> Option<Probe> {
+        self.probe.filter(|(_, places)| places.contains(&place)).map(|(probe, _)| probe)
+    }
+
+    fn take_injected(&mut self, injected: Injected<'t>, hint: &Hint) -> PlainItem<'t> {
+        if *hint == Hint::Option {
+            self.injected.push(injected);
+            return Item::Some;
+        }
+
+        match injected {
+            Injected::Key(text) | Injected::Value(Replacement::Text(text)) => Item::String(text),
+            Injected::True => Item::Scalar(Token::Bool(true)),
+            Injected::Value(Replacement::Binary) => Item::Scalar(Token::Bytes(b"\xff")),
+            Injected::Value(Replacement::EmptyList) => Item::Open(Token::List, Container::Injected(0)),
+            Injected::Value(Replacement::Poison) => Item::Open(Token::List, Container::Injected(2)),
+        }
+    }
+
+    /// A key whose type is not a string contains its JSON.
+    fn take_key(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
+        if *hint == Hint::Option && !self.cursor.rest().starts_with(r#""null""#) {
+            return Ok(Item::Some);
+        }
+
+        let key = self.scratch.take_string(&mut self.cursor)?;
+        let contains_json = match hint {
+            Hint::Scalar(Scalar::Bytes) => return self.store_bytes(key),
+            _ if form == Form::Base64 => return self.store_bytes(key),
+            Hint::Any(_) => form == Form::Converted,
+            Hint::Scalar(Scalar::String | Scalar::Char) | Hint::Identifier => false,
+            Hint::Enum(..) => key.starts_with('{') && cursor::is_valid(key),
+            _ => cursor::is_valid(key),
+        };
+        if !contains_json {
+            return Ok(self.string(key, hint, place));
+        }
+
+        self.outer.push((self.cursor, self.offset));
+        (self.cursor, self.offset) = (Cursor::new(key), Cursor::offset_in_key(place, key));
+        Ok(Item::Key(key))
+    }
+
+    fn take_string(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
+        if *hint == Hint::Scalar(Scalar::Bytes) || form == Form::Base64 {
+            let base64 = self.cursor.take_string()?;
+            return self.store_bytes(&base64);
+        }
+
+        let string = self.scratch.take_string(&mut self.cursor)?;
+        let number = match hint {
+            Hint::Scalar(Scalar::Unsigned { .. } | Scalar::Signed { .. }) => scalar::integer(string),
+            Hint::Scalar(Scalar::F32 | Scalar::F64) => scalar::non_finite(string),
+            _ if form == Form::Converted => scalar::convert_string(string),
+            _ => None,
+        };
+        Ok(number.map_or_else(|| self.string(string, hint, place), Item::Scalar))
+    }
+
+    fn string(&mut self, string: &'t str, hint: &Hint, place: usize) -> PlainItem<'t> {
+        if *hint == BUFFER {
+            self.observed.strings.push((string.as_ptr().addr(), place));
+        }
+        Item::String(string)
+    }
+
+    fn store_bytes(&mut self, base64: &str) -> Result<PlainItem<'t>> {
+        self.scratch.store(&scalar::bytes(base64)?).map(Item::Bytes)
+    }
+
+    fn take_number(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
+        let text = self.cursor.take_literal()?;
+        let converted = if form == Form::Converted { scalar::convert_number(text) } else { None };
+        let number = converted.map_or_else(|| scalar::number(text, hint), Ok)?;
+
+        if matches!((hint, number), (Hint::Any(_), Token::Float(_)))
+            && *hint != BUFFER
+            && scalar::is_rounded(text)
+        {
+            self.mark(place, Mark::Untyped);
+        }
+        Ok(Item::Scalar(number))
+    }
+
+    fn advance_object(&mut self, added_key: &mut Option<&'t str>) -> Result<Next> {
+        if let Some(key) = added_key.take() {
+            self.injected = vec![Injected::Value(Replacement::Poison), Injected::Key(key)];
+        } else if self.cursor.take("}") {
+            return Ok(Next::End);
+        } else if matches!(self.probe_at(self.offset + self.cursor.place()), Some(Probe::Repeat)) {
+            *added_key = Some(self.scratch.take_string(&mut { self.cursor })?);
+        }
+        Ok(Next::Key)
+    }
+}
+
+impl<'t> Lexer<'t> for PlainLexer<'t> {
+    type Container = Container<'t>;
+
+    fn take(&mut self, hint: &Hint, is_key: bool) -> Result<PlainItem<'t>> {
+        if let Some(injected) = self.injected.pop() {
+            return Ok(self.take_injected(injected, hint));
+        }
+
+        let place = self.next_place();
+        let probe = self.probe_at(place);
+        if let Some(Probe::Replace(replacement)) = probe {
+            self.cursor.take_value()?;
+            return Ok(self.take_injected(Injected::Value(replacement), hint));
+        }
+
+        let mut form = Form::AsWritten;
+        if *hint == BUFFER {
+            self.mark(place, Mark::Hidden);
+            form = self.forms.get(place).copied().unwrap_or(form);
+        }
+
+        Ok(match self.cursor.peek() {
+            _ if is_key => self.take_key(hint, place, form)?,
+            Some(b'n') if self.cursor.take("null") => Item::Scalar(Token::Unit),
+            _ if matches!(hint, Hint::Option) => Item::Some,
+            Some(b'"') => self.take_string(hint, place, form)?,
+            Some(b'{') if self.cursor.take("{") => {
+                let fields = if let Hint::Struct(_, fields) = hint { Some(*fields) } else { None };
+                let added_key = if let Some(Probe::Insert(name)) = probe { Some(name) } else { None };
+                Item::Open(Token::Map, Container::Object { place, fields, added_key })
+            }
+            Some(b'[') if self.cursor.take("[") => Item::Open(Token::List, Container::Array { place }),
+            Some(b't') if self.cursor.take("true") => Item::Scalar(Token::Bool(true)),
+            Some(b'f') if self.cursor.take("false") => Item::Scalar(Token::Bool(false)),
+            _ => self.take_number(hint, place, form)?,
+        })
+    }
+
+    fn skip(&mut self, member: Option<(&Container<'t>, &'t str)>) -> Result {
+        if self.injected.pop().is_some() {
+            return Ok(());
+        }
+
+        let place = self.next_place();
+        if let Some((Container::Object { fields: Some(fields), .. }, key)) = member
+            && !fields.contains(&key)
+        {
+            self.mark(place, Mark::Ignored);
+            self.observed.last_ignored = Some((place, fields));
+        }
+        self.cursor.take_value().map(drop)
+    }
+
+    fn advance(&mut self, container: &mut Container<'t>, count: usize) -> Result<Next> {
+        match container {
+            Container::Array { place } => {
+                self.observed.last_container = *place;
+                Ok(if self.cursor.take("]") { Next::End } else { Next::Value })
+            }
+            Container::Object { place, added_key, .. } => {
+                self.observed.last_container = *place;
+                self.advance_object(added_key)
+            }
+            Container::Injected(len) if count == *len => Ok(Next::End),
+            Container::Injected(_) => {
+                self.injected.push(if count == 0 {
+                    Injected::Value(Replacement::Binary)
+                } else {
+                    Injected::True
+                });
+                Ok(Next::Value)
+            }
+        }
+    }
+
+    fn try_str(&mut self) -> Option<&'t str> {
+        if self.probe.is_none() { self.cursor.take_plain_string() } else { None }
+    }
+
+    fn try_u64(&mut self) -> Option<u64> {
+        if self.probe.is_none() { self.cursor.take_short_unsigned() } else { None }
+    }
+
+    fn take_raw_json(&mut self) -> Result<Option<&'t str>> {
+        if !self.injected.is_empty() {
+            return Ok(None);
+        }
+        self.next_place();
+        self.cursor.take_value().map(Some)
+    }
+}

@@ -1,0 +1,95 @@
+//! Plain JSON: the form of values under `/api` of the HTTP port. It has no tags, so only the type tells bytes from text.
+//!
+//! The server of a method decodes the arguments, because only it has the current types. Its response is in
+//! [`Codec::Json`](crate::Codec::Json), as in the records of keyed calls, and the port removes the tags.
+//!
+//! Most types are decoded in one pass. For `tag`, `untagged` and `flatten`, serde copies a value into a buffer before its type is known.
+//! Such values are read as they are written. If the type rejects one, `conversions` finds the forms that it needs, or `locate` the path
+//! of the error. The `review` then checks each of them against the types of the decoded value.
+
+mod conversions;
+mod error_details;
+mod lexer;
+mod locate;
+mod output;
+mod passes;
+mod review;
+mod scalar;
+#[cfg(test)]
+mod tests;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use self::{
+    conversions::Conversions,
+    lexer::Form,
+    passes::{Pass, Passes, Target},
+    review::Answers,
+};
+pub use self::{error_details::ErrorDetails, output::Output};
+use super::{
+    CodecError,
+    check::received::Received,
+    json::arguments,
+    model::{arguments::Parameters, backtracking},
+};
+use crate::base::time::Clocks;
+
+type Result<T = ()> = std::result::Result<T, CodecError>;
+
+/// The first bytes of arguments in plain JSON. The mark is white space, so layers and untyped methods still get valid JSON.
+pub const PREFIX: &[u8] = b"\xffJSON\r\t";
+
+/// Decodes the arguments of a method. Rejects the members that the types would ignore.
+#[inline(never)]
+pub(crate) fn decode<T: Serialize + DeserializeOwned>(
+    message: &[u8],
+    parameters: Parameters<'_>,
+) -> Result<T> {
+    let mut values = [None, None];
+    decode_into(&mut values, message, parameters)?;
+    Ok(values[0].take().expect("`decode_into` succeeds only if it has read a value"))
+}
+
+fn decode_into(target: &mut dyn Target, message: &[u8], parameters: Parameters<'_>) -> Result {
+    let arguments = arguments::parse_known(parameters, &message[PREFIX.len()..])?;
+    let text = arguments::to_tuple(&arguments);
+    let is_missing = |index| arguments.is_missing(index);
+    let mut passes = Passes::new(target, &text, parameters.names, &is_missing);
+
+    backtracking::limit(message.len(), Clocks::SYSTEM, || {
+        let pass = passes.read()?;
+        if !pass.observed.has_marks() {
+            return pass.into_result();
+        }
+
+        let mut space = Vec::new();
+        complete(&mut passes, &Received::parse(&text, &mut space)?, pass)
+    })
+}
+
+/// Continues after a first pass that has marked some values.
+fn complete(passes: &mut Passes<'_>, received: &Received<'_>, mut pass: Pass) -> Result {
+    let mut answers = Answers::new();
+
+    if pass.error.is_some() {
+        let mut conversions = Conversions::new(received);
+        pass = conversions.search(passes, pass)?;
+
+        if pass.error.is_none() {
+            let sites = review::sites(passes, &pass, received, &mut answers)?;
+            pass = conversions.narrow(passes, pass, &sites)?;
+        }
+    }
+    if pass.error.is_some() {
+        return locate::locate(passes, received, &pass).map_or(pass.into_result(), Err);
+    }
+
+    let base64 = review::check(passes, &pass, received, &mut answers)?;
+    if base64.is_empty() {
+        return Ok(());
+    }
+
+    base64.into_iter().for_each(|place| passes.set_form(place, Form::Base64));
+    passes.read()?.into_result()
+}

@@ -1,0 +1,417 @@
+//! Follows a request and its decoded value together, to check the values that the lexer has [marked](Mark).
+//!
+//! The `Serialize` of the value shows the type of most nodes: that a member is a field, or that a string is base64. The others are
+//! aliases, fields that are never written, and misspellings. A [`Probe`] decides about them, once per site. Nothing is accepted without
+//! one of the two.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Result,
+    lexer::{Form, Mark, Probe, Replacement, UNKNOWN_NAME},
+    passes::{Pass, Passes},
+    scalar,
+};
+use crate::codec::{
+    CodecError,
+    check::{
+        canonical::CanonicalWriter,
+        decoded::{Decoded, PartKind},
+        received::{Kind, Received, hash},
+    },
+    model::{arguments::unknown_name, erased::ErasedSerialize, failures::Failure},
+};
+
+/// The number of children up to which a container that is not written can be a struct or a tuple, without a probe.
+const FIELDS_MAX: usize = 16;
+
+/// The results of the probes, by site and question. The name is that of the field which has read a member.
+pub(super) type Answers = BTreeMap<u64, (bool, Option<&'static str>)>;
+
+/// Identifies the position of a node in the type. Nodes with the same site are read by the same code.
+#[derive(Clone, Copy, Default)]
+struct Site {
+    /// The container's type and variant, the field, and the type of the node.
+    own: u64,
+    /// Also the same for the container. A whole path would give a recursive type as many sites as nodes.
+    id: u64,
+}
+
+/// The site of the integer fields of all variants with a tag. No other variant can accept them as strings.
+pub(super) const TAGGED_INTEGER: u64 = 1;
+
+#[derive(Hash)]
+enum Step {
+    Field(u64),
+    Index(usize),
+    Key,
+    /// An element of a list, or a value of a map.
+    Any,
+    /// Each field that is an integer type. They all reject the same values.
+    Integer,
+}
+
+/// What a probe can show about a node.
+#[derive(Hash)]
+enum Question {
+    Read,
+    Map,
+    Tag,
+    Bytes,
+    Decimal,
+    AnyJson,
+}
+
+pub(super) struct Review<'r, 'p> {
+    passes: &'r mut Passes<'p>,
+    pass: &'r Pass,
+    received: &'r Received<'r>,
+    decoded: &'r Decoded,
+    answers: &'r mut Answers,
+    /// Whether each node or one of its descendants has to be visited.
+    is_relevant: Vec<bool>,
+    /// The value of `pass`, for comparisons. Written at the first use.
+    canonical: Option<Option<Vec<u8>>>,
+    purpose: Purpose,
+}
+
+enum Purpose {
+    /// Collects the site of each converted node.
+    Sites(Vec<u64>),
+    /// Rejects changed values, and collects the places of the strings that are base64.
+    Check(Vec<usize>),
+}
+
+/// Returns the site of each converted node, and 0 for the others.
+pub(super) fn sites(
+    passes: &mut Passes<'_>,
+    pass: &Pass,
+    received: &Received<'_>,
+    answers: &mut Answers,
+) -> Result<Vec<u64>> {
+    let mut purpose = Purpose::Sites(vec![0; received.nodes.len()]);
+    purpose = Review::run(passes, pass, received, answers, purpose)?;
+    Ok(if let Purpose::Sites(sites) = purpose { sites } else { Vec::new() })
+}
+
+/// Returns an error for the first member that the types have ignored, or number that they have rounded. Otherwise returns the places of
+/// the strings that are base64.
+pub(super) fn check(
+    passes: &mut Passes<'_>,
+    pass: &Pass,
+    received: &Received<'_>,
+    answers: &mut Answers,
+) -> Result<Vec<usize>> {
+    let purpose = Review::run(passes, pass, received, answers, Purpose::Check(Vec::new()))?;
+    Ok(if let Purpose::Check(base64) = purpose { base64 } else { Vec::new() })
+}
+
+impl Review<'_, '_> {
+    fn run(
+        passes: &mut Passes<'_>,
+        pass: &Pass,
+        received: &Received<'_>,
+        answers: &mut Answers,
+        purpose: Purpose,
+    ) -> Result<Purpose> {
+        let mut is_relevant = vec![false; received.nodes.len()];
+        for node in (0..is_relevant.len()).rev() {
+            let place = received.nodes[node].place();
+            is_relevant[node] |= match purpose {
+                Purpose::Sites(_) => {
+                    pass.observed.mark(place) == Mark::Hidden && passes.form(place) == Form::Converted
+                }
+                Purpose::Check(_) => pass.observed.mark(place) != Mark::None,
+            };
+            if let Some(parent) = received.parent(node) {
+                is_relevant[parent] |= is_relevant[node];
+            }
+        }
+
+        let decoded = &Decoded::of(passes.target.value(false));
+        let mut review =
+            Review { passes, pass, received, decoded, answers, is_relevant, canonical: None, purpose };
+        review.visit(Received::ROOT, decoded.root(), Site::default())?;
+        Ok(review.purpose)
+    }
+
+    fn mark(&self, node: usize) -> Mark {
+        self.pass.observed.mark(self.received.nodes[node].place())
+    }
+
+    /// Visits a child of the container `outer`, whose type is `identity`.
+    fn visit_child(
+        &mut self,
+        node: usize,
+        part: Option<usize>,
+        (outer, identity): (Site, u64),
+        step: Step,
+    ) -> Result {
+        if !self.is_relevant[node] {
+            return Ok(());
+        }
+
+        let site = match part.map(|part| &self.decoded.parts[part]) {
+            Some(written) => {
+                let is_integer = written.kind == PartKind::Integer && !matches!(step, Step::Key);
+                let own = if is_integer {
+                    hash((identity, Step::Integer))
+                } else {
+                    hash((identity, step, written.identity))
+                };
+                Site { own, id: hash((outer.own, own)) }
+            }
+            None => {
+                let id = hash((outer.id, identity, step, self.received.nodes[node].kind));
+                Site { own: id, id }
+            }
+        };
+        self.visit(node, part, site)
+    }
+
+    fn visit(&mut self, node: usize, part: Option<usize>, site: Site) -> Result {
+        let (kind, place) = (self.received.nodes[node].kind, self.received.nodes[node].place());
+        let written = part.map(|part| self.decoded.parts[part].kind);
+        let is_converted = self.mark(node) == Mark::Hidden && self.passes.form(place) == Form::Converted;
+
+        if let Purpose::Sites(sites) = &mut self.purpose
+            && is_converted
+            && (kind, written) != (Kind::Number, Some(PartKind::Float))
+        {
+            sites[node] = site.id;
+        }
+
+        match kind {
+            Kind::Array | Kind::Object if part.is_none() && self.is_any_json(node, site)? => Ok(()),
+            Kind::Array => self.visit_array(node, part, site),
+            Kind::Object => self.visit_object(node, part, site),
+            Kind::Key if node + 1 < self.received.end(node) && self.is_relevant[node + 1] => {
+                self.visit(node + 1, part, Site { id: hash(site.id), ..site })
+            }
+            _ if is_converted || matches!(self.purpose, Purpose::Sites(_)) => Ok(()),
+            Kind::String | Kind::Key => self.check_string(node, written, site),
+            Kind::Number => self.check_number(node, written, site),
+            Kind::Null | Kind::Bool | Kind::Opaque => Ok(()),
+        }
+    }
+
+    fn check_string(&mut self, node: usize, written: Option<PartKind>, site: Site) -> Result {
+        // An empty string is also empty as bytes.
+        if self.mark(node) != Mark::Hidden || self.received.nodes[node].text.is_empty() {
+            return Ok(());
+        }
+
+        let is_bytes = match written {
+            Some(PartKind::Bytes) => true,
+            Some(PartKind::Text | PartKind::Name | PartKind::Tag) => false,
+            // A tag with `#[serde(other)]` also accepts any bytes, and a `Value` any list.
+            _ if written.is_none() => self.ask(Question::Bytes, site.id, |this| {
+                Ok(this.accepts(node, Replacement::Binary)? && this.accepts(node, Replacement::EmptyList)?)
+            })?,
+            _ => false,
+        };
+        if is_bytes && let Purpose::Check(base64) = &mut self.purpose {
+            base64.push(self.received.nodes[node].place());
+        }
+        Ok(())
+    }
+
+    /// A type that writes a string, such as a decimal, can store more digits than the float through which it gets a number.
+    fn check_number(&mut self, node: usize, written: Option<PartKind>, site: Site) -> Result {
+        let text = self.received.nodes[node].text;
+        if written.is_some_and(|kind| kind != PartKind::Text) || !scalar::is_rounded(text) {
+            return Ok(());
+        }
+
+        let is_decimal = written.is_some()
+            || self.ask(Question::Decimal, site.id, |this| {
+                Ok(this.accepts(node, Replacement::Text("1"))?
+                    && !this.accepts(node, Replacement::EmptyList)?)
+            })?;
+        if is_decimal {
+            let error =
+                CodecError::new(format_args!("the number {text:.64} would be rounded (send it as a string)"));
+            return Err(self.passes.error_at(self.received, node, error));
+        }
+        Ok(())
+    }
+
+    fn visit_array(&mut self, array: usize, part: Option<usize>, site: Site) -> Result {
+        let (received, decoded) = (self.received, self.decoded);
+        let parts = part.and_then(|part| decoded.pair_elements(received, array, part));
+        let written = part.filter(|_| parts.is_some()).map(|part| &decoded.parts[part]);
+
+        let is_tuple = match written {
+            Some(written) => written.kind == PartKind::Tuple,
+            None => received.children(array).nth(FIELDS_MAX).is_none(),
+        };
+        let outer = (site, written.map_or(0, |written| written.identity));
+
+        for (index, element) in received.children(array).enumerate() {
+            let step = if is_tuple { Step::Index(index) } else { Step::Any };
+            self.visit_child(element, parts.as_ref().and_then(|parts| parts[index]), outer, step)?;
+        }
+        Ok(())
+    }
+
+    fn visit_object(&mut self, object: usize, part: Option<usize>, site: Site) -> Result {
+        let (received, decoded) = (self.received, self.decoded);
+        let paired = part.and_then(|part| Some((part, decoded.pair_members(received, object, part)?)));
+        let Some((part, keys)) = paired else { return self.visit_unwritten_object(object, site) };
+
+        let written = &decoded.parts[part];
+        let outer = (site, written.identity);
+        // A map can write a key in another way, such as a UUID in lower case.
+        let is_map = written.kind == PartKind::Map && decoded.fields(part).nth(1).is_none();
+
+        for ((key, value), mut written_key) in received.members(object).zip(keys) {
+            let name = received.nodes[key].content;
+            let is_field = written_key.map_or(!is_map, |key| decoded.parts[key].kind == PartKind::Name);
+            let step = || if is_field { Step::Field(name) } else { Step::Any };
+
+            if written_key.is_none() {
+                let field = self.check_member(key, hash((written.identity, step())), Some(part))?;
+                // Each alias is paired once, because a second member for its field is an error.
+                written_key = field
+                    .and_then(|field| decoded.fields(part).find(|(name, _)| *name == field))
+                    .map(|(_, key)| key);
+            }
+            if written_key.is_some() || !is_field {
+                self.visit_child(key, written_key, outer, Step::Key)?;
+            }
+
+            let part = written_key.map(|key| decoded.value_of(key));
+            if written.has_tag
+                && part.is_some_and(|part| decoded.parts[part].kind == PartKind::Integer)
+                && self.is_relevant[value]
+            {
+                self.visit(value, part, Site { own: 0, id: TAGGED_INTEGER })?;
+            } else {
+                self.visit_child(value, part, outer, step())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits an object that the decoded value does not show.
+    fn visit_unwritten_object(&mut self, object: usize, site: Site) -> Result {
+        let received = self.received;
+        let members = received.members(object);
+
+        let is_map = members.clone().nth(FIELDS_MAX).is_some()
+            && self.ask(Question::Map, site.id, |this| {
+                Ok(this.has_effect(Probe::Insert(UNKNOWN_NAME), object)?.0)
+            })?;
+
+        // The tags select a variant, and so do the names in an `untagged` enum.
+        let (mut tags, mut names) = (0_u64, 0_u64);
+        for (key, value) in members.clone().filter(|_| !is_map) {
+            let name = received.nodes[key].content;
+            names = names.wrapping_add(name);
+            if received.nodes[value].kind == Kind::String && self.is_tag(value, hash((site.id, name)))? {
+                tags = tags.wrapping_add(hash((name, received.nodes[value].content)));
+            }
+        }
+
+        for (key, value) in members {
+            let step = || if is_map { Step::Any } else { Step::Field(received.nodes[key].content) };
+            self.check_member(key, hash((site.id, tags, names, step())), None)?;
+
+            // The name of a field stays text, because a struct accepts no list as a key.
+            let outer = (site, tags);
+            if is_map || self.passes.form(received.nodes[key].place()) == Form::Converted {
+                self.visit_child(key, None, outer, Step::Key)?;
+            } else if matches!(self.purpose, Purpose::Check(_)) {
+                self.check_string(key, None, Site { own: 0, id: hash((site.id, tags, Step::Key)) })?;
+            }
+            self.visit_child(value, None, outer, step())?;
+        }
+        Ok(())
+    }
+
+    /// Returns an error if the types ignore a member that `part` lacks. Returns the name of its field if it is an alias.
+    fn check_member(&mut self, key: usize, site: u64, part: Option<usize>) -> Result<Option<&'static str>> {
+        let value = self.received.end(key);
+        let is_checked = matches!(self.purpose, Purpose::Check(_));
+        let has_content = self.received.end(value) > value + 1;
+
+        let (is_read, field) = match self.mark(value) {
+            Mark::Ignored => (false, None),
+            _ if !self.is_relevant[value] || !is_checked && !has_content => (true, None),
+            _ => match self.answers.get(&hash((Question::Read, site))) {
+                Some(answer) => *answer,
+                None => {
+                    let answer = self.has_effect(Probe::Repeat, key)?;
+                    *self.answers.entry(hash((Question::Read, site))).or_insert(answer)
+                }
+            },
+        };
+        if is_read || !is_checked {
+            return Ok(field);
+        }
+
+        let known = part.into_iter().flat_map(|part| self.decoded.fields(part)).map(|(name, _)| name);
+        let error = unknown_name("field", self.received.nodes[key].text, known);
+        Err(self.passes.error_at(self.received, key, error))
+    }
+
+    fn ask(
+        &mut self,
+        question: Question,
+        site: u64,
+        probe: impl FnOnce(&mut Self) -> Result<bool>,
+    ) -> Result<bool> {
+        let id = hash((question, site));
+        if let Some((answer, _)) = self.answers.get(&id) {
+            return Ok(*answer);
+        }
+
+        let answer = probe(self)?;
+        self.answers.insert(id, (answer, None));
+        Ok(answer)
+    }
+
+    /// Returns whether a large container is read as a `Value`, which keeps all its content. Each name in it would need its own probes.
+    fn is_any_json(&mut self, node: usize, site: Site) -> Result<bool> {
+        if self.received.end(node) - node <= FIELDS_MAX {
+            return Ok(false);
+        }
+
+        self.ask(Question::AnyJson, site.id, |this| {
+            Ok(this.accepts(node, Replacement::Text(UNKNOWN_NAME))?
+                && this.accepts(node, Replacement::EmptyList)?
+                && !this.accepts(node, Replacement::Binary)?)
+        })
+    }
+
+    fn is_tag(&mut self, node: usize, site: u64) -> Result<bool> {
+        self.ask(Question::Tag, site, |this| this.passes.is_tag(this.received.nodes[node].place()))
+    }
+
+    /// Returns whether the type of a node accepts another value. Another number of failures shows that an `untagged` enum has changed its variant.
+    fn accepts(&mut self, node: usize, replacement: Replacement) -> Result<bool> {
+        let pass = self.passes.probe(Probe::Replace(replacement), [self.received.nodes[node].place()])?;
+        Ok(pass.error.is_none() && pass.failures.count == self.pass.failures.count)
+    }
+
+    /// Returns whether a probe changes the value or fails. Also returns the field that it has repeated, if an error names it.
+    fn has_effect(&mut self, probe: Probe, node: usize) -> Result<(bool, Option<&'static str>)> {
+        let pass = self.passes.probe(probe, [self.received.nodes[node].place()])?;
+        let field = pass.failures.recent.iter().find_map(|failure| match failure {
+            Failure::Duplicate(field) => Some(*field),
+            _ => None,
+        });
+
+        let target = &*self.passes.target;
+        let has_effect = pass.error.is_some()
+            || *self.canonical.get_or_insert_with(|| canonical(target.value(false)))
+                != canonical(target.value(true));
+        Ok((has_effect, field))
+    }
+}
+
+fn canonical(value: &dyn ErasedSerialize) -> Option<Vec<u8>> {
+    let mut writer = CanonicalWriter::new();
+    value.write_to(&mut writer).ok()?;
+    Some(writer.finish())
+}

@@ -1,0 +1,278 @@
+//! Reads the tokens of a value in the encodings with names. It handles containers, keys and positions, and a [`Lexer`] the bytes.
+
+use super::{
+    CodecError,
+    json::number::{self, Number},
+    model::{
+        bulk::NumberType,
+        erased::{Hint, Source, Token},
+        position::Position,
+    },
+};
+
+type Result<T> = std::result::Result<T, CodecError>;
+
+/// Splits a message into items.
+pub(super) trait Lexer<'m> {
+    /// The state of an open container.
+    type Container: Copy;
+
+    /// Takes a scalar or the start of a container. For [`Hint::Option`], this is `null` or a wrapper.
+    fn take(&mut self, hint: &Hint, is_key: bool) -> Result<Item<'m, Self::Container>>;
+
+    /// Skips a value. `member` is its container and its key, if it has one.
+    fn skip(&mut self, member: Option<(&Self::Container, &'m str)>) -> Result<()>;
+
+    /// Moves to the next element or entry of a container, after `count` earlier ones.
+    fn advance(&mut self, container: &mut Self::Container, count: usize) -> Result<Next>;
+
+    // The shortcuts of a `Source`.
+
+    fn try_str(&mut self) -> Option<&'m str>;
+
+    fn try_u64(&mut self) -> Option<u64>;
+
+    fn try_f64(&mut self) -> Option<f64> {
+        None
+    }
+
+    fn try_bool(&mut self) -> Option<bool> {
+        None
+    }
+
+    fn try_none(&mut self) -> Option<()> {
+        None
+    }
+
+    fn take_numbers(&mut self, _: NumberType) -> Result<Option<&'m [u8]>> {
+        Ok(None)
+    }
+
+    fn take_raw_json(&mut self) -> Result<Option<&'m str>> {
+        Ok(None)
+    }
+}
+
+/// The start of a value.
+pub(super) enum Item<'m, C> {
+    Scalar(Token<'m>),
+    /// Can also be a key, or a variant without content.
+    String(&'m str),
+    /// Can also be read as a list.
+    Bytes(&'m [u8]),
+    Numbers(NumberType, &'m [u8]),
+    /// A `Some` that has no end of its own.
+    Some,
+    /// The start of a container: a wrapper, a list or a map.
+    Open(Token<'m>, C),
+    /// A key whose text contains the next items.
+    Key(&'m str),
+}
+
+/// The position of a lexer in a container.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Next {
+    Key,
+    Value,
+    End,
+}
+
+/// The source of a value that is decoded.
+pub(super) struct Reader<'m, L: Lexer<'m>> {
+    pub(super) lexer: L,
+    containers: Vec<(Syntax<'m, L::Container>, Position<'m>)>,
+    implied: Option<Implied<'m>>,
+    is_at_key: bool,
+}
+
+/// How a container is written.
+#[derive(Clone, Copy)]
+enum Syntax<'m, C> {
+    Lexed(C),
+    /// Only its content: a newtype, or most values of `Some`.
+    Transparent,
+    /// Contains the unread numbers.
+    Numbers(NumberType, &'m [u8]),
+    /// The name of a variant without content.
+    UnitVariant(&'m str),
+}
+
+/// A value that is a part of an item which the lexer has passed.
+#[derive(Clone, Copy)]
+enum Implied<'m> {
+    Number(Number),
+    VariantName(&'m str),
+    NoContent,
+}
+
+impl<'m, L: Lexer<'m>> Reader<'m, L> {
+    pub(super) fn new(lexer: L) -> Self {
+        Self { lexer, containers: Vec::with_capacity(8), implied: None, is_at_key: false }
+    }
+
+    /// Returns the position in each open container, starting with the outermost.
+    pub(super) fn positions(&self) -> Vec<Position<'m>> {
+        self.containers.iter().map(|(_, position)| *position).collect()
+    }
+
+    #[inline]
+    fn open(&mut self, token: Token<'m>, syntax: Syntax<'m, L::Container>, hint: &Hint) -> Token<'m> {
+        self.containers.push((syntax, Position::new(hint)));
+        token
+    }
+
+    /// Returns whether the string that was just read is the key of an entry, and records it then.
+    #[inline]
+    fn record_key(&mut self, string: &'m str) -> bool {
+        let is_key = std::mem::take(&mut self.is_at_key);
+        if is_key && let Some((_, position)) = self.containers.last_mut() {
+            position.key = Some(string);
+        }
+        is_key
+    }
+
+    #[inline]
+    fn try_read<T>(&mut self, take: impl FnOnce(&mut L) -> Option<T>) -> Option<T> {
+        if self.implied.is_some() || self.is_at_key { None } else { take(&mut self.lexer) }
+    }
+
+    fn skip(&mut self) -> Result<Token<'m>> {
+        self.is_at_key = false;
+        let member = match self.containers.last() {
+            Some((Syntax::Lexed(container), Position { key: Some(key), .. })) => Some((container, *key)),
+            _ => None,
+        };
+        self.lexer.skip(member).map(|()| Token::Unit)
+    }
+
+    #[inline(never)]
+    fn read_implied(&mut self, implied: Implied<'m>, hint: &Hint) -> Result<Token<'m>> {
+        if matches!(hint, Hint::Option) && !matches!(implied, Implied::NoContent) {
+            return Ok(self.open(Token::Wrapper, Syntax::Transparent, hint));
+        }
+
+        self.implied = matches!(implied, Implied::VariantName(_)).then_some(Implied::NoContent);
+        match implied {
+            Implied::Number(number) => number.to_token(hint),
+            Implied::VariantName(name) => self.read_string(name, hint),
+            Implied::NoContent => Ok(Token::Unit),
+        }
+    }
+
+    #[inline]
+    fn read_string(&mut self, string: &'m str, hint: &Hint) -> Result<Token<'m>> {
+        match hint {
+            Hint::Enum(..) => Ok(self.open(Token::Map, Syntax::UnitVariant(string), hint)),
+            _ if self.record_key(string) => number::parse_key(string, hint),
+            _ => Ok(Token::String(string)),
+        }
+    }
+
+    /// Moves to the next element of a container that the lexer has passed.
+    #[inline(never)]
+    fn advance_implied(&mut self) -> bool {
+        let Some((syntax, position)) = self.containers.last_mut().filter(|(_, position)| !position.has_ended)
+        else {
+            return false;
+        };
+
+        self.implied = match syntax {
+            Syntax::Numbers(number_type, unread) => Number::take(*number_type, unread).map(Implied::Number),
+            Syntax::UnitVariant(name) if position.count == 0 => Some(Implied::VariantName(name)),
+            _ => None,
+        };
+
+        position.advance(self.implied.is_none());
+        self.is_at_key = matches!(self.implied, Some(Implied::VariantName(_)));
+        self.implied.is_some()
+    }
+}
+
+impl<'m, L: Lexer<'m>> Source<'m> for Reader<'m, L> {
+    fn read(&mut self, hint: &Hint) -> Result<Token<'m>> {
+        match (hint, self.implied) {
+            (Hint::Newtype(_), _) => return Ok(self.open(Token::Wrapper, Syntax::Transparent, hint)),
+            (_, Some(implied)) => return self.read_implied(implied, hint),
+            (Hint::Ignored, _) => return self.skip(),
+            _ => {}
+        }
+
+        let token = match self.lexer.take(hint, self.is_at_key)? {
+            Item::String(string) => return self.read_string(string, hint),
+            Item::Some => return Ok(self.open(Token::Wrapper, Syntax::Transparent, hint)),
+            Item::Key(key) => {
+                self.record_key(key);
+                return self.read(hint);
+            }
+            Item::Scalar(token) => token,
+            Item::Bytes(bytes) if matches!(hint, Hint::List | Hint::Tuple(..)) => {
+                self.open(Token::List, Syntax::Numbers(NumberType::U8, bytes), hint)
+            }
+            Item::Bytes(bytes) => Token::Bytes(bytes),
+            Item::Numbers(number_type, bytes) => {
+                self.open(Token::List, Syntax::Numbers(number_type, bytes), hint)
+            }
+            Item::Open(token, container) => self.open(token, Syntax::Lexed(container), hint),
+        };
+
+        self.is_at_key = false;
+        Ok(token)
+    }
+
+    fn try_read_str(&mut self) -> Option<&'m str> {
+        let string = if self.implied.is_none() { self.lexer.try_str()? } else { return None };
+        self.record_key(string);
+        Some(string)
+    }
+
+    fn try_read_u64(&mut self) -> Option<u64> {
+        self.try_read(L::try_u64)
+    }
+
+    fn try_read_f64(&mut self) -> Option<f64> {
+        self.try_read(L::try_f64)
+    }
+
+    fn try_read_bool(&mut self) -> Option<bool> {
+        self.try_read(L::try_bool)
+    }
+
+    fn try_read_none(&mut self) -> Option<()> {
+        self.try_read(L::try_none)
+    }
+
+    fn read_numbers(&mut self, number_type: NumberType) -> Result<Option<&'m [u8]>> {
+        self.try_read(|lexer| lexer.take_numbers(number_type).transpose()).transpose()
+    }
+
+    fn read_raw_json(&mut self) -> Result<Option<&'m str>> {
+        self.try_read(|lexer| lexer.take_raw_json().transpose()).transpose()
+    }
+
+    #[inline]
+    fn advance(&mut self) -> Result<bool> {
+        let (container, position) = match self.containers.last_mut() {
+            Some((Syntax::Lexed(container), position)) if !position.has_ended => (container, position),
+            _ => return Ok(self.advance_implied()),
+        };
+
+        let next = self.lexer.advance(container, position.count)?;
+        position.advance(next == Next::End);
+        self.is_at_key = next == Next::Key;
+        Ok(next != Next::End)
+    }
+
+    fn close(&mut self) -> Result<()> {
+        self.advance()?;
+        if let Some((_, position)) = self.containers.last() {
+            position.check_end()?;
+        }
+
+        self.containers.pop();
+        Ok(())
+    }
+
+    fn is_human_readable(&self) -> bool {
+        true
+    }
+}

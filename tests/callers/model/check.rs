@@ -1,0 +1,63 @@
+//! The check of versions sees the types that schemars describes.
+
+use rpcnet::{
+    prelude::*,
+    schema::{Report, Schema, check},
+};
+use rpcnet_callers::samples::SamplesClient;
+
+/// Declares a module with a service for these types, and its schema.
+macro_rules! version {
+    ($module:ident { $($item:item)* }) => {
+        mod $module {
+            use super::*;
+
+            $(#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)] $item)*
+
+            #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+            pub(super) struct Order {
+                count: u32,
+                #[serde(flatten)]
+                discount: Option<Discount>,
+            }
+
+            #[rpc_trait(schemars)]
+            pub(super) trait Orders {
+                async fn place(&self, orders: Vec<Order>) -> rpcnet::Result<()>;
+            }
+
+            pub(super) fn changes_from_old() -> Report {
+                check(&Schema::of::<old::OrdersClient>(), &Schema::of::<OrdersClient>())
+            }
+        }
+    };
+}
+
+version!(old { #[serde(tag = "kind")] enum Discount { Percent { value: u8, valid_days: Option<u8> } } });
+version!(added { #[serde(tag = "kind")] enum Discount { Percent { value: u8, valid_days: Option<u8> }, Coupon { code: String } } });
+version!(aliased { #[serde(tag = "kind")] enum Discount { Percent { #[serde(alias = "value")] rate: u8, valid_days: Option<u8> } } });
+version!(camel_case {
+    #[serde(tag = "kind", rename_all_fields = "camelCase")] enum Discount { Percent { value: u8, valid_days: Option<u8> } }
+});
+
+#[test]
+fn a_new_variant_in_a_flattened_option_is_reported() {
+    let report = added::changes_from_old();
+    let descriptions: Vec<_> = report.changes.iter().map(|change| change.description.as_str()).collect();
+    assert_eq!(descriptions, ["variant `Order::Coupon` added"]);
+    assert!(!report.is_breaking() && report.unchecked.is_empty(), "{report}");
+}
+
+#[test]
+fn only_a_lost_value_is_breaking_in_a_tagged_enum() {
+    assert!(camel_case::changes_from_old().is_breaking());
+    assert!(!aliased::changes_from_old().is_breaking());
+}
+
+#[test]
+fn equal_versions_have_no_changes() {
+    assert_eq!(old::changes_from_old(), Report::default());
+
+    let samples = Schema::of::<SamplesClient>();
+    assert_eq!(check(&samples, &Schema::from_json(&samples.to_json()).unwrap()).changes, []);
+}

@@ -1,0 +1,300 @@
+//! Between versions, a value arrives unchanged, or the call is refused, or the check reports a breaking change.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::Pin,
+};
+
+use rpcnet::{
+    InProcessChannel,
+    prelude::*,
+    schema::{Schema, Severity, check},
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+trait Message: Serialize + DeserializeOwned + Send + Sync + 'static {}
+
+impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Message for T {}
+
+/// The strings are the JSON of the values in the version of the server.
+#[rpc_trait]
+trait Mirror<T> {
+    async fn put(&self, value: T) -> Result<String, ()>;
+    async fn get(&self, json: String) -> Result<T, ()>;
+}
+
+struct Service;
+
+impl<T: Message> Mirror<T> for Service {
+    async fn put(&self, value: T) -> Result<String, ()> {
+        Ok(to_json(&value))
+    }
+
+    async fn get(&self, json: String) -> Result<T, ()> {
+        Ok(from_json(&json))
+    }
+}
+
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap()
+}
+
+fn from_json<T: DeserializeOwned>(json: &str) -> T {
+    serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"))
+}
+
+/// The JSON of the value that has arrived in an argument and in a result, unless the call was refused.
+type Arrivals = Pin<Box<dyn Future<Output = [Option<String>; 2]>>>;
+
+struct Version {
+    schema: Schema,
+    server: InProcessChannel,
+    /// Calls a server with the JSON of one value in the version of the client and in that of the server.
+    call: fn(InProcessChannel, [String; 2]) -> Arrivals,
+    normalize: fn(&str) -> String,
+    /// A value, in which `$0` and `$1` stand for numbers.
+    template: &'static str,
+}
+
+fn version<T: Message>(template: &'static str) -> Version {
+    Version {
+        schema: Schema::of::<MirrorClient<T>>(),
+        server: InProcessChannel::new(MirrorServer::<_, T>::new(Service)).unwrap(),
+        call: |server, [own, other]| {
+            Box::pin(async move {
+                let client = MirrorClient::<T, _>::new(server);
+                [
+                    client.put(from_json(&own)).await.ok(),
+                    client.get(other).await.ok().map(|value| to_json(&value)),
+                ]
+            })
+        },
+        normalize: |json| to_json(&from_json::<T>(json)),
+        template,
+    }
+}
+
+messages! {
+    struct Order { unit_price: Option<u32>, count: u32 }
+    #[serde(rename_all = "camelCase")] struct CamelCase { unit_price: Option<u32>, count: u32 }
+    struct Renamed { cost: Option<u32>, count: u32 }
+    struct Aliased { #[serde(alias = "unit_price")] cost: Option<u32>, count: u32 }
+    struct RenamedAndWidened { cost: Option<u64>, count: u32 }
+    struct RenamedWithDefault { unit_price: Option<u32>, #[serde(default)] amount: u32 }
+    struct Reordered { count: u32, unit_price: Option<u32> }
+    struct Added { unit_price: Option<u32>, count: u32, note: Option<String> }
+    struct Required { unit_price: u32, count: u32 }
+    struct Narrowed { unit_price: Option<u8>, count: u8 }
+    #[serde(deny_unknown_fields)] struct Strict { cost: Option<u32>, count: u32 }
+    struct Positional(Option<u32>, u32);
+    struct Wrapped(Order);
+    struct Flattened { #[serde(flatten)] order: Order }
+    struct LeftOutZero { #[serde(default, skip_serializing_if = "is_zero")] count: u32 }
+    struct OptionalCount { count: Option<u32> }
+
+    enum State { Open, Paid(u32) }
+    enum MoreStates { Closed, Paid(u32), Open }
+    #[serde(rename_all = "snake_case")] enum LowerCase { Open, Paid(u32) }
+    enum AliasedState { #[serde(alias = "Open")] Pending, Paid(u32) }
+    #[serde(tag = "type", content = "value")] enum Adjacent { Open, Paid(u32) }
+    enum Tolerant { Open, #[serde(other)] Unknown }
+    enum TolerantRenamed { Pending, #[serde(other)] Unknown }
+    enum TolerantAliased { #[serde(alias = "Open")] Pending, #[serde(other)] Unknown }
+
+    struct Discounted<D> { count: u32, #[serde(flatten)] discount: Option<D> }
+    enum Discount { Percent(u8) }
+    enum MoreDiscounts { Percent(u32), Coupon(u32) }
+    #[serde(tag = "kind")] enum Tagged { Percent { value: u32 } }
+    #[serde(tag = "kind")] enum MoreTagged { Percent { value: u32 }, Coupon { value: u32 } }
+    struct WithState<S> { state: S }
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+/// Returns pairs of versions whose templates are the same value.
+fn edits() -> Vec<[Version; 2]> {
+    const ORDER: &str = r#"{"unit_price":$0,"count":$1}"#;
+    const COST: &str = r#"{"cost":$0,"count":$1}"#;
+    const OPEN: &str = r#""Open""#;
+    const PAID: &str = r#"{"Paid":$0}"#;
+    let order = |other| [version::<Order>(ORDER), other];
+
+    vec![
+        order(version::<CamelCase>(r#"{"unitPrice":$0,"count":$1}"#)),
+        order(version::<Renamed>(COST)),
+        order(version::<Aliased>(COST)),
+        order(version::<RenamedAndWidened>(COST)),
+        order(version::<Strict>(COST)),
+        order(version::<RenamedWithDefault>(r#"{"unit_price":$0,"amount":$1}"#)),
+        order(version::<Reordered>(ORDER)),
+        order(version::<Added>(ORDER)),
+        order(version::<Required>(ORDER)),
+        order(version::<Narrowed>(ORDER)),
+        order(version::<Positional>("[$0,$1]")),
+        order(version::<Wrapped>(ORDER)),
+        order(version::<Flattened>(ORDER)),
+        order(version::<Option<Order>>(ORDER)),
+        order(version::<BTreeMap<String, u32>>(ORDER)),
+        order(version::<serde_json::Value>(ORDER)),
+        [version::<LeftOutZero>(r#"{"count":$0}"#), version::<OptionalCount>(r#"{"count":$0}"#)],
+        [version::<State>(PAID), version::<MoreStates>(PAID)],
+        [version::<State>(PAID), version::<LowerCase>(r#"{"paid":$0}"#)],
+        [version::<State>(OPEN), version::<AliasedState>(r#""Pending""#)],
+        [version::<State>(PAID), version::<Adjacent>(r#"{"type":"Paid","value":$0}"#)],
+        [version::<State>(OPEN), version::<String>(OPEN)],
+        [version::<Tolerant>(OPEN), version::<TolerantRenamed>(r#""Pending""#)],
+        [version::<Tolerant>(OPEN), version::<TolerantAliased>(r#""Pending""#)],
+        [version::<u32>("$0"), version::<u8>("$0")],
+        [version::<u32>("$0"), version::<f32>("$0")],
+        [version::<u32>("$0"), version::<String>(r#""$0""#)],
+        [version::<f64>("$0.5"), version::<f32>("$0.5")],
+        [version::<Vec<u32>>("[$0,$1]"), version::<(u32, u32)>("[$0,$1]")],
+        [version::<Vec<u32>>("[$0]"), version::<BTreeSet<u32>>("[$0]")],
+        [version::<Vec<u32>>("[$0,$1]"), version::<Bytes>("[$0,$1]")],
+        [version::<BTreeMap<String, u32>>(r#"{"$0":$1}"#), version::<BTreeMap<u32, u32>>(r#"{"$0":$1}"#)],
+        [
+            version::<Discounted<Discount>>(r#"{"count":$0}"#),
+            version::<Discounted<MoreDiscounts>>(r#"{"count":$0}"#),
+        ],
+    ]
+}
+
+#[tokio::test]
+async fn no_edit_of_a_type_changes_a_value_without_a_breaking_report() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let (mut unchanged, mut refused, mut reported) = (0, 0, 0);
+
+    for [first, second] in &edits() {
+        for (client, server) in [(first, second), (second, first)] {
+            let report = check(&client.schema, &server.schema);
+
+            for round in 0..8 {
+                let [a, b] = [rng.u8(..) * u8::from(round > 0), rng.u8(..)].map(|number| number.to_string());
+                let texts =
+                    [client, server].map(|version| version.template.replace("$0", &a).replace("$1", &b));
+                let expected = [(server.normalize)(&texts[1]), (client.normalize)(&texts[0])];
+                let arrivals = (client.call)(server.server.clone(), texts.clone()).await;
+
+                for ((arrived, expected), method) in arrivals.into_iter().zip(expected).zip(["/put", "/get"])
+                {
+                    let mut changes = report.changes.iter().filter(|change| change.location.contains(method));
+                    let is_breaking = changes.any(|change| change.severity == Severity::Breaking);
+                    match arrived {
+                        None => refused += 1,
+                        Some(arrived) if arrived == expected => unchanged += 1,
+                        Some(_) if is_breaking => reported += 1,
+                        Some(arrived) => panic!("{method} of {texts:?}: {arrived} has arrived\n{report}"),
+                    }
+                }
+            }
+        }
+    }
+    assert!(unchanged > 300 && refused > 100 && reported > 100, "{unchanged} {refused} {reported}");
+}
+
+/// Returns the values that an old server gets from a new client, and that an old client gets from a new server.
+async fn read_as_old<Old: Message, New: Message>(json: &str) -> [Option<String>; 2] {
+    let (old, new) = (version::<Old>(""), version::<New>(""));
+    let [in_argument, _] = (new.call)(old.server, [json.to_owned(), r#"{"count":1}"#.to_owned()]).await;
+    let [_, in_result] = (old.call)(new.server, [r#"{"count":1}"#.to_owned(), json.to_owned()]).await;
+    [in_argument, in_result]
+}
+
+#[tokio::test]
+async fn an_unknown_value_in_a_flattened_option_is_refused() {
+    let external = read_as_old::<Discounted<Discount>, Discounted<MoreDiscounts>>;
+    let tagged = read_as_old::<Discounted<Tagged>, Discounted<MoreTagged>>;
+    let nested = read_as_old::<Discounted<WithState<State>>, Discounted<WithState<MoreStates>>>;
+
+    assert_eq!(external(r#"{"count":1,"Coupon":5}"#).await, [None, None]);
+    assert_eq!(external(r#"{"count":1,"Percent":300}"#).await, [None, None]);
+    assert_eq!(tagged(r#"{"count":1,"kind":"Coupon","value":5}"#).await, [None, None]);
+    assert_eq!(nested(r#"{"count":1,"state":"Closed"}"#).await, [None, None]);
+
+    let arrives = |json: &str| [Some(json.to_owned()), Some(json.to_owned())];
+    for json in [r#"{"count":1}"#, r#"{"count":1,"Percent":5}"#] {
+        assert_eq!(external(json).await, arrives(json));
+    }
+    let with_new_field = read_as_old::<Discounted<Discount>, Added>(r#"{"count":1,"note":"Coupon"}"#);
+    assert_eq!(with_new_field.await, arrives(r#"{"count":1}"#));
+}
+
+#[test]
+fn a_lost_value_is_breaking_in_errors_and_in_the_items_of_streams() {
+    #[rpc_trait]
+    trait Orders<T> {
+        async fn fail(&self) -> Result<(), T>;
+        async fn upload(&self, orders: Streaming<T>) -> Result<(), ()>;
+        async fn download(&self) -> Result<Streaming<T>, ()>;
+    }
+
+    let report = check(&Schema::of::<OrdersClient<Order>>(), &Schema::of::<OrdersClient<CamelCase>>());
+    let breaking = report.changes.iter().filter(|change| change.severity == Severity::Breaking);
+    let locations: Vec<_> = breaking.map(|change| change.location.as_str()).collect();
+    assert_eq!(locations, ["Orders/download result", "Orders/fail error", "Orders/upload request item"]);
+}
+
+#[tokio::test]
+async fn an_argument_in_place_of_another_is_read_only_if_it_was_renamed() {
+    #[rpc_trait(name = "Accounts")]
+    trait Old {
+        async fn replaced(&self, _id: u8, notify: bool) -> Result<Option<bool>, ()> {
+            Ok(Some(notify))
+        }
+        async fn renamed(&self, notify: Option<bool>) -> Result<Option<bool>, ()> {
+            Ok(notify)
+        }
+        async fn declared(&self, notify: bool) -> Result<Option<bool>, ()> {
+            Ok(Some(notify))
+        }
+        async fn extended(&self, notify: bool) -> Result<Option<bool>, ()> {
+            Ok(Some(notify))
+        }
+    }
+    #[rpc_trait(name = "Accounts")]
+    trait New {
+        async fn replaced(&self, _id: u8, purge_backups: Option<bool>) -> Result<Option<bool>, ()> {
+            Ok(purge_backups)
+        }
+        async fn renamed(&self, send_mail: Option<bool>) -> Result<Option<bool>, ()> {
+            Ok(send_mail)
+        }
+        async fn declared(
+            &self,
+            #[rpc(alias = "notify")] send_mail: Option<bool>,
+        ) -> Result<Option<bool>, ()> {
+            Ok(send_mail)
+        }
+        async fn extended(&self, send_mail: bool) -> Result<Option<bool>, Option<()>> {
+            Ok(Some(send_mail))
+        }
+    }
+    impl Old for Service {}
+    impl New for Service {}
+
+    let old = OldClient::new(InProcessChannel::new(NewServer::new(Service)).unwrap());
+    let new = NewClient::new(InProcessChannel::new(OldServer::new(Service)).unwrap());
+    for error in [old.replaced(1, true).await.unwrap_err(), new.replaced(1, Some(true)).await.unwrap_err()] {
+        assert_eq!(
+            (error.reason(), error.executed()),
+            (Some(rpcnet::Reason::IncompatibleMethod), Executed::No)
+        );
+        assert!(format!("{error:?}").contains("in place of"), "{error:?}");
+    }
+
+    let renamed = [old.renamed(Some(true)).await, new.renamed(Some(true)).await];
+    for result in renamed.into_iter().chain([old.declared(true).await, old.extended(true).await]) {
+        assert_eq!(result.unwrap(), Some(true));
+    }
+
+    let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
+    let breaking = report.changes.iter().filter(|change| change.severity == Severity::Breaking);
+    let locations: Vec<_> = breaking.map(|change| change.location.as_str()).collect();
+    assert_eq!(
+        locations,
+        ["extended", "renamed", "replaced"].map(|name| format!("Accounts/{name} arguments"))
+    );
+    assert!(report.to_string().contains(r#"add `#[rpc(alias = "notify")]`"#), "{report}");
+}
