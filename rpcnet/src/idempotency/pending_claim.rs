@@ -11,9 +11,9 @@ use bytes::Bytes;
 
 use super::{
     cache::{ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction, SharedResult},
+    compat::{self, LegacyLookup},
     handover::MovedRequest,
     key::RequestKey,
-    legacy::{self, LegacyLookup},
     outcome::RequestOutcome,
     statuses,
     store::{Claim, ClaimResult, RecordStore},
@@ -105,7 +105,7 @@ impl PendingClaim {
         message: &Bytes,
     ) {
         self.claim.former_records =
-            legacy::former_records(self.claim.secret, key, method, connection_identity);
+            compat::former_records(self.claim.secret, key, method, connection_identity);
 
         let has_same_identity = key.caller == connection_identity;
         self.legacy = Some(LegacyLookup { method, message: message.clone(), has_same_identity });

@@ -68,7 +68,7 @@ impl Layout {
         Ok(())
     }
 
-    pub(in crate::codec) fn encode_json(&self, value: &dyn ErasedSerialize, out: &mut BytesMut) -> Result {
+    fn encode_json(&self, value: &dyn ErasedSerialize, out: &mut BytesMut) -> Result {
         self.encode_with_names(Codec::Json, false, value, out)
     }
 

@@ -74,12 +74,12 @@ pub(crate) struct MessageType {
     pub(crate) parts: &'static [Traceable],
     is_tuple: bool,
     /// Decodes a message and passes its value to a function.
-    pub(super) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
+    pub(crate) with_value: fn(&Layout, &[u8], UseValue<'_>) -> Result<(), CodecError>,
     /// Decodes a message, and encodes its value as a generated client does.
     encode_again: fn(&Layout, &[u8], &mut BytesMut) -> Result<(), CodecError>,
 }
 
-pub(super) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
+pub(crate) type UseValue<'f> = &'f mut dyn FnMut(&dyn ErasedSerialize) -> Result<(), CodecError>;
 
 impl MessageType {
     pub(crate) const fn of<T: Serialize + DeserializeOwned + 'static>() -> Self {

@@ -112,7 +112,7 @@ pub(crate) struct Trace {
 
 impl Trace {
     /// Traces the form that a type has in bincode.
-    pub(super) fn binary(traced: Traceable) -> Self {
+    pub(crate) fn binary(traced: Traceable) -> Self {
         Self::new(traced, false)
     }
 

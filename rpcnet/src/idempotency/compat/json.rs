@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::codec::model::erased::{Event, Sink};
+use crate::codec::erased::{Event, Sink};
 
 #[derive(Default)]
 pub(super) struct JsonWriter {

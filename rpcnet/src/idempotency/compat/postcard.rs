@@ -1,9 +1,9 @@
 //! Converts postcard to bincode along the trace of a type.
 
-use super::{BinaryWriter, LegacyCodec};
+use super::{binary::BinaryWriter, encodings::LegacyCodec};
 use crate::codec::{
     NESTING_DEPTH_MAX,
-    model::erased::{Hint, Scalar},
+    erased::{Hint, Scalar},
     reflect::{Graph, SlotId, Trace, Traceable},
 };
 

@@ -1,7 +1,7 @@
 //! Writes the events of a value as bincode or postcard. They differ only in integers and characters.
 
-use super::LegacyCodec;
-use crate::codec::model::erased::{Event, Sink};
+use super::encodings::LegacyCodec;
+use crate::codec::erased::{Event, Sink};
 
 pub(super) struct BinaryWriter {
     codec: LegacyCodec,

@@ -1,4 +1,5 @@
-//! Finds the records that release `2b7d8f3` has written to a store.
+//! Finds the records that release `2b7d8f3` has written to a store. [`LegacyLookup::claim`] wraps the `claim` of the store, and no other
+//! code of the server depends on this folder.
 //!
 //! | part of a record | in `2b7d8f3` | in later releases |
 //! |---|---|---|
@@ -10,21 +11,23 @@
 //! The records cannot be migrated, because their ids and fingerprints are hashes. The search starts only if the store reports other
 //! arguments or a record with a former id, so other calls need no further query.
 
+mod binary;
+mod encodings;
+mod json;
+mod postcard;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::encodings::LegacyCodec;
 use super::{
     key::{Fingerprint, Fingerprints, HashSecret, RecordId, RequestKey},
     outcome::{RequestOutcome, StoredResponse},
     store::{Claim, ClaimResult, RecordStore, StoreError},
 };
 use crate::{
-    base::MethodId,
-    call::Response,
-    codec::{LegacyCodec, original_message},
-    descriptor::MethodLayout,
-    transport::Identity,
+    base::MethodId, call::Response, codec::original_message, descriptor::MethodLayout, transport::Identity,
 };
 
 /// The data of a call that is needed to recognize its old record.
@@ -162,7 +165,7 @@ impl LegacyLookup {
         // Collected first, so that the encoded arguments are freed before the call waits for the store.
         let fingerprints: Vec<_> = LegacyCodec::encodings(&self.method.arguments, &self.message)
             .into_iter()
-            .map(|(codec, arguments)| (codec, secret.legacy_fingerprint(codec, &arguments)))
+            .map(|(codec, arguments)| (codec, secret.fingerprint(&[&[codec as u8], &arguments[..]].concat())))
             .collect();
 
         for (codec, fingerprint) in fingerprints {

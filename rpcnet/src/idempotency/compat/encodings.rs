@@ -3,20 +3,16 @@
 //! This code uses the erased serializer and the trace of a type. The crates of these codecs would be compiled for all types of
 //! all methods.
 
-mod binary;
-mod json;
-mod postcard;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use self::{binary::BinaryWriter, json::JsonWriter};
-use super::{Codec, Layout, layout::UseValue, original_message};
+use super::{binary::BinaryWriter, json::JsonWriter, postcard};
+use crate::codec::{Codec, Layout, UseValue, original_message};
 
 /// A codec with its number in the fingerprint of arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LegacyCodec {
+pub(super) enum LegacyCodec {
     Bincode = 1,
     Postcard = 2,
     /// The output of serde_json, without a prefix.
@@ -24,10 +20,10 @@ pub(crate) enum LegacyCodec {
 }
 
 impl LegacyCodec {
-    pub(crate) const ALL: [Self; 3] = [Self::Bincode, Self::Postcard, Self::Json];
+    pub(super) const ALL: [Self; 3] = [Self::Bincode, Self::Postcard, Self::Json];
 
     /// Returns the bytes that clients of `2b7d8f3` can have sent for the arguments in `message`.
-    pub(crate) fn encodings(layout: &Layout, message: &[u8]) -> Vec<(Self, Vec<u8>)> {
+    pub(super) fn encodings(layout: &Layout, message: &[u8]) -> Vec<(Self, Vec<u8>)> {
         let mut encodings = Vec::new();
         // The client's own bytes also match if the server has other types than the client.
         let original = original_message(message);
@@ -57,16 +53,14 @@ impl LegacyCodec {
     }
 
     /// Converts `bytes` to a message in [`Codec::Json`]. Returns `None` if they are not a value of the type.
-    pub(crate) fn to_json(self, layout: &Layout, bytes: &[u8]) -> Option<Bytes> {
+    pub(super) fn to_json(self, layout: &Layout, bytes: &[u8]) -> Option<Bytes> {
         let message = match self {
             Self::Bincode => bytes.to_vec(),
             Self::Postcard => postcard::to_bincode(layout.message_type.parts, bytes)?,
             Self::Json => [Codec::JSON_PREFIX, bytes].concat(),
         };
 
-        let mut json = BytesMut::new();
-        with_value(layout, &message, &mut |value| layout.encode_json(value, &mut json))?;
-        Some(json.freeze())
+        Some(catch_unwind(AssertUnwindSafe(|| layout.write_as_json(&message))).ok()?.ok()?.freeze())
     }
 }
 
