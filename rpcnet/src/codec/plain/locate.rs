@@ -15,7 +15,7 @@ use crate::codec::{
 };
 
 /// The number of probes that halve the suspects. If several are left, the error names their container.
-const PROBES_MAX: usize = 12;
+const PROBES_MAX: usize = 10;
 
 const POISON: Probe = Probe::Replace(Replacement::Poison);
 
