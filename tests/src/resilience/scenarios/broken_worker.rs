@@ -91,7 +91,7 @@ fn run(seed: u64) -> Report {
     Report {
         setup: format!(
             "2, 4 and 40 workers, 20 ms ± 2; 10 and 1 000 calls/s; the busiest worker is broken. {} cells; with \
-             RPCNET_LONG_TESTS=1, all cells at 1 000 calls/s",
+             RPCNET_LONG_TESTS=1, all cells",
             cells.len()
         ),
         reference: "round robin without ejection fails up to half of the calls",
@@ -137,8 +137,8 @@ fn run(seed: u64) -> Report {
 
 /// Returns the rows with their strategies.
 ///
-/// A cell at the fast rate takes a second. Unless the plan is complete, each fault and kind of call therefore has only one of
-/// them, in which the other dimensions take turns.
+/// A cell at the fast rate takes a second. Unless the plan is complete, each fault therefore has such a cell only for keyed calls and
+/// about two other kinds of call, and a row at the slow rate has half of the strategies. The other dimensions take turns.
 fn plan(is_complete: bool, seed: u64) -> Vec<(Row, Vec<LoadBalancing>)> {
     let mut plan = Vec::new();
     for (fault_index, fault) in FAULTS.into_iter().enumerate() {
@@ -149,11 +149,16 @@ fn plan(is_complete: bool, seed: u64) -> Vec<(Row, Vec<LoadBalancing>)> {
 
             for (count_index, worker_count) in WORKER_COUNTS.into_iter().enumerate() {
                 let row = |rate| Row { fault, kind, worker_count, rate };
-                plan.push((row(SLOW_RATE), strategies.to_vec()));
-
                 if is_complete {
-                    plan.push((row(FAST_RATE), strategies.to_vec()));
-                } else if (turn + kind_index) % WORKER_COUNTS.len() == count_index {
+                    plan.extend([SLOW_RATE, FAST_RATE].map(|rate| (row(rate), strategies.to_vec())));
+                    continue;
+                }
+
+                let first = (turn + count_index) % strategies.len().min(2);
+                plan.push((row(SLOW_RATE), strategies[first..].iter().step_by(2).copied().collect()));
+
+                let is_due = kind == Kind::Keyed || (fault_index + kind_index) % 5 < 2;
+                if is_due && (turn + kind_index) % WORKER_COUNTS.len() == count_index {
                     plan.push((row(FAST_RATE), vec![strategies[turn % strategies.len()]]));
                 }
             }
