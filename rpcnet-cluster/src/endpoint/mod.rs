@@ -140,6 +140,8 @@ struct EndpointState {
     last_reported_at: Option<Instant>,
     /// When the worker last joined a registry that had other workers, or became reachable again.
     appeared_at: Option<std::time::Instant>,
+    /// When the worker last replied that request ids have passed it by.
+    missed_at: Option<std::time::Instant>,
 }
 
 /// The effect of a failed attempt on its endpoint.
@@ -281,6 +283,14 @@ impl Endpoint {
 
     pub(crate) fn appeared_at(&self) -> Option<std::time::Instant> {
         self.state.lock().appeared_at
+    }
+
+    pub(crate) fn handle_missed(&self, now: std::time::Instant) {
+        self.state.lock().missed_at = Some(now);
+    }
+
+    pub(crate) fn missed_at(&self) -> Option<std::time::Instant> {
+        self.state.lock().missed_at
     }
 
     /// Returns the last failure of the worker.

@@ -64,6 +64,10 @@ impl FailedWorkers {
 }
 
 impl FailedWorker {
+    pub(crate) fn id(&self) -> NodeId {
+        self.node.id
+    }
+
     pub(super) fn is_recent(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.failed_at) < RETENTION
     }

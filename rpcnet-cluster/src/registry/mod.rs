@@ -29,4 +29,6 @@ pub use select_error::SelectError;
 pub use static_list::StaticRegistryBuilder;
 pub use worker::Worker;
 
+pub(crate) use failed_workers::FailedWorker;
+pub(crate) use handle::MissedWorkers;
 pub(crate) use state::Snapshot;

@@ -18,8 +18,27 @@ use super::{Code, Executed, Reason, Status};
 pub struct Handover {
     /// Differs from the turns of all other attempts with this request id.
     pub turn: u64,
-    /// For a query: the name of the server that will get the request. A query never runs the method.
-    pub target: Option<u64>,
+    /// What the client wants.
+    pub step: HandoverStep,
+}
+
+/// The purpose of a call in a handover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HandoverStep {
+    /// Runs the request.
+    Run {
+        /// Whether the client knows that the server was missed, and has asked the servers after it.
+        has_searched: bool,
+    },
+    /// Asks for the record.
+    Query {
+        /// The name of the server that will get the request.
+        target: u64,
+        /// Whether the server can omit its note: each client that can reach the target asks it before it runs the request here.
+        is_note_optional: bool,
+    },
+    /// Reports that requests have gone to other servers without a note on this one, which the client could not ask.
+    Missed,
 }
 
 impl Handover {
@@ -33,30 +52,51 @@ impl Handover {
         window.saturating_add(timeout.min(TIMEOUT_MAX)).saturating_add(MARGIN)
     }
 
+    /// Returns whether the call never runs the method.
+    pub(crate) fn is_query(self) -> bool {
+        !matches!(self.step, HandoverStep::Run { .. })
+    }
+
     pub(crate) fn encoded_len(self) -> usize {
-        8 + self.target.map_or(0, |_| 8)
+        if matches!(self.step, HandoverStep::Query { .. }) { 17 } else { 9 }
     }
 
     pub(crate) fn encode(self, out: &mut impl BufMut) {
         out.put_u64_le(self.turn);
-        self.target.into_iter().for_each(|target| out.put_u64_le(target));
+        match self.step {
+            HandoverStep::Run { has_searched } => out.put_u8(has_searched.into()),
+            HandoverStep::Query { target, is_note_optional } => {
+                out.put_u8(2 + u8::from(is_note_optional));
+                out.put_u64_le(target);
+            }
+            HandoverStep::Missed => out.put_u8(4),
+        }
     }
 
-    pub(crate) fn decode(bytes: &mut &[u8], is_query: bool) -> Option<Self> {
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let turn = bytes.try_get_u64_le().ok()?;
-        let target = if is_query { Some(bytes.try_get_u64_le().ok()?) } else { None };
-        Some(Self { turn, target })
+        let step = match bytes.try_get_u8().ok()? {
+            step @ (0 | 1) => HandoverStep::Run { has_searched: step == 1 },
+            step @ (2 | 3) => {
+                HandoverStep::Query { target: bytes.try_get_u64_le().ok()?, is_note_optional: step == 3 }
+            }
+            4 => HandoverStep::Missed,
+            _ => return None,
+        };
+        Some(Self { turn, step })
     }
 }
 
-/// The reply to a query, and to a call whose turn is not that of the note. It is the cause of a status with [`Executed::No`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// The reply to a query, and to a call that may not run before a handover. It is the cause of a status with [`Executed::No`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
 #[error("the call was not run: a client hands its request id over to another worker")]
 pub struct HandoverNote {
     /// The latest turn that the server has accepted.
     pub turn: u64,
     /// Whether the request is running or has run on this server.
     pub has_record: bool,
+    /// Whether requests have recently gone to other servers without a note on this one.
+    pub was_missed: bool,
     /// The names of all servers that the accepted queries have named.
     pub targets: Vec<u64>,
 }
@@ -73,7 +113,7 @@ impl HandoverNote {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         out.put_u64_le(self.turn);
-        out.put_u8(self.has_record.into());
+        out.put_u8(u8::from(self.has_record) | u8::from(self.was_missed) << 1);
         out.put_u8(self.targets.len() as u8);
         self.targets.iter().for_each(|target| out.put_u64_le(*target));
         out.into()
@@ -82,11 +122,11 @@ impl HandoverNote {
     /// Returns `None` if the note is truncated.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let turn = bytes.try_get_u64_le().ok()?;
-        let has_record = bytes.try_get_u8().ok()? != 0;
+        let flags = bytes.try_get_u8().ok()?;
 
         let count = bytes.try_get_u8().ok()?;
         let targets = (0..count).map(|_| bytes.try_get_u64_le().ok()).collect::<Option<_>>()?;
-        Some(Self { turn, has_record, targets })
+        Some(Self { turn, has_record: flags & 1 != 0, was_missed: flags & 2 != 0, targets })
     }
 }
 

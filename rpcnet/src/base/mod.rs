@@ -19,7 +19,7 @@ mod write_batch;
 
 pub use self::{
     error::{AppError, CallError, Cause, Result},
-    handover::{Handover, HandoverNote, HandoverTerms, ServerRecords},
+    handover::{Handover, HandoverNote, HandoverStep, HandoverTerms, ServerRecords},
     http_status::HttpStatus,
     metadata::{InvalidMetadata, Metadata},
     method_id::MethodId,

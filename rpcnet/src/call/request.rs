@@ -105,10 +105,15 @@ impl Request {
         }
     }
 
-    /// Returns the id of a keyed call for a [`RequestIdTracker`](crate::RequestIdTracker). It includes the method, because the
-    /// same request id for another method is another request.
+    /// Returns the id of a keyed call for a [`RequestIdTracker`](crate::RequestIdTracker). It includes the method and the HTTP
+    /// client, because the same request id with another one is another request.
     pub fn tracking_id(&self) -> Option<Uuid> {
-        self.request_id.map(|id| Uuid::from_u128(id.as_u128() ^ u128::from(self.method.to_bits()) << 64))
+        let id = self.request_id?.as_u128();
+
+        let metadata = self.options.get_metadata().filter(|_| self.options.names_http_caller());
+        let caller = metadata.and_then(|metadata| metadata.get(super::HttpCaller::METADATA_NAME));
+        let caller = caller.map_or(0, |caller| MethodId::from_name(caller).to_bits());
+        Some(Uuid::from_u128(id ^ u128::from(self.method.to_bits()) << 64 ^ u128::from(caller)))
     }
 
     /// Returns whether the method stops when its call is cancelled. Not part of the API.
@@ -146,7 +151,7 @@ impl Request {
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
         if server.handover.is_none()
-            && self.options.get_handover().is_some_and(|handover| handover.target.is_some())
+            && self.options.get_handover().is_some_and(|handover| handover.is_query())
         {
             let message =
                 "the server runs a release of RpcNet that cannot hand a request id over; upgrade it";
@@ -170,10 +175,11 @@ impl Request {
         self.fingerprint != 0 && self.options.get_named_codec() == Some(true)
     }
 
-    /// Release `92f950c` has neither the named codec nor plain JSON. It would read the base64 of bytes as the bytes.
+    /// Release `92f950c` has neither the named codec nor plain JSON. It would read the base64 of bytes as the bytes, and run
+    /// the call of an HTTP client with the permissions of this node.
     #[cold]
     fn adapt_to_old_release(&mut self) -> Result<(), Status> {
-        if self.payload.starts_with(plain_json::PREFIX) {
+        if self.payload.starts_with(plain_json::PREFIX) || self.options.names_http_caller() {
             let message = "the server runs a release of RpcNet without plain JSON; upgrade it, or call the path without `/api`";
             return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
         }

@@ -9,9 +9,11 @@ use std::{
 use super::{
     cache::{CacheState, IdempotencyCache, KeyedCall},
     key::{RecordId, RequestKey},
+    limits::WhenFull,
+    notes::{Move, NoteLimit},
     outcome::RequestOutcome,
     statuses,
-    store::ClaimResult,
+    store::{Claim, ClaimResult},
 };
 use crate::{
     base::{Executed, Handover, HandoverNote, HandoverTerms, Status, time::saturating_add},
@@ -24,6 +26,7 @@ pub(crate) struct HandoverQuery<'a> {
     pub(crate) key: RequestKey<'a>,
     pub(crate) turn: u64,
     pub(crate) target: u64,
+    pub(crate) is_note_optional: bool,
     /// The timeout of the call.
     pub(crate) timeout: Duration,
 }
@@ -68,6 +71,12 @@ impl IdempotencyCache {
         HandoverTerms { uptime, window: self.limits.window }
     }
 
+    /// Records that a call with this timeout has gone to another server without a note here.
+    pub(crate) fn handle_missed(&self, now: Instant, timeout: Option<Duration>) {
+        let lifetime = Handover::record_lifetime(self.limits.window, timeout.unwrap_or(Duration::MAX));
+        self.state.lock().notes.handle_missed(saturating_add(now, lifetime));
+    }
+
     /// Notes where a request goes, and returns the future of the reply.
     ///
     /// The note is written before the record is read. A call that starts in between therefore finds the note.
@@ -76,35 +85,49 @@ impl IdempotencyCache {
         now: Instant,
         query: HandoverQuery<'_>,
     ) -> impl Future<Output = Result<HandoverNote, Status>> + Send + use<> {
-        let record = self.secret().record_id(query.key);
-        let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, query.timeout));
+        let HandoverQuery { key, turn, target, is_note_optional, timeout } = query;
+        let (record, caller) = (self.secret().record_id(key), self.secret().caller_id(key.caller));
+        let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, timeout));
 
         let mut state = self.state.lock();
-        let note = state.notes.handle_query(now, record, query.turn, (query.target, expires_at));
         let is_in_memory = state.has_record(record);
+        // A running request can end without a record, and its note must then block the next call.
+        let is_optional = is_note_optional && !is_in_memory;
+        let noted =
+            state.notes.handle_query(now, Move { record, caller, turn, target, expires_at, is_optional });
+        let note = state.notes.reply(now, record, turn);
         drop(state);
 
-        let claim = self.store.as_ref().map(|_| self.store_claim(now, &probe(query.key, now)));
-        let (cache, id) = (Arc::clone(self), query.key.request_id);
+        let claim = (self.has_store() && !is_in_memory).then(|| self.store_claim(now, &probe(key, now)));
+        let may_omit_note = is_note_optional || self.limits.when_full == WhenFull::BestEffort;
+        let (cache, id) = (Arc::clone(self), key.request_id);
 
         async move {
-            let note = note.ok_or_else(|| statuses::moved_too_often(id))?;
-            let (Some(store), Some(claim), false) = (&cache.store, claim, is_in_memory) else {
-                return Ok(HandoverNote { has_record: is_in_memory, ..note });
+            let has_record = match claim {
+                Some(claim) => cache.is_in_store(&claim).await?,
+                None => is_in_memory,
             };
-
-            let has_record = match store.claim(&claim).await {
-                Ok(ClaimResult::MaybeForgotten) => Ok(false),
-                // A store that keeps its records forever has no reason to reject an old retry.
-                Ok(ClaimResult::Run { fence, .. }) => {
-                    store.finish(record, fence, &RequestOutcome::NotExecuted).await.map(|()| false)
+            match noted {
+                Err(limit) if !(has_record || limit == NoteLimit::Notes && may_omit_note) => {
+                    Err(statuses::not_noted(id, limit))
                 }
-                found => found.map(|_| true),
-            };
-
-            let unavailable = |error| statuses::records_unavailable(&error, Executed::No, cache.is_shared());
-            Ok(HandoverNote { has_record: has_record.map_err(unavailable)?, ..note })
+                _ => Ok(HandoverNote { has_record, ..note }),
+            }
         }
+    }
+
+    async fn is_in_store(&self, probe: &Claim) -> Result<bool, Status> {
+        let Some(store) = &self.store else { return Ok(false) };
+
+        let has_record = match store.claim(probe).await {
+            Ok(ClaimResult::MaybeForgotten) => Ok(false),
+            // A store that keeps its records forever has no reason to reject an old retry.
+            Ok(ClaimResult::Run { fence, .. }) => {
+                store.finish(probe.record, fence, &RequestOutcome::NotExecuted).await.map(|()| false)
+            }
+            found => found.map(|_| true),
+        };
+        has_record.map_err(|error| statuses::records_unavailable(&error, Executed::No, self.is_shared()))
     }
 }
 

@@ -57,7 +57,9 @@ pub struct CacheLimits {
     pub window: Duration,
     /// The maximum number of records, including those of running requests.
     ///
-    /// A worker of a cluster also keeps up to this many notes of request ids that have gone to other workers, about 130 bytes each.
+    /// A worker of a cluster also keeps up to this many notes of request ids that have gone to other workers, about 170 bytes each.
+    /// [`caller_percent`](Self::caller_percent) and [`when_full`](Self::when_full) apply to them too: a request id leaves the worker
+    /// without a note only with [`BestEffort`](WhenFull::BestEffort).
     pub entries_max: usize,
     /// The maximum size of all recorded responses together. Above it, the oldest response of the caller with the most
     /// bytes is discarded first.

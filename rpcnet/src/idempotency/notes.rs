@@ -1,101 +1,153 @@
 //! The notes of request ids that clients have handed over to other servers. Pure: the time is an argument.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     time::Instant,
 };
 
-use super::key::RecordId;
+use super::{
+    key::{CallerId, RecordId},
+    limits::CacheLimits,
+};
 use crate::base::HandoverNote;
 
-/// The notes of a server.
-///
-/// A full table drops its oldest note. Rejecting the query would instead fail the keyed calls of a whole cluster during a deployment,
-/// in which one worker gets a query for each of them.
+/// The notes of a server. They have the same limits as its records, and none is removed before it expires.
 #[derive(Debug)]
 pub(super) struct NoteTable {
+    limits: CacheLimits,
     notes: BTreeMap<RecordId, Note>,
-    /// The keys of `notes`, from the oldest to the newest.
-    order: VecDeque<RecordId>,
-    notes_max: usize,
+    by_expiry: BTreeSet<(Instant, RecordId)>,
+    counts: BTreeMap<CallerId, usize>,
+    /// Until when other servers can have the records of requests that have no note here.
+    missed_until: Option<Instant>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Note {
+    caller: CallerId,
     turn: u64,
     /// The name of each target, and until when it can have a record.
     targets: Box<[(u64, Instant)]>,
+}
+
+/// The move of a request to another server.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Move {
+    pub(super) record: RecordId,
+    pub(super) caller: CallerId,
+    pub(super) turn: u64,
+    pub(super) target: u64,
+    pub(super) expires_at: Instant,
+    /// Optional notes fill only half of each limit. After a deployment, one server gets a query for each keyed call of its cluster.
+    pub(super) is_optional: bool,
+}
+
+/// The turn of a call that wants to run its request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Turn {
+    pub(crate) number: u64,
+    /// Whether the client knows that this server was missed, and has asked the servers after it.
+    pub(crate) has_searched: bool,
+}
+
+/// The limit that keeps a move from being noted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NoteLimit {
+    Notes,
+    Targets,
 }
 
 impl NoteTable {
     /// The maximum number of expired notes that one call removes. A call adds at most one, so the table still shrinks.
     const EXPIRED_PER_CALL_MAX: usize = 16;
 
-    pub(super) fn new(notes_max: usize) -> Self {
-        Self { notes: BTreeMap::new(), order: VecDeque::new(), notes_max }
+    pub(super) fn new(limits: CacheLimits) -> Self {
+        let (notes, by_expiry, counts) = Default::default();
+        Self { limits, notes, by_expiry, counts, missed_until: None }
     }
 
-    /// Notes that a request goes to `target`, unless a later turn was accepted. Returns the note, or `None` if it has no room for
-    /// another target.
-    pub(super) fn handle_query(
-        &mut self,
-        now: Instant,
-        record: RecordId,
-        turn: u64,
-        (target, expires_at): (u64, Instant),
-    ) -> Option<HandoverNote> {
+    /// Notes where a request goes, unless a later turn was accepted.
+    pub(super) fn handle_query(&mut self, now: Instant, moved: Move) -> Result<(), NoteLimit> {
+        let Move { record, caller, turn, target, expires_at, .. } = moved;
         self.remove_expired(now);
-        if !self.notes.contains_key(&record) {
-            self.add_empty(record);
+
+        let mut targets = match self.notes.get(&record).filter(|note| now < note.expires_at()) {
+            Some(note) if turn < note.turn => return Ok(()),
+            Some(note) => note.current_targets(now).collect(),
+            None if self.has_room(&moved) => Vec::new(),
+            None => return Err(NoteLimit::Notes),
+        };
+        match targets.iter().position(|(name, _)| *name == target) {
+            Some(index) => targets[index].1 = expires_at.max(targets[index].1),
+            None if targets.len() < HandoverNote::TARGETS_MAX => targets.push((target, expires_at)),
+            None => return Err(NoteLimit::Targets),
         }
 
-        let note = self.notes.get_mut(&record)?;
-        if turn >= note.turn {
-            let mut targets: Vec<_> = note.current_targets(now).collect();
-            match targets.iter().position(|(name, _)| *name == target) {
-                Some(index) => targets[index].1 = expires_at.max(targets[index].1),
-                None if targets.len() < HandoverNote::TARGETS_MAX => targets.push((target, expires_at)),
-                None => return None,
-            }
-            *note = Note { turn, targets: targets.into() };
-        }
-        Some(note.to_reply(now))
+        self.remove(record);
+        let note = Note { caller, turn, targets: targets.into() };
+        self.by_expiry.insert((note.expires_at(), record));
+        *self.counts.entry(caller).or_default() += 1;
+        self.notes.insert(record, note);
+        Ok(())
     }
 
-    /// Returns the note that keeps a call of this turn from running its request.
+    /// Records that requests without a note here can have records on other servers until this time.
+    pub(super) fn handle_missed(&mut self, until: Instant) {
+        self.missed_until = self.missed_until.max(Some(until));
+    }
+
+    /// Returns the note of a request. If it has none, the reply has this `turn` and no targets.
+    pub(super) fn reply(&self, now: Instant, record: RecordId, turn: u64) -> HandoverNote {
+        let note = self.notes.get(&record).filter(|note| now < note.expires_at());
+        HandoverNote {
+            turn: note.map_or(turn, |note| note.turn),
+            has_record: false,
+            was_missed: self.missed_until.is_some_and(|until| now < until),
+            targets: note.iter().flat_map(|note| note.current_targets(now)).map(|(name, _)| name).collect(),
+        }
+    }
+
+    /// Returns the note that keeps a call from running its request. `turn` is `None` for a client without handovers.
     pub(super) fn find_blocking(
         &mut self,
         now: Instant,
         record: RecordId,
-        turn: Option<u64>,
+        turn: Option<Turn>,
     ) -> Option<HandoverNote> {
         self.remove_expired(now);
 
-        let note = self.notes.get(&record).filter(|note| Some(note.turn) != turn && !note.is_expired(now))?;
-        Some(note.to_reply(now))
+        let note = self.reply(now, record, turn.map_or(0, |turn| turn.number));
+        let is_blocked = match turn {
+            Some(turn) => turn.number != note.turn || note.was_missed && !turn.has_searched,
+            None => !note.targets.is_empty(),
+        };
+        is_blocked.then_some(note)
     }
 
-    fn add_empty(&mut self, record: RecordId) {
-        if self.order.len() >= self.notes_max {
-            self.remove_oldest();
-        }
-        self.order.push_back(record);
-        self.notes.insert(record, Note::default());
+    fn has_room(&self, moved: &Move) -> bool {
+        let divisor = if moved.is_optional { 2 } else { 1 };
+        let count = self.counts.get(&moved.caller).copied().unwrap_or(0);
+
+        let max = self.limits.entries_max;
+        self.notes.len() < max / divisor && count < self.limits.caller_share(max) / divisor
     }
 
     fn remove_expired(&mut self, now: Instant) {
         for _ in 0..Self::EXPIRED_PER_CALL_MAX {
-            match self.order.front().and_then(|oldest| self.notes.get(oldest)) {
-                Some(oldest) if oldest.is_expired(now) => self.remove_oldest(),
-                Some(_) => return,
-                None => return self.order.shrink_to_fit(),
+            match self.by_expiry.first() {
+                Some(&(expires_at, record)) if expires_at <= now => self.remove(record),
+                _ => return,
             }
         }
     }
 
-    fn remove_oldest(&mut self) {
-        if let Some(oldest) = self.order.pop_front() {
-            self.notes.remove(&oldest);
+    fn remove(&mut self, record: RecordId) {
+        let Some(note) = self.notes.remove(&record) else { return };
+        self.by_expiry.remove(&(note.expires_at(), record));
+
+        match self.counts.get_mut(&note.caller) {
+            Some(count @ 2..) => *count -= 1,
+            _ => _ = self.counts.remove(&note.caller),
         }
     }
 }
@@ -105,13 +157,8 @@ impl Note {
         self.targets.iter().copied().filter(move |(_, expires_at)| now < *expires_at)
     }
 
-    fn is_expired(&self, now: Instant) -> bool {
-        self.current_targets(now).next().is_none()
-    }
-
-    fn to_reply(&self, now: Instant) -> HandoverNote {
-        let targets = self.current_targets(now).map(|(name, _)| name).collect();
-        HandoverNote { turn: self.turn, has_record: false, targets }
+    fn expires_at(&self) -> Instant {
+        self.targets.iter().map(|(_, expires_at)| *expires_at).max().expect("a note has a target")
     }
 }
 
@@ -124,11 +171,26 @@ mod tests {
     const RECORD: RecordId = RecordId([1, 1]);
     const MINUTE: Duration = Duration::from_secs(60);
 
+    /// Returns a table for 8 notes, 4 of them per caller, and a move that expires in a minute.
+    fn start() -> (NoteTable, Instant, Move) {
+        let limits = CacheLimits { entries_max: 8, caller_percent: 50, ..CacheLimits::default() };
+        let now = Instant::now();
+
+        let (caller, expires_at) = (CallerId(None), now + MINUTE);
+        let moved = Move { record: RECORD, caller, turn: 5, target: 100, expires_at, is_optional: false };
+        (NoteTable::new(limits), now, moved)
+    }
+
+    fn turn(number: u64, has_searched: bool) -> Turn {
+        Turn { number, has_searched }
+    }
+
     #[test]
     fn a_note_keeps_all_targets_and_rejects_earlier_turns() {
-        let (mut table, now) = (NoteTable::new(10), Instant::now());
+        let (mut table, now, moved) = start();
         let mut query = |turn, target| {
-            let note = table.handle_query(now, RECORD, turn, (target, now + MINUTE)).unwrap();
+            table.handle_query(now, Move { turn, target, ..moved }).unwrap();
+            let note = table.reply(now, RECORD, turn);
             (note.turn, note.targets)
         };
 
@@ -140,37 +202,63 @@ mod tests {
 
     #[test]
     fn only_the_turn_of_the_note_may_run_the_request() {
-        let (mut table, now) = (NoteTable::new(10), Instant::now());
+        let (mut table, now, moved) = start();
         assert_eq!(table.find_blocking(now, RECORD, None), None);
 
-        table.handle_query(now, RECORD, 5, (100, now + MINUTE));
-        assert_eq!(table.find_blocking(now, RECORD, Some(5)), None);
-        for turn in [None, Some(4), Some(6)] {
+        table.handle_query(now, moved).unwrap();
+        assert_eq!(table.find_blocking(now, RECORD, Some(turn(5, false))), None);
+        for turn in [None, Some(turn(4, true)), Some(turn(6, true))] {
             assert!(table.find_blocking(now, RECORD, turn).is_some(), "{turn:?}");
         }
     }
 
     #[test]
-    fn each_target_expires_by_itself() {
-        let (mut table, now) = (NoteTable::new(10), Instant::now());
-        table.handle_query(now, RECORD, 1, (100, now + MINUTE));
-        table.handle_query(now, RECORD, 2, (200, now + 2 * MINUTE));
+    fn a_server_that_was_missed_runs_a_request_only_after_a_search() {
+        let (mut table, now, _) = start();
+        table.handle_missed(now + MINUTE);
 
-        assert_eq!(table.find_blocking(now + MINUTE, RECORD, None).unwrap().targets, [200]);
-        assert_eq!(table.find_blocking(now + 2 * MINUTE, RECORD, None), None);
-        assert!(table.notes.is_empty() && table.order.is_empty());
+        assert!(table.find_blocking(now, RECORD, Some(turn(5, false))).unwrap().was_missed);
+        assert_eq!(table.find_blocking(now, RECORD, Some(turn(5, true))), None);
+        assert_eq!(table.find_blocking(now, RECORD, None), None);
+        assert_eq!(table.find_blocking(now + MINUTE, RECORD, Some(turn(5, false))), None);
     }
 
     #[test]
-    fn notes_and_their_targets_are_limited() {
-        let (mut table, now) = (NoteTable::new(2), Instant::now());
-        for number in 1..=3 {
-            table.handle_query(now, RecordId([number, number]), 1, (100, now + MINUTE));
-        }
-        assert_eq!((table.notes.len(), table.find_blocking(now, RECORD, None)), (2, None));
+    fn each_target_expires_by_itself() {
+        let (mut table, now, moved) = start();
+        table.handle_query(now, moved).unwrap();
+        table.handle_query(now, Move { target: 200, expires_at: now + 2 * MINUTE, ..moved }).unwrap();
 
+        assert_eq!(table.find_blocking(now + MINUTE, RECORD, None).unwrap().targets, [200]);
+        assert_eq!(table.find_blocking(now + 2 * MINUTE, RECORD, None), None);
+        assert!(table.notes.is_empty() && table.by_expiry.is_empty() && table.counts.is_empty());
+    }
+
+    #[test]
+    fn a_full_table_keeps_its_notes_and_each_caller_has_a_share() {
+        let (mut table, now, moved) = start();
+        table.handle_query(now, Move { expires_at: now + 60 * MINUTE, ..moved }).unwrap();
+
+        let mut records = (2..).map(|number| RecordId([number, number]));
+        let mut accepted = |now, caller, is_optional| {
+            let moved = Move { caller: CallerId(caller), is_optional, expires_at: now + MINUTE, ..moved };
+            let moves = records.by_ref().take(10).map(|record| Move { record, ..moved });
+            moves.filter(|moved| table.handle_query(now, *moved).is_ok()).count()
+        };
+        assert_eq!([accepted(now, None, true), accepted(now, None, false)], [1, 2]);
+        assert_eq!([accepted(now, Some(1), true), accepted(now, Some(1), false)], [0, 4]);
+        assert_eq!(accepted(now, Some(2), false), 0);
+
+        // The oldest note outlives the others.
+        assert_eq!(accepted(now + MINUTE, Some(2), false), 4);
+        assert!(table.find_blocking(now + MINUTE, RECORD, None).is_some());
+    }
+
+    #[test]
+    fn the_targets_of_a_note_are_limited() {
+        let (mut table, now, moved) = start();
         let accepted =
-            (0..100).filter(|name| table.handle_query(now, RECORD, 1, (*name, now + MINUTE)).is_some());
+            (0..100).filter(|target| table.handle_query(now, Move { target: *target, ..moved }).is_ok());
         assert_eq!(accepted.count(), HandoverNote::TARGETS_MAX);
     }
 }

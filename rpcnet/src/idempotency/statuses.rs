@@ -7,6 +7,7 @@ use uuid::Uuid;
 use super::{
     cache::SharedResult,
     limits::CacheLimits,
+    notes::NoteLimit,
     store::{ClaimResult, StoreError},
     store_health::CHECK_INTERVAL,
 };
@@ -67,11 +68,18 @@ fn dedup_window_exceeded(id: Uuid) -> Status {
     Status::new(Reason::DedupWindowExceeded, Executed::Unknown, message)
 }
 
-pub(super) fn moved_too_often(id: Uuid) -> Status {
+/// Rejects a query whose note has no room.
+pub(super) fn not_noted(id: Uuid, limit: NoteLimit) -> Status {
+    let problem = match limit {
+        NoteLimit::Targets => format!("was already offered to {} workers", HandoverNote::TARGETS_MAX),
+        NoteLimit::Notes => {
+            "cannot leave this worker, which has no room for more notes (limits: `CacheLimits::entries_max`, \
+                             `caller_percent`)"
+                .to_owned()
+        }
+    };
     let message = format!(
-        "call rejected: request {id} was already offered to {} workers; retry with the same request id when `CacheLimits::window` \
-         has passed",
-        HandoverNote::TARGETS_MAX
+        "call rejected: request {id} {problem}; retry with the same request id when `CacheLimits::window` has passed"
     );
     Status::new(Reason::Overloaded, Executed::No, message)
 }

@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 
 use super::{
-    CacheLimits, HandoverQuery, IdempotencyCache, KeyedCall, KeyedCallAction,
+    CacheLimits, HandoverQuery, IdempotencyCache, KeyedCall, KeyedCallAction, Turn, WhenFull,
     store::{
         Claim, ClaimResult, RecordId, RecordStore, RequestOutcome, StoreFuture,
         conformance::{OUTCOME_UNKNOWN, begin_call, begin_execution, keyed_call, now, replay, response},
@@ -81,14 +81,17 @@ async fn the_claim_of_a_handler_that_blocks_its_thread_is_renewed() {
     }
 }
 
-async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNote {
-    let query =
-        HandoverQuery { key: keyed_call(id, b"").key, turn, target: 9, timeout: Duration::from_secs(10) };
-    cache.handle_query(now(), query).await.unwrap()
+fn query_of(id: u128, turn: u64) -> HandoverQuery<'static> {
+    let timeout = Duration::from_secs(10);
+    HandoverQuery { key: keyed_call(id, b"").key, turn, target: 9, is_note_optional: false, timeout }
 }
 
-fn call_in_turn(id: u128, turn: u64) -> KeyedCall<'static> {
-    KeyedCall { turn: Some(turn), ..keyed_call(id, b"5") }
+async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNote {
+    cache.handle_query(now(), query_of(id, turn)).await.unwrap()
+}
+
+fn call_in_turn(id: u128, number: u64) -> KeyedCall<'static> {
+    KeyedCall { turn: Some(Turn { number, has_searched: false }), ..keyed_call(id, b"5") }
 }
 
 async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
@@ -114,6 +117,34 @@ async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
     assert_eq!(replay(&cache, &call_in_turn(2, 6)).await, OUTCOME_UNKNOWN);
     let rerun = begin_execution(&cache, &KeyedCall { rerun_on_unknown: true, ..call_in_turn(2, 6) }).await;
     assert!(rerun.running_request().is_rerun);
+
+    // A server that was missed returns its records, and runs a new request only after a search.
+    cache.handle_missed(now(), None);
+    assert_eq!(replay(&cache, &call_in_turn(1, 7)).await, Ok(response(3)));
+    let KeyedCallAction::Return(Err(status)) = begin_call(&cache, &call_in_turn(3, 1)).await else {
+        panic!("expected a note")
+    };
+    assert!(HandoverNote::of(&status).unwrap().was_missed);
+    let turn = Some(Turn { number: 2, has_searched: true });
+    drop(begin_execution(&cache, &KeyedCall { turn, ..keyed_call(3, b"5") }).await);
+}
+
+#[tokio::test]
+async fn a_server_without_room_for_a_note_keeps_the_request_id() {
+    for when_full in [WhenFull::Strict, WhenFull::BestEffort] {
+        let limits = CacheLimits { entries_max: 1, caller_percent: 100, when_full, ..CacheLimits::default() };
+        let cache = IdempotencyCache::new(limits, None, now());
+        let _lease = begin_execution(&cache, &call_in_turn(1, 1)).await;
+        query(&cache, 2, 1).await;
+
+        let refusal = cache.handle_query(now(), query_of(3, 1)).await.err();
+        assert_eq!(refusal.is_some(), when_full == WhenFull::Strict);
+        assert!(refusal.is_none_or(|status| status.message().contains("entries_max")));
+
+        let optional = HandoverQuery { is_note_optional: true, ..query_of(3, 7) };
+        assert_eq!(cache.handle_query(now(), optional).await.unwrap().turn, 7);
+        assert!(query(&cache, 1, 2).await.has_record);
+    }
 }
 
 #[tokio::test]

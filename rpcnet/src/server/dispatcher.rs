@@ -16,7 +16,7 @@ use tracing::Instrument;
 use uuid::Uuid;
 
 #[cfg(feature = "tower")]
-use super::layers::{LayeredCall, RouterService, ServerRequest};
+use super::layers::{self, LayerIdentities, RouterService, ServerRequest};
 use super::{
     admission::Admission,
     execution::{Execution, catch_panic},
@@ -51,6 +51,8 @@ pub(crate) struct RequestDispatcher {
     /// The tower layers around every method, if the server has any.
     #[cfg(feature = "tower")]
     pub(crate) layers: Option<RouterService>,
+    #[cfg(feature = "tower")]
+    pub(super) layer_identities: LayerIdentities,
     /// The tasks of calls that run to their end even if the client gives up. They outlive their connection, and are aborted
     /// when the server is dropped.
     detached: Mutex<JoinSet<()>>,
@@ -73,6 +75,8 @@ impl RequestDispatcher {
             admission: settings.admission(),
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
+            #[cfg(feature = "tower")]
+            layer_identities: LayerIdentities::default(),
             gateways: settings.gateways,
             detached: Mutex::default(),
             has_keyed_calls: OnceLock::new(),
@@ -111,6 +115,7 @@ impl RequestDispatcher {
         self: &Arc<Self>,
         request: ReceivedRequest,
     ) -> Result<impl Future<Output = Result<Response, Status>> + Send + use<>, Status> {
+        self.handle_missed(&request.context)?;
         let route = Arc::clone(self.find_route(&request.context)?);
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
         let dispatcher = Arc::clone(self);
@@ -140,7 +145,7 @@ impl RequestDispatcher {
     fn start(self: Arc<Self>, route: &Arc<Route>, request: ReceivedRequest) -> Result<HandlerFuture, Status> {
         #[cfg(feature = "tower")]
         if self.has_layers() {
-            return Ok(Box::pin(LayeredCall::new(ServerRequest::new(&self, route, request))));
+            return Ok(layers::call(ServerRequest::new(&self, route, request)));
         }
         self.dispatch_to_handler(route, request)
     }
@@ -161,7 +166,7 @@ impl RequestDispatcher {
     ) -> Result<HandlerFuture, Status> {
         // The records of a method do not depend on its version.
         if route.idempotency == Idempotency::Keyed && request.context.head().is_query() {
-            return self.dispatch_keyed(route, request);
+            return self.dispatch_query(route, &request.context);
         }
 
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.

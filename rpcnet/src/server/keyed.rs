@@ -16,12 +16,12 @@ use super::{
     scheduling::requeue,
 };
 use crate::{
-    base::{Executed, Handover, Reason, ResponseKind, Status},
+    base::{Executed, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Status},
     call::{Context, Response},
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
-        AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey,
+        AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Turn,
         store::StoredResponse,
     },
     wire::Reservation,
@@ -42,13 +42,6 @@ impl RequestDispatcher {
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
             self.cache.warn_if_not_shared(&route.name);
-        }
-
-        if let Some(&Handover { turn, target: Some(target) }) = context.head().handover.as_deref() {
-            let timeout = context.head().timeout.unwrap_or(Duration::MAX);
-            let query = HandoverQuery { key, turn, target, timeout };
-            let note = self.cache.handle_query(Instant::now().into_std(), query);
-            return Ok(Box::pin(async move { Err(note.await?.into()) }));
         }
 
         // A stored response can be replayed by a server of another version, which could not convert it from bincode.
@@ -95,6 +88,39 @@ impl RequestDispatcher {
         }))
     }
 
+    /// Replies to the query of a handover, for the caller in `context`.
+    pub(super) fn dispatch_query(&self, route: &Route, context: &Context) -> Result<HandlerFuture, Status> {
+        let head = context.head();
+        let Some(&Handover { turn, step: HandoverStep::Query { target, is_note_optional } }) =
+            head.handover.as_deref()
+        else {
+            unreachable!("`dispatch` has handled the other calls that never run their method")
+        };
+
+        let owner = self.gateways.record_owner(context)?;
+        let key =
+            RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
+        self.has_keyed_calls.get_or_init(|| ());
+
+        let timeout = head.timeout.unwrap_or(Duration::MAX);
+        let query = HandoverQuery { key, turn, target, is_note_optional, timeout };
+        let note = self.cache.handle_query(Instant::now().into_std(), query);
+        Ok(Box::pin(async move { Err(note.await?.into()) }))
+    }
+
+    /// Replies to a client which reports that requests have passed this server by. The report has no credentials, because the cause
+    /// can be that the server rejects them. Its only effect is that keyed calls ask another server first.
+    #[inline]
+    pub(super) fn handle_missed(&self, context: &Context) -> Result<(), Status> {
+        let head = context.head();
+        if head.handover.as_ref().is_none_or(|handover| handover.step != HandoverStep::Missed) {
+            return Ok(());
+        }
+
+        self.cache.handle_missed(Instant::now().into_std(), head.timeout);
+        Err(HandoverNote { was_missed: true, ..HandoverNote::default() }.into())
+    }
+
     /// Looks up the record of a request, and claims its id if it has none.
     fn look_up(&self, route: &Route, key: RequestKey<'_>, request: &ReceivedRequest) -> KeyedCallAction {
         let canonical = route.method.and_then(|method| method.arguments.canonical_message(&request.payload));
@@ -105,7 +131,10 @@ impl RequestDispatcher {
             canonical_arguments: canonical.as_deref(),
             retry: request.context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
-            turn: request.context.head().handover.as_ref().map(|handover| handover.turn),
+            turn: request.context.head().handover.as_ref().map(|handover| Turn {
+                number: handover.turn,
+                has_searched: handover.step == HandoverStep::Run { has_searched: true },
+            }),
         };
 
         let mut action = self.cache.begin(Instant::now().into_std(), &call);

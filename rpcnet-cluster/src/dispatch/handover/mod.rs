@@ -10,12 +10,15 @@
 //! | it has noted the target, and names further targets | the client asks those too |
 //! | it has accepted a later turn | the client starts again with a later one |
 //! | it is of a release without handovers | the client starts again, with that worker as the target |
-//! | it cannot be reached, is out of service, or never runs this call | the client continues without it |
-//! | it fails in another way | the attempt fails |
+//! | it was missed by another client | the client also asks the next worker |
+//! | it never runs this call | the client continues without it |
+//! | it cannot be reached, or denies access | the client continues without it, and `missed` reports this to it later |
+//! | it fails in another way, for example in its store | the attempt fails |
 //!
 //! Two clients cannot both run the request if they contact one common worker. That worker names the target of the earlier turn to the
 //! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See [`Handover`].
 
+mod missed;
 mod owners;
 mod query;
 
@@ -23,24 +26,31 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
-    Response, Status,
-    private::{Handover, HandoverNote, ServerRecords, text::Printable},
+    Executed, Response, Status,
+    private::{Handover, HandoverNote, HandoverStep, ServerRecords, text::Printable},
 };
 use tokio::time::Instant;
 
 use self::query::Reply;
-use super::{attempt::connect_deadline, resilient_call::ResilientCall};
+use super::{
+    attempt::connect_deadline,
+    resilient_call::{ResilientCall, now},
+};
 use crate::{
     base::{NodeId, jittered_backoff},
     endpoint::Endpoint,
-    registry::Snapshot,
+    registry::{FailedWorker, Snapshot},
 };
 
 /// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new
 /// worker within one second.
 const UNKNOWN_WORKER_WAIT: Duration = Duration::from_secs(2);
+/// The number of skipped workers up to which a search continues behind those that were missed. After a partition, all have been.
+const SKIPPED_MAX: usize = 8;
+/// The time for which a client remembers that a worker was missed. The worker then rejects one more attempt, if this still holds.
+const MISSED_DURATION: Duration = Duration::from_secs(60);
 
-/// One try to hand the request id over. The sets contain the names of workers.
+/// One try to hand the request id over. The sets of numbers contain the names of workers.
 struct Turn<'a> {
     number: u64,
     target: &'a Arc<Endpoint>,
@@ -49,8 +59,18 @@ struct Turn<'a> {
     /// The workers that can have run the request according to a note.
     named: BTreeSet<u64>,
     asked: BTreeSet<u64>,
-    /// The asked workers that have returned no note. The workers after them can then have owned the request id.
+    /// The asked workers whose note can be missing. The workers after them can then have owned the request id.
     skipped: BTreeSet<u64>,
+    /// The workers before the target. A later call goes there without asking the target, so they need a note.
+    preceding: BTreeSet<NodeId>,
+    /// The workers that have returned a note, or need none.
+    reached: BTreeSet<NodeId>,
+    denied: BTreeSet<NodeId>,
+    /// Whether the workers after the target can omit their notes: all clients know the target, and no other turn has shown up.
+    allows_optional_notes: bool,
+    has_optional_notes: bool,
+    /// Whether the search continues behind the target, because it was missed.
+    has_searched: bool,
 }
 
 impl Turn<'_> {
@@ -66,7 +86,7 @@ impl Turn<'_> {
 /// The result of a turn.
 enum TurnEnd {
     /// The attempt can go to its target.
-    Released,
+    Released(Release),
     /// This worker has the record.
     Found(Arc<Endpoint>),
     /// This worker cannot release the request id.
@@ -75,6 +95,22 @@ enum TurnEnd {
     Lost(u64),
     /// The request can have run on a worker that this client cannot ask for its result.
     Untraceable,
+}
+
+/// The result of a handover.
+struct Release {
+    worker: Arc<Endpoint>,
+    turn: u64,
+    has_searched: bool,
+    /// The preceding workers that have denied access.
+    denied: Vec<NodeId>,
+}
+
+impl Release {
+    /// Sends the attempt to a worker that can have its record. If it has none and was missed, it returns a note.
+    fn to_record(worker: Arc<Endpoint>, turn: u64) -> Self {
+        Self { worker, turn, has_searched: false, denied: Vec::new() }
+    }
 }
 
 /// A worker that has not replied, and the cause.
@@ -88,12 +124,26 @@ impl ResilientCall<'_> {
         let selected = target.instance();
 
         match self.hand_over(target).await {
-            Ok((endpoint, turn)) => {
-                let handover = Handover { turn, target: None };
+            Ok(Release { worker, turn, has_searched, denied }) => {
+                let handover = Handover { turn, step: HandoverStep::Run { has_searched } };
                 self.request.options = std::mem::take(&mut self.request.options).handover(handover);
 
-                let is_only_worker = endpoint.instance() != selected || self.schedule.pinned_to().is_some();
-                self.run_attempt(endpoint, Instant::now(), is_only_worker).await
+                let is_only_worker = worker.instance() != selected || self.schedule.pinned_to().is_some();
+                let response = self.run_attempt(Arc::clone(&worker), Instant::now(), is_only_worker).await;
+
+                if !has_searched
+                    && self.notes().any(|(id, note)| id == worker.instance().id && note.was_missed)
+                {
+                    worker.handle_missed(now());
+                }
+                // A caller that all workers deny has no record anywhere, and must not slow the calls of other callers.
+                if !denied.is_empty()
+                    && (response.is_some() || self.schedule.executed() != Executed::No)
+                    && let Some(records) = worker.channel().server_records()
+                {
+                    self.report_missed(denied, &records);
+                }
+                response
             }
             Err((endpoint, status)) => {
                 let is_target = endpoint.instance() == selected;
@@ -107,12 +157,11 @@ impl ResilientCall<'_> {
         }
     }
 
-    /// Returns the worker for the attempt, and its turn.
-    async fn hand_over(&mut self, mut target: Arc<Endpoint>) -> Result<(Arc<Endpoint>, u64), Failure> {
+    async fn hand_over(&mut self, mut target: Arc<Endpoint>) -> Result<Release, Failure> {
         let mut turn = turn_after(self.notes().map(|(_, note)| note.turn).max().unwrap_or(0));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
         if self.schedule.pinned_to() == Some(target.instance()) {
-            return Ok((target, turn));
+            return Ok(Release::to_record(target, turn));
         }
 
         let mut conflicts = self.notes().count();
@@ -123,17 +172,17 @@ impl ResilientCall<'_> {
                 tokio::time::sleep(conflict_pause(conflicts)).await;
             }
 
-            match self.take_turn(&target, turn).await? {
-                TurnEnd::Released => {
+            match self.take_turn(&target, turn, conflicts == 0).await? {
+                TurnEnd::Released(release) => {
                     if !staying.is_empty() {
                         self.schedule.pin(target.instance());
                     }
-                    return Ok((target, turn));
+                    return Ok(release);
                 }
                 TurnEnd::Found(worker) => {
                     tracing::debug!(call = %Printable(&self.request.name), %worker, "request id stays with its record");
                     // The turn is not complete, so it must not permit a run.
-                    return Ok((worker, turn_after(turn)));
+                    return Ok(Release::to_record(worker, turn_after(turn)));
                 }
                 TurnEnd::Stays(worker) if staying.insert(worker.instance()) => {
                     (target, turn) = (worker, turn_after(turn));
@@ -141,7 +190,8 @@ impl ResilientCall<'_> {
                 // Two workers that cannot release the request id can each have its record.
                 TurnEnd::Stays(_) | TurnEnd::Untraceable => {
                     self.mark_as_old_retry();
-                    return Ok((target, turn));
+                    // A further search would end here again.
+                    return Ok(Release { has_searched: true, ..Release::to_record(target, turn) });
                 }
                 TurnEnd::Lost(later) => (turn, conflicts) = (turn_after(later), conflicts + 1),
             }
@@ -149,7 +199,7 @@ impl ResilientCall<'_> {
     }
 
     /// Asks the possible owners of the request id, and then the workers that their notes name.
-    async fn take_turn(&self, target: &Arc<Endpoint>, turn: u64) -> Result<TurnEnd, Failure> {
+    async fn take_turn(&self, target: &Arc<Endpoint>, turn: u64, is_first: bool) -> Result<TurnEnd, Failure> {
         let deadline = connect_deadline(self.schedule.deadline().into());
         let records =
             query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))?;
@@ -161,12 +211,18 @@ impl ResilientCall<'_> {
             asked: BTreeSet::new(),
             named: BTreeSet::new(),
             skipped: BTreeSet::new(),
+            preceding: BTreeSet::new(),
+            reached: BTreeSet::new(),
+            denied: BTreeSet::new(),
+            allows_optional_notes: is_first,
+            has_optional_notes: false,
+            has_searched: target.missed_at().is_some_and(|at| now() < at + MISSED_DURATION),
         };
         // A worker that has replied to an attempt with its note is asked like one that a note names.
         state.named.extend(self.notes().map(|(worker, _)| name_of(worker)));
 
         loop {
-            let mut workers = self.possible_owners(target, &records, &state.skipped).await?;
+            let mut workers = self.possible_owners(&mut state).await?;
             workers.retain(|worker| !state.asked.contains(&name_of(worker.instance().id)));
             if workers.is_empty() {
                 workers = self.find_named(&state).await;
@@ -180,8 +236,30 @@ impl ResilientCall<'_> {
             }
         }
 
-        let is_untraceable = state.names_unknown_worker(&self.shared.registry.snapshot());
-        Ok(if is_untraceable { TurnEnd::Untraceable } else { TurnEnd::Released })
+        Ok(self.end_turn(&state))
+    }
+
+    /// Ends a turn in which no worker has had the record.
+    fn end_turn(&self, turn: &Turn<'_>) -> TurnEnd {
+        let snapshot = self.shared.registry.snapshot();
+        if turn.names_unknown_worker(&snapshot) {
+            return TurnEnd::Untraceable;
+        }
+        // The call of another turn can be on its way to a worker that has omitted its note.
+        if turn.has_optional_notes && !turn.named.is_empty() {
+            return TurnEnd::Lost(turn.number);
+        }
+
+        let (denied, mut missed): (Vec<_>, Vec<_>) = turn
+            .preceding
+            .difference(&turn.reached)
+            .copied()
+            .partition(|worker| turn.denied.contains(worker));
+        missed.extend(snapshot.failed_workers.iter().map(FailedWorker::id));
+        self.report_missed(missed, &turn.records);
+
+        let worker = Arc::clone(turn.target);
+        TurnEnd::Released(Release { worker, turn: turn.number, has_searched: turn.has_searched, denied })
     }
 
     /// Asks these workers at the same time. Returns `None` if the turn goes on.
@@ -193,8 +271,17 @@ impl ResilientCall<'_> {
         turn.asked.extend(workers.iter().map(|worker| name_of(worker.instance().id)));
 
         let (target, records) = (turn.target, turn.records);
-        let query = Handover { turn: turn.number, target: Some(name_of(target.instance().id)) };
-        let ask = |worker: Arc<Endpoint>| async move {
+        let target_name = name_of(target.instance().id);
+        let mut queries = Vec::new();
+        for worker in workers {
+            let is_note_optional =
+                turn.allows_optional_notes && !turn.preceding.contains(&worker.instance().id);
+            turn.has_optional_notes |= is_note_optional;
+
+            let step = HandoverStep::Query { target: target_name, is_note_optional };
+            queries.push((worker, Handover { turn: turn.number, step }));
+        }
+        let ask = |(worker, query): (Arc<Endpoint>, Handover)| async move {
             let shares_with = (!Arc::ptr_eq(&worker, target)).then_some(records.id);
             let reply = self.ask(&worker, query, shares_with).await;
             (worker, reply)
@@ -202,9 +289,15 @@ impl ResilientCall<'_> {
 
         // A record ends the turn at once. Any other end waits for the remaining replies, which can still have a record.
         let mut end = Ok(None);
-        let mut replies: FuturesUnordered<_> = workers.into_iter().map(ask).collect();
+        let mut replies: FuturesUnordered<_> = queries.into_iter().map(ask).collect();
         while let Some((worker, reply)) = replies.next().await {
-            let name = name_of(worker.instance().id);
+            let id = worker.instance().id;
+            match reply {
+                Ok(Reply::Unreachable) => {}
+                Ok(Reply::Denied) => _ = turn.denied.insert(id),
+                _ => _ = turn.reached.insert(id),
+            }
+
             match reply {
                 Ok(Reply::Note(HandoverNote { has_record: true, .. })) if !self.was_rejected_by(&worker) => {
                     return Ok(Some(TurnEnd::Found(worker)));
@@ -219,11 +312,16 @@ impl ResilientCall<'_> {
                     if note.turn != turn.number {
                         end = end.map(|end| end.or(Some(TurnEnd::Lost(note.turn))));
                     }
+                    if note.was_missed && turn.skipped.len() < SKIPPED_MAX {
+                        turn.skipped.insert(name_of(id));
+                    }
                     // The attempt itself finds a note on its target.
-                    turn.named.extend(note.targets.into_iter().filter(|name| Some(*name) != query.target));
+                    turn.named.extend(note.targets.into_iter().filter(|name| *name != target_name));
                 }
                 Ok(Reply::SameRecords) => {}
-                Ok(Reply::NoHandover | Reply::Rejected | Reply::Unreachable) => _ = turn.skipped.insert(name),
+                Ok(Reply::NoHandover | Reply::Rejected | Reply::Denied | Reply::Unreachable) => {
+                    turn.skipped.insert(name_of(id));
+                }
                 Err(status) => end = Err((worker, status)),
             }
         }

@@ -2,14 +2,13 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use rpcnet::private::{Handover, ServerRecords};
 
-use super::{Failure, name_of};
+use super::{Failure, Turn, name_of};
 use crate::{
     balance::request_id_score,
     dispatch::resilient_call::{ResilientCall, now},
@@ -18,44 +17,50 @@ use crate::{
 
 /// The number of connections that are opened ahead of the search for earlier owners.
 const CONNECTS_AHEAD: usize = 8;
+/// The time after which all clients know a new worker. Gossip needs one second.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(10);
 
 impl ResilientCall<'_> {
     /// Returns the workers that must be asked before `target` runs the request. In a stable cluster, there are none.
     ///
-    /// All clients rank the workers alike, and the first one that is reachable and not `skipped` owns the request id. The result has:
+    /// All clients rank the workers alike, and the first one that is reachable and not skipped owns the request id. The result has:
     ///
     /// - each worker before the target, because a later call can go there;
     /// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
     /// - each further worker that is older than all before it, while those are new. These are about ln n of n workers.
-    pub(super) async fn possible_owners(
-        &self,
-        target: &Arc<Endpoint>,
-        target_records: &ServerRecords,
-        skipped: &BTreeSet<u64>,
-    ) -> Result<Vec<Arc<Endpoint>>, Failure> {
+    pub(super) async fn possible_owners(&self, turn: &mut Turn<'_>) -> Result<Vec<Arc<Endpoint>>, Failure> {
+        let target = turn.target;
         let mut ranking = self.ranking();
         ranking.retain(|worker| {
-            !skipped.contains(&name_of(worker.instance().id)) || Arc::ptr_eq(worker, target)
+            !turn.skipped.contains(&name_of(worker.instance().id)) || Arc::ptr_eq(worker, target)
         });
 
-        let timeout = self.schedule.deadline().saturating_duration_since(self.started_at.into_std());
         let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
+        let tenure = Tenure::of(target, &turn.records, self.timeout());
+        turn.allows_optional_notes &=
+            is_before_target && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
+
         let mut search = Search::Start;
         let mut owners = Vec::new();
 
         for (index, worker) in ranking.iter().enumerate() {
             let is_target = Arc::ptr_eq(worker, target);
             is_before_target &= !is_target;
+            if is_before_target {
+                turn.preceding.insert(worker.instance().id);
+            }
 
             let records = if is_target {
-                Some(*target_records)
+                Some(turn.records)
             } else {
                 ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
                 self.reach(worker).await.map_err(|status| (Arc::clone(worker), status))?
             };
             let Some(records) = records else { continue };
 
-            let can_have_owned = search.pass(Tenure::of(worker, &records, timeout), now());
+            // A target that was missed can lack the request ids of any time.
+            let can_have_owned = !(is_target && turn.has_searched)
+                && search.pass(Tenure::of(worker, &records, self.timeout()), now());
             if !is_target && (is_before_target || can_have_owned) {
                 owners.push(Arc::clone(worker));
             }
@@ -64,6 +69,10 @@ impl ResilientCall<'_> {
             }
         }
         Ok(owners)
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.schedule.deadline().saturating_duration_since(self.started_at.into_std())
     }
 
     /// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.

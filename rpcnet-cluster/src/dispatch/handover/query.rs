@@ -13,7 +13,7 @@ use crate::{
     dispatch::{
         attempt::{may_be_draining, record_fault},
         resilient_call::ResilientCall,
-        verdict::{Cost, Retry, Verdict},
+        verdict::{Cost, Verdict},
     },
     endpoint::Endpoint,
 };
@@ -32,7 +32,9 @@ pub(super) enum Reply {
     SameRecords,
     /// The worker does not run this call.
     Rejected,
-    /// Connecting has failed, or the worker is out of service, has stopped or has left the registry.
+    /// The worker does not accept the caller. It can do so later.
+    Denied,
+    /// Connecting has failed, or the worker has stopped or has left the registry.
     Unreachable,
 }
 
@@ -69,7 +71,9 @@ impl ResilientCall<'_> {
             Some(note) => Ok(Reply::Note(note.clone())),
             // A draining worker replies to queries for as long as it has records.
             None if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
-            None if is_out_of_service(&status) => Ok(Reply::Unreachable),
+            None if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                Ok(Reply::Denied)
+            }
             None if is_rejection(&status) => Ok(Reply::Rejected),
             None => Err(query_error(status)),
         }
@@ -164,13 +168,6 @@ pub(super) fn is_rejection(status: &Status) -> bool {
     let rejects_all =
         matches!(status.reason(), Reason::Draining | Reason::UnknownMethod | Reason::RequestIdReused);
     status.executed() == Executed::No && (is_refused || rejects_all)
-}
-
-/// Returns whether a status shows that the worker cannot look up any record now: its store has failed, or a layer rejects its calls.
-/// Waiting for it would fail the calls of all request ids for which it is a possible owner.
-fn is_out_of_service(status: &Status) -> bool {
-    let verdict = Verdict::of(status);
-    verdict.cost == Cost::Budget && matches!(verdict.retry, Retry::Always | Retry::Elsewhere)
 }
 
 /// Returns the error of an attempt whose query has failed. A query runs nothing, so its outcome is never unknown.

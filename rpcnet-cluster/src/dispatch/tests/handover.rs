@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::D
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rpcnet::{
-    Channel, Reason, Server, ServerHandle,
+    CacheLimits, Channel, Identity, Reason, Server, ServerBuilder, ServerHandle, Status,
+    layer::AuthorizeLayer,
     prelude::*,
     transport::{Transport, memory::MemoryNetwork},
 };
@@ -38,6 +39,8 @@ struct Bank {
     refusing: Mutex<BTreeSet<u8>>,
     /// The additional duration of each payment.
     provider_delay: Mutex<Duration>,
+    /// The reason with which the layer of worker 1 rejects all calls.
+    rejection: Mutex<Option<Reason>>,
 }
 
 struct PaymentService(u8, Arc<Bank>);
@@ -60,6 +63,17 @@ impl Payments for PaymentService {
 struct Cluster {
     network: MemoryNetwork,
     bank: Arc<Bank>,
+    configure: fn(ServerBuilder, Gate) -> ServerBuilder,
+}
+
+/// Adds the layer that applies [`Bank::rejection`].
+type Gate = Box<dyn FnOnce(ServerBuilder) -> ServerBuilder>;
+
+fn authenticate(server: ServerBuilder) -> ServerBuilder {
+    server.layer(AuthorizeLayer::new(|request| {
+        request.set_identity(Identity::new("shop"));
+        Ok(())
+    }))
 }
 
 /// A client with its own view of the cluster.
@@ -71,7 +85,11 @@ struct Process {
 impl Cluster {
     /// Starts workers, and waits until none of them is new.
     async fn with_old_workers(workers: Range<u8>) -> Self {
-        let cluster = Self { network: MemoryNetwork::new(1), bank: Arc::default() };
+        Self::configured(workers, |server, gate| gate(server)).await
+    }
+
+    async fn configured(workers: Range<u8>, configure: fn(ServerBuilder, Gate) -> ServerBuilder) -> Self {
+        let cluster = Self { network: MemoryNetwork::new(1), bank: Arc::default(), configure };
         for number in workers {
             cluster.start_worker(number).await;
         }
@@ -86,6 +104,13 @@ impl Cluster {
     async fn serve(&self, number: u8, port: u16) -> ServerHandle {
         let service = PaymentsServer::new(PaymentService(number, Arc::clone(&self.bank)));
         let builder = Server::builder().transport(self.network.host(worker_ip(number))).service(service);
+
+        let bank = Arc::clone(&self.bank);
+        let gate = AuthorizeLayer::new(move |_| match *bank.rejection.lock() {
+            Some(reason) if number == 1 => Err(Status::new(reason, Executed::No, "rejected by the layer")),
+            _ => Ok(()),
+        });
+        let builder = (self.configure)(builder, Box::new(|server| server.layer(gate)));
         let server = builder.bind(SocketAddr::new(worker_ip(number), port)).await.unwrap();
 
         let handle = server.handle();
@@ -145,6 +170,16 @@ impl Process {
         join_all(ids.map(|id| async move { self.payments.pay(Uuid::from_u128(id), 10).await.unwrap() })).await
     }
 
+    /// Makes these payments one after another, and returns the worker of each one that succeeds.
+    async fn try_pay(&self, ids: Range<u128>) -> Vec<Option<u8>> {
+        let mut workers = Vec::new();
+        for id in ids {
+            workers.push(self.payments.pay(Uuid::from_u128(id), 10).await.ok());
+            sleep(ms(1000)).await;
+        }
+        workers
+    }
+
     async fn apply(&self, event: ClusterEvent) {
         self.membership.send(event);
         let_tasks_run().await;
@@ -171,12 +206,13 @@ async fn payments_run_once_while_a_common_provider_is_slow() {
     let slow_down = async {
         sleep(ms(3000)).await;
         *cluster.bank.provider_delay.lock() = ms(3000);
-        sleep(ms(3000)).await;
+        // The first worker that responds again makes the others look stalled, so that one is ejected.
+        sleep(ms(1000)).await;
         *cluster.bank.provider_delay.lock() = Duration::ZERO;
     };
 
     let firsts = join_all((1..=400).map(|id| deliver(&one, id, 0)));
-    let repeats = join_all((1..=400).map(|id| deliver(&other, id, 700)));
+    let repeats = join_all((1..=400).map(|id| deliver(&other, id, 2000)));
     let (firsts, repeats, ()) = tokio::join!(firsts, repeats, slow_down);
 
     cluster.assert_paid_once(400);
@@ -415,4 +451,124 @@ async fn a_refused_request_id_runs_after_a_worker_that_has_refused_it_has_left()
     sleep(Duration::from_secs(30)).await;
     process.pay(1..11).await;
     cluster.assert_paid_once(10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_whose_layer_rejects_calls_keeps_its_records_and_releases_other_request_ids() {
+    let configurations: [fn(_, Gate) -> _; 2] =
+        [|server, gate| gate(server), |server, gate| gate(authenticate(server))];
+    for configure in configurations {
+        let cluster = Cluster::configured(1..3, configure).await;
+        let before = cluster.process(1, 1..3).await.pay(1..11).await;
+        assert!(before.contains(&1));
+
+        *cluster.bank.rejection.lock() = Some(Reason::Overloaded);
+        let moved = cluster.process(2, 1..3).await.try_pay(11..21).await;
+        assert_eq!(moved, [Some(2); 10]);
+
+        let repeated = cluster.process(3, 1..3).await.try_pay(1..11).await;
+        assert!(before.iter().zip(repeated).all(|(first, repeat)| repeat.is_none() || *first == 2));
+
+        *cluster.bank.rejection.lock() = None;
+        assert_eq!(cluster.process(4, 1..3).await.pay(11..21).await, [2; 10]);
+        cluster.assert_paid_once(20);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_rejects_a_query_before_it_knows_the_caller_keeps_the_request_id() {
+    let cluster = Cluster::configured(1..3, |server, gate| authenticate(gate(server))).await;
+    let before = cluster.process(1, 1..3).await.pay(1..11).await;
+
+    *cluster.bank.rejection.lock() = Some(Reason::Overloaded);
+    let repeated = cluster.process(2, 1..3).await.try_pay(1..11).await;
+    assert_eq!(repeated.iter().flatten().count(), before.iter().filter(|worker| **worker == 2).count());
+    cluster.assert_paid_once(10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_has_not_known_the_caller_does_not_run_the_request_ids_that_it_has_missed() {
+    for reason in [Reason::Overloaded, Reason::Unauthenticated] {
+        let cluster = Cluster::configured(1..3, |server, gate| authenticate(gate(server))).await;
+        *cluster.bank.rejection.lock() = Some(reason);
+        let first = cluster.process(1, 1..3).await;
+        assert_eq!(first.try_pay(1..11).await, [Some(2); 10]);
+
+        *cluster.bank.rejection.lock() = None;
+        assert_eq!(cluster.process(2, 1..3).await.pay(1..11).await, [2; 10], "{reason:?}");
+        cluster.assert_paid_once(10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_that_one_client_could_not_reach_do_not_run_its_request_ids_for_another_one() {
+    for is_reported_as_failed in [false, true] {
+        let cluster = Cluster::with_old_workers(1..5).await;
+        let (cut_off, unaware) = (cluster.process(1, 1..5).await, cluster.process(2, 1..5).await);
+
+        for number in 1..4 {
+            cluster.network.disconnect(worker_ip(201), worker_ip(number));
+            if is_reported_as_failed {
+                cut_off.apply(ClusterEvent::NodeFailed(node(number, 1))).await;
+            }
+        }
+        assert_eq!(cut_off.pay(1..31).await, [4; 30]);
+
+        cluster.network.heal();
+        for number in (1..4).filter(|_| is_reported_as_failed) {
+            cut_off.apply(ClusterEvent::NodeRecovered(node(number, 1))).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+
+        assert_eq!(unaware.pay(1..31).await, [4; 30]);
+        assert!(unaware.pay(31..61).await.contains(&1));
+        cluster.assert_paid_once(60);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retry_of_a_lost_attempt_finds_the_record_of_another_client() {
+    let cluster = Cluster::with_old_workers(1..3).await;
+    let (retrying, other) = (cluster.process(1, 1..3).await, cluster.process(2, 1..3).await);
+    retrying.pay(11..21).await;
+
+    [201, 202].into_iter().for_each(|client| cluster.network.disconnect(worker_ip(client), worker_ip(1)));
+    let lost = join_all((1..11).map(|id| retrying.payments.pay(Uuid::from_u128(id), 10))).await;
+    assert!(lost.iter().any(Result::is_err));
+    assert_eq!(other.pay(1..11).await, [2; 10]);
+
+    sleep(Duration::from_secs(120)).await;
+    cluster.network.heal();
+    sleep(Duration::from_secs(15)).await;
+
+    assert_eq!(retrying.pay(1..11).await, [2; 10]);
+    cluster.assert_paid_once(20);
+}
+
+fn with_ten_records(server: ServerBuilder, _: Gate) -> ServerBuilder {
+    let mut limits = CacheLimits::default();
+    (limits.entries_max, limits.caller_percent) = (10, 100);
+    server.cache_limits(limits)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_room_for_notes_forgets_none() {
+    let cluster = Cluster::configured(1..3, with_ten_records).await;
+    let informed = cluster.process(1, 1..3).await;
+    informed.tag(1, NOT_READY_TAG).await;
+    assert_eq!(informed.try_pay(1..61).await[..10], [Some(2); 10]);
+
+    assert_eq!(cluster.process(2, 1..3).await.pay(1..11).await, [2; 10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_notes_of_the_oldest_worker_do_not_limit_the_calls_of_a_new_cluster() {
+    let cluster = Cluster::configured(1..2, with_ten_records).await;
+    for number in 2..13 {
+        cluster.start_worker(number).await;
+    }
+    sleep(Duration::from_secs(20)).await;
+
+    cluster.process(1, 1..13).await.pay(1..41).await;
+    cluster.assert_paid_once(40);
 }

@@ -1,5 +1,6 @@
 //! The layers of a server, and the future of a call that passes through them.
 
+mod queries;
 mod router_service;
 mod server_request;
 
@@ -13,11 +14,13 @@ use std::{
 
 use tower::{Layer, Service};
 
+pub(super) use self::queries::LayerIdentities;
 pub use self::{router_service::RouterService, server_request::ServerRequest};
-use super::{execution::log_panic, router::Route};
+use super::{execution::log_panic, handler::HandlerFuture, router::Route};
 use crate::{
     base::{Reason, Status},
     call::{BoxError, Context, ExecutionTracker, Response, ResponseFuture},
+    descriptor::Idempotency,
 };
 
 /// The layers of a server that is being built, from the outermost to the innermost.
@@ -58,10 +61,18 @@ impl fmt::Debug for Layers {
     }
 }
 
+/// Passes a call to the layers of its server.
+pub(super) fn call(request: ServerRequest) -> HandlerFuture {
+    if request.context().head().is_query() && request.route.idempotency == Idempotency::Keyed {
+        return Box::pin(queries::call(request));
+    }
+    Box::pin(LayeredCall::new(request))
+}
+
 /// The future of a call that passes through the layers of its server.
 ///
 /// A panic in a layer fails only this call.
-pub(crate) struct LayeredCall {
+struct LayeredCall {
     route: Arc<Route>,
     context: Context,
     tracker: ExecutionTracker,
@@ -70,7 +81,7 @@ pub(crate) struct LayeredCall {
 }
 
 impl LayeredCall {
-    pub(crate) fn new(request: ServerRequest) -> Self {
+    fn new(request: ServerRequest) -> Self {
         let (route, context, tracker) =
             (Arc::clone(&request.route), request.context().clone(), request.tracker.clone());
         let response = async move {

@@ -5,11 +5,12 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::queries::QueryIdentities;
 use crate::{
     base::Status,
     call::{Context, ExecutionTracker, Response},
     codec::Codec,
-    descriptor::{CallKind, MethodDescriptor},
+    descriptor::{CallKind, Idempotency, MethodDescriptor},
     server::{
         dispatcher::RequestDispatcher,
         handler::{ReceivedRequest, arguments_as_json},
@@ -35,6 +36,9 @@ pub struct ServerRequest {
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
     shown_payload: OnceLock<Option<Box<Result<Bytes, Status>>>>,
     pub(crate) tracker: ExecutionTracker,
+    /// How often the layers have set the identity.
+    identity_count: usize,
+    pub(super) query_identities: Option<QueryIdentities>,
 }
 
 impl ServerRequest {
@@ -52,6 +56,8 @@ impl ServerRequest {
             memory,
             shown_payload: OnceLock::new(),
             tracker: ExecutionTracker::new(None),
+            identity_count: 0,
+            query_identities: None,
         }
     }
 
@@ -103,6 +109,10 @@ impl ServerRequest {
     /// let server = Server::builder().layer(authenticate);
     /// ```
     pub fn set_identity(&mut self, identity: Identity) {
+        self.identity_count += 1;
+        if let Some(identities) = &self.query_identities {
+            identities.lock().push(identity.clone());
+        }
         self.request.context.set_identity(identity);
     }
 
@@ -134,7 +144,12 @@ impl ServerRequest {
 
     /// Runs the method after all layers have passed the call on. A repeated keyed call gets the stored response.
     pub(super) async fn run(self) -> Result<Response, Status> {
-        let Self { dispatcher, route, mut request, memory, shown_payload, tracker } = self;
+        let Self { dispatcher, route, mut request, memory, shown_payload, tracker, identity_count, .. } =
+            self;
+        if identity_count > 0 && route.idempotency == Idempotency::Keyed {
+            let RequestDispatcher { layer_identities, cache, .. } = &*dispatcher;
+            layer_identities.handle_passed(&request.context, route.id, identity_count, cache);
+        }
         if request.context.connection_identity().is_none() {
             route.check_access_after_layers(request.context.identity())?;
         }

@@ -1,0 +1,120 @@
+//! Reports to a worker that request ids have passed it by, as soon as it can be reached again.
+//!
+//! It has no notes of them, and other clients may not have noticed its absence. After the report, it runs a request only for
+//! a client that has asked the next workers.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use rpcnet::{
+    CacheLimits, CallOptions, Request,
+    private::{Handover, HandoverNote, HandoverStep, ServerRecords},
+};
+use tokio::{sync::watch, task::JoinHandle, time::Instant};
+use uuid::Uuid;
+
+use super::query;
+use crate::{
+    base::{NodeId, add_clamped},
+    dispatch::resilient_call::{ResilientCall, now},
+    registry::{MissedWorkers, Snapshot},
+};
+
+/// The time between two tries, and between two reports to the same worker.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The task that reports to one worker.
+struct Report {
+    worker: NodeId,
+    /// Weak, so that the task ends with its registry.
+    pending: Weak<MissedWorkers>,
+    registry: watch::Receiver<Arc<Snapshot>>,
+    request: Request,
+    /// The records of the worker that has got the request instead.
+    records: Uuid,
+}
+
+impl ResilientCall<'_> {
+    /// Reports in the background that this call goes to a worker with these `records`, without a note on `workers`.
+    pub(super) fn report_missed(&self, workers: Vec<NodeId>, records: &ServerRecords) {
+        if workers.is_empty() {
+            return;
+        }
+
+        let window = records.terms.map_or(CacheLimits::default().window, |terms| terms.window);
+        let until = add_clamped(now(), Handover::record_lifetime(window, self.timeout()));
+
+        let mut pending = self.shared.registry.missed_workers().lock();
+        for worker in workers {
+            match pending.get_mut(&worker) {
+                // A task ends early if its runtime is shut down.
+                Some((latest, task)) if !task.is_finished() => {
+                    *latest = until.max(*latest + Duration::from_nanos(1))
+                }
+                _ => _ = pending.insert(worker, (until, self.spawn_report(worker, records.id))),
+            }
+        }
+    }
+
+    fn spawn_report(&self, worker: NodeId, records: Uuid) -> JoinHandle<()> {
+        let handover = Handover { turn: 0, step: HandoverStep::Missed };
+        let options = CallOptions::new().timeout(self.timeout()).handover(handover);
+        let request = Request::untyped(&*self.request.name, Bytes::new(), options);
+        let request = Request { request_id: self.request.request_id, measure: false, ..request };
+
+        let registry = &self.shared.registry;
+        let pending = Arc::downgrade(registry.missed_workers());
+        tokio::spawn(Report { worker, pending, registry: registry.watch(), request, records }.run())
+    }
+}
+
+impl Report {
+    /// Tries until the worker has a report of the last call that has missed it, or the record of that call has expired.
+    async fn run(mut self) {
+        let mut reported = None;
+        while let Some(until) = self.next_due(reported) {
+            if self.send().await {
+                reported = Some(until);
+            }
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    /// Returns when the last record expires, unless this time is `reported` or has passed. Then it ends the report.
+    fn next_due(&self, reported: Option<std::time::Instant>) -> Option<std::time::Instant> {
+        let pending = self.pending.upgrade()?;
+        let mut pending = pending.lock();
+
+        let (until, _) = *pending.get(&self.worker)?;
+        if Some(until) == reported || until <= now() {
+            pending.remove(&self.worker);
+            return None;
+        }
+        Some(until)
+    }
+
+    /// Returns whether the worker has got the report, or needs none.
+    async fn send(&mut self) -> bool {
+        let endpoint = {
+            let workers = &self.registry.borrow().workers;
+            let index = workers.binary_search_by_key(&self.worker, |worker| worker.id);
+            index.ok().map(|index| Arc::clone(workers[index].endpoint()))
+        };
+        let Some(endpoint) = endpoint.filter(|endpoint| !endpoint.is_unreachable(now())) else {
+            return false;
+        };
+
+        let deadline = Instant::now() + CallOptions::TIMEOUT_DEFAULT;
+        let Ok(records) = query::connect(&endpoint, deadline).await else { return false };
+        if records.id == self.records || records.terms.is_none() {
+            return true;
+        }
+
+        let request = self.request.clone_without_items();
+        let result = endpoint.channel().invoke_attempt(request).await;
+        result.is_err_and(|status| HandoverNote::of(&status).is_some())
+    }
+}
