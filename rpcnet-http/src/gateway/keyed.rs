@@ -1,10 +1,10 @@
-//! Sends a keyed call of `/api` to the worker that has its record.
+//! Sends a keyed call to the worker that has its record.
 
 use std::time::Duration;
 
 use rpcnet::{
-    CallOptions, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
-    private::{HttpCaller, KeyRoute, NOT_KEYED},
+    CallOptions, Code, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
+    private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, NOT_KEYED},
 };
 use rpcnet_cluster::ResilientClient;
 use tokio::time::Instant;
@@ -36,6 +36,44 @@ pub(super) async fn invoke(
         }
         result => result,
     }
+}
+
+/// Like [`invoke`], for the paths without `/api`. Earlier releases ran their calls here, and their programs must keep working.
+pub(super) async fn invoke_without_api(
+    process: &Process,
+    caller: Caller,
+    request: Request,
+    caller_timeout: Option<Duration>,
+) -> Result<Response, Status> {
+    // A store keeps the records of earlier releases, which belong to the caller and not to an HTTP client with its name.
+    let has_store = process.server.get().is_some_and(|server| server.keyed_gauge().store_health().is_some());
+    if has_store || process.client_for_keys().is_none() {
+        return local::invoke(process, caller, request).await;
+    }
+
+    match invoke(process, caller.clone(), request.clone_without_items(), caller_timeout).await {
+        Err(status) if cannot_verify_caller(&status) => {}
+        result => return result,
+    }
+
+    // The handover can have left a note here, whose turn permits the run.
+    let result = local::invoke(process, caller.clone(), in_turn(&request, 0)).await;
+    match result.as_ref().err().and_then(HandoverNote::of).map(|note| note.turn) {
+        Some(turn) => local::invoke(process, caller, in_turn(&request, turn)).await,
+        None => result,
+    }
+}
+
+/// Returns whether the worker of the key does not trust this node, or is of release 0.2.0.
+fn cannot_verify_caller(status: &Status) -> bool {
+    let is_untrusted =
+        status.reason() == Reason::PermissionDenied && status.code() == Code::FailedPrecondition;
+    status.executed() == Executed::No && (is_untrusted || status.reason() == Reason::IncompatibleMethod)
+}
+
+fn in_turn(request: &Request, turn: u64) -> Request {
+    let handover = Handover { turn, step: HandoverStep::Run { has_searched: true } };
+    Request { options: request.options.clone().handover(handover), ..request.clone_without_items() }
 }
 
 async fn invoke_here(process: &Process, caller: Caller, mut request: Request) -> Result<Response, Status> {

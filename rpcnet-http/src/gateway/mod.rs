@@ -148,11 +148,17 @@ impl Gateway {
 
             let key_owner = caller.identity.as_ref().filter(|_| routes_keys);
             keys::add_request_id(&mut request, headers, key_owner, dialect)?;
-            if routes_keys && request.request_id.is_some() {
-                // Boxed, so that other calls do not pay for the size of this future.
-                return Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await;
-            }
-            return local::invoke(process, caller, request).await;
+
+            // Boxed, so that other calls do not pay for the size of these futures.
+            return match (request.request_id, dialect) {
+                (None, _) => local::invoke(process, caller, request).await,
+                (_, Dialect::Plain) => {
+                    Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await
+                }
+                (_, Dialect::Connect) => {
+                    Box::pin(keyed::invoke_without_api(process, caller, request, caller_timeout)).await
+                }
+            };
         }
 
         let Some(client) = process.client.lock().clone().filter(|_| self.may_forward(name)) else {

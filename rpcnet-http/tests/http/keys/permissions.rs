@@ -238,3 +238,44 @@ async fn an_invalid_pattern_of_a_gateway_fails_the_start() {
     let error = Server::builder().trust_gateways(["a*b*"]).bind(ANY_PORT).await.unwrap_err();
     assert!(error.to_string().contains("trust_gateways"), "{error}");
 }
+
+async fn pay_without_api(port: &HttpServer, key: usize, headers: &[&str]) -> serde_json::Value {
+    let key = format!("Idempotency-Key: {key}");
+    let headers = [headers, &[JSON, &key]].concat();
+    request(port, "POST /Bank/pay", &headers, b"[5]").await.assert(200, "").json()
+}
+
+#[tokio::test]
+async fn each_caller_has_one_record_at_all_workers_without_api() {
+    let mut cluster = TestCluster::default();
+    let first = cluster.worker(with_tokens().allow_anonymous(), Server::builder()).await;
+    let second = cluster.worker(with_tokens().allow_anonymous(), Server::builder()).await;
+
+    for key in 0..KEY_COUNT {
+        for (headers, name) in [(&[ANN][..], json!("ann")), (&[BOB], json!("bob")), (&[], json!(null))] {
+            let next_receipt = json!(cluster.payments() + 1);
+            for port in [&first.http, &second.http] {
+                let receipt = pay_without_api(port, key, headers).await;
+                assert_eq!((&receipt[0], &receipt[1]), (&next_receipt, &name));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_call_without_api_runs_where_it_arrives_if_the_worker_of_its_key_does_not_trust_the_node() {
+    let authority = CertificateAuthority::new().unwrap();
+    let mut cluster = TestCluster::default();
+    let mut workers = Vec::new();
+    for name in ["bank/1", "bank/2"] {
+        let tls = mutual_tls(&authority, name);
+        cluster.tls = Some(tls.clone());
+        workers.push(cluster.worker(with_tokens().allow_anonymous(), Server::builder().transport(tls)).await);
+    }
+
+    for key in 0..KEY_COUNT {
+        let receipt = pay_without_api(&workers[0].http, key, &[]).await;
+        assert_eq!(pay_without_api(&workers[0].http, key, &[]).await, receipt);
+    }
+    assert_eq!(cluster.payments(), KEY_COUNT);
+}
