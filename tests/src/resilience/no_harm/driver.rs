@@ -32,7 +32,7 @@ pub(super) async fn run_plan(seed: u64, plan: Plan) -> (Arc<Run>, History) {
     cluster.network().set_latency(plan.latency);
 
     let epoch = Instant::now() + START_TIME + plan.idle_time;
-    let run = Arc::new(Run { plan, epoch, history: Mutex::default() });
+    let run = Arc::new(Run { plan, epoch, history: Mutex::default(), worker_ips: Mutex::default() });
 
     // The first two hosts are the gossip seeds, and client processes never stop.
     let mut processes = JoinSet::new();
@@ -60,6 +60,7 @@ async fn run_worker(cluster: TestCluster, run: Arc<Run>, worker: usize) {
     let node = cluster.node(&format!("worker-{worker}")).tag("role", "worker");
     let node = node.tag("pool", if worker == 0 { "hot" } else { "cold" });
     let node = Box::pin(node.serve(|server| handler.serve(server)).start()).await;
+    run.worker_ips.lock().insert(worker, node.ip());
 
     let readiness = async {
         if let Some(during) = run.plan.period(Cause::NotReady(worker)) {
@@ -100,6 +101,15 @@ async fn run_process(cluster: TestCluster, run: Arc<Run>, process: usize) {
         cluster.network().pause(ip);
         sleep_until(run.epoch + during.end).await;
         cluster.network().resume(ip);
+    }
+    for fault in run.plan.faults.iter().filter(|_| process == run.plan.processes.len() - 1) {
+        let Cause::CutOff(count) = fault.cause else { continue };
+        run.worker_ips
+            .lock()
+            .range(..count)
+            .for_each(|(_, worker)| cluster.network().disconnect(ip, *worker));
+        sleep_until(run.epoch + fault.during.end).await;
+        cluster.network().heal();
     }
     calls.join_all().await;
 }

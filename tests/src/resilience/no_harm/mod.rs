@@ -97,6 +97,9 @@ fn count_causes(plan: &Plan, history: &History) -> Vec<Count> {
     let joins = plan.workers.iter().filter_map(|worker| worker.joins_at).filter(|at| *at < end);
     let drains = plan.workers.iter().filter_map(|worker| worker.drains_at).filter(|at| *at < end);
     let not_ready = plan.faults.iter().filter(|fault| matches!(fault.cause, Cause::NotReady(_)));
+    let shedding = plan.faults.iter().filter(|fault| matches!(fault.cause, Cause::Sheds(_)));
+    let missed =
+        plan.faults.iter().filter(|fault| matches!(fault.cause, Cause::Denies(_) | Cause::CutOff(_)));
     let ejections = |kind| history.ejections.iter().filter(|(_, _, error)| *error == kind).count();
 
     let keys = checker::group_by_key(history);
@@ -114,6 +117,8 @@ fn count_causes(plan: &Plan, history: &History) -> Vec<Count> {
         ("joins", "workers that joined", joins.count()),
         ("drains", "workers that drained", drains.count()),
         ("not_ready", "workers that were not ready", not_ready.count()),
+        ("shedding", "workers whose layer shed load", shedding.count()),
+        ("missed", "workers that a process could not ask", missed.count()),
         ("ejected_stalled", "ejections of stalled workers", ejections("NO_RESPONSE")),
         ("ejected_failing", "ejections of failing workers", ejections("APP_ERROR")),
         ("not_executed", "attempts that a handler refused", history.refusals),

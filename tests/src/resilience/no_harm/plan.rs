@@ -19,6 +19,20 @@ pub(super) struct Plan {
     /// At most one of each cause.
     pub(super) faults: Vec<Fault>,
     pub(super) calls: Vec<Call>,
+    pub(super) authentication: Authentication,
+    /// Replaces the limit of records and notes.
+    pub(super) entries_max: Option<usize>,
+    /// From when the failed calls of one worker must have led to a probe of the other one, which has recovered.
+    pub(super) probed_at: Option<Duration>,
+}
+
+/// The position of the layer that sets the identity of all callers.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Authentication {
+    #[default]
+    None,
+    BeforeShedding,
+    AfterShedding,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -51,6 +65,12 @@ pub(super) enum Cause {
     UnknownToken,
     /// Process 0 has no network for slightly longer than its connections survive.
     Offline,
+    /// A layer of this worker rejects payments as overloaded.
+    Sheds(usize),
+    /// A layer of this worker does not accept the callers of payments.
+    Denies(usize),
+    /// The last process cannot reach this number of workers, from the first one on.
+    CutOff(usize),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,6 +181,22 @@ impl Plan {
         }
         if !is_long && rng.u8(..12) == 0 {
             plan.add_interrupted_write();
+        }
+
+        plan.authentication =
+            [Authentication::None, Authentication::BeforeShedding, Authentication::AfterShedding]
+                [rng.usize(..3)];
+        if plan.idle_time.is_zero() || is_long || plan.period(Cause::Offline).is_some() {
+            plan.draw_rejections(rng);
+        } else {
+            plan.draw_missed_workers(rng);
+        }
+        if !is_long && plan.period(Cause::Offline).is_none() {
+            match plan.workers[..] {
+                [_, _] => plan.draw_outdated_ejection(rng),
+                [_, _, Lifetime { drains_at: None, .. }] if plan.idle_time.is_zero() => plan.add_departure(),
+                _ => {}
+            }
         }
         plan
     }
@@ -323,6 +359,91 @@ impl Plan {
         let mut call = Call::new(Method::PutNoCancel, self.calls.len(), start);
         (call.timeout, call.task.first) = (Duration::from_secs(60), Duration::from_secs(30));
         self.calls.push(call);
+    }
+
+    fn draw_rejections(&mut self, rng: &mut Rng) {
+        let worker = rng.usize(..self.workers.iter().filter(|worker| worker.joins_at.is_none()).count());
+        let start = millis(rng, 0..10_000);
+        let end = start + millis(rng, 1_000..8_000);
+        // A worker that sheds load from its start has not seen that a later layer sets identities.
+        let start = if start.as_millis().is_multiple_of(2) { start } else { Duration::ZERO };
+
+        match rng.u8(..6) {
+            0 => self.faults.push(Fault { cause: Cause::Sheds(worker), during: start..end }),
+            // A worker that denies access is not reachable for the caller, so it must have no records yet.
+            1 => self.faults.push(Fault { cause: Cause::Denies(worker), during: Duration::ZERO..end }),
+            _ => {}
+        }
+    }
+
+    /// Adds payments of a new process that pass workers by, and their repeats from a process that has noticed nothing. The first
+    /// workers are no longer new by then, so that a call asks no other worker by itself.
+    fn draw_missed_workers(&mut self, rng: &mut Rng) {
+        let start = Duration::from_secs(90);
+        let end = start + Duration::from_secs(6);
+        let staying = self.workers.iter().take_while(|worker| worker.drains_at.is_none()).count();
+
+        let cause =
+            [Cause::CutOff(rng.usize(1..staying.min(4))), Cause::Denies(0), Cause::Sheds(0)][rng.usize(..3)];
+        self.faults.push(Fault { cause, during: start..end });
+        let process = self.processes.len();
+        self.processes.push(Some(start));
+
+        // The keyed calls after an outage of the store need room for their records.
+        let is_full = cause == Cause::Sheds(0) && self.period(Cause::Outage(Outage::Store)).is_none();
+        self.entries_max = is_full.then_some(120);
+
+        let repeated_at = end + Duration::from_secs(12);
+        for number in 0..if is_full { 400 } else { 30 } {
+            let call =
+                Call::new(Method::Pay, self.calls.len(), start + Duration::from_millis(1_500 + 5 * number));
+            self.calls.push(Call { process, ..call });
+            if number < 30 {
+                self.calls.push(Call { process: 1, at: repeated_at, ..call });
+            }
+        }
+        // The process ends with its last call.
+        self.calls.push(Call { process, ..Call::new(Method::Pay, self.calls.len(), repeated_at) });
+    }
+
+    /// Adds a short fault that ejects one of two workers. The other one then refuses payments, before the ejection would end by itself.
+    fn draw_outdated_ejection(&mut self, rng: &mut Rng) {
+        let at = |millis: u64| Duration::from_millis(45_000 + millis);
+        let (cause, refused_at) =
+            if rng.bool() { (Cause::Fails(1), 3_000) } else { (Cause::SlowProvider, 7_500) };
+
+        let is_in_the_way = |fault: &Fault| {
+            fault.cause == cause || matches!(fault.cause, Cause::Fails(_) | Cause::Refuses(_))
+        };
+        if self.faults.iter().any(is_in_the_way) {
+            return;
+        }
+        self.faults.push(Fault { cause, during: at(0)..at(1_000) });
+        self.faults.push(Fault { cause: Cause::Refuses(0), during: at(refused_at)..at(refused_at + 2_000) });
+        self.probed_at = Some(at(refused_at + 1_000));
+
+        // A stall counts only if a worker has responded shortly before it.
+        for start in (0..refused_at + 3_000).step_by(50) {
+            self.calls.push(Call::new(Method::Pay, self.calls.len(), at(start) - Duration::from_secs(1)));
+        }
+    }
+
+    /// Adds payments that all three workers refuse, and their repeats after a worker that their notes name has left.
+    fn add_departure(&mut self) {
+        if self.faults.iter().any(|fault| matches!(fault.cause, Cause::Refuses(_))) {
+            return;
+        }
+
+        let start = Duration::from_secs(45);
+        let during = start..start + Duration::from_secs(1);
+        self.workers[2].drains_at = Some(during.end);
+        self.faults
+            .extend((0..3).map(|worker| Fault { cause: Cause::Refuses(worker), during: during.clone() }));
+
+        for _ in 0..5 {
+            let call = Call::new(Method::Pay, self.calls.len(), start);
+            self.calls.extend([call, Call { process: 1, at: start + Duration::from_secs(10), ..call }]);
+        }
     }
 
     /// Returns the period of a fault.

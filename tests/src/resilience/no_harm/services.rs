@@ -1,15 +1,15 @@
 //! The services of a worker. Their handlers suffer the faults of the plan, and record their executions.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::{Code, Reason, ServerBuilder, Status, layer::AuthorizeLayer, prelude::*};
+use rpcnet::{CacheLimits, Code, Identity, Reason, ServerBuilder, Status, layer::AuthorizeLayer, prelude::*};
 use rpcnet_cluster::{ResilientClient, reason::QUORUM_LOST};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     history::{Execution, History, REFUSAL, Response},
-    plan::{Cause, Method, Outage, Plan, Task},
+    plan::{Authentication, Cause, Method, Outage, Plan, Task},
 };
 
 #[rpc_trait]
@@ -88,6 +88,7 @@ pub(super) struct Run {
     /// The time 0 of the plan and of the history.
     pub(super) epoch: Instant,
     pub(super) history: Mutex<History>,
+    pub(super) worker_ips: Mutex<BTreeMap<usize, IpAddr>>,
 }
 
 /// The handler of all services of a worker.
@@ -99,15 +100,41 @@ pub(super) struct Handler {
 
 impl Handler {
     pub(super) fn serve(self, server: ServerBuilder) -> ServerBuilder {
+        let mut limits = CacheLimits::default();
+        if let Some(entries_max) = self.run.plan.entries_max {
+            (limits.entries_max, limits.caller_percent) = (entries_max, 100);
+        }
+
         server
+            .cache_limits(limits)
             .service(PaymentsServer::new(self.clone()))
             .service(JobsServer::new(self.clone()))
             .service(OrdersServer::new(self.clone()))
             .service(CatalogServer::new(self.clone()))
             .layer(AuthorizeLayer::new(move |request| {
                 self.check_token(request.context())?;
+                self.check_payment(request.method(), Cause::Denies(self.worker), Reason::PermissionDenied)?;
+
+                let authentication = self.run.plan.authentication;
+                if authentication == Authentication::BeforeShedding {
+                    request.set_identity(Identity::new("shop"));
+                }
+                self.check_payment(request.method(), Cause::Sheds(self.worker), Reason::Overloaded)?;
+                if authentication == Authentication::AfterShedding {
+                    request.set_identity(Identity::new("shop"));
+                }
                 self.admit(request.method())
             }))
+    }
+
+    /// Rejects a payment during the fault with this cause.
+    fn check_payment(&self, method: &str, cause: Cause, reason: Reason) -> Result<(), Status> {
+        let now = self.run.epoch.elapsed();
+        if method == "Payments/pay" && self.run.plan.period(cause).is_some_and(|during| during.contains(&now))
+        {
+            return Err(Status::new(reason, Executed::No, "a layer rejects payments"));
+        }
+        Ok(())
     }
 
     fn check_token(&self, context: &Context) -> Result<(), Status> {

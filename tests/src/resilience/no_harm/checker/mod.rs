@@ -13,7 +13,7 @@ use rpcnet_cluster::ClusterMembership;
 
 use super::{
     history::{EndedCall, Execution, History, REFUSAL},
-    plan::{COLD_POOL, Cause, Fault, Method, Outage, Plan},
+    plan::{Authentication, COLD_POOL, Cause, Fault, Method, Outage, Plan},
 };
 
 /// A kind of violation, with its counter in the report.
@@ -34,7 +34,7 @@ harms! {
     TWICE_AFTER_JOIN = "twice_after_join", "rule 1: a request id ran again on a worker that had joined";
     TWICE_IN_DRAIN = "twice_in_drain", "rule 1: a request id ran again while its worker was draining";
     TWICE_AFTER_STALL = "twice_after_stall", "rule 1: a request id ran again although workers were only slow";
-    TWICE_AFTER_FAULT = "twice_after_fault", "rule 1: a request id ran again after a worker failed, refused or was not ready";
+    TWICE_AFTER_FAULT = "twice_after_fault", "rule 1: a request id ran again after a worker failed, refused, was not ready or was missed";
     OTHER_RESPONSE = "other_response", "rule 1: a repeat succeeded without the first response";
     KEYED_FAILED = "keyed_failed", "rule 1: a keyed call failed although nothing prevented it";
     KEYED_NOT_MOVED = "keyed_not_moved", "rule 1: new request ids stayed with a worker that fails or is not ready";
@@ -140,8 +140,14 @@ impl Checker<'_> {
             pairs.find(|(first, second)| !self.has_stopped(first.worker, second.started_at))?;
 
         let is_worker_broken = |fault: &Fault| {
-            matches!(fault.cause, Cause::Fails(_) | Cause::Refuses(_) | Cause::NotReady(_))
-                && fault.during.start <= second.started_at
+            !matches!(
+                fault.cause,
+                Cause::Stalls(_)
+                    | Cause::SlowProvider
+                    | Cause::Outage(_)
+                    | Cause::UnknownToken
+                    | Cause::Offline
+            ) && fault.during.start <= second.started_at
         };
 
         let (old, new) = (self.plan.workers[first.worker], self.plan.workers[second.worker]);
@@ -164,6 +170,8 @@ impl Checker<'_> {
             None
         } else if ended.response.is_ok() {
             Some(OTHER_RESPONSE)
+        } else if self.may_be_rejected(ended, executions) {
+            None
         } else if executions.iter().all(|execution| execution.started_at > ended.ended_at) {
             (!self.may_lack_workers(ended) && !self.may_lack_token(ended) && !self.may_be_untraceable(ended))
                 .then_some(KEYED_FAILED)
@@ -174,12 +182,46 @@ impl Checker<'_> {
         }
     }
 
+    /// Returns whether a worker whose layer rejects payments must keep the request id, or the call may have no other worker.
+    fn may_be_rejected(&self, ended: &EndedCall, executions: &[&Execution]) -> bool {
+        let started = || self.plan.faults.iter().filter(|fault| fault.during.start <= ended.ended_at);
+        let is_combined = started().any(|fault| {
+            matches!(
+                fault.cause,
+                Cause::Fails(_)
+                    | Cause::Refuses(_)
+                    | Cause::Stalls(_)
+                    | Cause::NotReady(_)
+                    | Cause::SlowProvider
+            )
+        });
+        let error = ended.response.as_ref().err().map_or("", String::as_str);
+
+        started().any(|fault| match fault.cause {
+            Cause::Sheds(_) if error.contains("throttled") => true,
+            Cause::Sheds(worker) if ended.call.at < fault.during.end => {
+                is_combined
+                    || error.contains("budget")
+                    || self.plan.authentication == Authentication::AfterShedding
+                    || executions.iter().any(|execution| execution.worker == worker)
+            }
+            Cause::Sheds(_) | Cause::Denies(_) => {
+                is_combined && executions.iter().all(|execution| execution.started_at > ended.ended_at)
+            }
+            _ => false,
+        }) || self.plan.entries_max.is_some() && error.contains("entries_max")
+    }
+
     /// Returns whether a worker has refused the call, and another one may be ejected or not ready.
     fn may_lack_workers(&self, ended: &EndedCall) -> bool {
         let faults = || self.plan.faults.iter().filter(|fault| fault.during.start <= ended.ended_at);
         let is_other_broken = |refusing| {
             faults().any(|fault| match fault.cause {
-                Cause::Fails(worker) | Cause::Stalls(worker) | Cause::NotReady(worker) => worker != refusing,
+                Cause::Fails(_) if self.plan.probed_at.is_some_and(|at| at <= ended.call.at) => false,
+                Cause::Fails(worker)
+                | Cause::Refuses(worker)
+                | Cause::Stalls(worker)
+                | Cause::NotReady(worker) => worker != refusing,
                 Cause::SlowProvider => ended.call.at < fault.during.end + STALL_EJECTION_TIME,
                 _ => false,
             })
