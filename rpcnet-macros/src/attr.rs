@@ -35,6 +35,8 @@ pub(crate) struct MethodOptions {
     pub(crate) no_cancel: Option<Path>,
     pub(crate) hedge: Option<Path>,
     pub(crate) no_backup: Option<Path>,
+    /// The variant of `Priority`.
+    pub(crate) priority: Option<syn::Ident>,
     /// The value of `on_unknown`, which is always `"rerun"`.
     pub(crate) on_unknown: Option<LitStr>,
     /// The timeout of calls whose options set none.
@@ -64,9 +66,10 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "no_cancel",
         "hedge",
         "no_backup",
+        "priority",
     ],
     usage: "`read`, `idempotent`, `keyed`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, `rename = \"…\"`, \
-           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`",
+           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`",
 };
 
 impl TraitOptions {
@@ -117,6 +120,7 @@ impl MethodOptions {
                 Some("no_cancel") => set_once(&mut self.no_cancel, parse_flag(&meta, errors), &meta, errors),
                 Some("hedge") => set_once(&mut self.hedge, parse_flag(&meta, errors), &meta, errors),
                 Some("no_backup") => set_once(&mut self.no_backup, parse_flag(&meta, errors), &meta, errors),
+                Some("priority") => set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors),
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),
                 Some("rename") => set_once(&mut self.rename, parse_wire_name(&meta, errors), &meta, errors),
@@ -257,6 +261,20 @@ fn parse_wire_name(meta: &Meta, errors: &mut Errors) -> Option<LitStr> {
         );
     }
     Some(name.clone())
+}
+
+/// Returns the name of the variant of `Priority`.
+fn parse_priority(meta: &Meta, errors: &mut Errors) -> Option<syn::Ident> {
+    let Some(Expr::Lit(ExprLit { lit: Lit::Str(text), .. })) = name_value_expr(meta) else {
+        errors.report(meta, "`priority` takes a string: write for example `priority = \"low\"`");
+        return None;
+    };
+
+    let variant = ["Low", "Normal", "High"].into_iter().find(|variant| variant.to_lowercase() == text.value());
+    if variant.is_none() {
+        errors.report(text, "unknown priority: write `\"low\"`, `\"normal\"` or `\"high\"`");
+    }
+    Some(syn::Ident::new(variant?, text.span()))
 }
 
 /// Parses `on_unknown = "rerun"`.

@@ -176,7 +176,7 @@ impl AttemptRecorder {
         if self.stage == Stage::Ended {
             return;
         }
-        if !matches!(ending, Ending::Succeeded | Ending::Cancelled) {
+        if !matches!(ending, Ending::Succeeded | Ending::Cancelled | Ending::Full) {
             self.endpoint().load().count_failed_attempt();
         }
 

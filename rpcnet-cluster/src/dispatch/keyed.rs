@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use rpcnet::{Executed, Idempotency, PriorAttempt, Request};
 
-use super::{resilient_call::ResilientCall, resilient_client::ClientShared};
+use super::{resilient_call::ResilientCall, resilient_client::ClientShared, select::AvailableWorkers};
 use crate::{
     balance::{Candidate, pick_by_request_id},
     base::Instance,
@@ -36,6 +36,21 @@ impl ResilientCall<'_> {
     pub(super) fn draining_owner<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
         let pinned = self.schedule.pinned_to()?;
         snapshot.workers.iter().find(|worker| worker.instance() == pinned && worker.is_draining())
+    }
+
+    /// Returns whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
+    ///
+    /// A worker with other records that this overlooks still gets the query of the handover.
+    pub(super) fn needs_handover(&self, available: &AvailableWorkers<'_>) -> bool {
+        const CHECKED_WORKERS: usize = 8;
+        if self.request.request_id.is_none() {
+            return false;
+        }
+
+        let workers = available.workers.iter().take(CHECKED_WORKERS);
+        let mut records = workers.filter_map(|worker| worker.endpoint().channel().server_records());
+        let first = records.next().filter(|first| first.is_shared);
+        first.is_none_or(|first| records.any(|other| !other.is_shared || other.id != first.id))
     }
 
     /// Returns the index of the candidate that owns the request id, or `None` if the call is not keyed.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rpcnet::MethodId;
 
 use super::{
-    hedge::HedgeController, refusals::CommonRefusals, retry::Budget, settings::Resilience,
+    hedge::HedgeController, refusals::CommonRefusals, retry::Budget, room::SearchBudget, settings::Resilience,
     throttle::Throttle, verdict::Verdict,
 };
 use crate::balance::MethodSpeed;
@@ -38,6 +38,7 @@ pub(crate) struct MethodKey {
 pub(super) struct MethodRecord {
     pub(super) throttle: Throttle,
     pub(super) budget: Budget,
+    pub(super) searches: SearchBudget,
     pub(super) hedging: HedgeController,
     pub(super) refusals: CommonRefusals,
     pub(super) speed: MethodSpeed,
@@ -112,6 +113,7 @@ impl MethodRecord {
         Self {
             throttle: Throttle::new(now),
             budget: Budget::new(now, settings.retry_ratio, settings.retries_per_second_min),
+            searches: SearchBudget::new(now),
             hedging: HedgeController::new(),
             refusals: CommonRefusals::default(),
             speed: MethodSpeed::new(now),

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `verdict`, `refusals` | whether a failed attempt is retried, and what it shows about its worker |
 //! | `select`, `keyed` | which worker gets an attempt |
+//! | `room` | which worker gets an attempt that a full one has refused |
 //! | `retry` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
 //! | `throttle` | whether a call is sent at all |
@@ -33,6 +34,7 @@ mod refusals;
 mod resilient_call;
 mod resilient_client;
 mod retry;
+mod room;
 mod select;
 mod settings;
 mod span;

@@ -18,6 +18,7 @@ use super::{
     methods::{MethodKey, MethodRecord},
     resilient_client::ClientShared,
     retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule},
+    room::RoomSearch,
     select::{AvailableWorkers, Unavailable},
     settings::CallPolicy,
     span,
@@ -39,6 +40,7 @@ pub(super) struct ResilientCall<'a> {
     deadline_origin: DeadlineOrigin,
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
+    pub(super) room: RoomSearch,
     pub(super) log: AttemptLog,
     /// The last failure that has decided about a retry.
     pub(super) last_failure: Option<Status>,
@@ -108,6 +110,7 @@ impl<'a> ResilientCall<'a> {
             deadline_origin,
             policy,
             schedule,
+            room: RoomSearch::default(),
             log: AttemptLog::new(started_at, is_reported),
             last_failure: None,
             not_executed_error: None,
@@ -134,7 +137,7 @@ impl<'a> ResilientCall<'a> {
                 CallStep::Attempt(endpoint) => {
                     // A long call must not keep the connections of all workers of the snapshot open.
                     drop(snapshot);
-                    let response = if self.request.request_id.is_some() {
+                    let response = if self.request.request_id.is_some() && !self.room.take_return() {
                         // Boxed, so that other calls need no memory for a handover.
                         Box::pin(self.run_keyed_attempt(endpoint)).await
                     } else {
@@ -177,16 +180,16 @@ impl<'a> ResilientCall<'a> {
     /// Counts the call in the record of its method. Returns false if the call is throttled.
     fn admit(&mut self, now: std::time::Instant) -> bool {
         let throttles = self.shared.methods.settings.throttle;
-        let burst_length = self.with_record(now, |record| {
-            if throttles && !record.throttle.admits(now, fastrand::f64()) {
+        let admitted = self.with_record(now, |record| {
+            if throttles && !record.throttle.admits(now, fastrand::f64(), || self.request.flow()) {
                 return None;
             }
             record.budget.deposit(now);
-            Some(record.speed.burst_length(now))
+            Some((record.speed.burst_length(now), !record.searches.permits_search(now)))
         });
 
-        self.burst_length = burst_length.unwrap_or_default();
-        burst_length.is_some()
+        (self.burst_length, self.room.waits) = admitted.unwrap_or_default();
+        admitted.is_some()
     }
 
     #[cold]
@@ -224,6 +227,11 @@ impl<'a> ResilientCall<'a> {
         {
             return CallStep::Wait { until };
         }
+        if let Some(endpoint) = self.continue_search(now, snapshot) {
+            return CallStep::Attempt(endpoint);
+        }
+
+        self.room.waits |= snapshot.workers.len() < 2;
         if let Some(worker) = self.pick_first_worker(now, snapshot) {
             return CallStep::Attempt(Arc::clone(worker.endpoint()));
         }

@@ -75,7 +75,8 @@ impl Resilience {
     /// [`Reason::Overloaded`](rpcnet::Reason::Overloaded). Default: on.
     ///
     /// The probability is `(requests − 2·accepts) / (requests + 1)` over the last 10 s, at most 80 %. Methods with fewer
-    /// than five attempts per second are never throttled. Source: "Site Reliability Engineering",
+    /// than five attempts per second are never throttled, and neither are priorities that no worker has rejected in
+    /// the last second. Source: "Site Reliability Engineering",
     /// <https://sre.google/sre-book/handling-overload/>.
     #[must_use]
     pub fn throttle(mut self, enabled: bool) -> Self {

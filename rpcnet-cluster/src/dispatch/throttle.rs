@@ -1,6 +1,8 @@
 //! Client-side throttling: stops sending calls that workers would probably reject.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use rpcnet::Priority;
 
 use crate::base::SlidingWindow;
 
@@ -10,12 +12,20 @@ use crate::base::SlidingWindow;
 /// calls itself. The probability is `(requests − 2·accepts) / (requests + 1)`, between 0 and 80 %: nothing is throttled
 /// while workers accept half of the attempts, and one call in five is always sent to find out whether the overload is over.
 ///
+/// Only flows that workers have just rejected are throttled. A flood then affects neither higher priorities nor other origins, and the
+/// throttle ends with the overload.
+///
 /// Source: "Site Reliability Engineering", chapter 21, "Client-Side Throttling",
 /// <https://sre.google/sre-book/handling-overload/>. It uses a window of two minutes; 10 s let the client recover sooner.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     seconds: SlidingWindow<RequestCounts, { Throttle::SECONDS }, 1>,
+    /// The flows that were rejected last, and when. The newest is the first.
+    rejected: Vec<(Flow, Instant)>,
 }
+
+/// The priority and the origin of a call.
+pub(crate) type Flow = (Priority, u32);
 
 #[derive(Debug, Clone, Copy, Default)]
 struct RequestCounts {
@@ -31,8 +41,12 @@ impl Throttle {
     /// Methods with fewer attempts per second are not throttled, because they cause little load.
     const REQUESTS_PER_SECOND_MIN: f64 = 5.0;
 
+    const REJECTED_FLOWS_MAX: usize = 64;
+    /// The time after its last rejection for which a flow is throttled.
+    const FLOW_DURATION: Duration = Duration::from_secs(1);
+
     pub(crate) fn new(now: Instant) -> Self {
-        Self { seconds: SlidingWindow::new(now) }
+        Self { seconds: SlidingWindow::new(now), rejected: Vec::new() }
     }
 
     /// Returns the probability with which a call is rejected now.
@@ -51,12 +65,23 @@ impl Throttle {
     }
 
     /// Returns whether a new call can be sent, and counts it if not. `random` is in `0.0..1.0`.
-    pub(crate) fn admits(&mut self, now: Instant, random: f64) -> bool {
-        let admits = random >= self.reject_probability(now);
+    pub(crate) fn admits(&mut self, now: Instant, random: f64, flow: impl FnOnce() -> Flow) -> bool {
+        let admits = self.rejected.is_empty() || random >= self.reject_probability(now) || !self.was_rejected(now, flow());
         if !admits {
             self.seconds.current(now).requests += 1;
         }
         admits
+    }
+
+    fn was_rejected(&self, now: Instant, flow: Flow) -> bool {
+        self.rejected.iter().any(|(other, at)| *other == flow && now < *at + Self::FLOW_DURATION)
+    }
+
+    /// Records the flow of an attempt that a worker has rejected as overloaded.
+    pub(crate) fn handle_rejected(&mut self, now: Instant, flow: Flow) {
+        self.rejected.retain(|(other, _)| *other != flow);
+        self.rejected.truncate(Self::REJECTED_FLOWS_MAX - 1);
+        self.rejected.insert(0, (flow, now));
     }
 
     /// Records an attempt that reached a worker. `rejected` is true if the worker was overloaded.
@@ -94,6 +119,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_flow_that_was_rejected_within_the_last_second_is_throttled() {
+        let (now, flood) = (Instant::now(), (Priority::Normal, 7));
+        let mut throttle = throttle_after(now, 1_000, 0);
+        throttle.handle_rejected(now, flood);
+
+        assert!(!throttle.admits(now, 0.5, || flood));
+        assert!(throttle.admits(now, 0.5, || (Priority::High, 7)), "a higher priority");
+        assert!(throttle.admits(now, 0.5, || (Priority::Normal, 8)), "another origin");
+        assert!(throttle.admits(now + Duration::from_secs(1), 0.5, || flood));
+    }
+
+    #[test]
     fn attempts_expire_after_ten_seconds() {
         let now = Instant::now();
         let mut throttle = throttle_after(now, 1_000, 0);
@@ -112,15 +149,17 @@ mod tests {
                 now += Duration::from_millis(millis);
                 let probability = throttle.reject_probability(now);
                 prop_assert!((0.0..=0.8).contains(&probability));
-                prop_assert!(random < 0.8 || throttle.admits(now, random));
-                if throttle.admits(now, random) {
+                prop_assert!(random < 0.8 || throttle.admits(now, random, Flow::default));
+                if throttle.admits(now, random, Flow::default) {
                     throttle.handle_ended(now, rejected);
+                    throttle.handle_rejected(now, Flow::default());
                 }
             }
             let mut healthy = Throttle::new(now);
+            healthy.handle_rejected(now, Flow::default());
             for number in 0..200 {
                 healthy.handle_ended(now, number % 2 == 1);
-                prop_assert!(healthy.admits(now, 0.02), "half of the attempts were accepted");
+                prop_assert!(healthy.admits(now, 0.02, Flow::default), "half of the attempts were accepted");
             }
         }
     }

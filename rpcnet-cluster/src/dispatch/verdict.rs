@@ -3,7 +3,7 @@
 //! A failure counts as "may have run" unless it is certain that the call was not sent or was rejected before it ran. An error that
 //! the method returns is a response and has no verdict, unless the method has marked it as not executed.
 
-use rpcnet::{Code, Executed, Reason, Response, Status, private::HandoverNote};
+use rpcnet::{Code, Executed, Reason, Response, Status, private::{FULL, HandoverNote}};
 
 use crate::{
     endpoint::Fault,
@@ -88,6 +88,7 @@ impl Verdict {
         match (status.reason(), may_have_run) {
             _ if Response::from_not_executed(status).is_some() => Self::REFUSED,
             _ if HandoverNote::of(status).is_some() => Self::UNSENT,
+            (FULL, false) => Self { health: Ending::Full, ..Self::UNSENT },
 
             (Reason::ConnectFailed, _) => unanswered,
             (Reason::ConnectionLost, _) => Self {

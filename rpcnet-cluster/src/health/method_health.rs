@@ -88,6 +88,8 @@ pub(crate) enum Ending {
     ConnectionLost,
     /// The worker has no capacity for the call.
     Overloaded,
+    /// The worker has refused an attempt that asked not to wait.
+    Full,
     TimedOut,
     /// The caller dropped the attempt before the response.
     Cancelled,
@@ -327,7 +329,7 @@ impl MethodHealth {
             Ending::Cancelled => {
                 ticket.waiting_since.is_some() && usual.is_some_and(|usual| waited() >= usual.overdue_after())
             }
-            Ending::Unrelated => false,
+            Ending::Full | Ending::Unrelated => false,
         };
         counts.then_some(true)
     }

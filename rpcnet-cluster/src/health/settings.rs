@@ -32,7 +32,7 @@ impl Default for Ejection {
             failures_min: 4,
             duration_base: Duration::from_secs(1),
             duration_max: Duration::from_secs(20),
-            share_max: 0.5,
+            share_max: 1.0,
             moves_keyed_calls: true,
         }
     }
@@ -60,9 +60,10 @@ impl Ejection {
         Self { duration_base: base.min(ONE_YEAR), duration_max: max.max(base).min(ONE_YEAR), ..self }
     }
 
-    /// Sets the largest share of the workers that is ejected for one method. Default: 0.5. Clamped to 0–1.
+    /// Sets the largest share of the workers that is ejected for one method. Default: 1. Clamped to 0–1.
     ///
-    /// 0 turns ejection off. With any other share, at least one worker can be ejected, but never the last one.
+    /// 0 turns ejection off. With any other share, at least one worker can be ejected, but never the last one. If most workers are
+    /// ejected, they still get the calls that the others have no room for.
     #[must_use]
     pub fn share_max(self, share: f64) -> Self {
         Self { share_max: share.clamp(0.0, 1.0), ..self }

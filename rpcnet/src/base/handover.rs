@@ -142,6 +142,8 @@ impl From<HandoverNote> for Status {
 pub struct ServerRecords {
     /// Servers with the same id share their records.
     pub id: Uuid,
+    /// Whether the server states that its store is for several processes. A copy of a file has the same id too.
+    pub is_shared: bool,
     /// False for release 0.2.0, which has run no call in plain JSON.
     pub reads_plain_json: bool,
     /// When the client received `terms`.

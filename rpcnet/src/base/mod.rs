@@ -9,6 +9,7 @@ mod method_id;
 mod not_executed;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
+mod queue_terms;
 mod response_kind;
 mod status;
 pub mod text;
@@ -23,8 +24,9 @@ pub use self::{
     http_status::HttpStatus,
     metadata::{InvalidMetadata, Metadata},
     method_id::MethodId,
+    queue_terms::{FULL, Priority, WaitLimit},
     response_kind::ResponseKind,
     status::{Code, Executed, Reason, Status},
     trace_context::{InvalidTrace, TraceContext},
 };
-pub(crate) use self::{not_executed::NotExecutedError, write_batch::WriteBatch};
+pub(crate) use self::{not_executed::NotExecutedError, queue_terms::QueueTerms, write_batch::WriteBatch};

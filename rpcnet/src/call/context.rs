@@ -3,7 +3,9 @@
 use std::{
     any::Any,
     fmt,
+    hash::{DefaultHasher, Hash, Hasher},
     net::SocketAddr,
+    num::NonZeroU32,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -17,7 +19,7 @@ use uuid::Uuid;
 use super::{DrainNotice, HttpCaller, RetryHistory};
 use crate::{
     base::{
-        CallError, Executed, Metadata, TraceContext,
+        CallError, Executed, Metadata, Priority, QueueTerms, TraceContext,
         trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
     },
     transport::Identity,
@@ -27,7 +29,8 @@ use crate::{
 /// The context of a call: the identity of the client, the deadline, the request id, the metadata and the trace.
 ///
 /// A method with a parameter `ctx: Context` receives it. Other code that runs in the handler gets it from
-/// [`Context::current`]. Calls that the handler makes inherit its [deadline](crate::CallOptions::inherit_deadline) and its trace.
+/// [`Context::current`]. Calls that the handler makes inherit its [deadline](crate::CallOptions::inherit_deadline), its priority
+/// and its trace.
 ///
 /// Cloning is cheap. All clones refer to the same call.
 ///
@@ -58,6 +61,8 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Context {
     inner: Arc<Inner>,
+    /// The priority that the client has sent, or else that of the method.
+    priority: Option<Priority>,
     /// The identity that a layer of the server has set. It replaces the identity of the peer.
     #[cfg(feature = "tower")]
     identity: Option<Identity>,
@@ -112,6 +117,8 @@ pub(crate) struct PeerInfo {
     /// The subject of the client's certificate.
     pub(crate) subject: Option<Identity>,
     pub(crate) accepted_at: Option<Instant>,
+    /// Tells the connections of a server apart. 0 for a call without one.
+    pub(crate) connection: u64,
     pub(crate) drain_notice: Option<DrainNotice>,
     /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
     pub(crate) is_replay_only: bool,
@@ -131,6 +138,17 @@ pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
     fn attached_call_ended(&self) -> Notified<'_>;
 }
 
+/// Returns the origin in the head of a call that is made for this caller.
+pub(super) fn origin_of(caller: impl Hash) -> NonZeroU32 {
+    NonZeroU32::new(hash(caller) as u32).unwrap_or(NonZeroU32::MIN)
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
 static EMPTY_METADATA: std::sync::LazyLock<Metadata> = std::sync::LazyLock::new(Metadata::new);
 
 tokio::task_local! {
@@ -146,6 +164,7 @@ impl Context {
             Box::new(RetryHistory::from_header(*retry, peer.accepted_at.unwrap_or(now), now))
         });
         Self {
+            priority: head.queue.priority,
             inner: Inner::new(head, deadline, retry, peer, None),
             #[cfg(feature = "tower")]
             identity: None,
@@ -157,6 +176,7 @@ impl Context {
         let Inner { head, retry, peer, .. } = &*self.inner;
         Self {
             inner: Inner::new(head.clone(), deadline, retry.clone(), peer, Some(Arc::clone(self.original()))),
+            priority: self.priority,
             #[cfg(feature = "tower")]
             identity: self.identity.clone(),
         }
@@ -243,6 +263,39 @@ impl Context {
     pub fn time_remaining(&self) -> Option<Duration> {
         let now = tokio::time::Instant::now().into_std();
         self.deadline().map(|deadline| deadline.saturating_duration_since(now))
+    }
+
+    /// Returns the priority of the call. The calls that its handler makes inherit it.
+    pub fn priority(&self) -> Priority {
+        self.priority.unwrap_or_default()
+    }
+
+    /// Applies the priority that the trait sets for the method, unless the client has sent one.
+    #[inline]
+    pub(crate) fn set_method_priority(&mut self, priority: Option<Priority>) {
+        self.priority = self.priority.or(priority);
+    }
+
+    /// Returns a number for the caller, with which it takes turns in the queue of the server.
+    pub(crate) fn caller_key(&self) -> u64 {
+        let PeerInfo { address, connection, http_caller, .. } = &*self.inner.peer;
+        let (identity, origin) = (self.identity(), self.head().queue.origin);
+
+        // An HTTP client can open a connection for each request.
+        let is_anonymous = identity.is_none() && origin.is_none() && http_caller.is_none();
+        let connection = is_anonymous.then(|| (address.map(|address| address.ip()), connection));
+        hash((identity.map(Identity::as_str), origin, connection))
+    }
+
+    /// Returns the priority and the origin that a call inherits from the current task.
+    #[inline]
+    pub(crate) fn inherited_terms() -> QueueTerms {
+        let terms = |parent: &Self| QueueTerms {
+            priority: parent.priority,
+            origin: Some(origin_of(parent.caller_key())),
+            wait: None,
+        };
+        CURRENT.try_with(terms).unwrap_or_default()
     }
 
     /// Returns the request id (idempotency key) of a keyed call.

@@ -1,14 +1,16 @@
 //! Options of a single call.
 
 use std::{
+    hash::Hash,
+    num::NonZeroU32,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use super::{Context, DeadlineOrigin};
+use super::{Context, DeadlineOrigin, context::origin_of};
 use crate::{
     base::{
-        Handover, Metadata, Status, TraceContext,
+        Handover, Metadata, Priority, QueueTerms, Status, TraceContext, WaitLimit,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
@@ -32,6 +34,8 @@ use crate::{
 pub struct CallOptions {
     timeout: Option<Duration>,
     named_codec: Option<bool>,
+    priority: Option<Priority>,
+    wait_limit: Option<WaitLimit>,
     /// Rarely used options, behind a pointer because options are copied with every call. `None` if none of them is set.
     extra: Option<Arc<ExtraOptions>>,
 }
@@ -51,6 +55,7 @@ struct ExtraOptions {
     wait_for_ready: Option<bool>,
     first_sent_at: Option<Instant>,
     handover: Option<Handover>,
+    origin: Option<NonZeroU32>,
 }
 
 impl ExtraOptions {
@@ -71,6 +76,7 @@ impl ExtraOptions {
             wait_for_ready: self.wait_for_ready.or(base.wait_for_ready),
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
             handover: self.handover.or(base.handover),
+            origin: self.origin.or(base.origin),
         }
     }
 }
@@ -104,6 +110,14 @@ impl CallOptions {
     #[must_use]
     pub fn inherit_deadline(mut self, inherit: bool) -> Self {
         self.extra_mut().inherit_deadline = Some(inherit);
+        self
+    }
+
+    /// Sets the priority of the call in the queue of a busy server. Default: the priority that the trait sets for the method, else
+    /// that of the call whose handler makes this call, else [`Priority::Normal`].
+    #[must_use]
+    pub fn priority(mut self, priority: Priority) -> Self {
+        self.priority = Some(priority);
         self
     }
 
@@ -190,6 +204,8 @@ impl CallOptions {
         Self {
             timeout: self.timeout.or(base.timeout),
             named_codec: self.named_codec.or(base.named_codec),
+            priority: self.priority.or(base.priority),
+            wait_limit: self.wait_limit.or(base.wait_limit),
             extra,
         }
     }
@@ -267,6 +283,39 @@ impl CallOptions {
     pub fn handover(mut self, handover: Handover) -> Self {
         self.extra_mut().handover = Some(handover);
         self
+    }
+
+    /// Lets a full server refuse the call, so that it can try another one. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn wait_limit(mut self, limit: Option<WaitLimit>) -> Self {
+        self.wait_limit = limit;
+        self
+    }
+
+    /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn origin(mut self, client: impl Hash) -> Self {
+        self.extra_mut().origin = Some(origin_of(client));
+        self
+    }
+
+    /// Returns the terms of a call that starts now, to a method with this priority in its trait.
+    #[inline]
+    pub(crate) fn queue_terms(&self, of_method: Option<Priority>) -> QueueTerms {
+        let inherited = Context::inherited_terms();
+        QueueTerms {
+            priority: self.priority.or(of_method).or(inherited.priority),
+            origin: self.extra(|extra| extra.origin).or(inherited.origin),
+            wait: self.wait_limit,
+        }
+    }
+
+    /// Returns the priority, if one is set.
+    pub fn get_priority(&self) -> Option<Priority> {
+        self.priority
     }
 
     pub(crate) fn get_handover(&self) -> Option<Handover> {
@@ -373,6 +422,16 @@ impl CallOptions {
     pub(crate) fn set_trace(&mut self, trace: Option<TraceContext>) {
         if self.get_trace() != trace {
             self.extra_mut().trace = trace;
+        }
+    }
+
+    /// Stores the priority and the origin that the call inherits from the current task.
+    pub(crate) fn capture_queue_terms(&mut self, of_method: Option<Priority>) {
+        let terms = self.queue_terms(of_method);
+
+        self.priority = terms.priority;
+        if terms.origin.is_some() {
+            self.extra_mut().origin = terms.origin;
         }
     }
 

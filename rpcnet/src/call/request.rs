@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    base::{Executed, MethodId, Reason, Status},
+    base::{Executed, MethodId, Priority, Reason, Status},
     codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
@@ -135,6 +135,19 @@ impl Request {
         self.layout.is_some_and(|layout| layout.descriptor.no_backup)
     }
 
+    #[inline]
+    pub(crate) fn method_priority(&self) -> Option<Priority> {
+        self.layout?.descriptor.priority
+    }
+
+    /// Returns the priority of the call if it starts now, and a hash of its origin. A server rejects each such flow of a client
+    /// separately. Not part of the API.
+    #[doc(hidden)]
+    pub fn flow(&self) -> (Priority, u32) {
+        let terms = self.options.queue_terms(self.method_priority());
+        (terms.priority.unwrap_or_default(), terms.origin.map_or(0, Into::into))
+    }
+
     /// Returns a copy without the client's stream, which can be read only once.
     #[must_use]
     pub fn clone_without_items(&self) -> Self {
@@ -206,6 +219,9 @@ impl Request {
         let codecs = Codecs { bincode: false, named: self.accepts_named() };
         let is_keyed = self.request_id.is_some();
 
+        if let Some(priority) = self.options.get_priority().or(self.method_priority()) {
+            self.options = std::mem::take(&mut self.options).priority(priority);
+        }
         self.layout = None;
         self.convert(
             |payload| layout.arguments.convert(payload, codecs, is_keyed),
@@ -246,6 +262,7 @@ impl Request {
             accepts_named: self.accepts_named(),
             names_http_caller: self.options.names_http_caller(),
             handover: self.request_id.and_then(|_| self.options.get_handover()).map(Box::new),
+            queue: self.options.queue_terms(self.method_priority()),
         }
     }
 

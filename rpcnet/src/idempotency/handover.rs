@@ -116,6 +116,17 @@ impl IdempotencyCache {
         }
     }
 
+    /// Returns whether this process has a record of the request, or runs it.
+    pub(crate) fn is_in_memory(&self, key: RequestKey<'_>) -> bool {
+        let record = self.secret().record_id(key);
+        self.state.lock().has_record(record)
+    }
+
+    /// Reads the store without claiming the request. Returns true if that fails, so that the claim reports the error.
+    pub(crate) async fn may_be_in_store(&self, now: Instant, key: RequestKey<'_>) -> bool {
+        self.has_store() && self.is_in_store(&self.store_claim(now, &probe(key, now))).await.unwrap_or(true)
+    }
+
     async fn is_in_store(&self, probe: &Claim) -> Result<bool, Status> {
         let Some(store) = &self.store else { return Ok(false) };
 

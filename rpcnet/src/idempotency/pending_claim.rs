@@ -114,7 +114,13 @@ impl PendingClaim {
     /// Claims the request in the store. Returns the right to run it, or else the result of the call.
     ///
     /// If the request is running in another process, polls until it has ended there or its lease has expired.
+    #[cfg(any(test, feature = "conformance"))]
     pub(crate) async fn resolve(self) -> Result<ExecutionLease, SharedResult> {
+        self.resolve_with(|| {}).await
+    }
+
+    /// Like `resolve`, and calls `before_wait` each time that the request is running in another process.
+    pub(crate) async fn resolve_with(self, mut before_wait: impl FnMut()) -> Result<ExecutionLease, SharedResult> {
         let Self { lease, mut claim, legacy, mut moved } = self;
         let mut expired_at = None;
         claim.defers_takeover = lease.cache.is_shared();
@@ -133,11 +139,13 @@ impl PendingClaim {
             match result {
                 Ok(ClaimResult::InFlight { retry_after }) => {
                     (expired_at, claim.defers_takeover) = (None, lease.cache.is_shared());
+                    before_wait();
                     lease.wait_for_holder(&mut claim, retry_after).await;
                 }
                 Ok(ClaimResult::OutcomeUnknown) if claim.defers_takeover => {
                     let found_at = *expired_at.get_or_insert_with(tokio::time::Instant::now);
                     if health.may_have_delayed_renewals(store, found_at) {
+                        before_wait();
                         lease.wait_for_holder(&mut claim, RENEWAL_POLL_INTERVAL).await;
                     } else {
                         claim.defers_takeover = false;

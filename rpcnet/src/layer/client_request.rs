@@ -22,11 +22,12 @@ pub struct ClientRequest {
 }
 
 impl ClientRequest {
-    /// Determines the deadline and the trace of the call. Both can come from the context of the current task, and a layer may
+    /// Determines the deadline, the trace and the priority of the call. They can come from the context of the current task, and a layer may
     /// move the call to another task.
     pub(super) fn new(mut request: Request, defaults: &CallOptions, destination: Destination) -> Self {
         request.options = request.options.or(defaults);
         request.options.capture_trace();
+        request.options.capture_queue_terms(request.method_priority());
         let (deadline, deadline_origin) = request.deadline_with_origin(Instant::now().into_std());
         let tracker = ExecutionTracker::new(Some(request.name.clone()));
         Self { request, deadline: deadline.map(Instant::from_std), deadline_origin, destination, tracker }

@@ -32,7 +32,7 @@ pub(crate) struct AccessRule {
 
 /// The methods of a rule. The variants are ordered from the least to the most specific.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum MethodPattern {
+pub(super) enum MethodPattern {
     All,
     /// The name of the service, including the slash at its end.
     Service(String),
@@ -46,19 +46,28 @@ impl AccessRule {
         callers: impl IntoIterator<Item = &'a str>,
     ) -> Result<Self, InvalidIdentityPattern> {
         let callers = callers.into_iter().map(str::parse).collect::<Result<_, _>>()?;
-        let methods = match methods.strip_suffix('*') {
-            Some("") => MethodPattern::All,
-            Some(service) if service.ends_with('/') => MethodPattern::Service(service.to_owned()),
-            _ => MethodPattern::Method(methods.to_owned()),
-        };
-        Ok(Self { methods, callers })
+        Ok(Self { methods: MethodPattern::new(methods), callers })
     }
 
     pub(crate) fn matches(&self, method: &str) -> bool {
-        match &self.methods {
-            MethodPattern::All => true,
-            MethodPattern::Service(service) => method.starts_with(service.as_str()),
-            MethodPattern::Method(name) => method == name,
+        self.methods.matches(method)
+    }
+}
+
+impl MethodPattern {
+    pub(super) fn new(text: &str) -> Self {
+        match text.strip_suffix('*') {
+            Some("") => Self::All,
+            Some(service) if service.ends_with('/') => Self::Service(service.to_owned()),
+            _ => Self::Method(text.to_owned()),
+        }
+    }
+
+    pub(super) fn matches(&self, method: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Service(service) => method.starts_with(service.as_str()),
+            Self::Method(name) => method == name,
         }
     }
 }

@@ -47,6 +47,15 @@ pub enum BindError {
         /// The error for the pattern. It is part of the message.
         cause: InvalidIdentityPattern,
     },
+    /// The [slots](crate::ServerBuilder::slots) with this name are invalid.
+    #[error("invalid slots `{name}`: {problem}")]
+    #[non_exhaustive]
+    InvalidSlots {
+        /// The name of the slots.
+        name: String,
+        /// What is wrong with them.
+        problem: String,
+    },
     /// The server cannot listen on the address: it is in use, does not belong to this host, or is not permitted.
     #[error("cannot listen on {address}: {cause}{}", listen_error_hint(address, cause))]
     Listen {

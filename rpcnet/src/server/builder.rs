@@ -9,7 +9,7 @@ use super::layers::{RouterService, ServerRequest};
 use super::{
     accept::AcceptLoop,
     access::{AccessRule, AnonymousCalls},
-    admission::ServerLoad,
+    admission::{ServerLoad, SlotGroup},
     bind_error::BindError,
     drain::{ServerHandle, ShutdownSignal},
     handler::untyped_handler,
@@ -88,6 +88,7 @@ pub struct ServerBuilder {
     router: Result<Router, DuplicateMethod>,
     /// Added to the router at the end, because a rule can come before the service to which it applies.
     access_rules: Vec<(String, Result<AccessRule, InvalidIdentityPattern>)>,
+    slots: Vec<SlotGroup>,
     settings: ServerSettings,
     transport: Arc<dyn Transport>,
 }
@@ -99,7 +100,6 @@ impl Server {
     /// The default of [`ServerBuilder::concurrent_calls_max`].
     ///
     /// It limits only the memory of the handlers: a handler that waits takes about as much as its arguments and its response.
-    /// It does not protect the processor, because the right limit for that depends on the handlers and the machine.
     pub const CONCURRENT_CALLS_MAX_DEFAULT: usize = 16_384;
 
     /// The default of [`ServerBuilder::queued_calls_max`].
@@ -115,7 +115,7 @@ impl Server {
     pub fn builder() -> ServerBuilder {
         let settings = ServerSettings::default();
         let transport = Arc::new(SystemTransport::loopback());
-        ServerBuilder { router: Ok(Router::default()), access_rules: Vec::new(), settings, transport }
+        ServerBuilder { router: Ok(Router::default()), access_rules: Vec::new(), slots: Vec::new(), settings, transport }
     }
 
     /// Returns the address at which the server listens, with the port that the system chose. Clients can connect to it, unless
@@ -174,6 +174,20 @@ impl Server {
         callers: impl IntoIterator<Item = &'a str>,
     ) -> Result<(), BindError> {
         add_access_rule(&mut self.router, methods.to_owned(), AccessRule::new(methods, callers))
+    }
+
+    /// Adds slots to the bound server, for methods that were added after binding; see [`ServerBuilder::slots`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `count` is 0, a pattern matches no method, or a method already has slots.
+    pub fn slots<'a>(
+        &mut self,
+        name: &str,
+        count: usize,
+        methods: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), BindError> {
+        SlotGroup::new(name, count, methods).add_to(&mut self.router)
     }
 
     /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
@@ -243,12 +257,14 @@ fn add_access_rule(
     router.allow(rule).map_err(|available| BindError::NoSuchMethod { methods, available })
 }
 
-fn apply_access_rules(
+fn finish_router(
     router: Result<Router, DuplicateMethod>,
     rules: Vec<(String, Result<AccessRule, InvalidIdentityPattern>)>,
+    slots: Vec<SlotGroup>,
 ) -> Result<Router, BindError> {
     let mut router = router?;
     rules.into_iter().try_for_each(|(methods, rule)| add_access_rule(&mut router, methods, rule))?;
+    slots.into_iter().try_for_each(|group| group.add_to(&mut router))?;
     Ok(router)
 }
 
@@ -404,25 +420,46 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets the maximum number of calls that run at once, for all connections together. The default is
+    /// Lets `methods` run at most `count` calls at once, all together. Further calls wait in the queue, or go to another worker.
+    /// `methods` are names or patterns as in [`allow`](Self::allow), and `name` appears in errors.
+    ///
+    /// A call holds its slot until its handler and its response stream have ended. A keyed, `no_cancel` or `blocking` handler keeps it
+    /// after its client has given up. Mark a method like this if it starts work that cannot be cancelled, such as `spawn_blocking`.
+    ///
+    /// For a method without slots, the server finds the limit itself. [`bind`](Self::bind) fails if `count` is 0, a pattern matches
+    /// no method, or a method is in two groups.
+    ///
+    /// ```
+    /// let server = rpcnet::Server::builder()
+    ///     .register("Media/render", |bytes| async move { Ok(bytes) })
+    ///     .register("Media/preview", |bytes| async move { Ok(bytes) })
+    ///     .slots("renders", 2, ["Media/render", "Media/preview"]);
+    /// # server.in_process().unwrap();
+    /// ```
+    pub fn slots<'a>(mut self, name: &str, count: usize, methods: impl IntoIterator<Item = &'a str>) -> Self {
+        self.slots.push(SlotGroup::new(name, count, methods));
+        self
+    }
+
+    /// Sets the maximum number of calls that run at once, for all connections and methods together. The default is
     /// [`Server::CONCURRENT_CALLS_MAX_DEFAULT`], the minimum is 1.
     ///
-    /// Further calls wait in a queue of [`queued_calls_max`](Self::queued_calls_max) calls, first in, first out. If the queue is
-    /// full, a call is rejected before it runs, with [`Reason::Overloaded`](crate::Reason::Overloaded) and a
-    /// [retry delay](crate::Status::retry_after). A client that knows other workers can retry there at once. A queued call does
-    /// not run if its client has given up. Recorded responses of [keyed](crate::Idempotency::Keyed) methods do not count.
+    /// This is a ceiling: the server finds a lower limit for each overloaded method, and [`slots`](Self::slots) set one. Further
+    /// calls wait in the queue. A call that finds it full, or can no longer finish, is rejected before it runs, with
+    /// [`Reason::Overloaded`](crate::Reason::Overloaded) and a [retry delay](crate::Status::retry_after).
     ///
-    /// For handlers that compute, set a small multiple of the number of cores: the server then rejects calls before all of them
-    /// become slow. A call counts until its handler has stopped, even if its client gave up earlier.
+    /// A call counts until its handler has stopped, even if its client gave up earlier. Recorded responses of
+    /// [keyed](crate::Idempotency::Keyed) methods and RpcNet's own methods never wait.
     pub fn concurrent_calls_max(mut self, calls: usize) -> Self {
         self.settings.concurrent_calls_max = calls;
         self
     }
 
-    /// Sets the maximum number of queued calls. The default is [`Server::QUEUED_CALLS_MAX_DEFAULT`]; 0 disables the queue.
+    /// Sets the number of calls that can wait for [`concurrent_calls_max`](Self::concurrent_calls_max), and for the
+    /// [`slots`](Self::slots) of each method. The default is [`Server::QUEUED_CALLS_MAX_DEFAULT`]; with 0, no call waits for them.
     ///
-    /// Choose as many calls as the server completes in the time that clients are willing to wait. In a longer queue, calls
-    /// expire before they run.
+    /// Calls that wait for a limit which the server has found can also take the unused places of running calls. In a full queue, a
+    /// call replaces one of a lower priority or of a busier caller.
     pub fn queued_calls_max(mut self, calls: usize) -> Self {
         self.settings.queued_calls_max = calls;
         self
@@ -494,7 +531,7 @@ impl ServerBuilder {
     ///
     /// Returns the same errors as [`bind`](Self::bind), except [`BindError::Listen`].
     pub fn in_process(self) -> Result<InProcessChannel, BindError> {
-        let router = apply_access_rules(self.router, self.access_rules)?;
+        let router = finish_router(self.router, self.access_rules, self.slots)?;
         Ok(InProcessChannel::from_router(router, self.settings))
     }
 
@@ -526,7 +563,7 @@ impl ServerBuilder {
     /// ([`allow`](Self::allow)) is invalid.
     pub async fn bind(mut self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
-        let router = apply_access_rules(self.router, self.access_rules)?;
+        let router = finish_router(self.router, self.access_rules, self.slots)?;
         let listener = match address.check_form() {
             Ok(()) => self.transport.listen(&address).await,
             Err(error) => Err(error),

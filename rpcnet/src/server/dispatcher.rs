@@ -5,7 +5,7 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, OnceLock},
     task::{Context as TaskContext, Poll},
 };
@@ -18,7 +18,7 @@ use uuid::Uuid;
 #[cfg(feature = "tower")]
 use super::layers::{self, LayerIdentities, RouterService, ServerRequest};
 use super::{
-    admission::Admission,
+    admission::{Admission, RunPermit},
     execution::{Execution, catch_panic},
     gateways::TrustedGateways,
     handler::{HandlerFuture, ReceivedRequest},
@@ -63,6 +63,8 @@ pub(crate) struct RequestDispatcher {
 impl RequestDispatcher {
     pub(crate) fn new(router: Router, settings: ServerSettings, started_at: std::time::Instant) -> Arc<Self> {
         router.resolve_access_rules();
+        settings.admission().add_methods(&router);
+
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
         settings.keyed_gauge.set_cache(&cache);
         Arc::new(Self {
@@ -90,7 +92,8 @@ impl RequestDispatcher {
 
     /// Returns the methods for the hello of a new connection.
     pub(crate) fn methods_for_hello(&self) -> MethodVersions {
-        self.methods.clone().with_handover(self.cache.handover_terms(Instant::now().into_std()))
+        let terms = self.cache.handover_terms(Instant::now().into_std());
+        self.methods.clone().with_handover(terms).with_shared_records(self.cache.is_shared())
     }
 
     /// Checks the health of the store while the future is polled.
@@ -113,10 +116,11 @@ impl RequestDispatcher {
     /// Only the future runs code of the user, so it needs its own task. Dropping it cancels the call.
     pub(super) fn dispatch(
         self: &Arc<Self>,
-        request: ReceivedRequest,
+        mut request: ReceivedRequest,
     ) -> Result<impl Future<Output = Result<Response, Status>> + Send + use<>, Status> {
         self.handle_missed(&request.context)?;
         let route = Arc::clone(self.find_route(&request.context)?);
+        request.context.set_method_priority(route.method.and_then(|method| method.descriptor.priority));
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
         let dispatcher = Arc::clone(self);
 
@@ -160,7 +164,7 @@ impl RequestDispatcher {
     /// Starts a call that has passed the access check and all layers.
     #[inline]
     pub(crate) fn dispatch_to_handler(
-        &self,
+        self: &Arc<Self>,
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
@@ -171,14 +175,52 @@ impl RequestDispatcher {
 
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.
         route.check_version(&mut request)?;
+        if route.idempotency != Idempotency::Keyed && request.context.head().request_id.is_some() {
+            return Err(not_keyed_error());
+        }
+
+        if let Some(&method) = route.admission_index.get() {
+            request.permits.server = self.admission.try_admit(method);
+
+            if request.permits.server.as_ref().is_none_or(RunPermit::computes) {
+                return Ok(Box::pin(Arc::clone(self).wait_and_start(Arc::clone(route), method, request)));
+            }
+        }
+        self.start_handler(route, request)
+    }
+
+    /// Starts a call that cannot start at once. It is not detached and has no record before that, so its client can withdraw it.
+    async fn wait_and_start(
+        self: Arc<Self>,
+        route: Arc<Route>,
+        method: usize,
+        mut request: ReceivedRequest,
+    ) -> Result<Response, Status> {
+        let context = request.context.clone();
+
+        if let Some(permit) = &mut request.permits.server {
+            permit.let_others_arrive().await;
+        } else if route.idempotency == Idempotency::Keyed {
+            let admitted = self.admit_keyed(&route, method, &context).await?;
+            (request.permits.server, request.permits.refusal) = admitted;
+        } else {
+            request.permits.server = Some(self.admission.admit(method, &context, context.head().queue.wait).await?);
+        }
+
+        let response = self.start_handler(&route, request)?;
+        drop(self);
+        response.await
+    }
+
+    #[inline]
+    fn start_handler(&self, route: &Arc<Route>, mut request: ReceivedRequest) -> Result<HandlerFuture, Status> {
         match route.idempotency {
             Idempotency::Keyed => self.dispatch_keyed(route, request),
-            _ if request.context.head().request_id.is_some() => Err(not_keyed_error()),
             _ if route.no_cancel => {
                 let context = remove_deadline(&mut request);
-                Ok(self.detach(route, context, Execution::admit(route, request, &self.admission)?))
+                Ok(self.detach(route, context, Execution::new(route, request)))
             }
-            _ => Ok(Box::pin(Execution::admit(route, request, &self.admission)?)),
+            _ => Ok(Box::pin(Execution::new(route, request))),
         }
     }
 
@@ -189,10 +231,22 @@ impl RequestDispatcher {
         context: Context,
         call: impl Future<Output = Result<Response, Status>> + Send + 'static,
     ) -> HandlerFuture {
-        let (sender, receiver) = oneshot::channel();
+        let (mut sender, receiver) = oneshot::channel();
         // Boxed, because each future that contains the call would otherwise have room for another copy of it.
         let (route, call) = (Arc::clone(route), Box::pin(call));
-        let call = async move { drop(sender.send(catch_panic(&route.name, call).await)) };
+        let admission = Arc::clone(&self.admission);
+        let call = async move {
+            let mut call = pin!(catch_panic(&route.name, call));
+            let result = tokio::select! {
+                biased;
+                result = &mut call => result,
+                () = sender.closed() => {
+                    let _abandoned = route.admission_index.get().map(|method| admission.count_abandoned(*method));
+                    call.await
+                }
+            };
+            drop(sender.send(result));
+        };
 
         let mut detached = self.detached.lock();
         // Removes finished tasks.

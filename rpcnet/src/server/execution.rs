@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use super::{
-    admission::{Admission, AdmissionResult, QueuedAdmission},
+    admission::RunPermit,
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
 };
@@ -35,42 +35,16 @@ pub(crate) struct Execution {
 }
 
 enum Stage {
-    Queued(QueuedAdmission),
     Admitted,
     Running(HandlerFuture),
     Finished,
 }
 
 impl Execution {
-    /// Admits a call, or queues it if the server is busy. Its arguments are decoded when it is polled after its admission.
+    /// Creates the execution of a call that is admitted. Its arguments are decoded when it is polled.
     #[inline]
-    pub(crate) fn admit(
-        route: &Arc<Route>,
-        mut request: ReceivedRequest,
-        admission: &Arc<Admission>,
-    ) -> Result<Self, Status> {
-        let stage = match admission.admit()? {
-            AdmissionResult::Admitted(permit) => {
-                request.permits.server = Some(permit);
-                Stage::Admitted
-            }
-            AdmissionResult::Queued(queued) => Stage::Queued(queued),
-        };
-        Ok(Self { route: Arc::clone(route), stage, request })
-    }
-
-    /// Waits in the queue. Fails if the client has given up meanwhile: the call does not run then.
-    fn poll_admission(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<(), Status>> {
-        let Stage::Queued(queued) = &mut self.stage else { return Poll::Ready(Ok(())) };
-        self.request.permits.server = Some(ready!(queued.as_mut().poll(cx)));
-        self.stage = Stage::Admitted;
-        let context = &self.request.context;
-        if context.is_cancelled() || context.time_remaining().is_some_and(|left| left.is_zero()) {
-            let message =
-                "call rejected: it was cancelled or its deadline passed while it was queued on the server";
-            return Poll::Ready(Err(Status::new(Reason::DeadlineExceeded, Executed::No, message)));
-        }
-        Poll::Ready(Ok(()))
+    pub(crate) fn new(route: &Arc<Route>, request: ReceivedRequest) -> Self {
+        Self { route: Arc::clone(route), stage: Stage::Admitted, request }
     }
 
     /// Decodes the arguments at the first poll, and polls the method. Both run code of the user, which can panic.
@@ -78,6 +52,7 @@ impl Execution {
     fn poll_handler(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<Response, Status>> {
         let Self { route, stage, request } = self;
         if let Stage::Admitted = stage {
+            request.permits.server.iter_mut().for_each(RunPermit::handle_started);
             let handler = catch_unwind(AssertUnwindSafe(|| route.handler.handle(request)));
             *stage = Stage::Running(handler.map_err(|panic| decoding_panicked_status(route, panic))??);
             request.payload = Bytes::new();
@@ -94,9 +69,11 @@ impl Future for Execution {
     type Output = Result<Response, Status>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
-        ready!(self.poll_admission(cx))?;
+        let is_first_poll = matches!(self.stage, Stage::Admitted);
         let mut result = ready!(self.poll_handler(cx));
         self.stage = Stage::Finished;
+        self.request.permits.server.iter_mut().filter(|_| is_first_poll).for_each(RunPermit::handle_returned_at_once);
+
         if let Ok(response) = &mut result
             && let Some(items) = response.items.take()
         {
@@ -104,6 +81,7 @@ impl Future for Execution {
             let _memory = std::mem::take(&mut self.request.permits.memory);
             response.items =
                 Some(Streaming::from_source(ResponseItems { route, context, items, ended: false, _memory }));
+            self.request.permits.server.take().into_iter().for_each(|permit| permit.pass_slot_to(response));
         }
         Poll::Ready(result)
     }
@@ -112,8 +90,15 @@ impl Future for Execution {
 impl Drop for Execution {
     /// Cancels the context if the handler has not returned, so that tasks which the handler spawned can stop too.
     fn drop(&mut self) {
-        if !matches!(self.stage, Stage::Finished) {
-            self.request.context.cancel();
+        if matches!(self.stage, Stage::Finished) {
+            return;
+        }
+
+        let ReceivedRequest { context, permits, .. } = &mut self.request;
+        context.cancel();
+
+        if let (Some(permit), Some(time_left)) = (&mut permits.server, context.time_remaining()) {
+            permit.handle_dropped(time_left);
         }
     }
 }

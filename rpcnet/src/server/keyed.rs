@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
-    admission::Admission,
+    admission::{Admission, RunPermit},
     dispatcher::{RequestDispatcher, remove_deadline},
     execution::Execution,
     handler::{HandlerFuture, ReceivedRequest},
@@ -16,7 +16,7 @@ use super::{
     scheduling::requeue,
 };
 use crate::{
-    base::{Executed, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Status},
+    base::{Executed, FULL, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Status},
     call::{Context, Response},
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
@@ -58,15 +58,17 @@ impl RequestDispatcher {
                 let (claimed_route, admission) = (Arc::clone(route), Arc::clone(&self.admission));
 
                 self.detach(route, context, async move {
-                    match claim.resolve().await {
-                        Ok(lease) => execute(admit(&claimed_route, request, &admission), lease).await,
+                    // A call that waits for another process must not keep others from running.
+                    let claimed = claim.resolve_with(|| request.permits.server = None).await;
+                    match claimed {
+                        Ok(lease) => execute(claimed_route, request, admission, lease).await,
                         Err(recorded) => replay(&recorded?, None),
                     }
                 })
             }
             KeyedCallAction::Run(lease) => {
                 let context = remove_deadline(&mut request);
-                self.detach(route, context, execute(admit(route, request, &self.admission), lease))
+                self.detach(route, context, execute(Arc::clone(route), request, Arc::clone(&self.admission), lease))
             }
             KeyedCallAction::Wait(response) => Box::pin(await_attached(
                 response,
@@ -86,6 +88,36 @@ impl RequestDispatcher {
                 status = timeout => Err(status),
             }
         }))
+    }
+
+    /// Waits until a keyed call may run, unless it has a record. Returns its permit, or the refusal for which it must not run.
+    pub(super) async fn admit_keyed(
+        &self,
+        route: &Route,
+        method: usize,
+        context: &Context,
+    ) -> Result<(Option<RunPermit>, Option<Status>), Status> {
+        let owner = self.gateways.record_owner(context)?;
+        let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
+
+        // A call that does not wait here finds a shared record at the next server.
+        let wait = context.head().queue.wait;
+        let reads_store = !self.cache.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
+        if context.is_replay_only()
+            || self.cache.is_in_memory(key)
+            || reads_store && self.cache.may_be_in_store(Instant::now().into_std(), key).await
+        {
+            return Ok((None, None));
+        }
+
+        match self.admission.admit(method, context, wait).await {
+            Ok(permit) => Ok((Some(permit), None)),
+            // A repeat can have run meanwhile, and a retry can be older than the records.
+            Err(status) if self.cache.is_in_memory(key) || context.retry().is_some() && status.reason() != FULL => {
+                Ok((None, Some(status)))
+            }
+            Err(status) => Err(status),
+        }
     }
 
     /// Replies to the query of a handover, for the caller in `context`.
@@ -150,44 +182,60 @@ impl RequestDispatcher {
     }
 }
 
-/// Admits a request that has no recorded result, unless its connection was accepted during the shutdown.
-fn admit(
-    route: &Arc<Route>,
-    request: ReceivedRequest,
-    admission: &Arc<Admission>,
-) -> Result<Execution, Status> {
-    if request.context.is_replay_only() {
+/// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.
+async fn confirm_admission(route: &Route, request: &mut ReceivedRequest, admission: &Arc<Admission>) -> Result<(), Status> {
+    let ReceivedRequest { context, permits, .. } = request;
+    if context.is_replay_only() {
         let message = "the server is draining and accepts no new calls: it has no result for this request id";
         return Err(Status::new(Reason::Draining, Executed::No, message));
     }
-    Execution::admit(route, request, admission)
+    if let Some(refusal) = permits.refusal.take().filter(|refusal| refusal.reason() != FULL) {
+        return Err(refusal);
+    }
+
+    let Some(&method) = route.admission_index.get().filter(|_| permits.server.is_none()) else { return Ok(()) };
+    let wait = async {
+        tokio::select! {
+            permit = admission.admit(method, context, None) => permit,
+            () = context.cancelled() => {
+                let message = "call rejected: it was cancelled or its deadline passed while it was queued on the server";
+                Err(Status::new(Reason::DeadlineExceeded, Executed::No, message))
+            }
+        }
+    };
+    // Boxed, because few calls need it.
+    permits.server = Some(Box::pin(wait).await?);
+    Ok(())
 }
 
 /// Runs a request, and records its response before returning it.
 ///
 /// A request that did not run, because it was not admitted or its callers gave up while it was queued, leaves no record.
 async fn execute(
-    execution: Result<Execution, Status>,
+    route: Arc<Route>,
+    request: ReceivedRequest,
+    admission: Arc<Admission>,
     mut lease: ExecutionLease,
 ) -> Result<Response, Status> {
-    let result = match execution {
-        Err(status) => Err(status),
-        Ok(mut execution) => {
-            execution.request.context.set_running_request(lease.running_request());
-            lease.start_renewal();
-            if lease.is_in_store() {
-                // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
-                requeue().await;
-            }
+    let mut execution = Execution::new(&route, request);
+    execution.request.context.set_running_request(lease.running_request());
+    lease.start_renewal();
 
-            let result = (&mut execution).await;
-            let result = lease.apply_report(&execution.request.context, result).await;
-            if execution.request.context.is_marked_not_executed() {
-                lease.mark_not_executed();
-            }
-            result
+    let run = async {
+        confirm_admission(&route, &mut execution.request, &admission).await?;
+        if lease.is_in_store() {
+            // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
+            requeue().await;
         }
+        (&mut execution).await
     };
+    let result = run.await;
+
+    let result = lease.apply_report(&execution.request.context, result).await;
+    if execution.request.context.is_marked_not_executed() {
+        lease.mark_not_executed();
+    }
+    drop(execution);
 
     let result = result.map_err(|status| match status.reason() {
         // Unchanged, so that the client continues with another server.

@@ -75,6 +75,7 @@ impl LocalCalls {
             identity,
             subject: None,
             accepted_at: Some(now.into_std()),
+            connection: 0,
             drain_notice: Some(self.drain_notice.clone()),
             is_replay_only,
             http_caller: None,

@@ -63,7 +63,7 @@ impl ServerSettings {
             let memory = ServerMemory::with_layer_bytes(self.request_bytes_max, self.layers.bytes_per_call());
             #[cfg(not(feature = "tower"))]
             let memory = ServerMemory::new(self.request_bytes_max);
-            Admission::new(self.concurrent_calls_max, self.queued_calls_max, memory)
+            Admission::new(self.concurrent_calls_max, self.queued_calls_max, self.limits.calls_max, memory)
         }))
     }
 }

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    base::{Code, HandoverNote, MethodId, Reason, ResponseKind, Status},
+    base::{Code, FULL, HandoverNote, MethodId, Reason, ResponseKind, Status},
     call::{MethodName, Request, Response},
     codec::{Codec, FallbackReason},
     descriptor::MethodLayout,
@@ -195,8 +195,8 @@ impl CallTimer {
     /// Records the duration of the call.
     #[inline]
     pub fn finish(&mut self, result: Result<&Response, &Status>) {
-        // A step in the handover of a request id would count as a failed call.
-        if result.is_err_and(|status| HandoverNote::of(status).is_some()) {
+        // A step in the handover of a request id or in the search for a free worker would count as a failed call.
+        if result.is_err_and(|status| HandoverNote::of(status).is_some() || status.reason() == FULL) {
             self.0 = None;
         }
 

@@ -51,6 +51,9 @@ const NAMED: u8 = 2;
 /// The flag of an end that offers compression. It is used if both ends set it.
 const LZ4: u8 = 4;
 
+/// The flag of an acceptor whose records of keyed calls are in a store for several processes.
+const SHARED_RECORDS: u8 = 8;
+
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
@@ -104,6 +107,8 @@ pub(crate) struct MethodVersions {
     entries: Arc<[u32]>,
     /// The flag [`NAMED`].
     pub(crate) accepts_named: bool,
+    /// The flag [`SHARED_RECORDS`].
+    pub(crate) shares_records: bool,
     /// Present if the keyed methods take part in handovers.
     pub(crate) handover: Option<HandoverTerms>,
 }
@@ -130,6 +135,10 @@ impl MethodVersions {
 
     pub(crate) fn with_named(self, accepts_named: bool) -> Self {
         Self { accepts_named, ..self }
+    }
+
+    pub(crate) fn with_shared_records(self, shares_records: bool) -> Self {
+        Self { shares_records, ..self }
     }
 
     pub(crate) fn with_handover(self, terms: HandoverTerms) -> Self {
@@ -159,7 +168,7 @@ impl MethodVersions {
     fn decode(mut bytes: &[u8]) -> Option<Self> {
         let count = bytes.try_get_u16_le().ok()?;
         let entries = (0..count).map(|_| bytes.try_get_u32_le().ok()).collect::<Option<_>>()?;
-        Some(Self { entries, accepts_named: false, handover: HandoverTerms::decode(bytes) })
+        Some(Self { entries, handover: HandoverTerms::decode(bytes), ..Self::default() })
     }
 }
 
@@ -201,6 +210,7 @@ impl Hello {
         let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
         let flags = if self.offers_compression { flags | LZ4 } else { flags };
         let flags = if methods.accepts_named { flags | NAMED } else { flags };
+        let flags = if methods.shares_records { flags | SHARED_RECORDS } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
@@ -247,7 +257,7 @@ impl Hello {
         let Some(extension) = bytes.get(FIXED_BYTES..FIXED_BYTES + extension) else { return Ok(None) };
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
         let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
-        let methods = methods.with_named(flags & NAMED != 0);
+        let methods = methods.with_named(flags & NAMED != 0).with_shared_records(flags & SHARED_RECORDS != 0);
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),

@@ -8,6 +8,7 @@ mod gateways;
 mod hedging;
 mod load_shedding;
 mod retries;
+mod room;
 mod slow_workers;
 mod worker_changes;
 

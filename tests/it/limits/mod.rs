@@ -1,5 +1,6 @@
 //! Servers at their limits: each rejects with a clear error and keeps serving other clients.
 
+mod admission;
 mod connections;
 mod decoded_memory;
 mod file_descriptors;

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod handler;
+mod load;
 mod load_generator;
 pub mod no_harm;
 #[cfg(target_os = "linux")]

@@ -153,9 +153,14 @@ impl RetrySchedule {
 
     /// Records that the worker has returned the note of a handover. This shows nothing about the worker, so it counts as untried.
     pub(crate) fn handle_note(&mut self, instance: Instance) {
+        self.take_back(instance);
+        self.pinned_to = None;
+    }
+
+    /// Forgets an attempt that has not run and is no failure.
+    pub(crate) fn take_back(&mut self, instance: Instance) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.attempt_counts.remove(instance);
-        self.pinned_to = None;
     }
 
     pub(crate) fn pinned_to(&self) -> Option<Instance> {

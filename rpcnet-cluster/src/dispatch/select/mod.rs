@@ -29,7 +29,7 @@ pub(super) use selection::WorkerSelection;
 /// The workers that can get the next attempt of a call.
 #[derive(Default)]
 pub(super) struct AvailableWorkers<'a> {
-    workers: Vec<&'a Worker>,
+    pub(super) workers: Vec<&'a Worker>,
     pub(super) statuses: Vec<EndpointStatus>,
     is_subset: bool,
 }
@@ -171,7 +171,8 @@ impl ResilientCall<'_> {
             .map(|index| available.workers[*index].candidate(now).for_call(self.request.streaming))
             .collect();
 
-        let picked = self.pick_owner(&candidates).unwrap_or_else(|| {
+        let owner = self.needs_handover(available).then(|| self.pick_owner(&candidates)).flatten();
+        let picked = owner.unwrap_or_else(|| {
             let picker = &mut self.shared.selection.lock().picker;
             if available.is_subset {
                 picker.pick_in_subset(&candidates)

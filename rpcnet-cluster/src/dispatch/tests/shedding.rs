@@ -70,6 +70,7 @@ async fn a_client_is_throttled_after_most_of_its_calls_were_rejected() {
         let key = client.shared.selection.method_key(rpcnet::MethodId::from_name("whoami"));
         client.shared.methods.update(now, key, |record| {
             (0..5_000).for_each(|_| record.throttle.handle_ended(now, true));
+            record.throttle.handle_rejected(now, (rpcnet::Priority::Normal, 0));
         });
     };
     record_rejections(&client);

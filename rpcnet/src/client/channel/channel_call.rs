@@ -215,7 +215,7 @@ impl ChannelCall<'_> {
         loop {
             let current = self.wait_for_connection(connection).await?;
             let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.payload.len());
-            let waiter = current.capacity().register(self.request.streaming, is_large);
+            let waiter = current.capacity().register(self.request.streaming, is_large, self.request.flow().0);
             let mut freed = std::pin::pin!(waiter.freed());
             freed.as_mut().enable();
             let now = Instant::now();

@@ -5,6 +5,7 @@
 
 mod black_hole;
 mod kill;
+mod overload;
 mod process_cluster;
 mod restart;
 mod rolling;
@@ -31,7 +32,7 @@ type ProcessScenarioFuture = Pin<Box<dyn Future<Output = Result<Report, String>>
 
 /// All scenarios, sorted by name.
 pub const PROCESS_SCENARIOS: &[ProcessScenario] =
-    &[black_hole::SCENARIO, kill::SCENARIO, restart::SCENARIO, rolling::SCENARIO];
+    &[black_hole::SCENARIO, kill::SCENARIO, overload::SCENARIO, restart::SCENARIO, rolling::SCENARIO];
 
 impl ProcessScenario {
     /// Runs the scenario, which takes a few seconds. The seed determines the times and durations of the calls.

@@ -17,7 +17,7 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The client node and the worker processes. Dropping it kills the workers.
 pub(super) struct ProcessCluster {
-    client_node: ClusterMembership,
+    pub(super) client_node: ClusterMembership,
     pub(super) registry: WorkerRegistry,
     pub(super) workers: Vec<ChildProcess>,
     seed: u64,

@@ -12,6 +12,9 @@ use crate::process::exit_with_parent;
 const WORK_BEHAVIOR: HandlerBehavior =
     HandlerBehavior::Responds { mean: Duration::from_millis(20), spread: Duration::from_millis(2) };
 
+/// The time for which the method `compute` occupies its thread.
+pub(super) const COMPUTE_TIME: Duration = Duration::from_millis(20);
+
 /// The time in which running calls can end after SIGTERM.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,6 +37,11 @@ async fn serve(label: &str, seed: u64, seed_addr: &str) -> Result<(), Box<dyn Er
     let mut terminate = signal(SignalKind::terminate())?;
     let handler = SimulatedHandler::new(WORK_BEHAVIOR, 0, seed);
     let server = Server::builder().register("work", move |bytes| handler.clone().handle(bytes));
+    // To the runtime, a blocked thread is a busy one. Unlike a loop, this does not depend on the other load of the machine.
+    let server = server.register("compute", |bytes| async move {
+        std::thread::sleep(COMPUTE_TIME);
+        Ok(bytes)
+    });
     let server = server.bind("127.0.0.1:0").await?;
     let (rpc_addr, server_handle) = (server.local_addr(), server.handle());
     tokio::spawn(server.serve());

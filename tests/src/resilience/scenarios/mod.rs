@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use rpcnet_cluster::LoadBalancing;
 
-use super::{HandlerBehavior, Scenario, SimulatedHandler, no_harm};
+use super::{HandlerBehavior, Scenario, SimulatedHandler, load, no_harm};
 
 /// All scenarios, sorted by name.
 pub const SCENARIOS: &[Scenario] = &[
@@ -28,6 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
     fast_failer::SCENARIO,
     hedging::SCENARIO,
     kill::SCENARIO,
+    load::SCENARIO,
     metastable::SCENARIO,
     no_harm::SCENARIO,
     overload::SCENARIO,

@@ -1,0 +1,252 @@
+//! Takes a call to a worker that has room for it.
+//!
+//! The counts of one client say little if there are many clients. An attempt therefore first asks not to wait. A full worker refuses
+//! it at once and reports its expected wait, and the call tries others. It then waits at the best one, for a limited time, after which
+//! it searches again and keeps its place. It can so use a worker that has become free or has joined.
+//!
+//! A refusal is no failure: it costs no attempt and no retry budget, and does not count for ejection or the throttle.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use rpcnet::{Status, private::WaitLimit};
+
+use super::{
+    resilient_call::ResilientCall,
+    retry::{Parallel, RetryDecision},
+    select::AvailableWorkers,
+};
+use crate::{
+    base::{Instance, is_majority},
+    endpoint::Endpoint,
+    registry::{Snapshot, Worker},
+};
+
+/// The largest arguments that are sent more than once to find room.
+const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+
+/// The number of workers that one search tries at least and at most. In between, it ends when it has taken half of the expected wait.
+const TRIES_RANGE: (usize, usize) = (2, 16);
+
+/// The shortest and the longest wait between two searches. In between, it is the expected wait, or the time waited so far if longer.
+const WAIT_RANGE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(4));
+
+/// The wait that is expected of a worker that was not asked.
+const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
+
+/// The search of one call.
+#[derive(Debug, Default)]
+pub(super) struct RoomSearch {
+    /// Whether the next attempt waits in the queue of its worker.
+    pub(super) waits: bool,
+    /// `None` before the first refusal, so that most calls need no memory for it.
+    refused: Option<Box<Refused>>,
+}
+
+#[derive(Debug)]
+struct Refused {
+    first_at: Instant,
+    search_started_at: Instant,
+    /// The full workers of the current search, with their expected waits.
+    full: Vec<(Instance, Duration)>,
+    /// The workers that a keyed call has tried. Each move of its request id needs a handover, so it tries none twice.
+    visited: Vec<Instance>,
+    /// The shortest of the waits in `full`.
+    expected_wait: Duration,
+    /// The refusals of the current search.
+    debt: u32,
+    /// Whether the next attempt goes to the worker of the last one.
+    returns: bool,
+}
+
+/// Limits the searches of a method that find no room. During an overload of all workers, they would only multiply the messages.
+#[derive(Debug)]
+pub(super) struct SearchBudget {
+    debt: f64,
+    updated_at: Instant,
+}
+
+impl SearchBudget {
+    /// The useless refusals per second, and in one burst.
+    const REFUSALS_MAX: f64 = 100.0;
+
+    pub(super) fn new(now: Instant) -> Self {
+        Self { debt: 0.0, updated_at: now }
+    }
+
+    #[inline]
+    pub(super) fn permits_search(&mut self, now: Instant) -> bool {
+        self.debt < Self::REFUSALS_MAX || self.add(now, 0.0) < Self::REFUSALS_MAX
+    }
+
+    fn add(&mut self, now: Instant, refusals: f64) -> f64 {
+        let forgiven = now.saturating_duration_since(self.updated_at).as_secs_f64() * Self::REFUSALS_MAX;
+
+        self.debt = ((self.debt - forgiven).max(0.0) + refusals).clamp(0.0, 2.0 * Self::REFUSALS_MAX);
+        self.updated_at = self.updated_at.max(now);
+        self.debt
+    }
+}
+
+impl RoomSearch {
+    /// Returns whether a keyed call stays with the worker to which its request id was handed over.
+    pub(super) fn take_return(&mut self) -> bool {
+        self.refused.as_mut().is_some_and(|refused| std::mem::take(&mut refused.returns))
+    }
+
+    pub(super) fn is_searching(&self) -> bool {
+        self.refused.is_some()
+    }
+
+    /// Forgets the refusals after an attempt has failed. A retry starts at the end of the queue.
+    pub(super) fn handle_failure(&mut self) {
+        self.refused = None;
+    }
+
+    /// Returns the budget of a search that has found room.
+    #[inline]
+    pub(super) fn handle_responded(&self, now: Instant, budget: &mut SearchBudget) {
+        if let Some(refused) = self.refused.as_ref().filter(|_| !self.waits) {
+            budget.add(now, -f64::from(refused.debt));
+        }
+    }
+}
+
+impl ResilientCall<'_> {
+    /// Returns how long an attempt waits at a full worker. `None` if it cannot go to another one.
+    #[inline]
+    pub(super) fn wait_limit(&self, now: Instant, parallel: Option<Parallel>) -> Option<WaitLimit> {
+        let waited = self.room.refused.as_ref().map_or(Duration::ZERO, |refused| now - refused.first_at);
+        let max = match parallel {
+            // A hedge that has to wait only adds load.
+            Some(Parallel::Hedge) => Duration::ZERO,
+            Some(Parallel::Backup { .. }) => return None,
+            None if !self.can_search() => return None,
+            None if self.room.waits => {
+                let expected = self.room.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
+                expected.max(waited).clamp(WAIT_RANGE.0, WAIT_RANGE.1)
+            }
+            None => Duration::ZERO,
+        };
+        Some(WaitLimit::new(max, waited))
+    }
+
+    #[inline]
+    fn can_search(&self) -> bool {
+        let has_affinity = self.policy.affinity.is_some() && self.shared.registry.balancer().uses_keys();
+        let is_bound = self.request.request_id.is_some() && (self.schedule.pinned_to().is_some() || !self.can_move_keyed_call());
+
+        self.request.payload.len() <= PAYLOAD_BYTES_MAX
+            && self.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream)
+            && !has_affinity
+            && !is_bound
+    }
+
+    /// Records that a worker has refused an attempt that started at `started_at`, because it is full.
+    pub(super) fn handle_full(&mut self, now: Instant, started_at: Instant, worker: Instance, status: &Status) {
+        self.with_record(now, |record| record.searches.add(now, 1.0));
+        self.log.add_wait(now - started_at);
+
+        let refused = self.room.refused.get_or_insert_with(|| {
+            let (full, visited) = (Vec::new(), Vec::new());
+            Box::new(Refused { first_at: started_at, search_started_at: now, full, visited, expected_wait: Duration::MAX, debt: 0, returns: false })
+        });
+        if refused.full.is_empty() {
+            (refused.search_started_at, refused.expected_wait, refused.debt) = (now, Duration::MAX, 0);
+        }
+
+        let wait = status.retry_after().unwrap_or(Duration::MAX);
+        refused.debt += 1;
+        refused.expected_wait = refused.expected_wait.min(wait);
+        refused.full.push((worker, wait));
+        if self.request.request_id.is_some() && !refused.visited.contains(&worker) {
+            refused.visited.push(worker);
+        }
+    }
+
+    /// Selects the next worker of a running search. Returns `None` if there is none, or if the call must first wait for a worker.
+    #[inline]
+    pub(super) fn continue_search(&mut self, now: Instant, snapshot: &Arc<Snapshot>) -> Option<Arc<Endpoint>> {
+        let full = std::mem::take(&mut self.room.refused.as_mut()?.full);
+        if full.is_empty() {
+            return None;
+        }
+
+        // A call for which the schedule selects the worker waits there.
+        self.room.waits = true;
+        let available = self.available_workers(now, snapshot).ok()?;
+        let RetryDecision::Attempt { indexes } = self.schedule.next_decision(now, &available.statuses) else {
+            return None;
+        };
+
+        let untried = self.untried_workers(now, &available, &indexes, &full);
+        if !untried.is_empty() {
+            self.room.waits = false;
+            self.room.refused.as_mut()?.full = full;
+            return Some(self.pick_endpoint(now, &available, &untried));
+        }
+
+        let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
+        let index = if self.needs_handover(&available) {
+            let last = index_of(full.last()?.0)?;
+            self.room.refused.as_mut()?.returns = true;
+            last
+        } else {
+            // Among equals, the last one: the others have just refused many calls that were on their way to them.
+            full.iter().rev().filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait))).min_by_key(|(_, wait)| *wait)?.0
+        };
+        Some(Arc::clone(available.workers[index].endpoint()))
+    }
+
+    /// Returns the workers that the search can try next, as indexes. `best` are those with the best rank.
+    fn untried_workers(
+        &self,
+        now: Instant,
+        available: &AvailableWorkers<'_>,
+        best: &[usize],
+        full: &[(Instance, Duration)],
+    ) -> Vec<usize> {
+        let Some(refused) = &self.room.refused else { return Vec::new() };
+        let visited = if self.needs_handover(available) { &refused.visited[..] } else { &[] };
+        let wait = refused.expected_wait;
+
+        let is_worthwhile = full.len() < TRIES_RANGE.0 || now - refused.search_started_at < wait / 2;
+        if !is_worthwhile
+            || full.len().max(visited.len()) >= TRIES_RANGE.1
+            || !self.with_record(now, |record| record.searches.permits_search(now))
+        {
+            return Vec::new();
+        }
+
+        let is_untried = |index: &usize| {
+            let worker = available.workers[*index];
+            let has_refused = full.iter().any(|(instance, _)| *instance == worker.instance());
+            !has_refused && !visited.contains(&worker.instance()) && worker.candidate(now).weight() > 0
+        };
+        let untried: Vec<_> = best.iter().copied().filter(is_untried).collect();
+        if !untried.is_empty() {
+            return untried;
+        }
+
+        // If most workers are out, the cause is often a common check, and the few others cannot serve all calls.
+        let others = || (0..available.workers.len()).filter(|index| !best.contains(index));
+        if !is_majority(others().count(), available.workers.len()) {
+            return Vec::new();
+        }
+        others().filter(is_untried).filter(|index| self.is_last_resort(now, available.workers[*index], wait)).collect()
+    }
+
+    /// Returns whether a worker that normally gets no calls is better than this wait.
+    fn is_last_resort(&self, now: Instant, worker: &Worker, wait: Duration) -> bool {
+        let status = worker.endpoint_status(now, Some(self.health_key()));
+        let time_left = self.schedule.deadline().saturating_duration_since(now);
+
+        match (status.disconnected, status.ejected) {
+            (true, _) => false,
+            (false, true) => wait >= time_left,
+            (false, false) => !worker.is_ready() && wait >= (time_left / 10).min(WAIT_RANGE.1),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The errors of calls that are not admitted.
+
+use std::time::Duration;
+
+use super::{
+    State,
+    scheduler::{Ceilings, Refusal},
+};
+use crate::base::{Code, Executed, FULL, Reason, Status};
+
+/// The shortest and the longest retry delay that a rejected client gets. With a shorter one it would return at once, and the
+/// load in more than a few seconds cannot be predicted.
+const RETRY_AFTER_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(5));
+
+impl State {
+    pub(super) fn refusal_status(&self, method: usize, refusal: Refusal) -> Status {
+        let (counts, queued, _) = self.scheduler.method_load(method);
+        let Ceilings { running_max, queued_max, .. } = self.scheduler.ceilings;
+
+        let message = match refusal {
+            Refusal::Full { expected_wait } => return full_status(expected_wait),
+            Refusal::QueueFull if self.scheduler.is_at_ceiling() => format!(
+                "call rejected: {running_max} calls are running and {queued_max} are queued on the server (limits: \
+                 `ServerBuilder::concurrent_calls_max`, `queued_calls_max`); retry later"
+            ),
+            Refusal::QueueFull => format!(
+                "call rejected: {}, and the queue is full (limit: `ServerBuilder::queued_calls_max`); retry later",
+                self.describe_limit(method)
+            ),
+            Refusal::Expired | Refusal::Shed => format!(
+                "call rejected: it would not finish before its deadline, because {}; retry later or add workers",
+                self.describe_limit(method)
+            ),
+            Refusal::Hanging => format!(
+                "call rejected: {} handlers of the method are running, many of them after their callers gave up; find out \
+                 what they wait for",
+                counts.running
+            ),
+        };
+
+        let (min, max) = RETRY_AFTER_RANGE;
+        let retry_after = self.scheduler.expected_wait(method, queued).clamp(min, max);
+        Status::new(Reason::Overloaded, Executed::No, message).with_retry_after(retry_after)
+    }
+
+    fn describe_limit(&self, method: usize) -> String {
+        let (counts, _, limit) = self.scheduler.method_load(method);
+        let limit = limit.unwrap_or(counts.running);
+
+        match &self.methods[method].slots {
+            _ if self.scheduler.is_at_ceiling() => {
+                format!("{} calls are running (limit: `ServerBuilder::concurrent_calls_max`)", self.scheduler.running)
+            }
+            Some(name) => format!("the {limit} slots `{name}` are in use"),
+            None => format!("the method is overloaded: more than {limit} calls at once only wait for each other"),
+        }
+    }
+}
+
+fn full_status(expected_wait: Option<Duration>) -> Status {
+    let status = Status::with_code(Code::ResourceExhausted, FULL, Executed::No, "the server is full");
+    expected_wait.into_iter().fold(status, Status::with_retry_after)
+}

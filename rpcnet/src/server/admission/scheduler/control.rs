@@ -1,0 +1,281 @@
+//! Keeps the limit of an overloaded method at about twice the number of calls that its bottleneck serves at once.
+//!
+//! Calls then take twice their usual time, and the bottleneck is never idle. Each cut of the limit is a test: if the next calls are
+//! not faster, they were not waiting for each other. Netflix's Gradient2 has no such test, and its usual time creeps upwards during
+//! an overload.
+
+use std::time::Instant;
+
+use super::{
+    curve::{Curve, EndedCall, Point, SECONDS_MIN, SLOWDOWN_MAX},
+    times::Times,
+};
+
+/// The limit of a method that has been overloaded.
+#[derive(Debug)]
+pub(super) struct Control {
+    pub(super) limit: usize,
+    /// The durations of calls that do not wait for each other.
+    pub(super) usual: Times,
+    /// The number of calls that were running at the last cut.
+    pub(super) demand: usize,
+    /// Whether calls are being lost anyway, so that a round with too low a limit does little harm.
+    pub(super) is_shedding: bool,
+    test: Option<Test>,
+    /// The previous round, while the limit is doubled for one round.
+    before_raise: Option<Point>,
+    round: Round,
+    counted_at: Instant,
+    limit_set_at: Instant,
+    /// The number of rounds at the limit since it was last cut.
+    steady_rounds: u32,
+    /// The number of rounds since a call has reached the limit.
+    calm_rounds: u32,
+    /// One bit for each of the last calls.
+    recent_timeouts: u8,
+    /// The number of calls that have started under this limit, in the current series of timeouts.
+    timeouts: usize,
+}
+
+/// The first calls under a reduced limit.
+#[derive(Debug, Clone, Copy)]
+struct Test {
+    before: Point,
+    /// The calls that have ended between the cut and the end of the first call under it, and the seconds that this took.
+    earlier_calls: f64,
+    earlier_seconds: f64,
+    times: Times,
+}
+
+/// The measurements under one limit. A round counts calls, because a fixed time would be too short for long calls.
+///
+/// The duration follows from Little's law. The mean of the finished calls would leave out the long ones that are still running.
+#[derive(Debug, Default)]
+struct Round {
+    /// The number of calls that must start and end under this limit before the measurement begins.
+    skipped: usize,
+    ended: usize,
+    /// The integrals of the concurrency and of its square over time.
+    call_seconds: f64,
+    weighted_call_seconds: f64,
+    was_full: bool,
+}
+
+/// The effect of an ended call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    None,
+    /// The limit was cut, because calls are slow.
+    Cut,
+    /// The limit is of no use.
+    Void,
+}
+
+impl Control {
+    const ROUND_CALLS_MIN: usize = 24;
+    /// The slowdown below which the limit rises, and the one at which a change aims.
+    const SLOWDOWN_MIN: f64 = 1.5;
+    const SLOWDOWN_TARGET: f64 = 2.0;
+    /// A cut is useless if calls still take this share of their time.
+    const USELESS_CUT: f64 = 0.85;
+    /// After this many rounds, one has a third of the limit. It shows if calls have become faster, and costs a third of its calls.
+    const STEADY_ROUNDS_MAX: u32 = 48;
+    const CALM_ROUNDS_MAX: u32 = 64;
+    const TIMEOUTS_MAX: usize = 24;
+
+    /// Starts with a cut.
+    pub(super) fn new(now: Instant, overload: Point, usual: Times, running: usize) -> Self {
+        let mut control = Self {
+            limit: usize::MAX,
+            usual,
+            demand: running,
+            is_shedding: false,
+            test: None,
+            before_raise: None,
+            round: Round::default(),
+            counted_at: now,
+            limit_set_at: now,
+            steady_rounds: 0,
+            calm_rounds: 0,
+            recent_timeouts: 0,
+            timeouts: 0,
+        };
+
+        control.cut(overload, running);
+        control
+    }
+
+    pub(super) fn is_testing(&self) -> bool {
+        self.test.is_some()
+    }
+
+    /// Returns the durations under the current cut, if there are enough.
+    pub(super) fn tested_times(&self) -> Option<Times> {
+        self.test.map(|test| test.times).filter(|times| times.count >= 4.0)
+    }
+
+    /// Records the time since the last change of `running`.
+    pub(super) fn count(&mut self, now: Instant, running: usize) {
+        let seconds = now.saturating_duration_since(self.counted_at).as_secs_f64();
+        self.counted_at = self.counted_at.max(now);
+
+        if self.round.skipped == 0 {
+            self.round.call_seconds += running as f64 * seconds;
+            self.round.weighted_call_seconds += (running as f64).powi(2) * seconds;
+            self.round.was_full |= running >= self.limit;
+        }
+    }
+
+    /// Records a call during a series of timeouts, and returns its effect. Returns `None` if its duration can be used.
+    ///
+    /// The work of a call that has timed out can go on. The next calls then wait for it, however low the limit is.
+    pub(super) fn handle_tainted(&mut self, call: EndedCall, running: usize) -> Option<Change> {
+        // A short timeout shows nothing about the method.
+        let has_timed_out = call.has_timed_out && call.seconds > 2.0 * SLOWDOWN_MAX * self.usual_seconds();
+        self.recent_timeouts = self.recent_timeouts << 1 | u8::from(has_timed_out);
+
+        if self.recent_timeouts.count_ones() < 2 {
+            self.timeouts = 0;
+            return has_timed_out.then_some(Change::None);
+        }
+        if !has_timed_out {
+            return Some(Change::None);
+        }
+
+        self.test = None;
+        self.timeouts += usize::from(call.concurrency <= self.limit);
+
+        let is_too_high = self.limit > 2 && self.timeouts >= self.limit;
+        self.set_limit(self.limit as f64 / if is_too_high { 2.0 } else { 1.0 }, running);
+        self.timeouts *= usize::from(!is_too_high);
+
+        // Long polls that end with their deadline also get here.
+        Some(if self.limit == 2 && self.timeouts > Self::TIMEOUTS_MAX { Change::Void } else { Change::None })
+    }
+
+    /// Records the end of a call, after which `running` calls remain.
+    pub(super) fn handle_ended(&mut self, call: EndedCall, running: usize, curve: &mut Curve) -> Change {
+        if self.is_cut_useless(call) {
+            return Change::Void;
+        }
+
+        let round = &mut self.round;
+        if round.skipped > 0 {
+            round.skipped -= usize::from(call.settled_start >= Some(self.limit_set_at));
+            return Change::None;
+        }
+
+        round.ended += 1;
+        let calls = Self::ROUND_CALLS_MIN.max(self.limit.min(running)) as f64 * self.usual.calls_per_sample();
+        if (round.ended as f64) < calls {
+            return Change::None;
+        }
+
+        let round = std::mem::take(round);
+        self.usual = curve.usual().unwrap_or(self.usual);
+        self.test = None;
+        self.adjust(&round, running, curve)
+    }
+
+    /// Cuts the limit, and tests the effect.
+    pub(super) fn cut(&mut self, before: Point, running: usize) {
+        let share = (Self::SLOWDOWN_TARGET * self.usual_seconds() / before.seconds).clamp(0.25, 0.65);
+
+        self.demand = running;
+        self.set_limit((before.concurrency * share).ceil(), running);
+        self.test = Some(Test { before, earlier_calls: 0.0, earlier_seconds: 0.0, times: Times::default() });
+        self.steady_rounds = 0;
+    }
+
+    pub(super) fn handle_stall(&mut self, running: usize) {
+        self.set_limit(2.0 * self.limit as f64, running);
+        self.test = None;
+    }
+
+    /// Adds a call to the running test. The result is known after a few calls, because a wrong limit delays all others.
+    ///
+    /// A bottleneck has the same throughput at each concurrency above its capacity.
+    fn is_cut_useless(&mut self, call: EndedCall) -> bool {
+        let slow = SLOWDOWN_MAX * self.usual_seconds();
+        let Some(test) = &mut self.test else { return false };
+
+        if call.settled_start >= Some(self.limit_set_at) {
+            test.times.add(call.seconds, f64::INFINITY);
+        } else if test.times.count == 0.0 {
+            test.earlier_calls += 1.0;
+            test.earlier_seconds = (self.counted_at - self.limit_set_at).as_secs_f64();
+        }
+
+        // The calls from before the cut end much faster than a bottleneck would let them.
+        let expected_calls = test.before.throughput() * test.earlier_seconds;
+        if test.times.count == 0.0 {
+            return test.earlier_calls > 3.0 * expected_calls + 16.0;
+        }
+
+        let seconds = test.times.mean * (1.0 - 1.5 * test.times.spread().max(0.15) / test.times.count.sqrt());
+        let earlier = if test.earlier_calls >= 16.0 { test.earlier_calls / test.earlier_seconds } else { 0.0 };
+        let kept = self.limit as f64 / seconds / earlier.max(test.before.throughput());
+
+        let is_as_slow = test.times.count >= 12.0 && seconds > Self::USELESS_CUT * test.before.seconds;
+        test.times.count >= 4.0 && seconds > slow && kept < if is_as_slow { 0.75 } else { 0.3 }
+    }
+
+    fn adjust(&mut self, round: &Round, running: usize, curve: &mut Curve) -> Change {
+        let point = Point {
+            concurrency: (round.weighted_call_seconds / round.call_seconds).max(1.0),
+            seconds: (round.call_seconds / round.ended as f64).max(SECONDS_MIN),
+        };
+        let slowdown = point.seconds / self.usual_seconds();
+        let target = (point.concurrency * Self::SLOWDOWN_TARGET / slowdown).min(3.0 * point.concurrency).ceil();
+
+        self.calm_rounds = if round.was_full { 0 } else { self.calm_rounds + 1 };
+        self.steady_rounds += u32::from(round.was_full);
+
+        if let Some(before) = self.before_raise.take() {
+            self.finish_raise(before, point, running, curve);
+            return Change::None;
+        } else if !round.was_full {
+            return if self.calm_rounds < Self::CALM_ROUNDS_MAX { Change::None } else { Change::Void };
+        } else if slowdown > SLOWDOWN_MAX && self.limit > 2 {
+            self.cut(point, running);
+            return Change::Cut;
+        } else if slowdown > 2.0 * SLOWDOWN_MAX {
+            // Two calls cannot delay each other so much.
+            return Change::Void;
+        }
+
+        if slowdown < Self::SLOWDOWN_MIN && target > self.limit as f64 {
+            self.set_limit(target, running);
+        } else if slowdown > SLOWDOWN_MAX && self.steady_rounds % 4 == 2 {
+            // The limit cannot fall further. Either the usual time is outdated, or other methods fill the bottleneck.
+            self.set_limit(2.0 * self.limit as f64, running);
+            self.before_raise = Some(point);
+        } else if self.steady_rounds >= Self::STEADY_ROUNDS_MAX && self.limit > 2 && self.is_shedding {
+            self.set_limit((point.concurrency / 3.0).round(), running);
+            self.steady_rounds = 0;
+        }
+        Change::None
+    }
+
+    /// Keeps a doubled limit if the throughput has followed. The usual time was outdated then.
+    fn finish_raise(&mut self, before: Point, after: Point, running: usize, curve: &mut Curve) {
+        if after.throughput() < 1.6 * before.throughput() {
+            return self.set_limit(self.limit as f64 / 2.0, running);
+        }
+
+        self.usual = self.usual.scaled_to(after.seconds);
+        self.steady_rounds = 0;
+        *curve = Curve::starting_with(self.limit, self.usual);
+    }
+
+    /// With two calls, one can run while the other is on its way.
+    fn set_limit(&mut self, limit: f64, running: usize) {
+        self.limit = (limit as usize).max(2);
+        (self.limit_set_at, self.before_raise) = (self.counted_at, None);
+        self.round = Round { skipped: running.min(self.limit).max(1), ..Round::default() };
+    }
+
+    fn usual_seconds(&self) -> f64 {
+        self.usual.mean.max(SECONDS_MIN)
+    }
+}

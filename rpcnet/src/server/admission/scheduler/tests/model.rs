@@ -1,0 +1,169 @@
+//! A discrete-event model of one server: callers, the scheduler, and handlers that hide a pool.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::{Duration, Instant},
+};
+
+use super::super::{Call, Ceilings, Ending, Gate, Run, Scheduler, Ticket};
+use crate::base::Priority;
+
+pub(super) const DEFAULTS: Ceilings = Ceilings { running_max: 16_384, queued_max: 1_024, hanging_max: 2_048 };
+
+/// A call. All times are seconds.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Job {
+    pub(super) at: f64,
+    pub(super) work: f64,
+    pub(super) timeout: f64,
+    pub(super) caller: u64,
+    pub(super) priority: Priority,
+    pub(super) method: usize,
+    pub(super) uses_pool: bool,
+    pub(super) waited: f64,
+    /// The time until a response within the timeout.
+    pub(super) latency: Option<f64>,
+}
+
+impl Job {
+    pub(super) fn new(at: f64, work: f64, timeout: f64) -> Self {
+        let priority = Priority::Normal;
+        Self { at, work, timeout, caller: 0, priority, method: 0, uses_pool: true, waited: 0.0, latency: None }
+    }
+}
+
+/// Returns a duration from a gamma distribution of shape 2.
+pub(super) fn gamma(rng: &mut fastrand::Rng, mean: f64) -> f64 {
+    (exponential(rng, mean) + exponential(rng, mean)) / 2.0
+}
+
+pub(super) fn exponential(rng: &mut fastrand::Rng, mean: f64) -> f64 {
+    -(1.0 - rng.f64()).ln() * mean
+}
+
+/// Returns Poisson arrivals for consecutive phases, each a rate and a duration.
+pub(super) fn arrivals(rng: &mut fastrand::Rng, phases: &[(f64, f64)]) -> Vec<f64> {
+    let (mut times, mut start) = (Vec::new(), 0.0);
+
+    for &(rate, seconds) in phases {
+        let mut at = start + exponential(rng, 1.0 / rate);
+        start += seconds;
+        while at < start {
+            times.push(at);
+            at += exponential(rng, 1.0 / rate);
+        }
+    }
+    times
+}
+
+enum Event {
+    Arrival(usize),
+    WorkDone(usize),
+    Deadline(usize),
+}
+
+struct Model {
+    epoch: Instant,
+    scheduler: Scheduler,
+    jobs: Vec<Job>,
+    events: BTreeMap<(Instant, usize), Event>,
+    event_count: usize,
+    tickets: BTreeMap<Ticket, usize>,
+    runs: BTreeMap<usize, Run>,
+    pool_free: usize,
+    pool_queue: VecDeque<usize>,
+}
+
+/// Runs the jobs on a server whose methods share a pool. A handler is dropped at its deadline, but its work goes on.
+pub(super) fn simulate(pool: usize, jobs: Vec<Job>) -> Vec<Job> {
+    let mut model = Model {
+        epoch: Instant::now(),
+        scheduler: Scheduler::new(DEFAULTS),
+        jobs,
+        events: BTreeMap::new(),
+        event_count: 0,
+        tickets: BTreeMap::new(),
+        runs: BTreeMap::new(),
+        pool_free: pool,
+        pool_queue: VecDeque::new(),
+    };
+    (0..4).for_each(|_| _ = model.scheduler.add_method(Gate::Automatic));
+    (0..model.jobs.len()).for_each(|job| model.schedule(model.time(model.jobs[job].at), Event::Arrival(job)));
+
+    let mut last=vec![];
+    let mut now = model.epoch;
+    loop {
+        let next = model.events.first_key_value().map(|((at, _), _)| *at);
+        if let Some(at) = model.scheduler.next_timeout().filter(|at| next.is_none_or(|next| *at < next)) {
+            now = now.max(at);
+            model.scheduler.handle_timeout(now);
+        } else if let Some(((at, _), event)) = model.events.pop_first() {
+            now = at;
+            model.handle(now, &event);
+        } else {
+            assert_eq!((model.scheduler.running, model.scheduler.queued), (0, 0));
+            return model.jobs;
+        }
+        model.start_handlers(now);
+        if TRACE.get() { let v:Vec<_>=model.scheduler.methods.iter().map(|m|(m.limit.found().is_some(),m.limit.value() as i64,m.limit.seconds_max()>1e9)).map(|(f,v,n)|if f {v} else if n {-9} else if v<0 {-1} else {0}).collect(); if v!=last { println!("t={:.2} {:?} run={:?} pool={} q={} us={:.3}",(now-model.epoch).as_secs_f64(),v,model.scheduler.methods.iter().map(|m|m.counts.running).collect::<Vec<_>>(),model.pool_queue.len(),model.scheduler.queued,model.scheduler.methods[0].limit.seconds_max()/2.0); last=v; } }
+    }
+}
+
+impl Model {
+    fn time(&self, seconds: f64) -> Instant {
+        self.epoch + Duration::from_secs_f64(seconds)
+    }
+
+    fn schedule(&mut self, at: Instant, event: Event) {
+        self.event_count += 1;
+        self.events.insert((at, self.event_count), event);
+    }
+
+    fn handle(&mut self, now: Instant, event: &Event) {
+        match *event {
+            Event::Arrival(index) => {
+                let Job { at, timeout, caller, priority, method, .. } = self.jobs[index];
+                let deadline = Some(self.time(at + timeout));
+                let call = Call { priority, caller, deadline, wait_max: None, waited: Duration::ZERO };
+                self.tickets.insert(self.scheduler.enqueue(now, method, call), index);
+            }
+            Event::WorkDone(index) => {
+                self.pool_free += usize::from(self.jobs[index].uses_pool);
+                if let Some(run) = self.runs.remove(&index) {
+                    self.jobs[index].latency = Some((now - self.time(self.jobs[index].at)).as_secs_f64());
+                    self.scheduler.handle_ended(now, run, Ending::Finished);
+                }
+            }
+            Event::Deadline(index) => {
+                if let Some(run) = self.runs.remove(&index) {
+                    let had_most_time = self.jobs[index].waited < self.jobs[index].timeout / 2.0;
+                    self.scheduler.handle_ended(now, run, if had_most_time { Ending::TimedOut } else { Ending::Finished });
+                }
+            }
+        }
+    }
+
+    fn start_handlers(&mut self, now: Instant) {
+        while let Some((ticket, result)) = self.scheduler.poll_output() {
+            let index = self.tickets.remove(&ticket).expect("each call gets one decision");
+            let (Ok(run), job) = (result, self.jobs[index]) else { continue };
+
+            self.jobs[index].waited = (now - self.time(job.at)).as_secs_f64();
+            self.runs.insert(index, run);
+            self.schedule(self.time(job.at + job.timeout), Event::Deadline(index));
+            if job.uses_pool {
+                self.pool_queue.push_back(index);
+            } else {
+                self.schedule(now + Duration::from_secs_f64(job.work), Event::WorkDone(index));
+            }
+        }
+
+        while self.pool_free > 0
+            && let Some(index) = self.pool_queue.pop_front()
+        {
+            self.pool_free -= 1;
+            self.schedule(now + Duration::from_secs_f64(self.jobs[index].work), Event::WorkDone(index));
+        }
+    }
+}
+thread_local!{pub(super) static TRACE: std::cell::Cell<bool> = std::cell::Cell::new(false);}

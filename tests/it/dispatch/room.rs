@@ -1,0 +1,114 @@
+//! Calls that find a full worker.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use rpcnet::prelude::*;
+use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+
+use super::{ComputeClient, ComputeCluster, ComputeHandler, HandlerBehavior, ms, worker_node};
+use crate::keyed::shared_store::SharedStore;
+
+fn one_slot(server: rpcnet::ServerBuilder) -> rpcnet::ServerBuilder {
+    server.slots("jobs", 1, ["*"])
+}
+
+/// Starts workers with one slot, whose jobs take one second.
+async fn job_cluster(workers: usize) -> ComputeCluster {
+    let fixture = ComputeCluster::with_settings(workers, LoadBalancing::Random, |node| node, one_slot).await;
+    fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(1_000))));
+    fixture
+}
+
+/// Starts jobs, each from a client that has no measurements of the others.
+fn start_jobs(fixture: &ComputeCluster, count: u128, is_keyed: bool) -> JoinSet<()> {
+    let start = |id: u128| {
+        let registry = WorkerRegistry::new(fixture.gateway.membership(), LoadBalancing::Random);
+        let client = ResilientClient::new(registry).attempts_max(1).with(CallOptions::new().timeout(ms(60_000)));
+        let compute = ComputeClient::new(client);
+        async move { if is_keyed { compute.charge(Uuid::from_u128(id)).await } else { compute.launch().await }.unwrap() }
+    };
+    (1..=count).map(start).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_of_many_clients_find_the_free_workers_without_using_an_attempt() {
+    for is_keyed in [false, true] {
+        let (fixture, started_at) = (job_cluster(5).await, Instant::now());
+        start_jobs(&fixture, 5, is_keyed).join_all().await;
+
+        assert!(started_at.elapsed() < ms(1_200), "keyed: {is_keyed}, {:?}", started_at.elapsed());
+        assert!(fixture.handlers.iter().all(|handler| handler.started_calls() == 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_calls_use_workers_that_join() {
+    for is_keyed in [false, true] {
+        let fixture = job_cluster(1).await;
+        let jobs = start_jobs(&fixture, 40, is_keyed);
+        sleep(ms(2_000)).await;
+
+        let (joined, mut nodes) = (ComputeHandler::new(HandlerBehavior::Responds(ms(1_000))), Vec::new());
+        for label in ["x", "y", "z"] {
+            nodes.push(worker_node(&fixture.cluster, label, &joined).serve(one_slot).start().await);
+        }
+        jobs.join_all().await;
+
+        assert!(joined.started_calls() >= 20, "keyed: {is_keyed}, {}", joined.started_calls());
+        assert_eq!(joined.started_calls() + fixture.started_calls(), 40);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_ids_that_move_between_full_workers_run_once() {
+    let fixture = job_cluster(4).await;
+    let first = start_jobs(&fixture, 24, true);
+    sleep(ms(500)).await;
+    let repeats = start_jobs(&fixture, 24, true);
+
+    tokio::join!(first.join_all(), repeats.join_all());
+    start_jobs(&fixture, 24, true).join_all().await;
+    assert_eq!(fixture.started_calls(), 24);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_is_no_failure_of_its_worker() {
+    let fixture = job_cluster(2).await;
+    let client = fixture.client().with(CallOptions::new().timeout(ms(60_000)));
+
+    let call = |client: ResilientClient| async move { client.call("compute", "").await.unwrap() };
+    (0..60).map(|_| call(client.clone())).collect::<JoinSet<_>>().join_all().await;
+
+    let dashboard = rpcnet_cluster::health_dashboard(&fixture.gateway.registry());
+    assert!(dashboard.workers.iter().all(|worker| worker.ejected_methods.is_empty()));
+    assert!(fixture.handlers.iter().all(|handler| handler.running_calls_peak() == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
+    #[derive(Debug)]
+    struct First;
+
+    impl rpcnet_cluster::Strategy for First {
+        fn pick(&mut self, _: &[rpcnet_cluster::Candidate<'_>], _: &mut rpcnet_cluster::PickContext<'_>) -> usize {
+            0
+        }
+    }
+
+    let store = Arc::new(SharedStore::renewed());
+    let balancer = rpcnet_cluster::Balancer::custom(|| First);
+    let fixture = ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(Arc::clone(&store))).await;
+
+    let compute = ComputeClient::new(fixture.client());
+    for id in (1..=30).chain(1..=30) {
+        compute.charge(Uuid::from_u128(id)).await.unwrap();
+    }
+
+    let counts: BTreeSet<_> = fixture.handlers.iter().map(ComputeHandler::started_calls).collect();
+    assert!(counts.last() >= Some(&29), "only the first call does not know the store: {counts:?}");
+    assert_eq!(fixture.started_calls(), 30);
+}

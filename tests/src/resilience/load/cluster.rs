@@ -1,0 +1,160 @@
+//! Workers whose handlers hide a pool, the tiers before them, and their clients. All settings are the defaults.
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use rpcnet::{ServerBuilder, prelude::*};
+use rpcnet_cluster::{
+    LoadBalancing, ResilientClient, WorkerRegistry,
+    testkit::{TestCluster, TestNode},
+};
+use tokio::sync::Semaphore;
+
+/// Each method returns the milliseconds for which it has used a connection of the pool.
+#[rpc_trait]
+trait Reports {
+    async fn query(&self, millis: u64) -> rpcnet::Result<u64>;
+
+    #[rpc(keyed)]
+    async fn book(&self, millis: u64) -> rpcnet::Result<u64>;
+}
+
+#[rpc_trait]
+trait Storefront {
+    async fn show(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64>;
+}
+
+#[rpc_trait]
+trait Orders {
+    async fn list(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64>;
+}
+
+/// The workers and clients of one run.
+#[derive(Debug, Clone)]
+pub(super) struct Layout {
+    /// For each worker, the factor by which it is slower than a normal one.
+    pub(super) slowness: Vec<u64>,
+    /// The connections in the pool of each worker.
+    pub(super) pool: usize,
+    /// Whether the workers declare their pool as slots.
+    pub(super) has_slots: bool,
+    pub(super) is_keyed: bool,
+    pub(super) clients: usize,
+    /// 1 or 3.
+    pub(super) tiers: u32,
+}
+
+pub(super) struct Cluster {
+    layout: Layout,
+    pub(super) workers: Vec<TestNode>,
+    /// Each has its own connections and measurements. The last one is in addition to those of the layout.
+    pub(super) clients: Vec<ResilientClient>,
+    /// The highest number of calls in the handlers of one worker.
+    pub(super) concurrency_max: Arc<AtomicUsize>,
+    _cluster: TestCluster,
+}
+
+impl Cluster {
+    pub(super) async fn start(layout: Layout, seed: u64) -> Self {
+        let cluster = TestCluster::new(seed);
+        cluster.network().set_latency(Duration::from_millis(1));
+        let caller = cluster.node("caller").start().await;
+        let new_client = || ResilientClient::new(WorkerRegistry::new(caller.membership(), LoadBalancing::default()));
+
+        let (mut workers, concurrency_max) = (Vec::new(), Arc::<AtomicUsize>::default());
+        for (number, slowness) in layout.slowness.iter().copied().enumerate() {
+            let pool = Arc::new(Semaphore::new(layout.pool));
+            let database = Database { pool, slowness, running: Arc::default(), running_max: Arc::clone(&concurrency_max) };
+
+            let serve = |server: ServerBuilder| {
+                let server = server.service(ReportsServer::new(database));
+                if layout.has_slots { server.slots("pool", layout.pool, ["Reports/*"]) } else { server }
+            };
+            workers.push(cluster.node(&format!("worker-{number}")).serve(serve).start().await);
+        }
+
+        for number in 0..2 * (layout.tiers - 1) {
+            let tier = Tier(Arc::default());
+            let node = cluster.node(&format!("tier-{number}")).serve(|server| match number % 2 {
+                0 => server.service(StorefrontServer::new(tier.clone())),
+                _ => server.service(OrdersServer::new(tier.clone())),
+            });
+
+            let node = node.start().await;
+            tier.0.get_or_init(|| ResilientClient::new(node.registry()));
+        }
+
+        cluster.converged().await;
+        let clients = (0..=layout.clients).map(|_| new_client()).collect();
+        Self { layout, workers, clients, concurrency_max, _cluster: cluster }
+    }
+
+    /// Makes a call through all tiers.
+    pub(super) fn call(&self, client: ResilientClient, millis: u64) -> impl Future<Output = Option<u64>> + use<> {
+        let Layout { tiers, is_keyed, .. } = self.layout;
+        async move {
+            match tiers {
+                1 => call_reports(client, millis, is_keyed).await.ok(),
+                _ => StorefrontClient::new(client).show(millis, is_keyed).await.ok(),
+            }
+        }
+    }
+}
+
+async fn call_reports(client: ResilientClient, millis: u64, is_keyed: bool) -> rpcnet::Result<u64> {
+    let reports = ReportsClient::new(client);
+    Ok(if is_keyed { reports.book(millis).await? } else { reports.query(millis).await? })
+}
+
+#[derive(Clone)]
+struct Database {
+    pool: Arc<Semaphore>,
+    slowness: u64,
+    running: Arc<AtomicUsize>,
+    running_max: Arc<AtomicUsize>,
+}
+
+impl Reports for Database {
+    /// The query goes on if its call is cancelled.
+    async fn query(&self, millis: u64) -> rpcnet::Result<u64> {
+        let database = self.clone();
+        tokio::spawn(async move { database.book(millis).await }).await?
+    }
+
+    async fn book(&self, millis: u64) -> rpcnet::Result<u64> {
+        self.running_max.fetch_max(self.running.fetch_add(1, Relaxed) + 1, Relaxed);
+
+        let _connection = self.pool.acquire().await?;
+        tokio::time::sleep(Duration::from_millis(millis * self.slowness)).await;
+
+        self.running.fetch_sub(1, Relaxed);
+        Ok(millis * self.slowness)
+    }
+}
+
+/// A service that only calls the next tier.
+#[derive(Clone)]
+struct Tier(Arc<OnceLock<ResilientClient>>);
+
+impl Tier {
+    fn client(&self) -> ResilientClient {
+        self.0.get().expect("set before the first call").clone()
+    }
+}
+
+impl Storefront for Tier {
+    async fn show(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64> {
+        Ok(OrdersClient::new(self.client()).list(millis, is_keyed).await?)
+    }
+}
+
+impl Orders for Tier {
+    async fn list(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64> {
+        call_reports(self.client(), millis, is_keyed).await
+    }
+}
