@@ -57,11 +57,7 @@ impl ClusterMembership {
         rpcnet::metrics::enable();
 
         let handle = server.handle();
-        self.register(server, STATUS_METHOD, move |_, ()| {
-            let status = ServerStatus::of(&handle);
-            // This call is one of the running ones.
-            std::future::ready(ServerStatus { running: status.running.saturating_sub(1), ..status })
-        })?;
+        self.register(server, STATUS_METHOD, move |_, ()| std::future::ready(ServerStatus::of(&handle)))?;
         self.register(server, MEMBERS_METHOD, Self::member_page)?;
         self.register(
             server,

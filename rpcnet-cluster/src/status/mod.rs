@@ -10,7 +10,7 @@ mod tests;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::SystemTime};
 
-use rpcnet::ServerHandle;
+use rpcnet::{ServerHandle, ServerLoad};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -214,10 +214,46 @@ pub struct ServerStatus {
     pub running: usize,
     /// The number of queued calls.
     pub queued: usize,
+    /// The queues of the methods. Empty for releases before 0.2.2.
+    #[serde(default)]
+    pub queues: BTreeMap<String, QueueStatus>,
+    /// The time in which any call was waiting, in seconds. `None` for releases before 0.2.2.
+    #[serde(default)]
+    pub saturated_seconds: Option<f64>,
     /// Whether the store of keyed calls has failed its last check. Its error is only in the log, because it can name hosts.
     pub is_store_failing: bool,
     /// The time until the first certificate of the process expires. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
+}
+
+/// The queue of one method. [`rpcnet::MethodLoad`] describes the fields.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of `MethodLoad`")]
+pub struct QueueStatus {
+    pub limit: Option<usize>,
+    pub running: usize,
+    pub queued: usize,
+    pub shed: u64,
+    pub waits: u64,
+    pub wait_micros: u64,
+}
+
+impl QueueStatus {
+    /// Returns the queues of the methods that have a limit, or whose calls have ever waited or been rejected.
+    pub fn of(load: &ServerLoad) -> BTreeMap<String, Self> {
+        let used = load
+            .methods()
+            .into_iter()
+            .filter(|load| load.limit.is_some() || load.queued > 0 || load.shed > 0 || load.waits > 0);
+
+        let queues = used.map(
+            |rpcnet::MethodLoad { method, limit, running, queued, shed, waits, wait_time, .. }| {
+                let wait_micros = u64::try_from(wait_time.as_micros()).unwrap_or(u64::MAX);
+                (method.to_string(), Self { limit, running, queued, shed, waits, wait_micros })
+            },
+        );
+        queues.collect()
+    }
 }
 
 impl ServerStatus {
@@ -233,6 +269,8 @@ impl ServerStatus {
             calls: CallCounts::of_this_process(rpcnet::metrics::Side::Server),
             running: server.load().running(),
             queued: server.load().queued(),
+            queues: QueueStatus::of(server.load()),
+            saturated_seconds: Some(server.load().saturated_time().as_secs_f64()),
             is_store_failing: server
                 .keyed_gauge()
                 .store_health()

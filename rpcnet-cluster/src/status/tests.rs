@@ -76,6 +76,30 @@ fn a_certificate_is_a_warning_in_its_last_week_and_then_an_error() {
 }
 
 #[test]
+fn a_worker_that_sheds_calls_is_reported_with_its_limit() {
+    let text = |outcome| {
+        let queue = QueueStatus { limit: Some(8), shed: 50, ..QueueStatus::default() };
+        let server =
+            ServerStatus { queues: [("Orders/get".to_owned(), queue)].into(), ..ServerStatus::default() };
+        let recent_calls = counts(&[("OK", &[50]), (outcome, &[50])]).since(&CallCounts::default());
+        diagnose(&Evidence { server: Some(server), recent_calls, ..Evidence::default() }).remove(0).text
+    };
+
+    assert_eq!(
+        text("RESOURCE_EXHAUSTED"),
+        "is overloaded: it fails 50 % of the calls to Orders/get, of which it runs at most 8 at once"
+    );
+    assert!(!text("INTERNAL").contains("overloaded"));
+}
+
+#[test]
+fn a_status_can_lack_the_queues_and_have_unknown_fields() {
+    let json = r#"{"methods":{},"calls":{},"running":3,"queued":0,"is_store_failing":false,"later":1}"#;
+    let status: ServerStatus = rpcnet::Codec::Json.decode(json.as_bytes()).unwrap();
+    assert_eq!(status, ServerStatus { running: 3, ..ServerStatus::default() });
+}
+
+#[test]
 fn a_failing_store_is_a_problem() {
     let server = ServerStatus { is_store_failing: true, ..ServerStatus::default() };
     assert_eq!(kinds(&Evidence { server: Some(server), ..Evidence::default() }), ["store"]);

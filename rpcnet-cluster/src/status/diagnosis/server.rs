@@ -22,7 +22,9 @@ const SERVICE_FIX: &str = "add its services to its server: `.service(OrdersServe
 
 pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
     let mut problems = Vec::from_iter(probe_problem(evidence));
-    problems.extend(evidence.recent_calls.iter().filter_map(|(method, calls)| failing_method(method, calls)));
+    problems.extend(
+        evidence.recent_calls.iter().filter_map(|(method, calls)| failing_method(method, calls, evidence)),
+    );
 
     let announced = evidence
         .member
@@ -117,7 +119,7 @@ fn access_problems(server: &ServerStatus, evidence: &Evidence) -> Vec<Problem> {
     own.map(|identity| problem(identity, identity)).collect()
 }
 
-fn failing_method(method: &str, calls: &CallSummary) -> Option<Problem> {
+fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Option<Problem> {
     // Clients cancel the slower attempt of each hedged call.
     let failures = || calls.failures.iter().filter(|(outcome, _)| *outcome != "CANCELLED");
     let failed = failures().fold(0, |total: u64, (_, count)| total.saturating_add(*count));
@@ -132,6 +134,17 @@ fn failing_method(method: &str, calls: &CallSummary) -> Option<Problem> {
     }
 
     let (outcome, _) = failures().max_by_key(|(_, count)| **count)?;
+    let queue = evidence.server.as_ref().and_then(|server| server.queues.get(method));
+    let limit = queue.filter(|queue| queue.shed > 0).and_then(|queue| queue.limit);
+    if let Some(limit) = limit.filter(|_| outcome == "RESOURCE_EXHAUSTED") {
+        let text = format!(
+            "is overloaded: it fails {:.0} % of the calls to {method}, of which it runs at most {limit} at once",
+            share * 100.0
+        );
+        let fix = "add workers, or add capacity to what the handler waits for";
+        return Some(Problem::error("failing_calls", text, fix));
+    }
+
     let fix = match outcome.as_str() {
         "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
             "correct its `allow` rules, or the credentials of its clients"
