@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rpcnet::metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations};
 use rpcnet_cluster::{
     CircuitState, Health, NodeId, WorkerHealth,
-    status::{Member, MemberState, remove_replaced},
+    status::{Member, MemberState, QueueStatus, remove_replaced},
 };
 use serde_json::{Value, json};
 
@@ -70,6 +70,8 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> V
         let load = server.load();
         json!({ "running": load.running(), "queued": load.queued(), "connections": load.connections() })
     });
+    let queues =
+        Vec::from_iter(process.server.get().into_iter().flat_map(|server| QueueStatus::of(server.load())));
     let store = process.server.get().and_then(|server| server.keyed_gauge().store_health());
     let store = store
         .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| error.to_string()) }));
@@ -85,6 +87,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> V
         "name": node.map(|node| display_name(&node.label, node.id)),
         "notReady": not_ready,
         "server": server,
+        "queues": table(&queues, queue_row),
         "store": store,
         "quorum": quorum,
         "problems": table(&problems, Value::clone),
@@ -174,6 +177,18 @@ fn worker_row(worker: &WorkerHealth) -> Value {
         "circuit": circuit,
         "reason": worker.reason,
         "lastError": if ejected.is_empty() { worker.last_error.as_deref() } else { Some(&*ejected) },
+    })
+}
+
+fn queue_row((method, queue): &(String, QueueStatus)) -> Value {
+    json!({
+        "name": method,
+        "limit": queue.limit,
+        "running": queue.running,
+        "queued": queue.queued,
+        "shed": queue.shed,
+        "waits": queue.waits,
+        "waitMicros": queue.wait_micros,
     })
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
-    Identity, KeyedCallMonitor, ServerLoad,
+    Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
     transport::tls::certificate_expiries,
 };
@@ -68,6 +68,7 @@ pub(crate) async fn render(process: &Process) -> String {
     out.certificates();
     if let Some(server) = process.server.get() {
         out.server(server.load());
+        out.methods(&server.load().methods());
         out.store(server.keyed_gauge());
     }
     if let Some(node) = process.node.get() {
@@ -126,15 +127,16 @@ impl Exposition {
 
     fn server(&mut self, load: &ServerLoad) {
         self.single("rpc_server_running_calls", "calls whose handler runs", load.running());
-        self.single(
-            "rpc_server_queued_calls",
-            "calls that wait because of concurrent_calls_max",
-            load.queued(),
-        );
+        self.single("rpc_server_queued_calls", "calls that wait in the queue", load.queued());
         self.single(
             "rpc_server_shed_calls_total",
-            "calls that were rejected because the queue was full",
+            "calls that were rejected because the server was busy",
             load.shed(),
+        );
+        self.single(
+            "rpc_server_saturated_seconds_total",
+            "time in which any call was waiting in the queue",
+            load.saturated_time().as_secs_f64(),
         );
         self.single("rpc_server_connections", "open connections of the server", load.connections());
         self.single(
@@ -142,6 +144,34 @@ impl Exposition {
             "memory that counts towards request_bytes_max",
             load.request_bytes(),
         );
+    }
+
+    fn methods(&mut self, methods: &[MethodLoad]) {
+        let mut by_method = |name, help, value: fn(&MethodLoad) -> Option<u64>| {
+            let values = methods.iter().filter_map(|load| Some((&load.method, value(load)?)));
+            self.labelled(name, help, "rpc_method", values);
+        };
+
+        by_method(
+            "rpc_server_method_limit",
+            "slots of a method, or the limit that the server has found",
+            |load| load.limit.map(|limit| limit as u64),
+        );
+        by_method("rpc_server_method_running_calls", "running calls of a method", |load| {
+            Some(load.running as u64)
+        });
+        by_method("rpc_server_method_queued_calls", "waiting calls of a method", |load| {
+            Some(load.queued as u64)
+        });
+        by_method("rpc_server_method_shed_calls_total", "rejected calls of a method", |load| Some(load.shed));
+
+        let name = "rpc_server_queue_wait_seconds";
+        self.describe(name, "summary", "waits of the calls that have started from the queue");
+        for load in methods {
+            let labels = [("rpc_method", &*load.method)];
+            self.sample(format_args!("{name}_sum"), &labels, load.wait_time.as_secs_f64());
+            self.sample(format_args!("{name}_count"), &labels, load.waits);
+        }
     }
 
     fn store(&mut self, keyed: &KeyedCallMonitor) {

@@ -7,7 +7,7 @@ use rpcnet::{
     transport::tls::{Tls, development::CertificateAuthority},
 };
 use rpcnet_cluster::{ClusterMembership, ResilientClient, WorkerRegistry};
-use rpcnet_http::HttpServer;
+use rpcnet_http::{HttpExt, HttpServer};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, BufReader, Lines},
@@ -68,6 +68,27 @@ async fn failing_calls_are_a_problem_even_if_no_worker_is_ejected() {
     let update = page.wait_for(is_complete).await;
     assert!(has_problem(&update, "The cluster", "fails 100 % of the calls to invoice"), "{update:#}");
     assert_eq!(update["workers"]["rows"][0]["attempts"], 20);
+}
+
+#[tokio::test]
+async fn a_method_with_slots_has_a_row_with_its_queue() {
+    let http = HttpServer::bind(ANY_PORT).await.unwrap();
+    let server = Server::builder()
+        .register("render", |_| std::future::pending::<rpcnet::Result<bytes::Bytes>>())
+        .register("echo", |bytes| async { Ok(bytes) })
+        .slots("renders", 1, ["render"]);
+    let server = server.http(&http).bind(ANY_PORT).await.unwrap();
+    let channel = rpcnet::Channel::builder(server.local_addr()).connect_lazy();
+    tokio::spawn(server.serve());
+
+    for _ in 0..3 {
+        let channel = channel.with(rpcnet::CallOptions::new().timeout(Duration::from_secs(600)));
+        tokio::spawn(async move { channel.call("render", "").await });
+    }
+
+    let update = OpenPage::new(&http).await.wait_for(|update| update["server"]["queued"] == 2).await;
+    let row = json!({ "name": "render", "limit": 1, "running": 1, "queued": 2, "shed": 0, "waits": 0, "waitMicros": 0 });
+    assert_eq!(update["queues"]["rows"], json!([row]));
 }
 
 #[tokio::test]
