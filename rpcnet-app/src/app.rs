@@ -31,6 +31,8 @@ pub struct App {
     client: ResilientClient,
     /// The methods and callers of each rule. They are added last, because a rule can come before its service.
     access_rules: Vec<(String, Vec<String>)>,
+    /// The name, the count and the methods of each group of slots. They are added last too.
+    slots: Vec<(String, usize, Vec<String>)>,
     tasks: Vec<Task>,
     /// The first error of `service`.
     error: Option<StartError>,
@@ -71,7 +73,16 @@ impl App {
         http: HttpServer,
         client: ResilientClient,
     ) -> Self {
-        Self { worker, node, http, client, access_rules: Vec::new(), tasks: Vec::new(), error: None }
+        Self {
+            worker,
+            node,
+            http,
+            client,
+            access_rules: Vec::new(),
+            slots: Vec::new(),
+            tasks: Vec::new(),
+            error: None,
+        }
     }
 
     /// Returns the client for the workers of the cluster, including this one. Each call goes to a worker with its service.
@@ -134,6 +145,17 @@ impl App {
         self
     }
 
+    /// Lets `methods` run at most `count` calls at once on this worker, all together. Further calls wait in its queue, or go to
+    /// another worker. For a method without slots, the worker finds the limit itself.
+    ///
+    /// See [`ServerBuilder::slots`](rpcnet::ServerBuilder::slots) for the patterns. [`run`](Self::run) returns an error if `count` is
+    /// 0, a pattern matches no method, or a method is in two groups.
+    pub fn slots<'a>(mut self, name: &str, count: usize, methods: impl IntoIterator<Item = &'a str>) -> Self {
+        let methods = methods.into_iter().map(|method| method.trim().to_owned());
+        self.slots.push((name.to_owned(), count, methods.collect()));
+        self
+    }
+
     /// Adds a background job, such as a periodic cleanup or a health check. [`run`](Self::run) spawns it, and cancels it when the
     /// shutdown starts. The app continues if the job ends or panics.
     pub fn task(mut self, job: impl Future<Output = ()> + Send + 'static) -> Self {
@@ -148,7 +170,7 @@ impl App {
     ///
     /// # Errors
     ///
-    /// Returns an error before it serves if the worker has no service, or if a service or an access rule is invalid.
+    /// Returns an error before it serves if the worker has no service, or if a service, an access rule or its slots are invalid.
     pub async fn run(self) -> Result<DrainReport, StartError> {
         let stop = process::stop_signal().map_err(StartError::Signal)?;
         self.run_until(stop).await
@@ -182,18 +204,19 @@ impl App {
         result
     }
 
-    /// Checks the services, and adds the access rules.
+    /// Checks the services, and adds the slots and the access rules.
     fn complete_server(&mut self) -> Result<(), StartError> {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
 
         match &mut self.worker {
-            None if self.access_rules.is_empty() => Ok(()),
+            None if self.access_rules.is_empty() && self.slots.is_empty() => Ok(()),
             None => Err(StartError::NoServer),
             Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
             Some(worker) => {
                 self.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
+                worker.add_slots(&self.slots)?;
                 worker.add_access_rules(&self.access_rules)
             }
         }
@@ -208,6 +231,15 @@ impl Worker {
         drain_timeout: Duration,
     ) -> Self {
         Self { server, clients, drain_timeout, _membership: LeaveOnDrop(node.clone()) }
+    }
+
+    fn add_slots(&mut self, slots: &[(String, usize, Vec<String>)]) -> Result<(), StartError> {
+        for (name, count, methods) in slots {
+            self.server
+                .slots(name, *count, methods.iter().map(String::as_str))
+                .map_err(StartError::Server)?;
+        }
+        Ok(())
     }
 
     fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {

@@ -27,7 +27,7 @@ pub enum StartError {
     /// The store in `RPCNET_STORE` cannot be opened.
     #[error("cannot use RPCNET_STORE: {0}")]
     Store(StoreError),
-    /// The server cannot listen, or a service or an access rule is invalid.
+    /// The server cannot listen, or a service, an access rule or a group of slots is invalid.
     #[error("{0}{hint}", hint = server_hint(.0))]
     Server(BindError),
     /// The node cannot start.
@@ -51,8 +51,8 @@ pub enum StartError {
         "this worker has no service; add one with `service`, or use `join` instead of `bind` if it only calls others"
     )]
     NoService,
-    /// A service or an access rule was added to an app without a server.
-    #[error("this app has no server for its services and access rules; use `bind` instead of `join`")]
+    /// A service, an access rule or a group of slots was added to an app without a server.
+    #[error("this app has no server for its services, access rules and slots; use `bind` instead of `join`")]
     NoServer,
     /// The worker has access rules and is open to other hosts, but its clients have no identity.
     #[error(

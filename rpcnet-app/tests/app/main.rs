@@ -8,6 +8,7 @@ mod gossip_keys;
 mod keys;
 mod mistakes;
 mod separate_builders;
+mod slots;
 #[cfg(unix)]
 mod stores;
 mod support;

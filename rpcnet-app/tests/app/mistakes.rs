@@ -39,13 +39,23 @@ async fn a_worker_without_a_service_does_not_start() {
 }
 
 #[tokio::test]
-async fn services_and_rules_need_a_server() {
+async fn services_rules_and_slots_need_a_server() {
     let with_service = app(&[]).join().await.unwrap().service(InventoryServer::new(Stock(1)));
     let with_rule = app(&[]).join().await.unwrap().allow("*", CLIENTS);
+    let with_slots = app(&[]).join().await.unwrap().slots("stock", 1, ["*"]);
 
-    for caller in [with_service, with_rule] {
+    for caller in [with_service, with_rule, with_slots] {
         assert_contains(start_error(caller).await, &["use `bind` instead of `join`"]);
     }
+}
+
+#[tokio::test]
+async fn slots_for_an_unknown_method_are_an_error() {
+    let worker = inventory(&[]).await.slots("stock", 1, ["Inventory/cuont"]);
+    assert_contains(
+        start_error(worker).await,
+        &["invalid slots `stock`", "Inventory/cuont", "Inventory/count"],
+    );
 }
 
 #[tokio::test]
