@@ -48,7 +48,9 @@ fn top_shows_rates_and_follows_a_kill_and_a_restart() {
         });
     };
     let has_calls = |worker: &Value| {
-        worker["calls"]["calls_per_second"].as_f64() > Some(0.0) && worker["calls"]["p50_ms"].is_number()
+        worker["calls"]["calls_per_second"].as_f64() > Some(0.0)
+            && worker["calls"]["p50_ms"].is_number()
+            && worker["saturation"].is_number()
     };
 
     wait_for(&|workers| workers.iter().all(has_calls));

@@ -1,5 +1,6 @@
 //! The command `rpcnet top`.
 
+mod queues;
 mod sampler;
 mod screen;
 
@@ -12,7 +13,10 @@ use std::{
 use clap::{ArgMatches, Command, arg, value_parser};
 use serde_json::{Value, json};
 
-use self::sampler::{Sample, Sampler, Traffic};
+use self::{
+    queues::QueueSample,
+    sampler::{Sample, Sampler, Traffic},
+};
 use crate::{
     cluster::{self, Cluster},
     invocation::parse_duration,
@@ -74,18 +78,52 @@ fn sections(sample: &Sample) -> Sections {
         worker.problems.iter().map(|problem| output::problem_line(&worker.name, problem).to_vec())
     });
 
-    let mut workers =
-        Table::new(&["WORKER", "STATE", ">CALLS/S", ">ERRORS/S", ">P50", ">P99", ">RUNNING", ">QUEUED", ""]);
+    let mut workers = Table::new(&[
+        "WORKER",
+        "STATE",
+        ">CALLS/S",
+        ">ERRORS/S",
+        ">P50",
+        ">P99",
+        ">RUNNING",
+        ">QUEUED",
+        ">FULL",
+        "",
+    ]);
     for worker in &sample.workers {
         let name =
             [Tone::Strong.text(&worker.name), Tone::of_condition(worker.condition).text(worker.condition)];
         let load = worker.load.map_or_else(|| [dash(), dash()], |load| load.map(plain));
+        let full = worker.saturation.map_or_else(dash, |share| plain(format_args!("{:.0} %", share * 100.0)));
         let remark = Tone::Faint.text(worker.remark.as_deref().unwrap_or_default());
-        workers
-            .add(name.into_iter().chain(traffic_cells(worker.traffic.as_ref())).chain(load).chain([remark]));
+        workers.add(
+            name.into_iter().chain(traffic_cells(worker.traffic.as_ref())).chain(load).chain([full, remark]),
+        );
     }
 
-    let mut methods = Table::new(&["METHOD", ">CALLS/S", ">ERRORS/S", ">P50", ">P99", "ERRORS"]);
+    [vec![summary], problems.collect(), workers.lines(), method_table(sample).lines()]
+}
+
+/// Has the columns of the queues only if a method has one, so that it usually fits a narrow terminal.
+fn method_table(sample: &Sample) -> Table {
+    let has_queues = sample.methods.values().any(|traffic| traffic.queue.is_some());
+    let mut methods = Table::new(if has_queues {
+        &[
+            "METHOD",
+            ">CALLS/S",
+            ">ERRORS/S",
+            ">P50",
+            ">P99",
+            ">LIMIT",
+            ">QUEUED",
+            ">WAIT",
+            ">SHED/S",
+            "ERRORS",
+        ]
+    } else {
+        &["METHOD", ">CALLS/S", ">ERRORS/S", ">P50", ">P99", "ERRORS"]
+    });
+
     let mut by_rate = Vec::from_iter(&sample.methods);
     by_rate.sort_by(|(_, a), (_, b)| b.calls_per_second.total_cmp(&a.calls_per_second));
     for (name, traffic) in by_rate {
@@ -94,11 +132,23 @@ fn sections(sample: &Sample) -> Sections {
             [Tone::Strong.text(name)]
                 .into_iter()
                 .chain(traffic_cells(Some(traffic)))
+                .chain(queue_cells(traffic.queue.as_ref()).into_iter().filter(|_| has_queues))
                 .chain([Tone::Bad.text(kinds)]),
         );
     }
+    methods
+}
 
-    [vec![summary], problems.collect(), workers.lines(), methods.lines()]
+fn queue_cells(queue: Option<&QueueSample>) -> [Text; 4] {
+    let Some(queue) = queue else { return [dash(), dash(), dash(), dash()] };
+    let shed_tone = if queue.shed_per_second > 0.0 { Tone::Bad } else { Tone::Plain };
+
+    [
+        queue.limit.map_or_else(dash, plain),
+        plain(queue.queued),
+        queue.mean_wait().map_or_else(dash, |wait| plain(units::duration(wait))),
+        shed_tone.text(units::rate(queue.shed_per_second)),
+    ]
 }
 
 fn traffic_cells(traffic: Option<&Traffic>) -> [Text; 4] {
@@ -139,11 +189,24 @@ fn sample_json(sample: &Sample) -> Value {
             "calls": worker.traffic.as_ref().map(traffic),
             "running": worker.load.map(|[running, _]| running),
             "queued": worker.load.map(|[_, queued]| queued),
+            "saturation": worker.saturation,
             "remark": worker.remark,
             "problems": worker.problems,
         })
     });
-    let methods = sample.methods.iter().map(|(name, calls)| (name, traffic(calls)));
+    let queue = |queue: &QueueSample| {
+        json!({
+            "limit": queue.limit,
+            "queued": queue.queued,
+            "wait_ms": queue.mean_wait().map(units::millis),
+            "shed_per_second": queue.shed_per_second,
+        })
+    };
+    let methods = sample.methods.iter().map(|(name, calls)| {
+        let mut method = traffic(calls);
+        method["queue"] = calls.queue.as_ref().map(queue).into();
+        (name, method)
+    });
 
     json!({ "workers": Value::from_iter(workers), "methods": Value::from_iter(methods), "outdated": sample.source.as_ref().err() })
 }

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::{StreamExt, stream};
 use rpcnet::{CallError, CallOptions, Channel, Reason};
 use rpcnet_cluster::status::{
-    CallCounts, CallSummary, Evidence, Member, MemberState, Probe, Problem, STATUS_METHOD, ServerStatus,
-    diagnose,
+    CallSummary, Evidence, Member, MemberState, Probe, Problem, STATUS_METHOD, ServerStatus, diagnose,
 };
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use uuid::Uuid;
 
+use super::queues::QueueSample;
 use crate::cluster::{CONCURRENT_READS_MAX, Cluster, Worker, is_denied, is_unknown_method, read};
 
 /// The time for which one worker that does not respond can delay an update.
@@ -25,6 +25,8 @@ pub(super) struct Traffic {
     pub(super) calls: CallSummary,
     pub(super) calls_per_second: f64,
     pub(super) errors_per_second: f64,
+    /// `None` if no call has ever waited.
+    pub(super) queue: Option<QueueSample>,
 }
 
 impl Traffic {
@@ -34,6 +36,7 @@ impl Traffic {
             calls: calls.clone(),
             calls_per_second: per_second(calls.calls()),
             errors_per_second: per_second(calls.errors()),
+            queue: None,
         }
     }
 
@@ -41,6 +44,10 @@ impl Traffic {
         self.calls.add(&other.calls);
         self.calls_per_second += other.calls_per_second;
         self.errors_per_second += other.errors_per_second;
+
+        if let Some(queue) = &other.queue {
+            self.queue.get_or_insert_default().add(queue);
+        }
     }
 }
 
@@ -52,6 +59,8 @@ pub(super) struct WorkerSample {
     pub(super) traffic: Option<Traffic>,
     /// The numbers of running and queued calls.
     pub(super) load: Option<[usize; 2]>,
+    /// The share of the interval in which calls were waiting.
+    pub(super) saturation: Option<f64>,
     /// Why there are no numbers, unless this is a problem of the worker.
     pub(super) remark: Option<String>,
     pub(super) problems: Vec<Problem>,
@@ -78,7 +87,7 @@ type ProcessKey = (Uuid, u64);
 
 struct Process {
     channel: Channel,
-    last_reading: Option<(Instant, CallCounts)>,
+    last_reading: Option<(Instant, ServerStatus)>,
 }
 
 pub(super) struct Sampler {
@@ -146,33 +155,34 @@ impl Sampler {
 
 impl Process {
     /// Returns the row of the worker, and its traffic by method.
-    async fn sample(&mut self, member: &Member) -> (WorkerSample, Vec<(String, Traffic)>) {
+    async fn sample(&mut self, member: &Member) -> (WorkerSample, BTreeMap<String, Traffic>) {
         let mut worker = WorkerSample {
             name: member.name(),
             condition: member.condition(),
             traffic: None,
             load: None,
+            saturation: None,
             remark: None,
             problems: Vec::new(),
         };
         let mut evidence = Evidence { member: Some(member.clone()), ..Evidence::default() };
-        let mut methods = Vec::new();
+        let mut methods = BTreeMap::new();
 
         match self.read_status(member).await {
             None => {}
             Some(Ok(status)) => {
                 let now = Instant::now();
-                if let Some((read_at, earlier)) = self.last_reading.replace((now, status.calls.clone())) {
-                    evidence.recent_calls = status.calls.since(&earlier);
-                    methods.extend(
-                        evidence
-                            .recent_calls
-                            .iter()
-                            .map(|(name, calls)| (name.clone(), Traffic::new(calls, now - read_at))),
-                    );
+                if let Some((read_at, earlier)) = self.last_reading.replace((now, status.clone())) {
+                    let elapsed = now - read_at;
+                    evidence.recent_calls = status.calls.since(&earlier.calls);
+                    methods = traffic_by_method(&evidence.recent_calls, &earlier, &status, elapsed);
 
                     let total = worker.traffic.insert(Traffic::default());
-                    methods.iter().for_each(|(_, traffic)| total.add(traffic));
+                    methods.values().for_each(|traffic| total.add(traffic));
+
+                    let seconds = status.saturated_seconds.zip(earlier.saturated_seconds);
+                    worker.saturation =
+                        seconds.map(|(now, before)| ((now - before) / elapsed.as_secs_f64()).clamp(0.0, 1.0));
                 }
                 worker.load = Some([status.running, status.queued]);
                 evidence.server = Some(status);
@@ -195,4 +205,21 @@ impl Process {
         let channel = self.channel.with(CallOptions::new().timeout(STATUS_TIMEOUT));
         if member.is_visible() { Some(read(&channel, STATUS_METHOD, &()).await) } else { None }
     }
+}
+
+fn traffic_by_method(
+    recent_calls: &BTreeMap<String, CallSummary>,
+    earlier: &ServerStatus,
+    status: &ServerStatus,
+    elapsed: Duration,
+) -> BTreeMap<String, Traffic> {
+    let mut methods = BTreeMap::from_iter(
+        recent_calls.iter().map(|(name, calls)| (name.clone(), Traffic::new(calls, elapsed))),
+    );
+
+    for (name, queue) in &status.queues {
+        let before = earlier.queues.get(name).copied().unwrap_or_default();
+        methods.entry(name.clone()).or_default().queue = Some(QueueSample::between(before, *queue, elapsed));
+    }
+    methods
 }
