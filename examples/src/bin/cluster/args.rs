@@ -16,7 +16,7 @@ const AFTER_HELP: &str =
     "The exit status is 0 if the run succeeded, 1 if it failed, and 2 if the arguments are invalid.";
 
 /// Compresses and hashes files with a gateway and three workers. One worker breaks and is ejected until it is repaired.
-/// Then another one is killed, and no call fails.
+/// Then another one is killed, and no call fails. At the end, the workers are overloaded for two seconds.
 #[derive(Debug, Parser)]
 #[command(args_override_self = true, after_help = AFTER_HELP)]
 pub(crate) struct Args {

@@ -1,5 +1,5 @@
 //! A cluster of a gateway and three workers that compresses files. One worker breaks and is ejected. Another one is
-//! killed, and no call fails. See `--help`.
+//! killed, and no call fails. At the end, the workers are overloaded. See `--help`.
 //!
 //! ```text
 //! this process                  gateway                                        workers
@@ -21,6 +21,7 @@ mod gateway;
 mod load;
 mod measure;
 mod monitor;
+mod overload;
 mod pacer;
 mod run;
 mod screen;

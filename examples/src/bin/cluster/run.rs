@@ -1,4 +1,4 @@
-//! Runs the example: starts the processes and the load, breaks one worker, kills another one, and collects the results.
+//! Runs the example: starts the processes and the load, breaks one worker, kills another one, overloads all, and collects the results.
 
 use std::{
     fmt::Display,
@@ -22,6 +22,7 @@ use crate::{
     load::LoadGenerator,
     measure::CallStats,
     monitor::{EventKind, KillReport, MonitorClient, WorkerEvent, WorkerStatus},
+    overload::{self, LOAD_FACTOR, OverloadCounts},
     pacer::Rate,
     screen::{Progress, Screen},
     script::{Script, Step},
@@ -116,7 +117,8 @@ async fn run_with_children(
     let mut calls = JoinSet::new();
     calls.spawn(load.run(duration, run.rate.clone()));
     run.monitor_until_done(calls).await?;
-    let summary = run.summary();
+    let overload = run.overload_workers().await?;
+    let summary = run.summary(overload);
     run.screen.keep_table();
     run.children.kill_all().await;
     Ok(summary)
@@ -255,6 +257,15 @@ impl ClusterRun<'_> {
         Ok(self.children.start_worker(KILLED_WORKER).await?)
     }
 
+    async fn overload_workers(&mut self) -> Result<OverloadCounts, RunError> {
+        let workers = Vec::from_iter(WORKERS.iter().filter_map(|label| self.children.worker_addr(label)));
+        self.note(format_args!("the workers get {LOAD_FACTOR} times as many calls as they can serve"))?;
+
+        let counts = overload::run(&workers).await;
+        self.note(counts)?;
+        Ok(counts)
+    }
+
     /// Prints a line with the current time.
     fn note(&mut self, text: impl Display) -> io::Result<()> {
         self.note_at(self.start.elapsed(), text)
@@ -272,7 +283,7 @@ impl ClusterRun<'_> {
         Some(after.find(|event| matches(event.kind))?.at - killed_at)
     }
 
-    fn summary(&self) -> Summary {
+    fn summary(&self, overload: OverloadCounts) -> Summary {
         Summary {
             counts: self.stats.counts(),
             killed_worker: KILLED_WORKER.to_owned(),
@@ -283,6 +294,7 @@ impl ClusterRun<'_> {
             rejoined: self.stats.rejoin_duration(),
             broken_worker: BROKEN_WORKER.to_owned(),
             recovered: self.breakage.recovery_time(),
+            overload,
             unexpected_exits: self.unexpected_exits.clone(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::measure::Counts;
+use crate::{measure::Counts, overload::OverloadCounts};
 
 /// The results of the run.
 #[derive(Debug, Clone)]
@@ -22,6 +22,7 @@ pub(crate) struct Summary {
     pub(crate) broken_worker: String,
     /// The time from the repair of the broken worker until the end of its ejection.
     pub(crate) recovered: Option<Duration>,
+    pub(crate) overload: OverloadCounts,
     /// The error messages of workers that exited unexpectedly.
     pub(crate) unexpected_exits: Vec<String>,
 }
@@ -42,6 +43,8 @@ impl Summary {
                 self.recovered.is_none(),
                 format!("{} was not ejected, or did not return after its repair", self.broken_worker),
             ),
+            (self.overload.rejected == 0, "no call was rejected during the overload".to_owned()),
+            (self.overload.urgent_failed > 0, "urgent calls failed during the overload".to_owned()),
         ];
         let failures = failures.into_iter().filter_map(|(applies, failure)| applies.then_some(failure));
         failures.chain(self.unexpected_exits.iter().cloned()).collect()
@@ -87,6 +90,7 @@ mod tests {
             rejoined: Some(Duration::from_millis(800)),
             broken_worker: "worker-3".into(),
             recovered: Some(Duration::from_millis(1500)),
+            overload: OverloadCounts { served: 600, rejected: 1200, ..OverloadCounts::default() },
             unexpected_exits: Vec::new(),
         }
     }
@@ -108,8 +112,9 @@ mod tests {
         summary.unexpected_exits.push("worker-3 exited unexpectedly".into());
         (summary.in_flight_at_kill, summary.failed_event, summary.rejoined) = (0, None, None);
         summary.recovered = None;
+        summary.overload = OverloadCounts { urgent_failed: 1, ..OverloadCounts::default() };
         assert!(summary.to_string().contains("calls=6 ok=1 failed=2 wrong=3"));
         assert!(summary.to_string().contains("failed_event_ms=none rejoined_ms=none"));
-        assert_eq!(summary.failures().len(), 7);
+        assert_eq!(summary.failures().len(), 9);
     }
 }

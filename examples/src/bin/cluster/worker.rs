@@ -20,6 +20,7 @@ use crate::{
     compression::{
         CHUNK_BYTES_MAX, CompressError, CompressResponse, CompressedChunk, Compression, CompressionServer,
     },
+    overload::{Archive, ArchiveServer, DISK_SLOTS, STORE_TIME},
 };
 
 /// Joins the cluster, and serves [`Compression`] until the process exits.
@@ -27,7 +28,9 @@ pub(crate) async fn run(label: String, seeds: Vec<SocketAddr>) -> Result<(), Box
     let service = CompressionService { label: label.clone(), is_broken: Arc::default() };
     let server = Server::builder()
         .service(CompressionServer::new(service.clone()))
+        .service(ArchiveServer::new(service.clone()))
         .service(FaultServer::new(service))
+        .slots("disk", DISK_SLOTS, ["Archive/store"])
         .bind("127.0.0.1:0")
         .await?;
     let cluster = ClusterMembership::builder()
@@ -56,6 +59,13 @@ struct CompressionService {
 impl Fault for CompressionService {
     async fn set_broken(&self, is_broken: bool) -> rpcnet::Result<()> {
         self.is_broken.store(is_broken, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl Archive for CompressionService {
+    async fn store(&self) -> rpcnet::Result<()> {
+        tokio::time::sleep(STORE_TIME).await;
         Ok(())
     }
 }
