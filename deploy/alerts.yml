@@ -93,6 +93,14 @@ groups:
         annotations:
           summary: Over 1 % of the calls of {{ $labels.rpc_method }} take more than 5 s
 
+      # The left side is also the signal for an autoscaler.
+      - alert: RpcNetSaturated
+        expr: avg by (job) (rate(rpc_server_saturated_seconds_total{job=~"rpcnet.*"}[2m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Calls wait at the workers of {{ $labels.job }} for over half of the time
+
       - alert: RpcNetOverloaded
         expr: |
           rate(rpc_server_shed_calls_total{job=~"rpcnet.*"}[2m]) > 0

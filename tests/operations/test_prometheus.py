@@ -30,6 +30,7 @@ ALERT_CASES = {
     "RpcNetUnknownMethods": ("rpc_server_call_duration_seconds_count", UNKNOWN_METHOD, "0+5x20", "0+7x20"),
     "RpcNetHttpRejections": ("rpc_http_rejected_requests_total", 'status="401"', "0+5x20", "0+7x20"),
     "RpcNetSlowCalls": ("rpc_server_call_duration_seconds_bucket", 'le="5"', "0+100x20", "0+98x20"),
+    "RpcNetSaturated": ("rpc_server_saturated_seconds_total", "", "0+25x20", "0+35x20"),
     "RpcNetOverloaded": ("calls_shed_total", "", "0x18 9 9", "0+1x20"),
     "RpcNetCircuitOpen": ("circuit_state", "", "0x18 2 1", "2x18 1 2"),
     "RpcNetStoreUnhealthy": ("rpc_store_healthy", 'store="redis"', "1x19 0", "0x20"),
