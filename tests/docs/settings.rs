@@ -21,7 +21,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
     ("ChannelBuilder", &[]),
-    ("CallOptions", &["handover", "new", "or", "parent", "unverified_name"]),
+    ("CallOptions", &["handover", "new", "or", "origin", "parent", "unverified_name", "wait_limit"]),
     ("ResilientClient", &["new", "with_own_budgets"]),
     ("Resilience", &[]),
     ("CircuitBreakerBuilder", &[]),

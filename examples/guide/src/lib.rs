@@ -16,6 +16,7 @@ mod generated;
 mod keys;
 mod leases;
 mod limits;
+mod load;
 mod methods;
 mod middleware;
 mod migration;
