@@ -120,7 +120,9 @@ impl MethodOptions {
                 Some("no_cancel") => set_once(&mut self.no_cancel, parse_flag(&meta, errors), &meta, errors),
                 Some("hedge") => set_once(&mut self.hedge, parse_flag(&meta, errors), &meta, errors),
                 Some("no_backup") => set_once(&mut self.no_backup, parse_flag(&meta, errors), &meta, errors),
-                Some("priority") => set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors),
+                Some("priority") => {
+                    set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors)
+                }
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),
                 Some("rename") => set_once(&mut self.rename, parse_wire_name(&meta, errors), &meta, errors),
@@ -270,7 +272,8 @@ fn parse_priority(meta: &Meta, errors: &mut Errors) -> Option<syn::Ident> {
         return None;
     };
 
-    let variant = ["Low", "Normal", "High"].into_iter().find(|variant| variant.to_lowercase() == text.value());
+    let variant =
+        ["Low", "Normal", "High"].into_iter().find(|variant| variant.to_lowercase() == text.value());
     if variant.is_none() {
         errors.report(text, "unknown priority: write `\"low\"`, `\"normal\"` or `\"high\"`");
     }

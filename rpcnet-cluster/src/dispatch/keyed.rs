@@ -40,17 +40,23 @@ impl ResilientCall<'_> {
 
     /// Returns whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
     ///
-    /// A worker with other records that this overlooks still gets the query of the handover.
+    /// A call to another worker than the owner would wait for each worker before it that has no connection.
     pub(super) fn needs_handover(&self, available: &AvailableWorkers<'_>) -> bool {
-        const CHECKED_WORKERS: usize = 8;
         if self.request.request_id.is_none() {
             return false;
         }
 
-        let workers = available.workers.iter().take(CHECKED_WORKERS);
-        let mut records = workers.filter_map(|worker| worker.endpoint().channel().server_records());
-        let first = records.next().filter(|first| first.is_shared);
-        first.is_none_or(|first| records.any(|other| !other.is_shared || other.id != first.id))
+        let reachable =
+            available.workers.iter().zip(&available.statuses).filter(|(_, status)| !status.unreachable);
+        let mut stores = reachable.map(|(worker, _)| {
+            worker
+                .endpoint()
+                .channel()
+                .server_records()
+                .filter(|records| records.is_shared)
+                .map(|records| records.id)
+        });
+        stores.next().flatten().is_none_or(|first| stores.any(|other| other != Some(first)))
     }
 
     /// Returns the index of the candidate that owns the request id, or `None` if the call is not keyed.

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use rpcnet::MethodId;
 
 use super::{
-    hedge::HedgeController, refusals::CommonRefusals, retry::Budget, room::SearchBudget, settings::Resilience,
-    throttle::Throttle, verdict::Verdict,
+    hedge::HedgeController, refusals::CommonRefusals, retry::Budget, room::SearchBudget,
+    settings::Resilience, throttle::Throttle, verdict::Verdict,
 };
 use crate::balance::MethodSpeed;
 

@@ -125,7 +125,8 @@ impl ResilientCall<'_> {
             Some(Parallel::Backup { .. }) => return None,
             None if !self.can_search() => return None,
             None if self.room.waits => {
-                let expected = self.room.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
+                let expected =
+                    self.room.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
                 expected.max(waited).clamp(WAIT_RANGE.0, WAIT_RANGE.1)
             }
             None => Duration::ZERO,
@@ -136,7 +137,8 @@ impl ResilientCall<'_> {
     #[inline]
     fn can_search(&self) -> bool {
         let has_affinity = self.policy.affinity.is_some() && self.shared.registry.balancer().uses_keys();
-        let is_bound = self.request.request_id.is_some() && (self.schedule.pinned_to().is_some() || !self.can_move_keyed_call());
+        let is_bound = self.request.request_id.is_some()
+            && (self.schedule.pinned_to().is_some() || !self.can_move_keyed_call());
 
         self.request.payload.len() <= PAYLOAD_BYTES_MAX
             && self.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream)
@@ -145,13 +147,27 @@ impl ResilientCall<'_> {
     }
 
     /// Records that a worker has refused an attempt that started at `started_at`, because it is full.
-    pub(super) fn handle_full(&mut self, now: Instant, started_at: Instant, worker: Instance, status: &Status) {
+    pub(super) fn handle_full(
+        &mut self,
+        now: Instant,
+        started_at: Instant,
+        worker: Instance,
+        status: &Status,
+    ) {
         self.with_record(now, |record| record.searches.add(now, 1.0));
         self.log.add_wait(now - started_at);
 
         let refused = self.room.refused.get_or_insert_with(|| {
             let (full, visited) = (Vec::new(), Vec::new());
-            Box::new(Refused { first_at: started_at, search_started_at: now, full, visited, expected_wait: Duration::MAX, debt: 0, returns: false })
+            Box::new(Refused {
+                first_at: started_at,
+                search_started_at: now,
+                full,
+                visited,
+                expected_wait: Duration::MAX,
+                debt: 0,
+                returns: false,
+            })
         });
         if refused.full.is_empty() {
             (refused.search_started_at, refused.expected_wait, refused.debt) = (now, Duration::MAX, 0);
@@ -168,7 +184,11 @@ impl ResilientCall<'_> {
 
     /// Selects the next worker of a running search. Returns `None` if there is none, or if the call must first wait for a worker.
     #[inline]
-    pub(super) fn continue_search(&mut self, now: Instant, snapshot: &Arc<Snapshot>) -> Option<Arc<Endpoint>> {
+    pub(super) fn continue_search(
+        &mut self,
+        now: Instant,
+        snapshot: &Arc<Snapshot>,
+    ) -> Option<Arc<Endpoint>> {
         let full = std::mem::take(&mut self.room.refused.as_mut()?.full);
         if full.is_empty() {
             return None;
@@ -195,7 +215,11 @@ impl ResilientCall<'_> {
             last
         } else {
             // Among equals, the last one: the others have just refused many calls that were on their way to them.
-            full.iter().rev().filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait))).min_by_key(|(_, wait)| *wait)?.0
+            full.iter()
+                .rev()
+                .filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait)))
+                .min_by_key(|(_, wait)| *wait)?
+                .0
         };
         Some(Arc::clone(available.workers[index].endpoint()))
     }
@@ -235,7 +259,10 @@ impl ResilientCall<'_> {
         if !is_majority(others().count(), available.workers.len()) {
             return Vec::new();
         }
-        others().filter(is_untried).filter(|index| self.is_last_resort(now, available.workers[*index], wait)).collect()
+        others()
+            .filter(is_untried)
+            .filter(|index| self.is_last_resort(now, available.workers[*index], wait))
+            .collect()
     }
 
     /// Returns whether a worker that normally gets no calls is better than this wait.

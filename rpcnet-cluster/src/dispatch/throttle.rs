@@ -66,7 +66,9 @@ impl Throttle {
 
     /// Returns whether a new call can be sent, and counts it if not. `random` is in `0.0..1.0`.
     pub(crate) fn admits(&mut self, now: Instant, random: f64, flow: impl FnOnce() -> Flow) -> bool {
-        let admits = self.rejected.is_empty() || random >= self.reject_probability(now) || !self.was_rejected(now, flow());
+        let admits = self.rejected.is_empty()
+            || random >= self.reject_probability(now)
+            || !self.was_rejected(now, flow());
         if !admits {
             self.seconds.current(now).requests += 1;
         }

@@ -3,7 +3,10 @@
 //! A failure counts as "may have run" unless it is certain that the call was not sent or was rejected before it ran. An error that
 //! the method returns is a response and has no verdict, unless the method has marked it as not executed.
 
-use rpcnet::{Code, Executed, Reason, Response, Status, private::{FULL, HandoverNote}};
+use rpcnet::{
+    Code, Executed, Reason, Response, Status,
+    private::{FULL, HandoverNote},
+};
 
 use crate::{
     endpoint::Fault,

@@ -90,10 +90,14 @@ impl QueueTerms {
     /// Returns `None` if the terms are truncated. A priority of a later release counts as none.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let number = bytes.try_get_u8().ok()?;
-        let priority = [Priority::Low, Priority::Normal, Priority::High].into_iter().find(|it| *it as u8 == number);
+        let priority =
+            [Priority::Low, Priority::Normal, Priority::High].into_iter().find(|it| *it as u8 == number);
         let origin = NonZeroU32::new(bytes.try_get_u32_le().ok()?);
 
-        let wait = WaitLimit { max_millis: bytes.try_get_u16_le().ok()?, waited_millis: bytes.try_get_u32_le().ok()? };
+        let wait = WaitLimit {
+            max_millis: bytes.try_get_u16_le().ok()?,
+            waited_millis: bytes.try_get_u32_le().ok()?,
+        };
         Some(Self { priority, origin, wait: (wait.max_millis != u16::MAX).then_some(wait) })
     }
 }

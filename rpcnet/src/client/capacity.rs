@@ -28,12 +28,20 @@ pub(super) struct CapacityWaiter<'a> {
 
 impl CapacityWaiters {
     /// Registers a call. Must be called before the call checks the capacity, so that it does not miss an event.
-    pub(super) fn register(&self, has_streams: bool, is_large: bool, priority: Priority) -> CapacityWaiter<'_> {
+    pub(super) fn register(
+        &self,
+        has_streams: bool,
+        is_large: bool,
+        priority: Priority,
+    ) -> CapacityWaiter<'_> {
         self.count.fetch_add(1, Ordering::SeqCst);
 
         // The highest priority is woken first.
         let rank = Priority::High as usize - priority as usize;
-        CapacityWaiter { waiters: self, queue: 4 * rank + 2 * usize::from(has_streams) + usize::from(is_large) }
+        CapacityWaiter {
+            waiters: self,
+            queue: 4 * rank + 2 * usize::from(has_streams) + usize::from(is_large),
+        }
     }
 
     /// Wakes one call of each kind.
@@ -71,7 +79,10 @@ mod tests {
     #[test]
     fn a_waiting_call_with_streams_does_not_use_up_the_event_of_another_call() {
         let waiters = CapacityWaiters::default();
-        let (with_streams, without_streams) = (waiters.register(true, false, Priority::Normal), waiters.register(false, false, Priority::Normal));
+        let (with_streams, without_streams) = (
+            waiters.register(true, false, Priority::Normal),
+            waiters.register(false, false, Priority::Normal),
+        );
         let (mut first, mut second) = (pin!(with_streams.freed()), pin!(without_streams.freed()));
         assert!(!first.as_mut().enable() && !second.as_mut().enable(), "there was no event");
         waiters.notify_one();

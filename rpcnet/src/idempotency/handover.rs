@@ -10,7 +10,7 @@ use super::{
     cache::{CacheState, IdempotencyCache, KeyedCall},
     key::{RecordId, RequestKey},
     limits::WhenFull,
-    notes::{Move, NoteLimit},
+    notes::{Move, NoteLimit, Turn},
     outcome::RequestOutcome,
     statuses,
     store::{Claim, ClaimResult},
@@ -116,10 +116,16 @@ impl IdempotencyCache {
         }
     }
 
-    /// Returns whether this process has a record of the request, or runs it.
-    pub(crate) fn is_in_memory(&self, key: RequestKey<'_>) -> bool {
+    /// Returns whether this process runs the request, has its record, or has a note that keeps this call from running it.
+    pub(crate) fn has_answer_in_memory(&self, now: Instant, key: RequestKey<'_>, turn: Option<Turn>) -> bool {
         let record = self.secret().record_id(key);
-        self.state.lock().has_record(record)
+        let mut state = self.state.lock();
+        state.has_record(record) || state.notes.find_blocking(now, record, turn).is_some()
+    }
+
+    /// Returns how often a waiting call looks for its record.
+    pub(crate) fn recheck_interval(&self) -> Duration {
+        (self.limits.window / 2).clamp(Duration::from_millis(100), Duration::from_secs(5))
     }
 
     /// Reads the store without claiming the request. Returns true if that fails, so that the claim reports the error.

@@ -120,7 +120,10 @@ impl PendingClaim {
     }
 
     /// Like `resolve`, and calls `before_wait` each time that the request is running in another process.
-    pub(crate) async fn resolve_with(self, mut before_wait: impl FnMut()) -> Result<ExecutionLease, SharedResult> {
+    pub(crate) async fn resolve_with(
+        self,
+        mut before_wait: impl FnMut(),
+    ) -> Result<ExecutionLease, SharedResult> {
         let Self { lease, mut claim, legacy, mut moved } = self;
         let mut expired_at = None;
         claim.defers_takeover = lease.cache.is_shared();

@@ -115,7 +115,13 @@ impl Server {
     pub fn builder() -> ServerBuilder {
         let settings = ServerSettings::default();
         let transport = Arc::new(SystemTransport::loopback());
-        ServerBuilder { router: Ok(Router::default()), access_rules: Vec::new(), slots: Vec::new(), settings, transport }
+        ServerBuilder {
+            router: Ok(Router::default()),
+            access_rules: Vec::new(),
+            slots: Vec::new(),
+            settings,
+            transport,
+        }
     }
 
     /// Returns the address at which the server listens, with the port that the system chose. Clients can connect to it, unless

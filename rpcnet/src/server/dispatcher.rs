@@ -204,7 +204,8 @@ impl RequestDispatcher {
             let admitted = self.admit_keyed(&route, method, &context).await?;
             (request.permits.server, request.permits.refusal) = admitted;
         } else {
-            request.permits.server = Some(self.admission.admit(method, &context, context.head().queue.wait).await?);
+            request.permits.server =
+                Some(self.admission.admit(method, &context, context.head().queue.wait).await?);
         }
 
         let response = self.start_handler(&route, request)?;
@@ -213,7 +214,11 @@ impl RequestDispatcher {
     }
 
     #[inline]
-    fn start_handler(&self, route: &Arc<Route>, mut request: ReceivedRequest) -> Result<HandlerFuture, Status> {
+    fn start_handler(
+        &self,
+        route: &Arc<Route>,
+        mut request: ReceivedRequest,
+    ) -> Result<HandlerFuture, Status> {
         match route.idempotency {
             Idempotency::Keyed => self.dispatch_keyed(route, request),
             _ if route.no_cancel => {

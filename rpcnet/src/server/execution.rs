@@ -72,7 +72,12 @@ impl Future for Execution {
         let is_first_poll = matches!(self.stage, Stage::Admitted);
         let mut result = ready!(self.poll_handler(cx));
         self.stage = Stage::Finished;
-        self.request.permits.server.iter_mut().filter(|_| is_first_poll).for_each(RunPermit::handle_returned_at_once);
+        self.request
+            .permits
+            .server
+            .iter_mut()
+            .filter(|_| is_first_poll)
+            .for_each(RunPermit::handle_returned_at_once);
 
         if let Ok(response) = &mut result
             && let Some(items) = response.items.take()

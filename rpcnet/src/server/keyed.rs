@@ -68,7 +68,11 @@ impl RequestDispatcher {
             }
             KeyedCallAction::Run(lease) => {
                 let context = remove_deadline(&mut request);
-                self.detach(route, context, execute(Arc::clone(route), request, Arc::clone(&self.admission), lease))
+                self.detach(
+                    route,
+                    context,
+                    execute(Arc::clone(route), request, Arc::clone(&self.admission), lease),
+                )
             }
             KeyedCallAction::Wait(response) => Box::pin(await_attached(
                 response,
@@ -98,26 +102,46 @@ impl RequestDispatcher {
         context: &Context,
     ) -> Result<(Option<RunPermit>, Option<Status>), Status> {
         let owner = self.gateways.record_owner(context)?;
-        let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
+        let key =
+            RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
+
+        let (wait, turn) = (context.head().queue.wait, turn_of(context));
+        let now = || Instant::now().into_std();
+        let has_answer = |reads_store: bool| async move {
+            self.cache.has_answer_in_memory(now(), key, turn)
+                || reads_store && self.cache.may_be_in_store(now(), key).await
+        };
 
         // A call that does not wait here finds a shared record at the next server.
-        let wait = context.head().queue.wait;
         let reads_store = !self.cache.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
-        if context.is_replay_only()
-            || self.cache.is_in_memory(key)
-            || reads_store && self.cache.may_be_in_store(Instant::now().into_std(), key).await
-        {
+        if context.is_replay_only() || has_answer(reads_store).await {
             return Ok((None, None));
         }
 
-        match self.admission.admit(method, context, wait).await {
-            Ok(permit) => Ok((Some(permit), None)),
-            // A repeat can have run meanwhile, and a retry can be older than the records.
-            Err(status) if self.cache.is_in_memory(key) || context.retry().is_some() && status.reason() != FULL => {
-                Ok((None, Some(status)))
+        // A repeat can overtake this call. Its record must be found before it expires.
+        let answered = async {
+            loop {
+                tokio::time::sleep(self.cache.recheck_interval()).await;
+                if has_answer(true).await {
+                    return;
+                }
             }
-            Err(status) => Err(status),
+        };
+        let status = tokio::select! {
+            biased;
+            admitted = self.admission.admit(method, context, wait) => match admitted {
+                Ok(permit) => return Ok((Some(permit), None)),
+                Err(status) => status,
+            },
+            () = answered => return Ok((None, None)),
+        };
+
+        // The claim also rejects a retry that is older than the records.
+        let is_final = status.reason() != FULL;
+        if is_final && context.retry().is_some() || has_answer(is_final && !reads_store).await {
+            return Ok((None, Some(status)));
         }
+        Err(status)
     }
 
     /// Replies to the query of a handover, for the caller in `context`.
@@ -163,10 +187,7 @@ impl RequestDispatcher {
             canonical_arguments: canonical.as_deref(),
             retry: request.context.retry(),
             rerun_on_unknown: route.rerun_on_unknown,
-            turn: request.context.head().handover.as_ref().map(|handover| Turn {
-                number: handover.turn,
-                has_searched: handover.step == HandoverStep::Run { has_searched: true },
-            }),
+            turn: turn_of(&request.context),
         };
 
         let mut action = self.cache.begin(Instant::now().into_std(), &call);
@@ -182,8 +203,20 @@ impl RequestDispatcher {
     }
 }
 
+fn turn_of(context: &Context) -> Option<Turn> {
+    let handover = context.head().handover.as_ref()?;
+    Some(Turn {
+        number: handover.turn,
+        has_searched: handover.step == HandoverStep::Run { has_searched: true },
+    })
+}
+
 /// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.
-async fn confirm_admission(route: &Route, request: &mut ReceivedRequest, admission: &Arc<Admission>) -> Result<(), Status> {
+async fn confirm_admission(
+    route: &Route,
+    request: &mut ReceivedRequest,
+    admission: &Arc<Admission>,
+) -> Result<(), Status> {
     let ReceivedRequest { context, permits, .. } = request;
     if context.is_replay_only() {
         let message = "the server is draining and accepts no new calls: it has no result for this request id";
@@ -193,7 +226,9 @@ async fn confirm_admission(route: &Route, request: &mut ReceivedRequest, admissi
         return Err(refusal);
     }
 
-    let Some(&method) = route.admission_index.get().filter(|_| permits.server.is_none()) else { return Ok(()) };
+    let Some(&method) = route.admission_index.get().filter(|_| permits.server.is_none()) else {
+        return Ok(());
+    };
     let wait = async {
         tokio::select! {
             permit = admission.admit(method, context, None) => permit,

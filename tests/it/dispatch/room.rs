@@ -27,9 +27,12 @@ async fn job_cluster(workers: usize) -> ComputeCluster {
 fn start_jobs(fixture: &ComputeCluster, count: u128, is_keyed: bool) -> JoinSet<()> {
     let start = |id: u128| {
         let registry = WorkerRegistry::new(fixture.gateway.membership(), LoadBalancing::Random);
-        let client = ResilientClient::new(registry).attempts_max(1).with(CallOptions::new().timeout(ms(60_000)));
+        let client =
+            ResilientClient::new(registry).attempts_max(1).with(CallOptions::new().timeout(ms(60_000)));
         let compute = ComputeClient::new(client);
-        async move { if is_keyed { compute.charge(Uuid::from_u128(id)).await } else { compute.launch().await }.unwrap() }
+        async move {
+            if is_keyed { compute.charge(Uuid::from_u128(id)).await } else { compute.launch().await }.unwrap()
+        }
     };
     (1..=count).map(start).collect()
 }
@@ -84,7 +87,7 @@ async fn a_refusal_is_no_failure_of_its_worker() {
     (0..60).map(|_| call(client.clone())).collect::<JoinSet<_>>().join_all().await;
 
     let dashboard = rpcnet_cluster::health_dashboard(&fixture.gateway.registry());
-    assert!(dashboard.workers.iter().all(|worker| worker.ejected_methods.is_empty()));
+    assert!(dashboard.workers().iter().all(|worker| worker.ejected_methods.is_empty()));
     assert!(fixture.handlers.iter().all(|handler| handler.running_calls_peak() == 1));
 }
 
@@ -94,14 +97,20 @@ async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
     struct First;
 
     impl rpcnet_cluster::Strategy for First {
-        fn pick(&mut self, _: &[rpcnet_cluster::Candidate<'_>], _: &mut rpcnet_cluster::PickContext<'_>) -> usize {
+        fn pick(
+            &mut self,
+            _: &[rpcnet_cluster::Candidate<'_>],
+            _: &mut rpcnet_cluster::PickContext<'_>,
+        ) -> usize {
             0
         }
     }
 
     let store = Arc::new(SharedStore::renewed());
     let balancer = rpcnet_cluster::Balancer::custom(|| First);
-    let fixture = ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(Arc::clone(&store))).await;
+    let fixture =
+        ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(Arc::clone(&store)))
+            .await;
 
     let compute = ComputeClient::new(fixture.client());
     for id in (1..=30).chain(1..=30) {
@@ -109,6 +118,33 @@ async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
     }
 
     let counts: BTreeSet<_> = fixture.handlers.iter().map(ComputeHandler::started_calls).collect();
-    assert!(counts.last() >= Some(&29), "only the first call does not know the store: {counts:?}");
+    assert!(counts.last() >= Some(&25), "the first calls open the connections: {counts:?}");
     assert_eq!(fixture.started_calls(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_worker_is_killed_waits_at_a_full_one() {
+    #[rpc_trait]
+    trait Encoder {
+        #[rpc(idempotent, no_cancel)]
+        async fn encode(&self) -> rpcnet::Result<()>;
+    }
+
+    struct SlowEncoder;
+
+    impl Encoder for SlowEncoder {
+        async fn encode(&self) -> rpcnet::Result<()> {
+            sleep(ms(1_000)).await;
+            Ok(())
+        }
+    }
+
+    let serve = |server: rpcnet::ServerBuilder| one_slot(server.service(EncoderServer::new(SlowEncoder)));
+    let fixture = ComputeCluster::with_settings(3, LoadBalancing::RoundRobin, |node| node, serve).await;
+    let encode = |encoder: EncoderClient<ResilientClient>| async move { encoder.encode().await.unwrap() };
+    let calls: JoinSet<_> = (0..3).map(|_| encode(EncoderClient::new(fixture.client()))).collect();
+
+    sleep(ms(100)).await;
+    fixture.workers[0].kill();
+    calls.join_all().await;
 }

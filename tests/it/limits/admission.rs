@@ -140,7 +140,8 @@ fn connect(network: &MemoryNetwork) -> Channel {
 impl MediaFixture {
     async fn start(configure: impl FnOnce(ServerBuilder) -> ServerBuilder) -> Self {
         let (network, (server, state)) = (MemoryNetwork::new(1), media_server());
-        let server = configure(server).transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:7000").await.unwrap();
+        let server =
+            configure(server).transport(network.host([10, 0, 0, 1])).bind("10.0.0.1:7000").await.unwrap();
         let load = server.load();
         tokio::spawn(server.serve());
 
@@ -188,7 +189,11 @@ async fn an_overloaded_method_gets_a_limit_and_the_others_get_none() {
     let media = MediaFixture::start(|server| server).await;
     media.overload_pool().await;
 
-    assert!(media.limit("Media/query").is_some_and(|limit| (5..=12).contains(&limit)), "{:?}", media.load.methods());
+    assert!(
+        media.limit("Media/query").is_some_and(|limit| (5..=12).contains(&limit)),
+        "{:?}",
+        media.load.methods()
+    );
     assert_eq!(media.limit("Media/render"), None);
     assert!(media.load.saturated_time() > 2 * SECOND);
     assert_eq!(media.load.shed(), 0, "the calls fit their deadline");
@@ -284,13 +289,16 @@ async fn a_call_that_cannot_finish_does_not_start() {
 #[tokio::test(start_paused = true)]
 async fn higher_priorities_start_first_and_callers_take_turns() {
     let media = MediaFixture::with_one_slot().await;
-    let (other, urgent) = (media.other_client(), media.client.with(CallOptions::new().priority(Priority::High)));
+    let (other, urgent) =
+        (media.other_client(), media.client.with(CallOptions::new().priority(Priority::High)));
 
     let mut calls = JoinSet::new();
     start_render(&mut calls, &media.client, "first").await;
     let client = media.client.clone();
     calls.spawn(async move { client.prefetch("low".into()).await });
-    for (client, name) in [(&media.client, "a1"), (&media.client, "a2"), (&other, "b1"), (&other, "b2"), (&urgent, "high")] {
+    for (client, name) in
+        [(&media.client, "a1"), (&media.client, "a2"), (&other, "b1"), (&other, "b2"), (&urgent, "high")]
+    {
         start_render(&mut calls, client, name).await;
     }
 
@@ -324,7 +332,8 @@ async fn nested_calls_inherit_the_priority() {
 #[tokio::test(start_paused = true)]
 async fn replays_and_own_methods_pass_a_full_server() {
     for has_store in [false, true] {
-        let server = |server: ServerBuilder| if has_store { server.store(SharedStore::default()) } else { server };
+        let server =
+            |server: ServerBuilder| if has_store { server.store(SharedStore::default()) } else { server };
         let media = MediaFixture::start(|builder| server(builder.concurrent_calls_max(1))).await;
         media.client.charge(Uuid::from_u128(1), 0).await.unwrap();
 
@@ -357,6 +366,25 @@ async fn a_waiting_keyed_call_holds_no_lease_and_its_repeat_runs_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_keyed_call_that_its_repeat_has_overtaken_does_not_run_after_the_record_has_expired() {
+    let media = MediaFixture::with_one_slot().await;
+    let patient = CallOptions::new().timeout(3_600 * SECOND);
+    let charge = async |id, seconds, priority, delay| {
+        sleep(SECOND / 10 * delay).await;
+        let client = media.other_client().with(patient.clone().priority(priority));
+        client.charge(Uuid::from_u128(id), seconds).await.unwrap();
+    };
+
+    tokio::join!(
+        charge(1, 1, Priority::Normal, 0),
+        charge(2, 0, Priority::Low, 1),
+        charge(2, 0, Priority::High, 2),
+        charge(3, 1_000, Priority::Normal, 3),
+    );
+    assert_eq!(media.log(), "charge charge charge");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_keyed_method_leaves_room_for_the_others() {
     let media = MediaFixture::start(|server| server).await;
     for id in 1..=6_000 {
@@ -372,10 +400,15 @@ async fn a_hanging_keyed_method_leaves_room_for_the_others() {
 
 #[test]
 fn invalid_slots_are_rejected_with_their_cause() {
-    let error = |configure: fn(ServerBuilder) -> ServerBuilder| configure(media_server().0).in_process().unwrap_err().to_string();
+    let error = |configure: fn(ServerBuilder) -> ServerBuilder| {
+        configure(media_server().0).in_process().unwrap_err().to_string()
+    };
 
     assert!(error(|server| server.slots("renders", 0, ["Media/render"])).contains("at least one slot"));
-    assert!(error(|server| server.slots("renders", 2, ["Media/rendr"])).contains("no method matches `Media/rendr`"));
+    assert!(
+        error(|server| server.slots("renders", 2, ["Media/rendr"]))
+            .contains("no method matches `Media/rendr`")
+    );
     assert!(
         error(|server| server.slots("renders", 2, ["Media/render"]).slots("all", 9, ["Media/*"]))
             .contains("Media/render already has the slots `renders`")

@@ -70,11 +70,22 @@ struct AdmittedMethod {
 
 impl Admission {
     /// `calls_max` is the limit of one connection.
-    pub(crate) fn new(running_max: usize, queued_max: usize, calls_max: u32, memory: Arc<ServerMemory>) -> Arc<Self> {
+    pub(crate) fn new(
+        running_max: usize,
+        queued_max: usize,
+        calls_max: u32,
+        memory: Arc<ServerMemory>,
+    ) -> Arc<Self> {
         let running_max = running_max.max(1);
-        let ceilings = Ceilings { running_max, queued_max, hanging_max: running_max.min(calls_max as usize) / 2 };
+        let ceilings =
+            Ceilings { running_max, queued_max, hanging_max: running_max.min(calls_max as usize) / 2 };
 
-        let state = State { scheduler: Scheduler::new(ceilings), methods: Vec::new(), waiters: HashMap::new(), timer: None };
+        let state = State {
+            scheduler: Scheduler::new(ceilings),
+            methods: Vec::new(),
+            waiters: HashMap::new(),
+            timer: None,
+        };
         Arc::new(Self {
             memory,
             connections: AtomicUsize::new(0),
@@ -87,13 +98,15 @@ impl Admission {
     /// Gives each method of the program its limit. Those of RpcNet have none, so that a full server can still be examined.
     pub(super) fn add_methods(&self, router: &Router) {
         let State { scheduler, methods, .. } = &mut *self.state.lock();
-        let groups: Vec<_> = router.slots.iter().map(|group| (group, scheduler.add_slots(group.count))).collect();
+        let groups: Vec<_> =
+            router.slots.iter().map(|group| (group, scheduler.add_slots(group.count))).collect();
 
         for route in router.routes().filter(|route| !route.is_built_in()) {
             route.admission_index.get_or_init(|| {
                 let slots = groups.iter().find(|(group, _)| group.matches(&route.name));
                 // The client determines how long an upload takes.
-                let is_upload = route.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
+                let is_upload =
+                    route.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
                 let gate = if is_upload { Gate::None } else { Gate::Automatic };
 
                 let name = slots.map(|(group, _)| Arc::clone(&group.name));
@@ -151,11 +164,13 @@ impl Admission {
 
         impl Drop for Abandoned<'_> {
             fn drop(&mut self) {
-                self.0.state.lock().scheduler.handle_abandoned(self.1, -1);
+                let state = &mut *self.0.state.lock();
+                state.scheduler.handle_abandoned(now(), self.1, -1);
+                self.0.flush(state);
             }
         }
 
-        self.state.lock().scheduler.handle_abandoned(method, 1);
+        self.state.lock().scheduler.handle_abandoned(now(), method, 1);
         Abandoned(self, method)
     }
 
@@ -206,7 +221,11 @@ impl Admission {
         }
 
         let Some(set) = state.timer else { return };
-        let needed = if state.scheduler.queued == 0 && set.is_none() { Some(now()) } else { state.scheduler.next_timeout() };
+        let needed = if state.scheduler.queued == 0 && set.is_none() {
+            Some(now())
+        } else {
+            state.scheduler.next_timeout()
+        };
         if needed.is_some_and(|needed| set.is_none_or(|set| needed < set)) {
             state.timer = Some(needed);
             self.timer_changed.notify_one();
@@ -343,7 +362,8 @@ impl RunPermit {
 
         if std::mem::take(&mut self.is_running) {
             if self.ending != Ending::Unused {
-                state.methods[self.run.method].computes = self.took_one_poll && now >= self.polled_at + COMPUTING_MIN;
+                state.methods[self.run.method].computes =
+                    self.took_one_poll && now >= self.polled_at + COMPUTING_MIN;
             }
             state.scheduler.handle_ended(now, self.run, self.ending);
         }

@@ -49,10 +49,15 @@ impl State {
 
         match &self.methods[method].slots {
             _ if self.scheduler.is_at_ceiling() => {
-                format!("{} calls are running (limit: `ServerBuilder::concurrent_calls_max`)", self.scheduler.running)
+                format!(
+                    "{} calls are running (limit: `ServerBuilder::concurrent_calls_max`)",
+                    self.scheduler.running
+                )
             }
             Some(name) => format!("the {limit} slots `{name}` are in use"),
-            None => format!("the method is overloaded: more than {limit} calls at once only wait for each other"),
+            None => {
+                format!("the method is overloaded: more than {limit} calls at once only wait for each other")
+            }
         }
     }
 }

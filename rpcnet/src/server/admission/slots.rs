@@ -43,7 +43,9 @@ impl SlotGroup {
             return Some("they need at least one slot and one method".to_owned());
         }
         if router.slots.iter().any(|other| other.name == self.name) {
-            return Some("the name is used twice; list all methods that share the slots in one call".to_owned());
+            return Some(
+                "the name is used twice; list all methods that share the slots in one call".to_owned(),
+            );
         }
 
         let is_unknown = |pattern: &MethodPattern| !routes().any(|route| pattern.matches(&route.name));
@@ -53,7 +55,10 @@ impl SlotGroup {
 
         routes().filter(|route| self.matches(&route.name)).find_map(|route| {
             let other = router.slots.iter().find(|other| other.matches(&route.name))?;
-            Some(format!("{} already has the slots `{}`; a method can have only one group", route.name, other.name))
+            Some(format!(
+                "{} already has the slots `{}`; a method can have only one group",
+                route.name, other.name
+            ))
         })
     }
 }

@@ -86,7 +86,14 @@ impl Cell {
         };
 
         let is_keyed = matches!(self.case, Case::KeyedOverload | Case::KeyedUneven);
-        Layout { slowness, pool, has_slots: self.case == Case::Slots, is_keyed, clients: self.clients, tiers: self.tiers }
+        Layout {
+            slowness,
+            pool,
+            has_slots: self.case == Case::Slots,
+            is_keyed,
+            clients: self.clients,
+            tiers: self.tiers,
+        }
     }
 
     fn timeout(self) -> u64 {
@@ -106,7 +113,8 @@ impl Cell {
         let start = if self.case == Case::ColdStart { 0 } else { (200 * self.call_time).max(2_000) };
         let end = start + (1_200 * self.call_time).max(3 * self.timeout());
         let phases = [(load_before, start), (factor, end - start), (0.5, (100 * self.call_time).max(8_000))];
-        let mut jobs = arrivals(rng, self.call_time, Sender::Any, &phases.map(|(load, time)| (load * capacity, time)));
+        let mut jobs =
+            arrivals(rng, self.call_time, Sender::Any, &phases.map(|(load, time)| (load * capacity, time)));
 
         if self.case == Case::Flood {
             // Fairness cannot give the quiet caller more than each of the others gets.
@@ -155,7 +163,8 @@ impl Cell {
 
         let ideal = traffic::run_ideal(&self.layout(), jobs.clone());
         let jobs = traffic::run(cluster, jobs, self.timeout()).await;
-        let [p99, ideal] = [&jobs, &ideal].map(|jobs| latency(jobs.iter().filter(|job| job.at >= start), 0.99));
+        let [p99, ideal] =
+            [&jobs, &ideal].map(|jobs| latency(jobs.iter().filter(|job| job.at >= start), 0.99));
 
         let mut measurements = vec![(goal, p99 as f64 / ideal as f64), failures(&jobs)];
         if self.case == Case::Slots {

@@ -64,12 +64,18 @@ impl Cluster {
         let cluster = TestCluster::new(seed);
         cluster.network().set_latency(Duration::from_millis(1));
         let caller = cluster.node("caller").start().await;
-        let new_client = || ResilientClient::new(WorkerRegistry::new(caller.membership(), LoadBalancing::default()));
+        let new_client =
+            || ResilientClient::new(WorkerRegistry::new(caller.membership(), LoadBalancing::default()));
 
         let (mut workers, concurrency_max) = (Vec::new(), Arc::<AtomicUsize>::default());
         for (number, slowness) in layout.slowness.iter().copied().enumerate() {
             let pool = Arc::new(Semaphore::new(layout.pool));
-            let database = Database { pool, slowness, running: Arc::default(), running_max: Arc::clone(&concurrency_max) };
+            let database = Database {
+                pool,
+                slowness,
+                running: Arc::default(),
+                running_max: Arc::clone(&concurrency_max),
+            };
 
             let serve = |server: ServerBuilder| {
                 let server = server.service(ReportsServer::new(database));
@@ -95,7 +101,11 @@ impl Cluster {
     }
 
     /// Makes a call through all tiers.
-    pub(super) fn call(&self, client: ResilientClient, millis: u64) -> impl Future<Output = Option<u64>> + use<> {
+    pub(super) fn call(
+        &self,
+        client: ResilientClient,
+        millis: u64,
+    ) -> impl Future<Output = Option<u64>> + use<> {
         let Layout { tiers, is_keyed, .. } = self.layout;
         async move {
             match tiers {

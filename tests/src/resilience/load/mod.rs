@@ -45,7 +45,9 @@ fn cells() -> Vec<Cell> {
     }
 
     // Such calls would not fit their timeout.
-    cells.retain(|cell| cell.call_time < 1_000 || !matches!(cell.case, Case::SlowProvider | Case::RareLongCalls));
+    cells.retain(|cell| {
+        cell.call_time < 1_000 || !matches!(cell.case, Case::SlowProvider | Case::RareLongCalls)
+    });
     cells.push(Cell { case: Case::Steady(72_000), call_time: 50, clients: 50, tiers: 1 });
     cells
 }
@@ -72,7 +74,8 @@ fn run(seed: u64) -> Report {
     for cell in &cells {
         // Each cell has its own runtime, which ends the tasks of its cluster.
         let cell = *cell;
-        let measurements = std::thread::spawn(move || in_virtual_time(seed, cell.run(seed))).join().expect("the cell ends");
+        let measurements =
+            std::thread::spawn(move || in_virtual_time(seed, cell.run(seed))).join().expect("the cell ends");
 
         let is_met = measurements.iter().all(|(goal, value)| goal.is_met_by(*value));
         if filter.is_some() || !is_met {
@@ -96,11 +99,24 @@ impl Goal {
     /// Returns the key, the description, the goal, and the bound.
     fn definition(self) -> (&'static str, &'static str, &'static str, f64) {
         match self {
-            Self::UsefulWork => ("useful", "useful work under overload, % of the capacity", "at least 95", 95.0),
-            Self::Median => ("median", "median of the successes, relative to 6 unloaded times or 50 ms", "at most 1", 1.0),
-            Self::Recovery => ("recovery", "last abnormal call after the load, relative to 3 s or 3 call times", "at most 1", 1.0),
-            Self::Protected => ("protected", "quiet and urgent calls that succeed beside a flood, %", "at least 99.9", 99.9),
-            Self::UnevenTail => ("p99_uneven", "p99 with uneven workers, relative to the ideal", "at most 4", 4.0),
+            Self::UsefulWork => {
+                ("useful", "useful work under overload, % of the capacity", "at least 95", 95.0)
+            }
+            Self::Median => {
+                ("median", "median of the successes, relative to 6 unloaded times or 50 ms", "at most 1", 1.0)
+            }
+            Self::Recovery => (
+                "recovery",
+                "last abnormal call after the load, relative to 3 s or 3 call times",
+                "at most 1",
+                1.0,
+            ),
+            Self::Protected => {
+                ("protected", "quiet and urgent calls that succeed beside a flood, %", "at least 99.9", 99.9)
+            }
+            Self::UnevenTail => {
+                ("p99_uneven", "p99 with uneven workers, relative to the ideal", "at most 4", 4.0)
+            }
             Self::SlotsTail => ("p99_slots", "p99 with slots, relative to the ideal", "at most 1.4", 1.4),
             Self::ExceededSlots => ("exceeded", "calls beyond the slots", "0", 0.0),
             Self::Failures => ("failed", "failed calls below the capacity", "0", 0.0),
@@ -118,7 +134,11 @@ impl Goal {
 
     fn metric(self, values: &[f64]) -> Metric {
         let (key, description, goal, _) = self.definition();
-        let worst = values.iter().copied().reduce(if self.is_minimum() { f64::min } else { f64::max }).unwrap_or_default();
+        let worst = values
+            .iter()
+            .copied()
+            .reduce(if self.is_minimum() { f64::min } else { f64::max })
+            .unwrap_or_default();
 
         let met = values.iter().filter(|value| self.is_met_by(**value)).count();
         let description = format!("{description} (met in {met} of {} cells)", values.len());

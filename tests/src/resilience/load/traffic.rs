@@ -35,7 +35,12 @@ impl Job {
 
 /// Returns the calls of consecutive phases, each with its calls per millisecond and its duration. The work has a gamma distribution of
 /// shape 2.
-pub(super) fn arrivals(rng: &mut fastrand::Rng, call_time: u64, sender: Sender, phases: &[(f64, u64)]) -> Vec<Job> {
+pub(super) fn arrivals(
+    rng: &mut fastrand::Rng,
+    call_time: u64,
+    sender: Sender,
+    phases: &[(f64, u64)],
+) -> Vec<Job> {
     let mut exponential = |mean: f64| -(1.0 - rng.f64()).ln() * mean;
     let (mut jobs, mut start) = (Vec::new(), 0.0);
 
@@ -92,7 +97,8 @@ pub(super) async fn run(cluster: &Cluster, mut jobs: Vec<Job>, timeout: u64) -> 
 
 /// Returns the results with one central queue, whose next call goes to the connection that is free first.
 pub(super) fn run_ideal(layout: &Layout, mut jobs: Vec<Job>) -> Vec<Job> {
-    let connections = layout.slowness.iter().flat_map(|slowness| std::iter::repeat_n(Reverse((0, *slowness)), layout.pool));
+    let connections =
+        layout.slowness.iter().flat_map(|slowness| std::iter::repeat_n(Reverse((0, *slowness)), layout.pool));
     let mut connections: BinaryHeap<_> = connections.collect();
 
     for job in &mut jobs {

@@ -26,7 +26,8 @@ async fn run(seed: u64) -> Result<Report, String> {
     let load = LoadGenerator { method: "compute", ..LoadGenerator::new(3.0 * capacity, DURATION, seed) };
     let samples = load.run(&client).await;
 
-    let served = samples.iter().filter(|sample| sample.is_ok() && sample.started_at + sample.duration < DURATION);
+    let served =
+        samples.iter().filter(|sample| sample.is_ok() && sample.started_at + sample.duration < DURATION);
     let useful = served.count() as f64 / capacity / DURATION.as_secs_f64();
 
     let mut suspicions = 0;
@@ -35,12 +36,23 @@ async fn run(seed: u64) -> Result<Report, String> {
     }
 
     Ok(Report {
-        setup: "1 worker with one thread, which a call occupies for 20 ms; 150 calls/s for 8 s, timeout 2 s".into(),
+        setup: "1 worker with one thread, which a call occupies for 20 ms; 150 calls/s for 8 s, timeout 2 s"
+            .into(),
         reference: "without admission, calls wait in the runtime and in the socket, and so does gossip",
         metrics: vec![
-            Metric::with_goal("useful", "useful work", format!("{:.1} %", 100.0 * useful), "at least 90 %", useful >= 0.9),
+            Metric::with_goal(
+                "useful",
+                "useful work",
+                format!("{:.1} %", 100.0 * useful),
+                "at least 90 %",
+                useful >= 0.9,
+            ),
             Metric::with_goal("suspected", "suspicions of the worker", suspicions, "0", suspicions == 0),
-            Metric::informational("p50_ms", "median of the successes", format_millis(samples.latency_quantile(0.5))),
+            Metric::informational(
+                "p50_ms",
+                "median of the successes",
+                format_millis(samples.latency_quantile(0.5)),
+            ),
         ],
     })
 }

@@ -32,9 +32,11 @@ impl Collapse {
         if !call.has_timed_out {
             let point = Point { concurrency: call.concurrency as f64, seconds: call.seconds };
             let last_seconds = std::mem::replace(&mut self.last_seconds, call.seconds);
-            let is_next = call.ended_meanwhile.abs_diff(call.concurrency) <= 2 + call.concurrency / 6 && call.seconds > 0.7 * last_seconds;
+            let is_next = call.ended_meanwhile.abs_diff(call.concurrency) <= 2 + call.concurrency / 6
+                && call.seconds > 0.7 * last_seconds;
             self.calls_in_order = if is_next { self.calls_in_order.saturating_add(1) } else { 0 };
-            self.last_in_order = (self.calls_in_order >= Self::CALLS_MIN && call.concurrency > 4).then_some(point);
+            self.last_in_order =
+                (self.calls_in_order >= Self::CALLS_MIN && call.concurrency > 4).then_some(point);
             self.timeouts = 0;
             return false;
         }
@@ -42,6 +44,8 @@ impl Collapse {
         self.timeouts = self.timeouts.saturating_add(1);
         self.timeouts as usize >= (Self::CALLS_MIN as usize).max(call.concurrency / 8)
             && self.best.is_some_and(|best| 2.5 * best.mean < call.seconds)
-            && self.last_in_order.is_some_and(|last| (0.5 * call.seconds..=1.1 * call.seconds).contains(&last.seconds))
+            && self
+                .last_in_order
+                .is_some_and(|last| (0.5 * call.seconds..=1.1 * call.seconds).contains(&last.seconds))
     }
 }

@@ -213,7 +213,8 @@ impl Control {
         }
 
         let seconds = test.times.mean * (1.0 - 1.5 * test.times.spread().max(0.15) / test.times.count.sqrt());
-        let earlier = if test.earlier_calls >= 16.0 { test.earlier_calls / test.earlier_seconds } else { 0.0 };
+        let earlier =
+            if test.earlier_calls >= 16.0 { test.earlier_calls / test.earlier_seconds } else { 0.0 };
         let kept = self.limit as f64 / seconds / earlier.max(test.before.throughput());
 
         let is_as_slow = test.times.count >= 12.0 && seconds > Self::USELESS_CUT * test.before.seconds;
@@ -226,7 +227,8 @@ impl Control {
             seconds: (round.call_seconds / round.ended as f64).max(SECONDS_MIN),
         };
         let slowdown = point.seconds / self.usual_seconds();
-        let target = (point.concurrency * Self::SLOWDOWN_TARGET / slowdown).min(3.0 * point.concurrency).ceil();
+        let target =
+            (point.concurrency * Self::SLOWDOWN_TARGET / slowdown).min(3.0 * point.concurrency).ceil();
 
         self.calm_rounds = if round.was_full { 0 } else { self.calm_rounds + 1 };
         self.steady_rounds += u32::from(round.was_full);

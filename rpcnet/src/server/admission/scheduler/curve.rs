@@ -96,7 +96,8 @@ impl Curve {
 
         let has_changed = self.outliers == Self::OUTLIERS_MAX;
         if has_changed {
-            let earlier_usual = self.earlier_usual.or(self.usual().map(|usual| (usual, Self::EARLIER_USUAL_CALLS)));
+            let earlier_usual =
+                self.earlier_usual.or(self.usual().map(|usual| (usual, Self::EARLIER_USUAL_CALLS)));
             *self = Self { earlier_usual, ..Self::default() };
         }
         has_changed
@@ -104,7 +105,8 @@ impl Curve {
 
     #[inline]
     pub(super) fn add(&mut self, EndedCall { concurrency, seconds, ended_meanwhile, .. }: EndedCall) {
-        self.earlier_usual = self.earlier_usual.and_then(|(usual, calls)| Some((usual, calls.checked_sub(1)?)));
+        self.earlier_usual =
+            self.earlier_usual.and_then(|(usual, calls)| Some((usual, calls.checked_sub(1)?)));
         self.order = 0.95 * self.order + if 2 * ended_meanwhile > concurrency { seconds } else { -seconds };
 
         let index = Self::level_of(concurrency);
@@ -156,7 +158,8 @@ impl Curve {
 
     /// Returns the point of this concurrency, if the throughput of the nearest lower level cannot rise.
     pub(super) fn extrapolate(&self, concurrency: usize) -> Option<Point> {
-        let level = self.levels[..=Self::level_of(concurrency)].iter().rfind(|level| level.times.count >= 2.0)?;
+        let level =
+            self.levels[..=Self::level_of(concurrency)].iter().rfind(|level| level.times.count >= 2.0)?;
         let concurrency = concurrency as f64;
         Some(Point { concurrency, seconds: concurrency / level.point().throughput() })
     }
@@ -171,7 +174,8 @@ impl Curve {
     #[inline]
     pub(super) fn overload_at(&self, index: usize, usual: Times) -> Option<Point> {
         let level = self.levels[index];
-        let is_slow = index >= Self::LEVEL_MIN && level.times.mean > SLOWDOWN_MAX * usual.mean.max(SECONDS_MIN);
+        let is_slow =
+            index >= Self::LEVEL_MIN && level.times.mean > SLOWDOWN_MAX * usual.mean.max(SECONDS_MIN);
         (is_slow && self.has_risen(index, usual, 2.0)).then(|| level.point())
     }
 

@@ -52,7 +52,14 @@ struct Watch {
 
 impl Default for Watch {
     fn default() -> Self {
-        Self { surge: usize::MAX, surge_min: SURGE_CALLS_MIN, release_at: None, is_released: false, usual: None, ended: 0 }
+        Self {
+            surge: usize::MAX,
+            surge_min: SURGE_CALLS_MIN,
+            release_at: None,
+            is_released: false,
+            usual: None,
+            ended: 0,
+        }
     }
 }
 
@@ -72,7 +79,13 @@ const STALLS_MAX: u32 = 4;
 
 impl Limit {
     pub(super) fn new() -> Self {
-        Self { curve: Curve::default(), collapse: Collapse::default(), state: State::Watching(Watch::default()), progress_at: None, stalls: 0 }
+        Self {
+            curve: Curve::default(),
+            collapse: Collapse::default(),
+            state: State::Watching(Watch::default()),
+            progress_at: None,
+            stalls: 0,
+        }
     }
 
     /// Returns the number of calls that can run now.
@@ -123,7 +136,13 @@ impl Limit {
 
     /// Records the end of a call, after which `running` calls remain. Returns true if this has cut the limit.
     #[inline]
-    pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, recent: Times, running: usize) -> bool {
+    pub(super) fn handle_ended(
+        &mut self,
+        now: Instant,
+        call: EndedCall,
+        recent: Times,
+        running: usize,
+    ) -> bool {
         (self.progress_at, self.stalls) = (Some(now), 0);
         let level = Curve::level_of(call.concurrency);
 
@@ -167,7 +186,9 @@ impl Limit {
         let Some(point) = self.curve.extrapolate(running) else { return };
         match &mut self.state {
             State::Watching(_) => _ = self.start_limit(now, point, running),
-            State::Limited(control) if running <= control.limit && recent.mean > SLOWDOWN_MAX * control.usual.mean => {
+            State::Limited(control)
+                if running <= control.limit && recent.mean > SLOWDOWN_MAX * control.usual.mean =>
+            {
                 control.cut(point, running);
             }
             State::Limited(_) => {}
@@ -182,7 +203,8 @@ impl Limit {
         let surge_min = SURGE_CALLS_MIN.max(2 * control.demand);
 
         self.curve = Curve::starting_with(control.limit, Times { count: 4.0, ..recent });
-        self.state = State::Watching(Watch { surge: surge_min, surge_min, usual: Some(recent), ..Watch::default() });
+        self.state =
+            State::Watching(Watch { surge: surge_min, surge_min, usual: Some(recent), ..Watch::default() });
     }
 
     /// Starts with the concurrency at which calls had their best time.
@@ -193,7 +215,11 @@ impl Limit {
         let concurrency = (last.throughput() * best.mean).max(1.0);
 
         self.curve = Curve::starting_with(concurrency as usize, best);
-        self.start_limit(now, Point { concurrency: 8.0 * concurrency, seconds: call.seconds.max(8.0 * best.mean) }, running)
+        self.start_limit(
+            now,
+            Point { concurrency: 8.0 * concurrency, seconds: call.seconds.max(8.0 * best.mean) },
+            running,
+        )
     }
 
     /// Returns false if the usual time is not known.
@@ -234,7 +260,8 @@ impl Limit {
     ///
     /// Handlers that wait for further calls, such as long polls and barriers, would never end under a limit.
     pub(super) fn next_timeout(&self, recent: Times) -> Option<Instant> {
-        let pause = Duration::from_secs_f64(recent.mean * (1.0 + 4.0 * recent.spread()).max(3.0)).max(PAUSE_MIN);
+        let pause =
+            Duration::from_secs_f64(recent.mean * (1.0 + 4.0 * recent.spread()).max(3.0)).max(PAUSE_MIN);
         let stalled_at = self.progress_at.map(|at| at + pause + pause / STALLS_MAX * self.stalls);
 
         match &self.state {
@@ -260,7 +287,9 @@ impl Limit {
                 control.handle_stall(running);
                 self.stalls += 1;
             }
-            State::Limited(_) => (self.curve, self.state) = (Curve::default(), State::Watching(Watch::default())),
+            State::Limited(_) => {
+                (self.curve, self.state) = (Curve::default(), State::Watching(Watch::default()))
+            }
         }
     }
 }

@@ -18,12 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use self::{
-    curve::EndedCall,
-    limit::Limit,
-    queue::Queue,
-    times::Times,
-};
+use self::{curve::EndedCall, limit::Limit, queue::Queue, times::Times};
 use crate::base::Priority;
 
 /// Identifies a waiting call.
@@ -67,7 +62,9 @@ pub(super) enum Ending {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// The call has reached its `wait_max`. `None` means that it would probably be shed.
-    Full { expected_wait: Option<Duration> },
+    Full {
+        expected_wait: Option<Duration>,
+    },
     QueueFull,
     /// The call can no longer finish before its deadline.
     Expired,
@@ -208,7 +205,9 @@ impl Scheduler {
             self.refuse(method, ticket, refusal);
         } else {
             let (call_time, state) = (self.time_needed(method), &mut self.methods[method]);
-            state.limit.handle_held(now, call.deadline.map(|deadline| deadline.saturating_duration_since(now)));
+            state
+                .limit
+                .handle_held(now, call.deadline.map(|deadline| deadline.saturating_duration_since(now)));
             state.queue.push(now, ticket, call, call_time);
 
             self.queued += 1;
@@ -240,14 +239,23 @@ impl Scheduler {
             method.recent.add(seconds, RECENT_CALLS);
 
             if method.gate == Gate::Automatic {
-                let (Run { concurrency, started_at, is_settled, ended_before, .. }, has_timed_out) = (run, ending == Ending::TimedOut);
+                let (Run { concurrency, started_at, is_settled, ended_before, .. }, has_timed_out) =
+                    (run, ending == Ending::TimedOut);
                 let ended_meanwhile = method.ended.wrapping_sub(ended_before);
-                let call = EndedCall { concurrency, seconds, has_timed_out, settled_start: is_settled.then_some(started_at), ended_meanwhile };
+                let call = EndedCall {
+                    concurrency,
+                    seconds,
+                    has_timed_out,
+                    settled_start: is_settled.then_some(started_at),
+                    ended_meanwhile,
+                };
 
                 let was_limited = method.limit.found().is_some();
                 let is_cut = method.limit.handle_ended(now, call, method.recent, method.counts.running);
                 if is_cut || method.limit.is_testing() {
-                    self.methods.iter_mut().for_each(|other| other.limit.join_cut(now, other.recent, other.counts.running));
+                    self.methods
+                        .iter_mut()
+                        .for_each(|other| other.limit.join_cut(now, other.recent, other.counts.running));
                 } else if was_limited && method.queue.len() > 0 {
                     method.limit.handle_held(now, method.queue.time_left(now));
                 }
@@ -269,8 +277,9 @@ impl Scheduler {
     }
 
     /// Records that a handler continues without its caller (+1), or that such a handler has ended (-1).
-    pub(super) fn handle_abandoned(&mut self, method: usize, change: isize) {
+    pub(super) fn handle_abandoned(&mut self, now: Instant, method: usize, change: isize) {
         self.methods[method].abandoned = self.methods[method].abandoned.saturating_add_signed(change);
+        self.start_waiting(now);
     }
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
@@ -311,7 +320,8 @@ impl Scheduler {
 
     /// Returns the time in which any call was waiting.
     pub(super) fn waiting_time(&self, now: Instant) -> Duration {
-        self.waiting_time + self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+        self.waiting_time
+            + self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
     /// Estimates how long a call waits behind this number of calls.
@@ -372,12 +382,20 @@ impl Scheduler {
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
         }
-        Run { method: index, started_at: now, concurrency: method.counts.running, is_settled, ended_before: method.ended }
+        Run {
+            method: index,
+            started_at: now,
+            concurrency: method.counts.running,
+            is_settled,
+            ended_before: method.ended,
+        }
     }
 
     /// Returns whether no method still runs the calls from before a cut of its limit. They would spoil the tests of all methods.
     fn are_limits_settled(&self) -> bool {
-        self.methods.iter().all(|method| !method.limit.is_testing() || method.counts.running <= method.limit.value())
+        self.methods
+            .iter()
+            .all(|method| !method.limit.is_testing() || method.counts.running <= method.limit.value())
     }
 
     fn refusal_at_arrival(&mut self, now: Instant, index: usize, call: &Call) -> Option<Refusal> {
@@ -387,31 +405,44 @@ impl Scheduler {
 
         // A call that an automatic limit holds back takes the place that it would have had among the running ones.
         let Ceilings { running_max, queued_max, .. } = self.ceilings;
-        let (call_time, method) = (self.time_needed(index), &mut self.methods[index]);
+        let (call_time, method) = (self.time_needed(index), &self.methods[index]);
         let are_slots_full = matches!(method.gate, Gate::Slots(_)) && method.queue.len() >= queued_max;
-        let is_queue_full = are_slots_full || self.running + self.queued >= running_max.saturating_add(queued_max);
+        let is_queue_full =
+            are_slots_full || self.running + self.queued >= running_max.saturating_add(queued_max);
 
-        if call.wait_max == Some(Duration::ZERO) && !is_queue_full {
-            let calls_ahead = method.queue.calls_ahead(now, call, call_time);
-            return Some(Refusal::Full { expected_wait: calls_ahead.map(|calls| self.expected_wait(index, calls)) });
-        }
-        if is_queue_full && !self.displace(now, index, call, are_slots_full) {
-            self.methods[index].queue.handle_overflow(now, call, call_time);
+        let displaced = is_queue_full.then(|| self.find_displaceable(index, call, are_slots_full));
+        let queue = &mut self.methods[index].queue;
+        if displaced == Some(None) {
+            queue.handle_overflow(now, call, call_time);
             return Some(Refusal::QueueFull);
+        }
+
+        if call.wait_max == Some(Duration::ZERO) {
+            let calls_ahead = queue.calls_ahead(now, call, call_time);
+            return Some(Refusal::Full {
+                expected_wait: calls_ahead.map(|calls| self.expected_wait(index, calls)),
+            });
+        }
+        if let Some((method, ticket)) = displaced.flatten() {
+            self.handle_cancelled(now, method, ticket);
+            self.refuse(method, ticket, Refusal::QueueFull);
         }
         None
     }
 
-    /// Refuses a waiting call of a lower priority or of a busier flow, to make room for `call`. Returns false if there is none.
-    fn displace(&mut self, now: Instant, index: usize, call: &Call, is_within_method: bool) -> bool {
+    /// Returns a waiting call of a lower priority or of a busier flow than `call`, with its method.
+    fn find_displaceable(
+        &self,
+        index: usize,
+        call: &Call,
+        is_within_method: bool,
+    ) -> Option<(usize, Ticket)> {
         let own_len = self.methods[index].queue.flow_len(call);
         let methods = self.waiting.iter().filter(|other| !is_within_method || **other == index);
-        let found = methods.filter_map(|other| Some((self.methods[*other].queue.displaceable(call, own_len)?, *other)));
+        let found = methods
+            .filter_map(|other| Some((self.methods[*other].queue.displaceable(call, own_len)?, *other)));
 
-        let Some(((_, _, ticket), method)) = found.max() else { return false };
-        self.handle_cancelled(now, method, ticket);
-        self.refuse(method, ticket, Refusal::QueueFull);
-        true
+        found.max().map(|((_, _, ticket), method)| (method, ticket))
     }
 
     /// Starts waiting calls while there is room. Methods that share a limit take turns within each priority.
@@ -421,8 +452,11 @@ impl Scheduler {
     }
 
     fn start_next(&mut self, now: Instant) -> bool {
-        let rank = |index: &usize| (self.methods[*index].queue.next_priority(), Reverse(self.methods[*index].served_at));
-        let Some(index) = self.waiting.iter().copied().filter(|index| self.has_room(*index)).max_by_key(rank) else {
+        let rank = |index: &usize| {
+            (self.methods[*index].queue.next_priority(), Reverse(self.methods[*index].served_at))
+        };
+        let Some(index) = self.waiting.iter().copied().filter(|index| self.has_room(*index)).max_by_key(rank)
+        else {
             return false;
         };
 
@@ -446,9 +480,13 @@ impl Scheduler {
 
     fn refuse_due(&mut self, now: Instant, index: usize) {
         loop {
-            let full = Refusal::Full { expected_wait: Some(self.expected_wait(index, self.methods[index].queue.len())) };
+            let full = Refusal::Full {
+                expected_wait: Some(self.expected_wait(index, self.methods[index].queue.len())),
+            };
             let call_time = self.time_needed(index);
-            let Some((ticket, refusal)) = self.methods[index].queue.pop_due(now, call_time, full) else { return };
+            let Some((ticket, refusal)) = self.methods[index].queue.pop_due(now, call_time, full) else {
+                return;
+            };
 
             self.refuse(index, ticket, refusal);
             self.handle_dequeued(now, index);

@@ -164,7 +164,11 @@ impl Queue {
     }
 
     /// Removes the call whose turn it is. It starts, unless it can no longer finish.
-    pub(super) fn pop(&mut self, now: Instant, call_time: Duration) -> Option<(Ticket, Result<Waiter, Refusal>)> {
+    pub(super) fn pop(
+        &mut self,
+        now: Instant,
+        call_time: Duration,
+    ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
         let ticket = self.next_ticket()?;
         if self.waiters[&ticket].expires_at(call_time).is_some_and(|at| at <= now) {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
@@ -185,7 +189,12 @@ impl Queue {
     }
 
     /// Removes a call whose wait is over. `full` is the refusal for a call that moves on.
-    pub(super) fn pop_due(&mut self, now: Instant, call_time: Duration, full: Refusal) -> Option<(Ticket, Refusal)> {
+    pub(super) fn pop_due(
+        &mut self,
+        now: Instant,
+        call_time: Duration,
+        full: Refusal,
+    ) -> Option<(Ticket, Refusal)> {
         self.end_overload_if_over(now, call_time);
 
         loop {
@@ -200,7 +209,11 @@ impl Queue {
     }
 
     /// Returns a waiting call that has less right to its place than `call`, with its priority and the length of its flow.
-    pub(super) fn displaceable(&self, call: &Call, own_len: usize) -> Option<(Reverse<Priority>, usize, Ticket)> {
+    pub(super) fn displaceable(
+        &self,
+        call: &Call,
+        own_len: usize,
+    ) -> Option<(Reverse<Priority>, usize, Ticket)> {
         /// The flows at the end of the order have had the most turns.
         const SEARCHED_FLOWS: usize = 8;
 
@@ -305,7 +318,8 @@ impl Queue {
 
     fn add_pressure(&mut self, now: Instant) {
         let pressure = self.overload.as_ref().map_or(PRESSURE_MAX / 2, |overload| overload.pressure);
-        self.overload = Some(Overload { lost_at: now, pressure: PRESSURE_MAX.min(pressure + STARTS_PER_LOSS) });
+        self.overload =
+            Some(Overload { lost_at: now, pressure: PRESSURE_MAX.min(pressure + STARTS_PER_LOSS) });
     }
 
     fn end_overload_if_over(&mut self, now: Instant, call_time: Duration) {

@@ -10,6 +10,9 @@ pub(super) struct Times {
 }
 
 impl Times {
+    /// A lower mean has no spread. Its square can be too small for an `f64`.
+    const MEAN_MIN: f64 = 1e-9;
+
     /// Adds a sample to the average of about `window` samples. Returns its share of the average.
     #[inline]
     pub(super) fn add(&mut self, seconds: f64, window: f64) -> f64 {
@@ -42,11 +45,19 @@ impl Times {
     /// Returns how many calls show as much about the mean as one call of a constant duration, at most 16.
     #[inline]
     pub(super) fn calls_per_sample(self) -> f64 {
-        if self.mean > 0.0 { (self.mean_square / (self.mean * self.mean)).clamp(1.0, 16.0) } else { 1.0 }
+        if self.mean > Self::MEAN_MIN {
+            (self.mean_square / (self.mean * self.mean)).clamp(1.0, 16.0)
+        } else {
+            1.0
+        }
     }
 
     /// Returns the standard deviation as a multiple of the mean.
     pub(super) fn spread(self) -> f64 {
-        if self.mean > 0.0 { (self.mean_square / (self.mean * self.mean) - 1.0).max(0.0).sqrt() } else { 0.0 }
+        if self.mean > Self::MEAN_MIN {
+            (self.mean_square / (self.mean * self.mean) - 1.0).max(0.0).sqrt()
+        } else {
+            0.0
+        }
     }
 }

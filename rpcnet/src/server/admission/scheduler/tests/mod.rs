@@ -1,3 +1,136 @@
+//! The scheduler in a queueing model. The scenario `load` measures whole clusters.
+
 mod model;
-mod explore;
-mod scenarios;
+
+use fastrand::Rng;
+
+use self::model::{Job, arrivals, exponential, gamma, simulate};
+use crate::base::Priority;
+
+/// A pool that is never full.
+const ROOMY: usize = 1 << 30;
+
+/// Returns the share of the pool's time in this period that has served successful calls, and their median latency.
+fn useful_work(jobs: &[Job], pool: usize, during: std::ops::Range<f64>) -> (f64, f64) {
+    let served: Vec<_> = jobs
+        .iter()
+        .filter_map(|job| Some((job.work, job.latency.filter(|it| during.contains(&(job.at + it)))?)))
+        .collect();
+    let work: f64 = served.iter().map(|(work, _)| work).sum();
+
+    let mut latencies: Vec<_> = served.iter().map(|(_, latency)| *latency).collect();
+    latencies.sort_by(f64::total_cmp);
+    (work / pool as f64 / (during.end - during.start), latencies[latencies.len() / 2])
+}
+
+/// Asserts that each call succeeds whose work fits its timeout. `work` gets the time of the arrival.
+fn assert_loses_nothing(
+    pool: usize,
+    phases: &[(f64, f64)],
+    timeout: f64,
+    work: impl Fn(&mut Rng, f64) -> f64,
+) {
+    for seed in 0..3 {
+        let rng = &mut Rng::with_seed(seed);
+        let jobs = arrivals(rng, phases).into_iter().map(|at| Job::new(at, work(rng, at), timeout)).collect();
+
+        let lost = simulate(pool, jobs)
+            .iter()
+            .filter(|job| job.latency.is_none() && job.work < 0.95 * timeout)
+            .count();
+        assert_eq!(lost, 0, "seed {seed}, phases {phases:?}");
+    }
+}
+
+#[test]
+fn an_overloaded_pool_stays_useful_and_fast() {
+    for (call_time, timeout, pool, factor) in
+        [(0.05, 10.0, 4, 2.0), (0.05, 10.0, 4, 10.0), (0.05, 10.0, 16, 1.3), (5.0, 60.0, 4, 2.0)]
+    {
+        let (rng, capacity) = (&mut Rng::with_seed(1), pool as f64 / call_time);
+        let times =
+            arrivals(rng, &[(0.5 * capacity, 100.0 * call_time), (factor * capacity, 800.0 * call_time)]);
+        let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, call_time), timeout)).collect();
+
+        let (useful, median) = useful_work(&simulate(pool, jobs), pool, 100.0 * call_time..900.0 * call_time);
+        assert!(
+            useful > 0.95 && median < 6.0 * call_time,
+            "{factor} times {capacity}/s: {useful}, {median} s"
+        );
+    }
+}
+
+#[test]
+fn methods_that_share_a_pool_stay_useful() {
+    let rng = &mut Rng::with_seed(2);
+    let times = arrivals(rng, &[(40.0, 10.0), (160.0, 60.0)]);
+    let jobs = times
+        .into_iter()
+        .map(|at| Job { method: rng.usize(..2), ..Job::new(at, gamma(rng, 0.05), 10.0) })
+        .collect();
+
+    let (useful, _) = useful_work(&simulate(4, jobs), 4, 10.0..70.0);
+    assert!(useful > 0.9, "{useful}");
+}
+
+#[test]
+fn a_flood_displaces_neither_a_quiet_caller_nor_a_higher_priority() {
+    let rng = &mut Rng::with_seed(3);
+    let jobs = arrivals(rng, &[(40.0, 5.0), (240.0, 40.0)]).into_iter().map(|at| {
+        let (caller, priority) =
+            [(1, Priority::Normal), (0, Priority::High)].get(rng.usize(..50)).copied().unwrap_or_default();
+        Job { caller, priority, ..Job::new(at, gamma(rng, 0.05), 10.0) }
+    });
+
+    let jobs = simulate(4, jobs.collect());
+    let lost: Vec<_> = jobs.iter().filter(|job| job.latency.is_none()).collect();
+    assert!(lost.len() > 5_000 && lost.iter().all(|job| (job.caller, job.priority) == (0, Priority::Normal)));
+}
+
+#[test]
+fn loads_that_fit_their_deadlines_lose_nothing() {
+    let work = |rng: &mut Rng, _| gamma(rng, 0.05);
+
+    assert_loses_nothing(4, &[(56.0, 100.0)], 10.0, work);
+    assert_loses_nothing(4, &[(20.0, 10.0), (60_000.0, 0.01), (20.0, 15.0)], 10.0, work);
+    assert_loses_nothing(4, &[(20.0, 10.0), (160.0, 6.0), (20.0, 15.0)], 10.0, work);
+}
+
+#[test]
+fn a_provider_that_gets_slower_but_has_room_loses_nothing() {
+    for concurrency in [3.0, 10.0, 40.0] {
+        for (usual, factor) in [(0.05, 20.0), (0.4, 20.0), (1.0, 4.0)] {
+            let work = |rng: &mut Rng, at| {
+                usual * (0.9 + 0.2 * rng.f64()) * if at > 50.0 * usual { factor } else { 1.0 }
+            };
+            assert_loses_nothing(ROOMY, &[(concurrency / usual, (50.0 + 8.0 * factor) * usual)], 10.0, work);
+        }
+
+        let phases = [(concurrency / 0.05, 12.0)];
+        assert_loses_nothing(ROOMY, &phases, 10.0, |rng, at| {
+            gamma(rng, if at > 2.0 { 1.0 } else { 0.05 }).min(5.0)
+        });
+        assert_loses_nothing(ROOMY, &phases, 10.0, |_, at| 0.05 + (at - 2.0).max(0.0) / 10.0);
+    }
+}
+
+#[test]
+fn rare_long_calls_lose_nothing() {
+    assert_loses_nothing(ROOMY, &[(200.0, 20.0)], 10.0, |rng, _| {
+        if rng.f64() < 0.02 { 5.0 } else { gamma(rng, 0.05) }
+    });
+}
+
+#[test]
+fn a_surge_with_room_loses_nothing_even_if_calls_need_most_of_their_time() {
+    for seconds in [0.1, 2.0, 8.0] {
+        let phases = [(1.0 / seconds, 50.0 * seconds), (200_000.0, 0.01)];
+        assert_loses_nothing(ROOMY, &phases, 10.0, |rng, _| seconds * (0.9 + 0.2 * rng.f64()));
+    }
+}
+
+#[test]
+fn long_polls_that_end_with_their_deadline_are_no_overload() {
+    let work = |rng: &mut Rng, at| if at < 50.0 { 0.1 } else { exponential(rng, 60.0) };
+    assert_loses_nothing(ROOMY, &[(2.0, 50.0), (2_000.0, 1.0), (60.0, 100.0)], 30.0, work);
+}

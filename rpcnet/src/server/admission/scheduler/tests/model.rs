@@ -28,7 +28,17 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn new(at: f64, work: f64, timeout: f64) -> Self {
         let priority = Priority::Normal;
-        Self { at, work, timeout, caller: 0, priority, method: 0, uses_pool: true, waited: 0.0, latency: None }
+        Self {
+            at,
+            work,
+            timeout,
+            caller: 0,
+            priority,
+            method: 0,
+            uses_pool: true,
+            waited: 0.0,
+            latency: None,
+        }
     }
 }
 
@@ -90,7 +100,6 @@ pub(super) fn simulate(pool: usize, jobs: Vec<Job>) -> Vec<Job> {
     (0..4).for_each(|_| _ = model.scheduler.add_method(Gate::Automatic));
     (0..model.jobs.len()).for_each(|job| model.schedule(model.time(model.jobs[job].at), Event::Arrival(job)));
 
-    let mut last=vec![];
     let mut now = model.epoch;
     loop {
         let next = model.events.first_key_value().map(|((at, _), _)| *at);
@@ -105,7 +114,6 @@ pub(super) fn simulate(pool: usize, jobs: Vec<Job>) -> Vec<Job> {
             return model.jobs;
         }
         model.start_handlers(now);
-        if TRACE.get() { let v:Vec<_>=model.scheduler.methods.iter().map(|m|(m.limit.found().is_some(),m.limit.value() as i64,m.limit.seconds_max()>1e9)).map(|(f,v,n)|if f {v} else if n {-9} else if v<0 {-1} else {0}).collect(); if v!=last { println!("t={:.2} {:?} run={:?} pool={} q={} us={:.3}",(now-model.epoch).as_secs_f64(),v,model.scheduler.methods.iter().map(|m|m.counts.running).collect::<Vec<_>>(),model.pool_queue.len(),model.scheduler.queued,model.scheduler.methods[0].limit.seconds_max()/2.0); last=v; } }
     }
 }
 
@@ -137,7 +145,11 @@ impl Model {
             Event::Deadline(index) => {
                 if let Some(run) = self.runs.remove(&index) {
                     let had_most_time = self.jobs[index].waited < self.jobs[index].timeout / 2.0;
-                    self.scheduler.handle_ended(now, run, if had_most_time { Ending::TimedOut } else { Ending::Finished });
+                    self.scheduler.handle_ended(
+                        now,
+                        run,
+                        if had_most_time { Ending::TimedOut } else { Ending::Finished },
+                    );
                 }
             }
         }
@@ -166,4 +178,3 @@ impl Model {
         }
     }
 }
-thread_local!{pub(super) static TRACE: std::cell::Cell<bool> = std::cell::Cell::new(false);}
