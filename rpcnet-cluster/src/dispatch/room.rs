@@ -236,10 +236,15 @@ impl ResilientCall<'_> {
         let visited = if self.needs_handover(available) { &refused.visited[..] } else { &[] };
         let wait = refused.expected_wait;
 
+        // If most workers are out, the cause is often a common check, and the few others cannot serve all calls. Their refusals would
+        // use up the budget before any call has reached the rest.
+        let others = || (0..available.workers.len()).filter(|index| !best.contains(index));
+        let are_most_out = is_majority(available.workers.len() - best.len(), available.workers.len());
+
         let is_worthwhile = full.len() < TRIES_RANGE.0 || now - refused.search_started_at < wait / 2;
         if !is_worthwhile
             || full.len().max(visited.len()) >= TRIES_RANGE.1
-            || !self.with_record(now, |record| record.searches.permits_search(now))
+            || !(are_most_out || self.with_record(now, |record| record.searches.permits_search(now)))
         {
             return Vec::new();
         }
@@ -250,19 +255,11 @@ impl ResilientCall<'_> {
             !has_refused && !visited.contains(&worker.instance()) && worker.candidate(now).weight() > 0
         };
         let untried: Vec<_> = best.iter().copied().filter(is_untried).collect();
-        if !untried.is_empty() {
+        if !untried.is_empty() || !are_most_out {
             return untried;
         }
 
-        // If most workers are out, the cause is often a common check, and the few others cannot serve all calls.
-        let others = || (0..available.workers.len()).filter(|index| !best.contains(index));
-        if !is_majority(others().count(), available.workers.len()) {
-            return Vec::new();
-        }
-        others()
-            .filter(is_untried)
-            .filter(|index| self.is_last_resort(now, available.workers[*index], wait))
-            .collect()
+        others().filter(is_untried).filter(|index| self.is_last_resort(now, available.workers[*index], wait)).collect()
     }
 
     /// Returns whether a worker that normally gets no calls is better than this wait.
