@@ -24,6 +24,7 @@ const PURE_PATHS: [&str; 30] = [
     "rpcnet-cluster/src/base/selector",
     "rpcnet-cluster/src/base/backoff.rs",
     "rpcnet-cluster/src/base/sliding_window.rs",
+    "rpcnet-cluster/src/base/slow_start.rs",
     "rpcnet-cluster/src/circuit_breaker/state_machine.rs",
     "rpcnet-cluster/src/circuit_breaker/success_rate.rs",
     "rpcnet-cluster/src/dispatch/select/load_shedding.rs",

@@ -7,6 +7,7 @@
 //! | `interface` | the interface of link-local addresses |
 //! | `event`, `published_view` | the changes of a cluster, and subscriptions to them |
 //! | `circuit_state` | the state of a circuit breaker or an ejected worker |
+//! | `slow_start` | the growing share of a worker that has started to get calls |
 //! | `backoff`, `sliding_window`, `time` | growing delays, expiring counts, and times that cannot overflow |
 
 mod backoff;
@@ -19,6 +20,7 @@ mod node;
 mod published_view;
 mod selector;
 mod sliding_window;
+mod slow_start;
 mod tags;
 mod time;
 
@@ -35,6 +37,7 @@ pub(crate) use interface::Interface;
 pub(crate) use node::DEPARTED_MEMBERS_MAX;
 pub(crate) use published_view::{PublishedView, Subscription, View};
 pub(crate) use sliding_window::SlidingWindow;
+pub(crate) use slow_start::slow_start_factor;
 pub(crate) use tags::{NOT_READY_TAG, split_services};
 pub(crate) use time::{DELAY_MAX, add_clamped};
 

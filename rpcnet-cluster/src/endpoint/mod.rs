@@ -486,6 +486,7 @@ impl Endpoint {
         }
         if before.has_failed() && !after.has_failed() {
             state.appeared_at = Some(now());
+            self.load.handle_reachable(now());
         }
         if after.has_failed() && !before.has_failed() {
             let error = state.last_error.as_deref();

@@ -125,6 +125,7 @@ impl RegistryTask {
         let before = self.publisher.snapshot();
         snapshot.departed = departed_workers(&before, &snapshot);
         mark_appeared_workers(&before, &snapshot, now);
+        begin_slow_starts(&before, &snapshot, now);
         self.publisher.publish(snapshot, cluster_events);
     }
 }
@@ -146,6 +147,19 @@ fn departed_workers(before: &Snapshot, after: &Snapshot) -> Arc<[NodeId]> {
 
 fn has_worker(snapshot: &Snapshot, id: NodeId) -> bool {
     snapshot.workers.binary_search_by_key(&id, |worker| worker.id).is_ok()
+}
+
+/// Begins the slow start of the workers that take calls in `after`, but not in `before`. A worker that is starting has the tag of a
+/// draining one.
+fn begin_slow_starts(before: &Snapshot, after: &Snapshot, now: std::time::Instant) {
+    let takes_calls = |worker: &Worker| worker.is_ready() && !worker.is_draining();
+
+    for worker in after.workers.iter().filter(|worker| takes_calls(worker)) {
+        let index = before.workers.binary_search_by_key(&worker.id, |worker| worker.id);
+        if !index.is_ok_and(|index| takes_calls(&before.workers[index])) {
+            worker.endpoint().load().handle_announced(now);
+        }
+    }
 }
 
 /// Marks the workers that `after` adds. A process can be much older, for example if the cluster has reported it as failed for a while.
