@@ -125,7 +125,7 @@ use crate::{
 /// 5. Workers that are neither suspected by the cluster nor degraded.
 /// 6. Workers in the [preferred zone](crate::Balancer#zone-aware-routing) that have spare capacity.
 /// 7. In a large cluster: the workers of the client's [subset](crate::Balancer::subset_size).
-/// 8. Workers that slow start does not exclude. The share of a new worker grows over 10 s.
+/// 8. Workers that slow start does not exclude. The share of a new or recovered worker grows over 10 s.
 ///
 /// The strategy of the registry's [`Balancer`](crate::Balancer) selects one of the rest. A keyed call skips steps 5 to 8, and
 /// its request id selects the worker.

@@ -17,10 +17,13 @@ use std::time::{Duration, Instant};
 
 use super::{
     counts::Counts,
-    peer_group::PeerGroup,
+    key_trials::KeyResult,
+    peer_group::{PeerGroup, UsualTimes},
     settings::Ejection,
+    shedding::Shedding,
     streak::{Finding, PeerResults, Streak},
 };
+use crate::base::{is_majority, slow_start_factor};
 
 /// The health of one method on one worker.
 ///
@@ -28,6 +31,8 @@ use super::{
 /// complete, [`handle_responded`](Self::handle_responded) if the method returns `Ok`, and [`handle_ended`](Self::handle_ended).
 #[derive(Debug)]
 pub(super) struct MethodHealth {
+    /// Identifies the worker in its group.
+    number: u64,
     state: State,
     /// Increases with each ejection, probe and recovery. Attempts from an earlier epoch are ignored.
     epoch: u64,
@@ -35,6 +40,8 @@ pub(super) struct MethodHealth {
     consecutive_failures: u32,
     /// Two earlier values of the results of the peers. The recent results are those since the first.
     peer_checkpoints: [Counts; 2],
+    /// The results of the peers at the start of the last ejection.
+    peers_at_ejection: Counts,
     streak: Option<Box<Streak>>,
     /// The attempts that were sent since the last response, and have not ended.
     waiting: u32,
@@ -44,6 +51,11 @@ pub(super) struct MethodHealth {
     stalled_since: Option<Instant>,
     last_response_at: Option<Instant>,
     last_connection_loss_at: Option<Instant>,
+    shedding: Shedding,
+    /// Whether a key can be on trial at other workers.
+    has_key_trial: bool,
+    /// When the last ejection has ended. `None` after the slow start that follows it.
+    restored_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -67,6 +79,8 @@ struct Hold {
     peer_calls: u64,
     /// Whether the worker was ejected because its responses were overdue.
     is_stall: bool,
+    /// It also lasts until the group has this number of attempts. Otherwise it could end between two calls of a client.
+    attempt_count: u64,
 }
 
 /// Whether a worker should get a call of the method.
@@ -133,6 +147,8 @@ impl MethodHealth {
     const PAUSE_MAX: Duration = Duration::from_secs(2);
     /// The number of results of the peers between two probes. Probes are then at most 0.5 % of the calls.
     const EJECTION_PEER_CALLS: u64 = 200;
+    /// The number of attempts between two probes if calls are rare, per ejected worker.
+    const EJECTION_ATTEMPTS_MIN: u64 = 10;
     /// The shortest stall that ejects a worker. It is longer than a TCP retransmission or the throttling of a container.
     const STALL_MIN: Duration = Duration::from_millis(500);
     /// The time after which a long probe, such as an upload, permits another one.
@@ -141,7 +157,7 @@ impl MethodHealth {
     const PROBE_STREAM_DURATION: Duration = Duration::from_secs(1);
     /// Probes are repeated until a healthy worker would fail all of them with less than this probability.
     const PROBE_CHANCE_MAX: f64 = 0.05;
-    /// An overloaded worker is healthy if it has responded within this time. Ejecting it would overload its peers.
+    /// An overloaded worker is healthy if it has responded within this time, or that of a slow call. Ejecting it would overload its peers.
     const OVERLOAD_GRACE: Duration = Self::STALL_MIN;
     /// The number of consecutive failures from which calls also go to other zones.
     const ZONE_FAILURES_MAX: u32 = 8;
@@ -151,26 +167,66 @@ impl MethodHealth {
     /// Adds a worker to the group. Call [`leave`](Self::leave) before the value is dropped.
     pub(super) fn join(group: &mut PeerGroup) -> Self {
         group.worker_count += 1;
+        group.joined_count += 1;
+
         Self {
+            number: group.joined_count,
             state: State::Admitted,
             epoch: 0,
             results: Counts::default(),
             consecutive_failures: 0,
             peer_checkpoints: [group.results; 2],
+            peers_at_ejection: Counts::default(),
             streak: None,
             waiting: 0,
             first_sent_at: None,
             stalled_since: None,
             last_response_at: None,
             last_connection_loss_at: None,
+            shedding: Shedding::default(),
+            has_key_trial: false,
+            restored_at: None,
         }
     }
 
     pub(super) fn leave(&self, group: &mut PeerGroup) {
         group.worker_count -= 1;
         group.ejected_count -= usize::from(self.is_ejected());
+        group.shedding.full_count -= usize::from(self.shedding.is_full());
+        group.key_trials.remove(self.number);
     }
 
+    /// Returns whether the worker should get a call of this method.
+    pub(super) fn call_admission(&self, now: Instant, group: &PeerGroup) -> Admission {
+        match self.state {
+            State::Paused(_) if self.awaits_attempts(group) => Admission::Paused,
+            State::Ejected(_) if self.awaits_attempts(group) && !group.is_failing() => Admission::Ejected,
+            _ => self.admission(now, group),
+        }
+    }
+
+    /// Returns whether a pause or an ejection continues regardless of the time.
+    pub(super) fn awaits_attempts(&self, group: &PeerGroup) -> bool {
+        matches!(self.state, State::Paused(hold) | State::Ejected(hold) if group.attempt_count < hold.attempt_count)
+    }
+
+    /// Returns whether a call should prefer other workers: because its key is on trial, or by the slow start after an ejection.
+    ///
+    /// Keys return at once, because other clients have not ejected the worker at the same time.
+    pub(super) fn diverts(
+        &self,
+        now: Instant,
+        group: &PeerGroup,
+        key: Option<u64>,
+        random: fn() -> f64,
+    ) -> bool {
+        match key {
+            Some(_) => group.key_trials.diverts(self.number, key),
+            None => self.restored_at.is_some_and(|at| random() >= slow_start_factor(at, now)),
+        }
+    }
+
+    /// Like [`call_admission`](Self::call_admission), but waits for no attempts: the method may never be called again.
     pub(super) fn admission(&self, now: Instant, group: &PeerGroup) -> Admission {
         let peer_calls = self.peers(group).all.calls;
         let is_held = |hold: Hold| now < hold.earliest || now < hold.latest && peer_calls < hold.peer_calls;
@@ -184,9 +240,9 @@ impl MethodHealth {
         }
     }
 
-    /// Returns whether [`admission`](Self::admission) can be other than `Admitted`.
+    /// Returns whether [`admission`](Self::admission) can be other than `Admitted`, or calls can be diverted.
     pub(super) fn is_restricted(&self) -> bool {
-        !matches!(self.state, State::Admitted)
+        !matches!(self.state, State::Admitted) || self.has_key_trial || self.restored_at.is_some()
     }
 
     /// Returns whether the worker was ejected, and no probe has succeeded yet.
@@ -208,6 +264,10 @@ impl MethodHealth {
 
     #[inline]
     pub(super) fn handle_started(&mut self, inputs: &mut Inputs<'_>, preference: Preference) -> Ticket {
+        inputs.group.attempt_count += 1;
+        inputs.group.last_attempt_at = Some(inputs.now);
+        self.restored_at.take_if(|at| slow_start_factor(*at, inputs.now) >= 1.0);
+
         let ignored = Ticket { epoch: None, started_at: inputs.now, waiting_since: None, preference };
         let probing = |failures| State::Probing {
             until: inputs.now + Self::PROBE_TIMEOUT,
@@ -265,13 +325,14 @@ impl MethodHealth {
             && hold.is_stall
             && ticket.epoch.is_some()
         {
-            hold.peer_calls = 0;
+            (hold.peer_calls, hold.attempt_count) = (0, 0);
         }
         if ticket.epoch != Some(self.epoch) {
             return;
         }
 
         self.last_response_at = Some(now);
+        self.shedding.handle_responded(&mut inputs.group.shedding);
         self.clear_waiting();
 
         self.state = match self.state {
@@ -299,19 +360,40 @@ impl MethodHealth {
             (State::Probing { failures, .. }, has_failed) => {
                 self.handle_probe_ended(inputs, failures.saturating_add(has_failed.is_some().into()));
             }
-            (_, Some(has_failed)) => self.add_result(inputs, has_failed, ticket.preference),
+            (_, Some(has_failed)) => {
+                let is_broken = self.add_key_result(inputs, has_failed, ticket);
+                self.add_result(inputs, has_failed, ticket.preference);
+                if is_broken && !self.is_ejected() {
+                    self.eject(inputs, false);
+                }
+            }
             (_, None) => {}
         }
     }
 
     /// Returns whether an ending is a failure of the worker, or `None` if it shows nothing about the worker.
-    fn has_failed(&mut self, inputs: &Inputs<'_>, ticket: Ticket, ending: Ending) -> Option<bool> {
-        let elapsed_since = |time| inputs.now.saturating_duration_since(time);
+    fn has_failed(&mut self, inputs: &mut Inputs<'_>, ticket: Ticket, ending: Ending) -> Option<bool> {
+        let now = inputs.now;
+        let elapsed_since = |time| now.saturating_duration_since(time);
         let waited = || elapsed_since(ticket.waiting_since.unwrap_or(ticket.started_at));
         let usual = inputs.group.usual();
 
         let counts = match ending {
             Ending::Succeeded => return Some(false),
+            Ending::Full => {
+                self.shedding.handle_full(&mut inputs.group.shedding);
+                false
+            }
+            Ending::Overloaded => {
+                let is_unusual = self.shedding.handle_rejected(&mut inputs.group.shedding);
+                let grace = usual.map_or(Duration::ZERO, UsualTimes::slow_response).max(Self::OVERLOAD_GRACE);
+
+                let counts = is_unusual && self.last_response_at.is_none_or(|at| elapsed_since(at) >= grace);
+                if !counts {
+                    inputs.group.add_rejection();
+                }
+                counts
+            }
             _ if inputs.group.was_silent_at(ticket.started_at) => false,
             Ending::Failed => true,
             // A lost connection counts once, however many calls were using it.
@@ -322,16 +404,29 @@ impl MethodHealth {
                 }
                 is_first
             }
-            Ending::Overloaded => {
-                self.last_response_at.is_none_or(|at| elapsed_since(at) >= Self::OVERLOAD_GRACE)
-            }
             Ending::TimedOut => usual.is_none_or(|usual| waited() > usual.slow_response()),
             Ending::Cancelled => {
                 ticket.waiting_since.is_some() && usual.is_some_and(|usual| waited() >= usual.overdue_after())
             }
-            Ending::Full | Ending::Unrelated => false,
+            Ending::Unrelated => false,
         };
         counts.then_some(true)
+    }
+
+    /// Returns true if the trial of a key shows that the worker is broken.
+    #[inline]
+    fn add_key_result(&mut self, inputs: &mut Inputs<'_>, has_failed: bool, ticket: Ticket) -> bool {
+        let (worker, key) = (self.number, ticket.preference.key);
+        let result = KeyResult { worker, key, has_failed, time: ticket.started_at..inputs.now };
+        let is_broken = inputs.group.key_trials.add(&result, inputs.settings.failures_min);
+
+        let can_eject = !has_failed || inputs.group.can_eject(inputs.settings);
+        if !can_eject {
+            inputs.group.key_trials.remove(worker);
+        }
+
+        self.has_key_trial = inputs.group.key_trials.diverts(worker, None);
+        is_broken && can_eject
     }
 
     fn add_result(&mut self, inputs: &mut Inputs<'_>, has_failed: bool, preference: Preference) {
@@ -375,6 +470,12 @@ impl MethodHealth {
             return;
         }
 
+        // The calls wait in its queue, as they would at the other workers.
+        if self.shedding.is_full() && is_majority(inputs.group.shedding.full_count, inputs.group.worker_count)
+        {
+            return;
+        }
+
         // If all workers hang, none responds to a call that was sent after the stall had begun.
         let stall_min = Self::STALL_MIN.max(inputs.group.slowest_response());
         if inputs.now > since + stall_min && inputs.group.has_served_since(since + overdue_after) {
@@ -386,8 +487,8 @@ impl MethodHealth {
 
     /// Handles a probe that has not succeeded. `failures` is the number of failed probes since the last ejection.
     fn handle_probe_ended(&mut self, inputs: &mut Inputs<'_>, failures: u32) {
-        let peers = self.peers(inputs.group);
-        let peer_rate = self.streak.as_ref().map_or(0.0, |streak| streak.peer_rate(peers));
+        // Earlier results include the failures of workers that have been ejected since.
+        let peer_rate = (self.peers(inputs.group).all - self.peers_at_ejection).failure_rate();
 
         if libm::pow(peer_rate, failures.into()) < Self::PROBE_CHANCE_MAX {
             self.eject(inputs, false);
@@ -402,6 +503,7 @@ impl MethodHealth {
             latest: inputs.now + Self::PAUSE_MAX,
             peer_calls: self.peers(inputs.group).all.calls + Self::PAUSE_PEER_CALLS,
             is_stall: false,
+            attempt_count: inputs.group.attempt_count + 1,
         });
     }
 
@@ -413,6 +515,9 @@ impl MethodHealth {
         let duration = duration_base.saturating_mul(2_u32.saturating_pow(streak.ejections)).min(duration_max);
         streak.ejections = streak.ejections.saturating_add(1);
 
+        inputs.group.ejected_count += usize::from(!self.is_ejected());
+        let attempts = Self::EJECTION_ATTEMPTS_MIN * inputs.group.ejected_count as u64;
+
         // Clients that have ejected the worker at the same time must not return at the same time.
         let jitter = 1.0 - (inputs.random)() / 4.0;
         let hold = Hold {
@@ -420,9 +525,12 @@ impl MethodHealth {
             latest: inputs.now + duration_max.mul_f64(jitter),
             peer_calls: peers.all.calls + Self::EJECTION_PEER_CALLS,
             is_stall,
+            attempt_count: inputs.group.attempt_count + attempts.min(Self::EJECTION_PEER_CALLS),
         };
 
-        inputs.group.ejected_count += usize::from(!self.is_ejected());
+        inputs.group.key_trials.remove(self.number);
+        (self.has_key_trial, self.restored_at) = (false, None);
+        self.peers_at_ejection = peers.all;
         self.start_epoch(State::Ejected(hold));
     }
 
@@ -432,6 +540,7 @@ impl MethodHealth {
         }
 
         self.consecutive_failures = 0;
+        self.restored_at = Some(inputs.now);
         inputs.group.ejected_count -= 1;
         self.start_epoch(State::Admitted);
     }

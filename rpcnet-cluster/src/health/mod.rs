@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `method_health` | the state machine of one method on one worker: admitted, paused, ejected, probing |
 //! | `streak` with `counts` | whether recent failures are more than chance |
+//! | `key_trials` | whether a key or its worker is the cause of repeated failures |
+//! | `shedding` | whether rejected calls and long waits are the result of an overload |
 //! | `peer_group` | the results and the usual response time of all workers that serve the method |
 //! | `table` | the locks and lookups that share these between calls |
 //! | `settings` | the public settings |
@@ -14,9 +16,11 @@
 //! Contains no I/O: the time and random numbers are arguments.
 
 mod counts;
+mod key_trials;
 mod method_health;
 mod peer_group;
 mod settings;
+mod shedding;
 mod streak;
 mod table;
 #[cfg(test)]

@@ -5,18 +5,25 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{counts::Counts, settings::Ejection};
+use super::{counts::Counts, key_trials::KeyTrials, settings::Ejection, shedding::GroupShedding};
 
 /// The workers that are compared with each other.
 #[derive(Debug, Default)]
 pub(super) struct PeerGroup {
     /// The results of all workers since the group was created.
     pub(super) results: Counts,
-    /// The number of failures of any worker since the last success.
+    /// The number of failures and rejections of any worker since the last success.
     consecutive_failures: u32,
     /// The number of workers that were called.
     pub(super) worker_count: usize,
     pub(super) ejected_count: usize,
+    /// The number of workers that have ever joined.
+    pub(super) joined_count: u64,
+    /// The number of started attempts, and the start of the last one.
+    pub(super) attempt_count: u64,
+    pub(super) last_attempt_at: Option<Instant>,
+    pub(super) key_trials: KeyTrials,
+    pub(super) shedding: GroupShedding,
     /// `None` before the first response.
     usual: Option<UsualTimes>,
     /// The latest start of an attempt that got a response.
@@ -48,6 +55,11 @@ impl PeerGroup {
     pub(super) fn add_result(&mut self, has_failed: bool) {
         self.results.add(has_failed);
         self.consecutive_failures = if has_failed { self.consecutive_failures.saturating_add(1) } else { 0 };
+    }
+
+    /// Records a rejection that is not a failure of its worker.
+    pub(super) fn add_rejection(&mut self) {
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
     }
 
     /// Returns whether the workers that get calls fail all of them.

@@ -52,6 +52,7 @@ impl Ejection {
     /// Default: 1 s and 20 s.
     ///
     /// Before `max`, the test also waits until the other workers have served 200 calls, so that tests cost few failed calls.
+    /// It always waits for 10 calls per ejected worker, up to 200.
     #[must_use]
     pub fn duration(self, base: Duration, max: Duration) -> Self {
         /// A limit, so that adding the duration to a time cannot overflow.

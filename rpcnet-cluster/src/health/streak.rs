@@ -92,7 +92,7 @@ impl Streak {
     }
 
     /// Returns the failure rate that a healthy worker would have. The rate during the streak shows a common failure immediately.
-    pub(super) fn peer_rate(&self, peers: PeerResults) -> f64 {
+    fn peer_rate(&self, peers: PeerResults) -> f64 {
         let concurrent = peers.all - self.peers_at_start;
         concurrent.failure_rate().max(peers.recent.failure_rate()).max(Self::PEER_RATE_MIN)
     }

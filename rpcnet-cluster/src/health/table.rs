@@ -152,16 +152,29 @@ impl HealthTable {
         let entries = self.entries.lock();
         let admission = |entry: &Entry| entry.health.admission(now, &entry.group.lock());
         let strictest = match key {
-            Some(key) => entries.get(&key).map(admission),
+            Some(key) => entries.get(&key).map(|entry| entry.health.call_admission(now, &entry.group.lock())),
             None => entries.values().filter(|entry| entry.health.is_restricted()).map(admission).max(),
         };
         strictest.unwrap_or(Admission::Admitted)
     }
 
+    /// Returns whether a call to an admitted worker should prefer other workers. `affinity` is the key that selects its worker.
+    #[inline]
+    pub(crate) fn diverts(
+        &self,
+        (now, random): (Instant, fn() -> f64),
+        key: HealthKey,
+        affinity: impl FnOnce() -> Option<u64>,
+    ) -> bool {
+        let diverts = |entry: &Entry| entry.health.diverts(now, &entry.group.lock(), affinity(), random);
+        self.restricted_count.load(Ordering::Relaxed) > 0
+            && self.entries.lock().get(&key).is_some_and(diverts)
+    }
+
     /// Returns the ejected methods, each with whether a probe is running.
     pub(crate) fn ejected_methods(&self, now: Instant) -> Vec<(EjectedMethod, bool)> {
         let is_current =
-            |entry: &&Entry| entry.health.probe_due_at().is_some_and(|at| now < at + Self::REPORTED_MAX);
+            |entry: &&Entry| entry.probe_due_at().is_some_and(|at| now < at + Self::REPORTED_MAX);
         let report = |entry: &Entry| Some((entry.ejected.clone()?, entry.health.is_probing()));
         self.entries.lock().values().filter(is_current).filter_map(report).collect()
     }
@@ -227,6 +240,13 @@ impl Entry {
     fn new(name: &str, group: Arc<Mutex<PeerGroup>>) -> Self {
         let health = MethodHealth::join(&mut group.lock());
         Self { name: name.into(), health, group, ejected: None }
+    }
+
+    /// Returns the time from which an ejected worker can get a probe. It moves with each attempt that the probe waits for.
+    fn probe_due_at(&self) -> Option<Instant> {
+        let due_at = self.health.probe_due_at()?;
+        let group = self.group.lock();
+        Some(due_at).max(group.last_attempt_at.filter(|_| self.health.awaits_attempts(&group)))
     }
 
     /// Brings `ejected` up to date, and returns how the health has changed.

@@ -176,6 +176,19 @@ fn a_worker_that_fails_partly_is_ejected_among_business_errors() {
 }
 
 #[test]
+fn a_key_that_fails_at_random_on_all_workers_ejects_none() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for rate in [0.2, 0.5, 0.9] {
+        let mut fleet = Fleet::new(2);
+        for _ in 0..10_000 {
+            let is_diverted = fleet.workers[0].diverts((fleet.now, || 0.0), KEY, || Some(7));
+            fleet.call(is_diverted.into(), Some(7), if random.f64() < rate { Failed } else { Succeeded });
+        }
+        assert_eq!(fleet.ejections, 0, "error rate {rate}");
+    }
+}
+
+#[test]
 fn a_key_that_always_fails_counts_once() {
     let mut fleet = Fleet::new(2);
     for _ in 0..100 {
@@ -280,7 +293,7 @@ fn the_share_of_ejected_workers_is_limited() {
 
 #[test]
 fn a_worker_that_leaves_frees_its_place_among_the_ejected() {
-    let mut fleet = Fleet::new(3);
+    let mut fleet = Fleet::with_settings(3, Ejection::default().share_max(0.5));
     fleet.run(200, |worker| worker < 2);
     assert_eq!(fleet.ejected(), [0]);
 
@@ -368,6 +381,52 @@ fn an_overloaded_worker_is_ejected_only_if_it_serves_nothing() {
 }
 
 #[test]
+fn workers_that_shed_alike_are_neither_paused_nor_ejected_however_rare_their_responses_are() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for (interval, rejected_share) in [(10, 0.9), (300, 0.2), (300, 0.9), (5_000, 0.5), (5_000, 0.9)] {
+        let mut fleet = Fleet::new(3);
+        fleet.run(200, |_| false);
+
+        for _ in 0..3_000 {
+            let worker = random.usize(..3);
+            fleet.call(worker, None, if random.f64() < rejected_share { Overloaded } else { Succeeded });
+            assert_eq!(fleet.admission(worker), Admission::Admitted, "{interval} ms, {rejected_share}");
+            fleet.now += ms(interval);
+        }
+    }
+}
+
+#[test]
+fn workers_that_reject_all_calls_are_ejected_at_any_rate_also_beside_one_that_sheds() {
+    for (interval, rejected_share) in [(0, 0.0), (5_000, 0.0), (0, 0.5), (5_000, 0.5)] {
+        let (mut fleet, mut random) = (Fleet::new(3), fastrand::Rng::with_seed(1));
+        for worker in (0..3).cycle().take(600) {
+            if fleet.admission(worker) == Admission::Admitted {
+                let is_rejected = worker < 2 || random.f64() < rejected_share;
+                fleet.call(worker, None, if is_rejected { Overloaded } else { Succeeded });
+                fleet.now += ms(interval);
+            }
+        }
+        assert_eq!(fleet.ejected(), [0, 1], "{interval} ms, {rejected_share}");
+    }
+}
+
+#[test]
+fn calls_that_wait_at_a_full_worker_are_a_stall_only_if_its_peers_have_room() {
+    for (is_peer_full, expected) in [(true, Admission::Admitted), (false, Admission::Paused)] {
+        let mut fleet = Fleet::new(2);
+        fleet.run(50, |_| false);
+        fleet.call(0, None, Full);
+        fleet.call(1, None, if is_peer_full { Full } else { Succeeded });
+
+        (0..4).for_each(|_| _ = fleet.start(0, None));
+        fleet.now += ms(600);
+        fleet.start(0, None);
+        assert_eq!(fleet.admission(0), expected);
+    }
+}
+
+#[test]
 fn the_number_of_methods_is_limited() {
     let fleet = fleet_with_ejected_worker();
     let name = MethodName::Static("any");
@@ -394,7 +453,7 @@ proptest! {
         events in prop::collection::vec((0..300_u64, 0..3_usize, 0..12_usize, any::<prop::sample::Index>()), 1..400),
     ) {
         let mut fleet = Fleet::with_settings(3, Ejection::default().share_max(1.0).failures_min(failures_min));
-        let endings = [Succeeded, Failed, ConnectionLost, Overloaded, TimedOut, Cancelled, Unrelated];
+        let endings = [Succeeded, Failed, ConnectionLost, Overloaded, Full, TimedOut, Cancelled, Unrelated];
         let mut running = Vec::new();
 
         for (millis, worker, event, pick) in events {

@@ -62,6 +62,8 @@ async fn opens_the_breaker_of_a_failing_worker_and_closes_it_after_a_successful_
     handler.set_behavior(HandlerBehavior::Responds(ms(1)));
     assert_calls_succeed_for(&client, ms(3_000)).await;
     assert_eq!(healthy_workers(&fixture), [true; 3], "a successful probe did not close the breaker");
+    // Slow start is over after 10 s.
+    tokio::time::sleep(ms(10_000)).await;
     let recovered = handler.started_calls();
     assert_calls_succeed_for(&client, ms(3_000)).await;
     assert!(

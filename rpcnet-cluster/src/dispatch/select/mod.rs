@@ -73,7 +73,14 @@ impl ResilientCall<'_> {
     /// Returns the status of a worker for this call.
     #[inline]
     fn status(&self, now: Instant, worker: &Worker) -> EndpointStatus {
-        let status = worker.endpoint_status(now, Some(self.health_key()));
+        let mut status = worker.endpoint_status(now, Some(self.health_key()));
+
+        // A worker in slow start is better than a queue.
+        let affinity = || self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys());
+        status.suspected |=
+            worker.endpoint().health().diverts((now, fastrand::f64), self.health_key(), affinity)
+                && !self.room.is_searching();
+
         if self.request.idempotency == Idempotency::Keyed {
             self.keyed_status(worker, status)
         } else {

@@ -190,6 +190,8 @@ async fn a_worker_that_returns_errors_loses_only_that_method_and_is_named_everyw
     broken.lock().clear();
     run_calls(&client, 1_000, get).await;
     log.assert_contains(&["worker recovered", "worker-1", "Stock/get"]);
+    // Slow start is over after 10 s.
+    sleep(ms(10_000)).await;
     assert!(count(&run_calls(&client, 200, get).await, Some(1)) >= 40);
 }
 

@@ -43,6 +43,8 @@ async fn a_recovered_worker_gets_its_share_after_one_successful_probe() {
         tokio::time::sleep(ms(10)).await;
     }
     assert!(workers.worker(1).is_healthy());
+    // Slow start is over after 10 s.
+    tokio::time::sleep(ms(10_000)).await;
     let before = call_count(&executions, 1);
     for _ in 0..100 {
         client.call("run", vec![]).await.expect("the call succeeds");

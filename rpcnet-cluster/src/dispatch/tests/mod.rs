@@ -11,6 +11,7 @@ mod failover;
 mod further_attempts;
 mod generated_client;
 mod handover;
+mod health_at_any_rate;
 mod hedging;
 mod isolation;
 mod keyed;

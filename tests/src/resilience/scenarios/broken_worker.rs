@@ -51,6 +51,7 @@ const FAST_RATE: u32 = 1_000;
 
 const FAULT_DURATION: Duration = secs(60);
 const RECOVERY_MAX: Duration = secs(30);
+const SLOW_START: Duration = secs(10);
 /// The calls per worker from which the share is measured. Chance changes it by 5 %.
 const SHARE_CALLS: u32 = 400;
 
@@ -220,12 +221,14 @@ impl Row {
         (cluster, (worker, calls))
     }
 
-    /// Returns the share of the worker from the end of its ejection, at the latest from [`RECOVERY_MAX`].
+    /// Returns the share of the worker from the end of its ejection and slow start, at the latest from [`RECOVERY_MAX`].
     async fn share_after_recovery(self, cluster: &mut ShopCluster, worker: usize) -> f64 {
         let deadline = Instant::now() + RECOVERY_MAX;
         while cluster.has_ejected_worker() && Instant::now() < deadline {
             cluster.run_load(self.kind, self.rate, secs(1)).await;
         }
+
+        tokio::time::sleep_until(deadline.min(Instant::now() + SLOW_START)).await;
 
         // A short measurement is enough if it finds the full share.
         let share = self.measure_share(cluster, worker, SHARE_CALLS / 10).await;
