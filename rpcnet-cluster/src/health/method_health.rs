@@ -205,8 +205,14 @@ impl MethodHealth {
         }
     }
 
+    /// Returns whether an ejection waits for attempts, or so few have followed that none need have selected this worker.
+    pub(super) fn awaits_probe(&self, group: &PeerGroup) -> bool {
+        let State::Ejected(hold) = self.state else { return false };
+        group.attempt_count < hold.attempt_count + Self::EJECTION_ATTEMPTS_MIN
+    }
+
     /// Returns whether a pause or an ejection continues regardless of the time.
-    pub(super) fn awaits_attempts(&self, group: &PeerGroup) -> bool {
+    fn awaits_attempts(&self, group: &PeerGroup) -> bool {
         matches!(self.state, State::Paused(hold) | State::Ejected(hold) if group.attempt_count < hold.attempt_count)
     }
 
