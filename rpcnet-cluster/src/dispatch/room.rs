@@ -259,7 +259,10 @@ impl ResilientCall<'_> {
             return untried;
         }
 
-        others().filter(is_untried).filter(|index| self.is_last_resort(now, available.workers[*index], wait)).collect()
+        others()
+            .filter(is_untried)
+            .filter(|index| self.is_last_resort(now, available.workers[*index], wait))
+            .collect()
     }
 
     /// Returns whether a worker that normally gets no calls is better than this wait.
