@@ -42,6 +42,9 @@ pub enum HandoverStep {
 }
 
 impl Handover {
+    /// The longest timeout that counts for a report or a query whose sender the server has not verified.
+    pub const UNVERIFIED_TIMEOUT_MAX: Duration = Duration::from_secs(120);
+
     /// Returns for how long a request can have a record after it was sent with this timeout, to a server with this window.
     pub fn record_lifetime(window: Duration, timeout: Duration) -> Duration {
         /// Covers clients that learn late of a new server, and methods that continue after their timeout.

@@ -173,7 +173,8 @@ impl RequestDispatcher {
             return Ok(());
         }
 
-        self.cache.handle_missed(Instant::now().into_std(), head.timeout);
+        let timeout = head.timeout.unwrap_or(Duration::MAX).min(Handover::UNVERIFIED_TIMEOUT_MAX);
+        self.cache.handle_missed(Instant::now().into_std(), Some(timeout));
         Err(HandoverNote { was_missed: true, ..HandoverNote::default() }.into())
     }
 

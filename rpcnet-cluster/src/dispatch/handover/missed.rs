@@ -25,6 +25,17 @@ use crate::{
 
 /// The time between two tries, and between two reports to the same worker.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// The time after which a report is repeated if it ends before the last record expires. Such a report lasts at least 3 min.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The result of one try to report.
+enum Delivery {
+    Failed,
+    /// The report ends before the last record expires.
+    Partial,
+    /// The report lasts long enough, or the worker needs none.
+    Complete,
+}
 
 /// The task that reports to one worker.
 struct Report {
@@ -60,9 +71,7 @@ impl ResilientCall<'_> {
     }
 
     fn spawn_report(&self, worker: NodeId, records: Uuid) -> JoinHandle<()> {
-        let handover = Handover { turn: 0, step: HandoverStep::Missed };
-        let options = CallOptions::new().timeout(self.timeout()).handover(handover);
-        let request = Request::untyped(&*self.request.name, Bytes::new(), options);
+        let request = Request::untyped(&*self.request.name, Bytes::new(), CallOptions::new());
         let request = Request { request_id: self.request.request_id, measure: false, ..request };
 
         let registry = &self.shared.registry;
@@ -72,12 +81,17 @@ impl ResilientCall<'_> {
 }
 
 impl Report {
-    /// Tries until the worker has a report of the last call that has missed it, or the record of that call has expired.
+    /// Tries until the worker has a report that lasts as long as the records of the calls that have missed it, or these have expired.
     async fn run(mut self) {
         let mut reported = None;
+        let mut partial: Option<(std::time::Instant, std::time::Instant)> = None;
         while let Some(until) = self.next_due(reported) {
-            if self.send().await {
-                reported = Some(until);
+            if partial.is_none_or(|(sent_for, repeat_at)| sent_for != until || repeat_at <= now()) {
+                match self.send(until).await {
+                    Delivery::Failed => {}
+                    Delivery::Partial => partial = Some((until, now() + REPEAT_INTERVAL)),
+                    Delivery::Complete => reported = Some(until),
+                }
             }
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
@@ -96,25 +110,39 @@ impl Report {
         Some(until)
     }
 
-    /// Returns whether the worker has got the report, or needs none.
-    async fn send(&mut self) -> bool {
+    /// Reports that other workers can have records until this time.
+    async fn send(&mut self, until: std::time::Instant) -> Delivery {
         let endpoint = {
             let workers = &self.registry.borrow().workers;
             let index = workers.binary_search_by_key(&self.worker, |worker| worker.id);
             index.ok().map(|index| Arc::clone(workers[index].endpoint()))
         };
         let Some(endpoint) = endpoint.filter(|endpoint| !endpoint.is_unreachable(now())) else {
-            return false;
+            return Delivery::Failed;
         };
 
         let deadline = Instant::now() + CallOptions::TIMEOUT_DEFAULT;
-        let Ok(records) = query::connect(&endpoint, deadline).await else { return false };
-        if records.id == self.records || records.terms.is_none() {
-            return true;
-        }
+        let Ok(records) = query::connect(&endpoint, deadline).await else { return Delivery::Failed };
+        let Some(terms) = records.terms.filter(|_| records.id != self.records) else {
+            return Delivery::Complete;
+        };
 
-        let request = self.request.clone_without_items();
+        // The worker derives the lifetime of the report from its timeout.
+        let lifetime_min = Handover::record_lifetime(terms.window, Duration::ZERO);
+        let needed = until.saturating_duration_since(now()).saturating_sub(lifetime_min);
+        let timeout = needed.clamp(CallOptions::TIMEOUT_DEFAULT, Handover::UNVERIFIED_TIMEOUT_MAX);
+
+        let handover = Handover { turn: 0, step: HandoverStep::Missed };
+        let options = CallOptions::new().timeout(timeout).handover(handover);
+        let request = Request { options, ..self.request.clone_without_items() };
+
         let result = endpoint.channel().invoke_attempt(request).await;
-        result.is_err_and(|status| HandoverNote::of(&status).is_some())
+        if !result.is_err_and(|status| HandoverNote::of(&status).is_some()) {
+            Delivery::Failed
+        } else if timeout < needed {
+            Delivery::Partial
+        } else {
+            Delivery::Complete
+        }
     }
 }

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::D
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rpcnet::{
-    CacheLimits, Channel, Identity, Reason, Server, ServerBuilder, ServerHandle, Status,
+    CacheLimits, CallOptions, Channel, Identity, Reason, Server, ServerBuilder, ServerHandle, Status,
     layer::AuthorizeLayer,
     prelude::*,
+    private::{Handover, HandoverStep},
     transport::{Transport, memory::MemoryNetwork},
 };
 use tokio::{
@@ -571,4 +572,41 @@ async fn the_notes_of_the_oldest_worker_do_not_limit_the_calls_of_a_new_cluster(
 
     cluster.process(1, 1..13).await.pay(1..41).await;
     cluster.assert_paid_once(40);
+}
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Sends this step of a new request id to worker 1. Returns whether the request runs.
+async fn runs_step(cluster: &Cluster, id: u128, step: HandoverStep) -> bool {
+    let channel =
+        Channel::builder(SocketAddr::new(worker_ip(1), 80)).transport(cluster.network.host(worker_ip(203)));
+    let options = CallOptions::new().timeout(HOUR).handover(Handover { turn: 1, step });
+    PaymentsClient::new(channel.connect_lazy()).with(options).pay(Uuid::from_u128(id), 10).await.is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_report_lasts_only_minutes_longer_than_the_window() {
+    let cluster = Cluster::with_old_workers(1..2).await;
+    runs_step(&cluster, 1, HandoverStep::Missed).await;
+    assert!(!runs_step(&cluster, 2, HandoverStep::Run { has_searched: false }).await);
+
+    sleep(LONG_AGO).await;
+    assert!(runs_step(&cluster, 3, HandoverStep::Run { has_searched: false }).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reports_cover_a_later_call_with_a_longer_timeout() {
+    let cluster = Cluster::with_old_workers(1..3).await;
+    let process = cluster.process(1, 1..3).await;
+
+    process.apply(ClusterEvent::NodeFailed(node(1, 1))).await;
+    process.pay(1..2).await;
+    let patient = process.payments.with(CallOptions::new().timeout(HOUR));
+    patient.pay(Uuid::from_u128(2), 10).await.unwrap();
+    process.apply(ClusterEvent::NodeRecovered(node(1, 1))).await;
+
+    sleep(HOUR).await;
+    assert!(!runs_step(&cluster, 3, HandoverStep::Run { has_searched: false }).await);
+    sleep(LONG_AGO).await;
+    assert!(runs_step(&cluster, 4, HandoverStep::Run { has_searched: false }).await);
 }
