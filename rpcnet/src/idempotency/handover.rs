@@ -18,6 +18,7 @@ use super::{
 use crate::{
     base::{Executed, Handover, HandoverNote, HandoverTerms, Status, time::saturating_add},
     call::RetryHistory,
+    transport::Identity,
 };
 
 /// A query of a client that is about to run a request on another server.
@@ -27,6 +28,8 @@ pub(crate) struct HandoverQuery<'a> {
     pub(crate) turn: u64,
     pub(crate) target: u64,
     pub(crate) is_note_optional: bool,
+    /// Whether a layer has rejected the query of a caller without an identity. A further layer might have denied it access.
+    pub(crate) is_unverified: bool,
     /// The timeout of the call.
     pub(crate) timeout: Duration,
 }
@@ -85,8 +88,16 @@ impl IdempotencyCache {
         now: Instant,
         query: HandoverQuery<'_>,
     ) -> impl Future<Output = Result<HandoverNote, Status>> + Send + use<> {
-        let HandoverQuery { key, turn, target, is_note_optional, timeout } = query;
-        let (record, caller) = (self.secret().record_id(key), self.secret().caller_id(key.caller));
+        let HandoverQuery { key, turn, target, is_note_optional, is_unverified, timeout } = query;
+        let record = self.secret().record_id(key);
+
+        // Unverified queries together have one share, so that they cannot use up that of a caller with access.
+        let (caller, timeout) = if is_unverified {
+            let sender = Identity::new("unverified queries");
+            (self.secret().caller_id(Some(&sender)), timeout.min(Handover::UNVERIFIED_TIMEOUT_MAX))
+        } else {
+            (self.secret().caller_id(key.caller), timeout)
+        };
         let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, timeout));
 
         let mut state = self.state.lock();

@@ -83,7 +83,14 @@ async fn the_claim_of_a_handler_that_blocks_its_thread_is_renewed() {
 
 fn query_of(id: u128, turn: u64) -> HandoverQuery<'static> {
     let timeout = Duration::from_secs(10);
-    HandoverQuery { key: keyed_call(id, b"").key, turn, target: 9, is_note_optional: false, timeout }
+    HandoverQuery {
+        key: keyed_call(id, b"").key,
+        turn,
+        target: 9,
+        is_note_optional: false,
+        is_unverified: false,
+        timeout,
+    }
 }
 
 async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNote {
@@ -127,6 +134,21 @@ async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
     assert!(HandoverNote::of(&status).unwrap().was_missed);
     let turn = Some(Turn { number: 2, has_searched: true });
     drop(begin_execution(&cache, &KeyedCall { turn, ..keyed_call(3, b"5") }).await);
+}
+
+#[tokio::test]
+async fn unverified_queries_have_their_own_share_and_a_short_lifetime() {
+    let when_full = WhenFull::Strict;
+    let limits = CacheLimits { entries_max: 4, caller_percent: 25, when_full, ..CacheLimits::default() };
+    let cache = IdempotencyCache::new(limits, None, now());
+    let unverified = |id| HandoverQuery { is_unverified: true, timeout: Duration::MAX, ..query_of(id, 1) };
+
+    assert_eq!(cache.handle_query(now(), unverified(1)).await.unwrap().targets, [9]);
+    cache.handle_query(now(), unverified(2)).await.unwrap_err();
+    assert_eq!(query(&cache, 3, 1).await.targets, [9]);
+
+    let later = now() + Duration::from_secs(600);
+    assert_eq!(cache.handle_query(later, unverified(2)).await.unwrap().targets, [9]);
 }
 
 #[tokio::test]

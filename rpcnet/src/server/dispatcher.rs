@@ -170,7 +170,7 @@ impl RequestDispatcher {
     ) -> Result<HandlerFuture, Status> {
         // The records of a method do not depend on its version.
         if route.idempotency == Idempotency::Keyed && request.context.head().is_query() {
-            return self.dispatch_query(route, &request.context);
+            return self.dispatch_query(route, &request.context, false);
         }
 
         // Its error contains the server's signature, which a client must not get before the layers have authorized the call.

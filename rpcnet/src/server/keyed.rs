@@ -144,8 +144,13 @@ impl RequestDispatcher {
         Err(status)
     }
 
-    /// Replies to the query of a handover, for the caller in `context`.
-    pub(super) fn dispatch_query(&self, route: &Route, context: &Context) -> Result<HandlerFuture, Status> {
+    /// Replies to the query of a handover, for the caller in `context`. `is_rejected` is true if it has not passed all layers.
+    pub(super) fn dispatch_query(
+        &self,
+        route: &Route,
+        context: &Context,
+        is_rejected: bool,
+    ) -> Result<HandlerFuture, Status> {
         let head = context.head();
         let Some(&Handover { turn, step: HandoverStep::Query { target, is_note_optional } }) =
             head.handover.as_deref()
@@ -159,7 +164,8 @@ impl RequestDispatcher {
         self.has_keyed_calls.get_or_init(|| ());
 
         let timeout = head.timeout.unwrap_or(Duration::MAX);
-        let query = HandoverQuery { key, turn, target, is_note_optional, timeout };
+        let is_unverified = is_rejected && context.request_id_owner().is_none();
+        let query = HandoverQuery { key, turn, target, is_note_optional, is_unverified, timeout };
         let note = self.cache.handle_query(Instant::now().into_std(), query);
         Ok(Box::pin(async move { Err(note.await?.into()) }))
     }

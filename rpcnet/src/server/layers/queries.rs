@@ -81,7 +81,7 @@ pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status>
     if context.connection_identity().is_none() {
         route.check_access_after_layers(context.identity()).map_err(|_| rejection)?;
     }
-    dispatcher.dispatch_query(&route, &context)?.await
+    dispatcher.dispatch_query(&route, &context, true)?.await
 }
 
 /// Returns whether a status describes the state of the server, and not the caller or its call.
