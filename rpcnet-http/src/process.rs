@@ -35,6 +35,8 @@ pub(crate) struct Process {
     pub(crate) client: Mutex<Option<ResilientClient>>,
     /// Routes keys if `client` is for other workers than this one.
     own_cluster_client: OnceLock<ResilientClient>,
+    /// Set when a keyed call has run here because the worker of its key could not verify the caller.
+    pub(crate) has_unrouted_keys: OnceLock<()>,
     /// The services to which calls are forwarded, or `None` for all.
     pub(crate) forwarded: Option<Schema>,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.

@@ -51,15 +51,32 @@ pub(super) async fn invoke_without_api(
         return local::invoke(process, caller, request).await;
     }
 
-    match invoke(process, caller.clone(), request.clone_without_items(), caller_timeout).await {
+    // A call that runs here must have the same record as one that is routed here.
+    let mut here = request.clone_without_items();
+    add_caller(&mut here, &caller, KeyRoute::Worker)?;
+
+    // The worker of the key does not know of a call that has run here in its place.
+    if process.has_unrouted_keys.get().is_some() {
+        let options = here.options.clone().handover(Handover::LOOKUP);
+        let lookup = Request { options, measure: false, ..here.clone_without_items() };
+        let reply = local::invoke(process, caller.clone(), lookup).await;
+        if reply.is_err_and(|status| HandoverNote::of(&status).is_some_and(|note| note.has_record)) {
+            return local::invoke(process, caller, here).await;
+        }
+    }
+
+    match invoke(process, caller.clone(), request, caller_timeout).await {
         Err(status) if cannot_verify_caller(&status) => {}
         result => return result,
     }
+    process.has_unrouted_keys.get_or_init(|| ());
 
-    // The handover can have left a note here, whose turn permits the run.
-    let result = local::invoke(process, caller.clone(), in_turn(&request, 0)).await;
-    match result.as_ref().err().and_then(HandoverNote::of).map(|note| note.turn) {
-        Some(turn) => local::invoke(process, caller, in_turn(&request, turn)).await,
+    // The handover can have left a note here, whose turn permits the run. It names the worker that has just refused the call.
+    let result = local::invoke(process, caller.clone(), in_turn(&here, 0)).await;
+    match result.as_ref().err().and_then(HandoverNote::of).map(|note| (note.turn, note.targets.len())) {
+        Some((turn, 0 | 1)) => local::invoke(process, caller, in_turn(&here, turn)).await,
+        // A further target can have run the request. Without a turn, the call counts as a retry that is older than the records.
+        Some(_) => local::invoke(process, caller, here).await,
         None => result,
     }
 }

@@ -42,6 +42,10 @@ pub enum HandoverStep {
 }
 
 impl Handover {
+    /// A query that only asks for the record, and leaves no note. No attempt has its turn.
+    pub const LOOKUP: Self =
+        Self { turn: 0, step: HandoverStep::Query { target: 0, is_note_optional: true } };
+
     /// The longest timeout that counts for a report or a query whose sender the server has not verified.
     pub const UNVERIFIED_TIMEOUT_MAX: Duration = Duration::from_secs(120);
 

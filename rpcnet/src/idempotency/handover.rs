@@ -104,8 +104,11 @@ impl IdempotencyCache {
         let is_in_memory = state.has_record(record);
         // A running request can end without a record, and its note must then block the next call.
         let is_optional = is_note_optional && !is_in_memory;
-        let noted =
-            state.notes.handle_query(now, Move { record, caller, turn, target, expires_at, is_optional });
+        let noted = if turn == Handover::LOOKUP.turn {
+            Ok(())
+        } else {
+            state.notes.handle_query(now, Move { record, caller, turn, target, expires_at, is_optional })
+        };
         let note = state.notes.reply(now, record, turn);
         drop(state);
 

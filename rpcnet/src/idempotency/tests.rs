@@ -152,6 +152,15 @@ async fn unverified_queries_have_their_own_share_and_a_short_lifetime() {
 }
 
 #[tokio::test]
+async fn a_lookup_leaves_no_note() {
+    let cache = IdempotencyCache::new(CacheLimits::default(), None, now());
+    assert_eq!(query(&cache, 1, 0).await, HandoverNote::default());
+
+    let _lease = begin_execution(&cache, &call_in_turn(1, 1)).await;
+    assert!(query(&cache, 1, 0).await.has_record);
+}
+
+#[tokio::test]
 async fn a_server_without_room_for_a_note_keeps_the_request_id() {
     for when_full in [WhenFull::Strict, WhenFull::BestEffort] {
         let limits = CacheLimits { entries_max: 1, caller_percent: 100, when_full, ..CacheLimits::default() };

@@ -273,9 +273,19 @@ async fn a_call_without_api_runs_where_it_arrives_if_the_worker_of_its_key_does_
         workers.push(cluster.worker(with_tokens().allow_anonymous(), Server::builder().transport(tls)).await);
     }
 
+    let mut receipts = Vec::new();
     for key in 0..KEY_COUNT {
-        let receipt = pay_without_api(&workers[0].http, key, &[]).await;
-        assert_eq!(pay_without_api(&workers[0].http, key, &[]).await, receipt);
+        for headers in [&[ANN][..], &[]] {
+            let receipt = pay_without_api(&workers[0].http, key, headers).await;
+            assert_eq!(pay_without_api(&workers[0].http, key, headers).await, receipt);
+            receipts.push((key, headers, receipt));
+        }
     }
-    assert_eq!(cluster.payments(), KEY_COUNT);
+
+    // No worker refuses the repeats now.
+    let _ = workers[1].handle.drain(std::time::Duration::ZERO).await;
+    for (key, headers, receipt) in receipts {
+        assert_eq!(pay_without_api(&workers[0].http, key, headers).await, receipt);
+    }
+    assert_eq!(cluster.payments(), 2 * KEY_COUNT);
 }
