@@ -123,7 +123,7 @@ impl Connections {
         let attempts = async {
             let mut is_repeat = false;
             loop {
-                let slot = self.connected_slot(lane, timeout).await?;
+                let slot = self.find_slot(lane, timeout).await?;
 
                 // In a task, so that the slot stays taken if the caller gives up.
                 let could_have_run = std::mem::replace(may_have_run, true);
@@ -140,6 +140,16 @@ impl Connections {
             }
         };
         within(timeout, attempts).await
+    }
+
+    /// Open connections still work while the database refuses new ones, for example at its limit. A renewal then takes one of them.
+    async fn find_slot(&self, lane: &Arc<Lane>, timeout: Duration) -> Result<Slot, DatabaseError> {
+        if Arc::ptr_eq(lane, &self.0.reserved)
+            && let Ok(slot) = self.connected_slot(lane, Duration::ZERO).await
+        {
+            return Ok(slot);
+        }
+        self.connected_slot(&self.0.general, timeout).await
     }
 
     async fn connected_slot(&self, lane: &Arc<Lane>, timeout: Duration) -> Result<Slot, DatabaseError> {

@@ -64,10 +64,15 @@ async fn renew_batch(
 ) -> Result<Vec<bool>, DatabaseError> {
     let ids: Vec<_> = batch.iter().map(|renewal| uuid(renewal.record.to_bits())).collect();
     let fences: Vec<_> = batch.iter().map(|renewal| renewal.fence).collect();
+
+    // The renewal of a record that its handler has committed can be locked, which would fail the whole batch.
+    let schema = &database.schema;
+    let has_ended = format!(
+        "(SELECT r.state <> 'running' FROM {schema}.records r WHERE r.id = batch.id AND r.fence = batch.fence)"
+    );
     let query = format!(
-        "SELECT array_agg({}.renew(id, fence, {}) ORDER BY number) \
+        "SELECT array_agg(CASE WHEN {has_ended} THEN true ELSE {schema}.renew(id, fence, {}) END ORDER BY number) \
          FROM unnest(ARRAY[{}]::uuid[], ARRAY{fences:?}::bigint[]) WITH ORDINALITY AS batch (id, fence, number)",
-        database.schema,
         interval(lease),
         ids.join(", ")
     );

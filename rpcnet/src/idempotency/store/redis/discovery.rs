@@ -100,9 +100,11 @@ impl Discovery {
             let named = self.ask_sentinel(&address, sentinel, &mut None).await?;
             let mut primary = self.connect(self.reports.latest_primary().unwrap_or(named)).await?;
 
-            let role: Vec<Value> = redis::cmd("ROLE").query_async(&mut primary.connection).await?;
-            return match role.first() {
-                Some(Value::BulkString(role)) if role == b"master" => Ok(primary),
+            // Not `ROLE`, which a user without the category `dangerous` lacks. The store needs `INFO` anyway.
+            let info: InfoDict =
+                redis::cmd("INFO").arg("replication").query_async(&mut primary.connection).await?;
+            return match info.get::<String>("role").as_deref() {
+                Some("master") => Ok(primary),
                 _ => Err((ErrorKind::Client, "the server that the sentinels name is not a primary").into()),
             };
         }
