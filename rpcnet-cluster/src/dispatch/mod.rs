@@ -16,7 +16,7 @@
 //! attempts, and `attempt` sends one of them. `watch` pings its worker while it takes long, and `writes` keeps the attempts of a
 //! write from outlasting its call. `attempt_recorder` records the load and health of workers. `attempts` logs what happened, for
 //! `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers. `handover` asks the other workers before an
-//! attempt of a keyed call.
+//! attempt of a keyed call, and `twins` orders the calls of one process that have the same request id.
 
 mod attempt;
 mod attempt_recorder;
@@ -41,6 +41,7 @@ mod span;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod twins;
 mod verdict;
 mod watch;
 mod writes;

@@ -14,7 +14,6 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     attempt_recorder::Routing,
     attempts::AttemptLog,
-    keyed,
     methods::{MethodKey, MethodRecord},
     resilient_client::ClientShared,
     retry::{GiveUpReason, RetryDecision, RetryPolicy, RetrySchedule},
@@ -22,6 +21,7 @@ use super::{
     select::{AvailableWorkers, Unavailable},
     settings::CallPolicy,
     span,
+    twins::MovingId,
     watch::ConnectionWatch,
 };
 use crate::{
@@ -41,6 +41,8 @@ pub(super) struct ResilientCall<'a> {
     pub(super) policy: &'a CallPolicy,
     pub(super) schedule: RetrySchedule,
     pub(super) room: RoomSearch,
+    /// `Some` if this is the first call of the process with its request id.
+    pub(super) moving_id: Option<MovingId>,
     pub(super) log: AttemptLog,
     /// The last failure that has decided about a retry.
     pub(super) last_failure: Option<Status>,
@@ -100,8 +102,7 @@ impl<'a> ResilientCall<'a> {
             backoff: shared.methods.settings.backoff,
         };
         let deadline = deadline.unwrap_or_else(|| add_clamped(started_at.into_std(), Duration::MAX));
-        let schedule = RetrySchedule::new(started_at.into_std(), deadline, request.idempotency, retry_policy)
-            .pin_to(keyed::first_target(shared, request));
+        let schedule = RetrySchedule::new(started_at.into_std(), deadline, request.idempotency, retry_policy);
         let span = span::call_span(request, Some(deadline.into()));
         Self {
             shared,
@@ -111,6 +112,7 @@ impl<'a> ResilientCall<'a> {
             policy,
             schedule,
             room: RoomSearch::default(),
+            moving_id: None,
             log: AttemptLog::new(started_at, is_reported),
             last_failure: None,
             not_executed_error: None,
@@ -129,6 +131,12 @@ impl<'a> ResilientCall<'a> {
         if !self.admit(now.into_std()) {
             return self.finish_throttled();
         }
+        if let Some(id) = self.request.tracking_id() {
+            if let Err(status) = Box::pin(self.wait_for_twin(id)).await {
+                return self.finish(Err(status));
+            }
+            now = Instant::now();
+        }
 
         loop {
             // Read for each step: the registry may have changed since the last one.
@@ -137,7 +145,8 @@ impl<'a> ResilientCall<'a> {
                 CallStep::Attempt(endpoint) => {
                     // A long call must not keep the connections of all workers of the snapshot open.
                     drop(snapshot);
-                    let response = if self.request.request_id.is_some() && !self.room.take_return() {
+                    let is_return = self.room.take_last_full() == Some(endpoint.instance());
+                    let response = if self.request.request_id.is_some() && !is_return {
                         // Boxed, so that other calls need no memory for a handover.
                         Box::pin(self.run_keyed_attempt(endpoint)).await
                     } else {

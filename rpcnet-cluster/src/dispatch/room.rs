@@ -33,6 +33,9 @@ const TRIES_RANGE: (usize, usize) = (2, 16);
 /// The shortest and the longest wait between two searches. In between, it is the expected wait, or the time waited so far if longer.
 const WAIT_RANGE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(4));
 
+/// The shortest time that a call keeps for a further search.
+const SPARE_TIME_MIN: Duration = Duration::from_millis(250);
+
 /// The wait that is expected of a worker that was not asked.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 
@@ -57,8 +60,8 @@ struct Refused {
     expected_wait: Duration,
     /// The refusals of the current search.
     debt: u32,
-    /// Whether the next attempt goes to the worker of the last one.
-    returns: bool,
+    /// The worker of the last attempt, if that was refused.
+    last_full: Option<Instance>,
 }
 
 /// Limits the searches of a method that find no room. During an overload of all workers, they would only multiply the messages.
@@ -91,9 +94,9 @@ impl SearchBudget {
 }
 
 impl RoomSearch {
-    /// Returns whether a keyed call stays with the worker to which its request id was handed over.
-    pub(super) fn take_return(&mut self) -> bool {
-        self.refused.as_mut().is_some_and(|refused| std::mem::take(&mut refused.returns))
+    /// Returns the worker that has refused the last attempt. The handover of a keyed call still holds there, and nowhere else.
+    pub(super) fn take_last_full(&mut self) -> Option<Instance> {
+        self.refused.as_mut()?.last_full.take()
     }
 
     pub(super) fn is_searching(&self) -> bool {
@@ -127,7 +130,11 @@ impl ResilientCall<'_> {
             None if self.room.waits => {
                 let expected =
                     self.room.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
-                expected.max(waited).clamp(WAIT_RANGE.0, WAIT_RANGE.1)
+                let wait = expected.max(waited).clamp(WAIT_RANGE.0, WAIT_RANGE.1);
+
+                // The worker can hang, so the call keeps time for another one.
+                let half_left = self.schedule.deadline().saturating_duration_since(now) / 2;
+                if half_left < SPARE_TIME_MIN { wait } else { wait.min(half_left) }
             }
             None => Duration::ZERO,
         };
@@ -166,7 +173,7 @@ impl ResilientCall<'_> {
                 visited,
                 expected_wait: Duration::MAX,
                 debt: 0,
-                returns: false,
+                last_full: None,
             })
         });
         if refused.full.is_empty() {
@@ -174,6 +181,7 @@ impl ResilientCall<'_> {
         }
 
         let wait = status.retry_after().unwrap_or(Duration::MAX);
+        refused.last_full = Some(worker);
         refused.debt += 1;
         refused.expected_wait = refused.expected_wait.min(wait);
         refused.full.push((worker, wait));
@@ -210,9 +218,7 @@ impl ResilientCall<'_> {
 
         let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
         let index = if self.needs_handover(&available) {
-            let last = index_of(full.last()?.0)?;
-            self.room.refused.as_mut()?.returns = true;
-            last
+            index_of(full.last()?.0)?
         } else {
             // Among equals, the last one: the others have just refused many calls that were on their way to them.
             full.iter()

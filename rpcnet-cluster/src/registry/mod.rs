@@ -30,5 +30,5 @@ pub use static_list::StaticRegistryBuilder;
 pub use worker::Worker;
 
 pub(crate) use failed_workers::FailedWorker;
-pub(crate) use handle::MissedWorkers;
+pub(crate) use handle::{MissedWorkers, MovingIds};
 pub(crate) use state::Snapshot;

@@ -50,7 +50,8 @@ impl WaitLimit {
         }
     }
 
-    pub(crate) fn max(self) -> Duration {
+    /// Returns the longest time that the call waits.
+    pub fn max(self) -> Duration {
         Duration::from_millis(self.max_millis.into())
     }
 

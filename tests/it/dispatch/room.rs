@@ -31,7 +31,8 @@ fn start_jobs(fixture: &ComputeCluster, count: u128, is_keyed: bool) -> JoinSet<
             ResilientClient::new(registry).attempts_max(1).with(CallOptions::new().timeout(ms(60_000)));
         let compute = ComputeClient::new(client);
         async move {
-            if is_keyed { compute.charge(Uuid::from_u128(id)).await } else { compute.launch().await }.unwrap()
+            if is_keyed { compute.charge(Uuid::from_u128(id)).await } else { compute.launch().await }
+                .unwrap();
         }
     };
     (1..=count).map(start).collect()
@@ -76,6 +77,29 @@ async fn request_ids_that_move_between_full_workers_run_once() {
     tokio::join!(first.join_all(), repeats.join_all());
     start_jobs(&fixture, 24, true).join_all().await;
     assert_eq!(fixture.started_calls(), 24);
+}
+
+#[tokio::test(start_paused = true)]
+async fn simultaneous_repeats_of_one_client_and_of_others_succeed_and_run_once_at_full_workers() {
+    for seed in 0..5 {
+        let (fixture, mut random) = (job_cluster(4).await, fastrand::Rng::with_seed(seed));
+        let new_client = |_| {
+            let registry = WorkerRegistry::new(fixture.gateway.membership(), LoadBalancing::Random);
+            ComputeClient::new(ResilientClient::new(registry).with(CallOptions::new().timeout(ms(60_000))))
+        };
+        let clients: Vec<_> = (0..3).map(new_client).collect();
+
+        let mut calls = JoinSet::new();
+        for id in (1..=24).flat_map(|id| [id; 4]) {
+            let (compute, delay) = (clients[random.usize(..3)].clone(), ms(100 * random.u64(..3)));
+            calls.spawn(async move {
+                sleep(delay).await;
+                compute.charge(Uuid::from_u128(id)).await.unwrap();
+            });
+        }
+        calls.join_all().await;
+        assert_eq!(fixture.started_calls(), 24, "seed {seed}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

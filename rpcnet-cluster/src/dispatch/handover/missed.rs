@@ -63,7 +63,7 @@ impl ResilientCall<'_> {
             match pending.get_mut(&worker) {
                 // A task ends early if its runtime is shut down.
                 Some((latest, task)) if !task.is_finished() => {
-                    *latest = until.max(*latest + Duration::from_nanos(1))
+                    *latest = until.max(*latest + Duration::from_nanos(1));
                 }
                 _ => _ = pending.insert(worker, (until, self.spawn_report(worker, records.id))),
             }
@@ -71,7 +71,7 @@ impl ResilientCall<'_> {
     }
 
     fn spawn_report(&self, worker: NodeId, records: Uuid) -> JoinHandle<()> {
-        let request = Request::untyped(&*self.request.name, Bytes::new(), CallOptions::new());
+        let request = Request::untyped(&self.request.name, Bytes::new(), CallOptions::new());
         let request = Request { request_id: self.request.request_id, measure: false, ..request };
 
         let registry = &self.shared.registry;

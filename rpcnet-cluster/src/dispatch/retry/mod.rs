@@ -135,13 +135,7 @@ impl RetrySchedule {
         }
     }
 
-    /// Sets the process that may have run an earlier call with the same request id.
-    pub(crate) fn pin_to(mut self, instance: Option<Instance>) -> Self {
-        self.pinned_to = instance;
-        self
-    }
-
-    /// Sends the further attempts to this process, which cannot release the request id.
+    /// Sends the further attempts to this process. It may have run an earlier call with the request id, or cannot release the id.
     pub(crate) fn pin(&mut self, instance: Instance) {
         self.pinned_to = Some(instance);
     }

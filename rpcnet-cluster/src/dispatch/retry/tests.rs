@@ -286,8 +286,8 @@ fn a_keyed_call_goes_to_another_worker_if_its_process_has_left() {
 #[test]
 fn a_keyed_call_waits_for_its_unreachable_process_up_to_the_ready_timeout() {
     let mut call = TestCall::with_workers(2, Keyed);
-    call.schedule =
-        RetrySchedule::new(call.start, call.start + ms(10_000), Keyed, POLICY).pin_to(Some(instance(1, 1)));
+    call.schedule = RetrySchedule::new(call.start, call.start + ms(10_000), Keyed, POLICY);
+    call.schedule.pin(instance(1, 1));
     let mut attempts = Vec::new();
     while call.now < call.start + ms(2_000) {
         let step = call.next_step();
@@ -303,8 +303,8 @@ fn a_keyed_call_waits_for_its_unreachable_process_up_to_the_ready_timeout() {
 #[test]
 fn a_keyed_call_does_not_wait_for_a_draining_process() {
     let mut call = TestCall::with_workers(2, Keyed);
-    call.schedule =
-        RetrySchedule::new(call.start, call.start + ms(10_000), Keyed, POLICY).pin_to(Some(instance(1, 1)));
+    call.schedule = RetrySchedule::new(call.start, call.start + ms(10_000), Keyed, POLICY);
+    call.schedule.pin(instance(1, 1));
     assert_eq!(call.next_step(), "0ns try [1]");
     call.fail(Reason::Draining, No);
     assert_eq!(call.next_step(), "0ns try [0]");

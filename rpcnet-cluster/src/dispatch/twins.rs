@@ -1,0 +1,76 @@
+//! Keeps a call from following another call with its request id while that one still searches for room.
+//!
+//! The second call would count as a retry of an attempt that a full worker is about to refuse. The worker that gets the id in the end
+//! could not tell that no attempt has run, and would reject both.
+
+use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
+
+use rpcnet::{Executed, Reason, Status};
+use tokio::{sync::watch, time::Instant};
+use uuid::Uuid;
+
+use super::{keyed, resilient_call::ResilientCall};
+use crate::registry::MovingIds;
+
+/// The time for a handover and a refusal. An attempt that exceeds its wait limit by this much has been accepted.
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The entry of a call in [`MovingIds`]. Dropping it lets the waiting calls go on.
+pub(super) struct MovingId {
+    ids: Arc<MovingIds>,
+    id: Uuid,
+    until: watch::Sender<Instant>,
+}
+
+impl MovingId {
+    /// Announces an attempt that its worker can refuse within `wait`.
+    pub(super) fn extend(&self, now: Instant, wait: Duration) {
+        self.until.send_replace(now + wait + REFUSAL_TIME_MAX);
+    }
+}
+
+impl Drop for MovingId {
+    fn drop(&mut self) {
+        self.ids.lock().remove(&self.id);
+    }
+}
+
+impl ResilientCall<'_> {
+    /// Waits until no other call of this process moves the request id, and binds this call to the worker that has got it.
+    pub(super) async fn wait_for_twin(&mut self, id: Uuid) -> Result<(), Status> {
+        let ids = self.shared.registry.moving_ids();
+        let deadline = Instant::from_std(self.schedule.deadline());
+
+        loop {
+            let mut twin = match ids.lock().entry(id) {
+                Entry::Occupied(entry) => entry.get().clone(),
+                Entry::Vacant(entry) => {
+                    if keyed::first_target(self.shared, self.request).is_none() {
+                        let (until, receiver) = watch::channel(Instant::now() + REFUSAL_TIME_MAX);
+                        entry.insert(receiver);
+                        self.moving_id = Some(MovingId { ids: Arc::clone(ids), id, until });
+                    }
+                    break;
+                }
+            };
+
+            let until = *twin.borrow_and_update();
+            if tokio::time::timeout_at(until.min(deadline), twin.changed()).await.is_ok() {
+                continue;
+            }
+            if until < deadline {
+                break;
+            }
+            let message = format!(
+                "{}: the deadline has passed while another call with the same request id was in progress",
+                self.request.name
+            );
+            return Err(Status::new(Reason::DeadlineExceeded, Executed::Unknown, message));
+        }
+
+        if let Some(instance) = keyed::first_target(self.shared, self.request) {
+            self.schedule.pin(instance);
+        }
+        Ok(())
+    }
+}
