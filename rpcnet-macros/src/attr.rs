@@ -121,7 +121,7 @@ impl MethodOptions {
                 Some("hedge") => set_once(&mut self.hedge, parse_flag(&meta, errors), &meta, errors),
                 Some("no_backup") => set_once(&mut self.no_backup, parse_flag(&meta, errors), &meta, errors),
                 Some("priority") => {
-                    set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors)
+                    set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors);
                 }
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),

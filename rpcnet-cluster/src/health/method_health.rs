@@ -199,20 +199,20 @@ impl MethodHealth {
     /// Returns whether the worker should get a call of this method.
     pub(super) fn call_admission(&self, now: Instant, group: &PeerGroup) -> Admission {
         match self.state {
-            State::Paused(_) if self.awaits_attempts(group) => Admission::Paused,
-            State::Ejected(_) if self.awaits_attempts(group) && !group.is_failing() => Admission::Ejected,
+            State::Paused(_) if self.needs_attempts(group) => Admission::Paused,
+            State::Ejected(_) if self.needs_attempts(group) && !group.is_failing() => Admission::Ejected,
             _ => self.admission(now, group),
         }
     }
 
     /// Returns whether an ejection waits for attempts, or so few have followed that none need have selected this worker.
-    pub(super) fn awaits_probe(&self, group: &PeerGroup) -> bool {
+    pub(super) fn needs_probe(&self, group: &PeerGroup) -> bool {
         let State::Ejected(hold) = self.state else { return false };
         group.attempt_count < hold.attempt_count + Self::EJECTION_ATTEMPTS_MIN
     }
 
     /// Returns whether a pause or an ejection continues regardless of the time.
-    fn awaits_attempts(&self, group: &PeerGroup) -> bool {
+    fn needs_attempts(&self, group: &PeerGroup) -> bool {
         matches!(self.state, State::Paused(hold) | State::Ejected(hold) if group.attempt_count < hold.attempt_count)
     }
 

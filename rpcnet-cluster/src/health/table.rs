@@ -246,7 +246,7 @@ impl Entry {
     fn probe_due_at(&self) -> Option<Instant> {
         let due_at = self.health.probe_due_at()?;
         let group = self.group.lock();
-        Some(due_at).max(group.last_attempt_at.filter(|_| self.health.awaits_probe(&group)))
+        Some(due_at).max(group.last_attempt_at.filter(|_| self.health.needs_probe(&group)))
     }
 
     /// Brings `ejected` up to date, and returns how the health has changed.

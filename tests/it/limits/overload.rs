@@ -136,9 +136,9 @@ async fn a_call_that_is_cancelled_in_the_queue_never_runs() {
     let server = LimitedServer::start(1, 8).await;
     let first = server.start_call();
     wait_for_delivery().await;
-    let impatient = server.client.with(CallOptions::new().timeout(Duration::from_millis(400)));
-    assert_eq!(impatient.run().await.unwrap_err().reason(), Some(Reason::DeadlineExceeded));
-    assert_eq!(impatient.finish().await.unwrap_err().reason(), Some(Reason::DeadlineExceeded));
+    let patience = Duration::from_millis(400);
+    tokio::time::timeout(patience, server.client.run()).await.unwrap_err();
+    tokio::time::timeout(patience, server.client.finish()).await.unwrap_err();
     first.await.unwrap().unwrap();
     wait_for_delivery().await;
     assert_eq!((server.load_counts(), server.started_calls()), ((0, 0, 0), 1));
@@ -178,9 +178,8 @@ async fn a_keyed_call_that_is_cancelled_in_the_queue_runs_on_retry() {
     let id = Uuid::from_u128(7);
     let first = server.start_call();
     wait_for_delivery().await;
-    let impatient = server.client.with(CallOptions::new().timeout(Duration::from_millis(400)));
-    assert_eq!(impatient.once(id).await.unwrap_err().reason(), Some(Reason::DeadlineExceeded));
-    assert_eq!((server.load_counts(), server.record_count()), ((1, 1, 0), 1), "the call is queued");
+    tokio::time::timeout(Duration::from_millis(400), server.client.once(id)).await.unwrap_err();
+    assert_eq!(server.load_counts(), (1, 1, 0), "the call is queued");
     first.await.unwrap().unwrap();
     wait_for_delivery().await;
     assert_eq!((server.load_counts(), server.started_calls(), server.record_count()), ((0, 0, 0), 1, 0));

@@ -288,7 +288,7 @@ impl Limit {
                 self.stalls += 1;
             }
             State::Limited(_) => {
-                (self.curve, self.state) = (Curve::default(), State::Watching(Watch::default()))
+                (self.curve, self.state) = (Curve::default(), State::Watching(Watch::default()));
             }
         }
     }
