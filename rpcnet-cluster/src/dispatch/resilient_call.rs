@@ -158,6 +158,9 @@ impl<'a> ResilientCall<'a> {
                         }
                         return self.finish(Ok(response));
                     }
+                    if let Some(id) = &self.moving_id {
+                        id.handle_failed();
+                    }
                 }
                 CallStep::Wait { until } => {
                     wait_for_change(self.shared.registry.watch(), snapshot, until).await;

@@ -12,20 +12,25 @@ use uuid::Uuid;
 use super::{keyed, resilient_call::ResilientCall};
 use crate::registry::MovingIds;
 
-/// The time for a handover and a refusal. An attempt that exceeds its wait limit by this much has been accepted.
+/// The time in which a refusal arrives. An attempt that exceeds its wait limit by this much has been accepted.
 const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The entry of a call in [`MovingIds`]. Dropping it lets the waiting calls go on.
 pub(super) struct MovingId {
     ids: Arc<MovingIds>,
     id: Uuid,
-    until: watch::Sender<Instant>,
+    until: watch::Sender<Option<Instant>>,
 }
 
 impl MovingId {
     /// Announces an attempt that its worker can refuse within `wait`.
-    pub(super) fn extend(&self, now: Instant, wait: Duration) {
-        self.until.send_replace(now + wait + REFUSAL_TIME_MAX);
+    pub(super) fn handle_sent(&self, now: Instant, wait: Duration) {
+        self.until.send_replace(Some(now + wait + REFUSAL_TIME_MAX));
+    }
+
+    /// Announces that the call has no worker.
+    pub(super) fn handle_failed(&self) {
+        self.until.send_replace(None);
     }
 }
 
@@ -46,7 +51,7 @@ impl ResilientCall<'_> {
                 Entry::Occupied(entry) => entry.get().clone(),
                 Entry::Vacant(entry) => {
                     if keyed::first_target(self.shared, self.request).is_none() {
-                        let (until, receiver) = watch::channel(Instant::now() + REFUSAL_TIME_MAX);
+                        let (until, receiver) = watch::channel(None);
                         entry.insert(receiver);
                         self.moving_id = Some(MovingId { ids: Arc::clone(ids), id, until });
                     }
@@ -54,7 +59,7 @@ impl ResilientCall<'_> {
                 }
             };
 
-            let until = *twin.borrow_and_update();
+            let until = twin.borrow_and_update().unwrap_or(deadline);
             if tokio::time::timeout_at(until.min(deadline), twin.changed()).await.is_ok() {
                 continue;
             }
