@@ -91,7 +91,11 @@ async fn worker_without_its_store_loses_new_calls_and_retries() {
     let redis = RedisNode::start("user app on >secret ~* +@all");
     let healthy = TestServer::start(&redis.url()).await;
     let broken = TestServer::start(&format!("redis://app:secret@{}", redis.address())).await;
-    let (client, registry) = cluster_client(&[&healthy, &broken]);
+
+    // The default strategy avoids the worker before it has failed often enough for an ejection.
+    let registry = WorkerRegistry::static_list([&healthy.address, &broken.address]);
+    let registry = registry.balancing(rpcnet_cluster::LoadBalancing::RoundRobin).build();
+    let client = PaymentsClient::new(ResilientClient::new(registry.clone()));
 
     let (id, receipt) = loop {
         let id = Uuid::new_v4();
