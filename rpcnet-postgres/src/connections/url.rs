@@ -58,7 +58,16 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
         })
     };
     let hosts = listed_hosts.as_deref().unwrap_or(hosts);
-    let options = hosts.split(',').map(parse_host).collect::<Result<_, DatabaseError>>()?;
+    let options: Vec<_> = hosts.split(',').map(parse_host).collect::<Result<_, DatabaseError>>()?;
+
+    // libpq refuses such a URL, but release 0.2.1 connects with it.
+    let is_verified = |host: &PgConnectOptions| matches!(host.get_ssl_mode(), PgSslMode::VerifyFull);
+    if uses_system_roots && !options.iter().all(is_verified) {
+        tracing::warn!(
+            "the store's URL has `sslrootcert=system` and a weak `sslmode`, so another server can pose as the database; \
+             remove `sslmode`, or set it to `verify-full`"
+        );
+    }
 
     url.warn_about_unknown_parameters(|name| PARAMETERS.contains(&name) || name.starts_with("options"));
     Ok(options)
@@ -124,6 +133,17 @@ mod tests {
         let log = log.lock();
         assert_eq!(options[0].get_database(), Some("orders"));
         assert!(log.contains("pasword") && !log.contains("hunter2") && !log.contains("sslmode"), "{log}");
+    }
+
+    #[test]
+    fn the_roots_of_the_system_with_a_weak_mode_get_a_warning() {
+        for (mode, warns) in [("require", true), ("verify-ca", true), ("verify-full", false)] {
+            let log = Arc::default();
+            let url = format!("postgres://shop@db/orders?sslrootcert=system&sslmode={mode}");
+            with_default(Log(Arc::clone(&log)), || parse(StoreUrl::new(&url))).unwrap();
+
+            assert_eq!(log.lock().contains("verify-full"), warns, "{mode}");
+        }
     }
 
     #[test]
