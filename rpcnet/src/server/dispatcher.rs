@@ -124,8 +124,11 @@ impl RequestDispatcher {
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
         let dispatcher = Arc::clone(self);
 
+        // Borrowed, because each future that owned the request would have room for another copy of it.
+        let mut request = Some(request);
         Ok(async move {
-            let call = async { dispatcher.start(&route, request)?.await };
+            let call =
+                async { dispatcher.start(&route, request.take().expect("the call starts once"))?.await };
             let mut response = catch_panic(&route.name, call).await?;
 
             if let (Some(context), Some(layout)) = (plain_call, route.method) {
@@ -198,14 +201,15 @@ impl RequestDispatcher {
     ) -> Result<Response, Status> {
         let context = request.context.clone();
 
+        // The waits are boxed, so that a running call has no memory for them.
         if let Some(permit) = &mut request.permits.server {
             permit.let_others_arrive().await;
         } else if route.idempotency == Idempotency::Keyed {
-            let admitted = self.admit_keyed(&route, method, &context).await?;
+            let admitted = Box::pin(self.admit_keyed(&route, method, &context)).await?;
             (request.permits.server, request.permits.refusal) = admitted;
         } else {
             request.permits.server =
-                Some(self.admission.admit(method, &context, context.head().queue.wait).await?);
+                Some(Box::pin(self.admission.admit(method, &context, context.head().queue.wait)).await?);
         }
 
         let response = self.start_handler(&route, request)?;
