@@ -16,8 +16,8 @@ const BATCH_CALLS: u64 = 100;
 /// The memory of the 256 threads that run blocking methods: the used part of their stacks, and their allocator caches.
 const BLOCKING_THREADS_BYTES: usize = 256 * (48 << 10);
 
-/// The memory of a running call: its slot, task, handler and arguments, each of a few hundred bytes.
-pub(super) const CALL_MEMORY_BYTES: usize = 4 << 10;
+/// The memory of a running call: its slot, task, permit, handler and arguments, each of a few hundred bytes.
+pub(super) const CALL_MEMORY_BYTES: usize = 6 << 10;
 
 /// The memory of a completed request in the idempotency cache.
 const RECORD_MEMORY_BYTES: usize = 512;
