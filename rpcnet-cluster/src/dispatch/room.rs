@@ -4,7 +4,7 @@
 //! it at once and reports its expected wait, and the call tries others. It then waits at the best one, for a limited time, after which
 //! it searches again and keeps its place. It can so use a worker that has become free or has joined.
 //!
-//! A refusal is no failure: it costs no attempt and no retry budget, and does not count for ejection or the throttle.
+//! A refusal does not use an attempt or the retry budget, and does not count for ejection or the throttle.
 
 use std::{
     sync::Arc,

@@ -41,7 +41,7 @@ pub(super) fn parse(mut url: StoreUrl<'_>) -> Result<Vec<PgConnectOptions>, Data
     let listed_hosts = take_host_list(&mut url)?;
     let uses_system_roots = url.get("sslrootcert").is_some_and(|file| file == "system");
     let has_mode = url.get("sslmode").or_else(|| url.get("ssl-mode")).is_some();
-    // Of several hosts, only the primary is of use.
+    // The store always connects to the primary.
     url.take("target_session_attrs");
 
     let parse_host = |host: &str| {

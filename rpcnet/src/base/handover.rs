@@ -18,7 +18,7 @@ use super::{Code, Executed, Reason, Status};
 pub struct Handover {
     /// Differs from the turns of all other attempts with this request id.
     pub turn: u64,
-    /// What the client wants.
+    /// The purpose of this call.
     pub step: HandoverStep,
 }
 

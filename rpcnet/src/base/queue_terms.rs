@@ -1,4 +1,4 @@
-//! What a call tells the queue of a server: its priority, its origin, and how long it waits.
+//! The terms of a call in the queue of a server: its priority, its origin, and how long it waits.
 
 use std::{num::NonZeroU32, time::Duration};
 

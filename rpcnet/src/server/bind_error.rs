@@ -53,7 +53,7 @@ pub enum BindError {
     InvalidSlots {
         /// The name of the slots.
         name: String,
-        /// What is wrong with them.
+        /// The reason why the slots are invalid.
         problem: String,
     },
     /// The server cannot listen on the address: it is in use, does not belong to this host, or is not permitted.

@@ -151,7 +151,7 @@ impl RetrySchedule {
         self.pinned_to = None;
     }
 
-    /// Forgets an attempt that has not run and is no failure.
+    /// Forgets an attempt that has not run and does not count as a failure.
     pub(crate) fn take_back(&mut self, instance: Instance) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.attempt_counts.remove(instance);

@@ -51,7 +51,7 @@ enum Step {
     Integer,
 }
 
-/// What a probe can show about a node.
+/// The possible findings of a probe about a node.
 #[derive(Hash)]
 enum Question {
     Read,

@@ -36,7 +36,7 @@ pub struct ServerRequest {
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
     shown_payload: OnceLock<Option<Box<Result<Bytes, Status>>>>,
     pub(crate) tracker: ExecutionTracker,
-    /// How often the layers have set the identity.
+    /// The number of times that the layers have set the identity.
     identity_count: usize,
     pub(super) query_identities: Option<QueryIdentities>,
 }

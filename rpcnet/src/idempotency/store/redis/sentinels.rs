@@ -1,4 +1,4 @@
-//! What the sentinels report about the primary.
+//! The reports of the sentinels about the primary.
 //!
 //! After `SENTINEL FAILOVER`, the former primary accepts writes for about 10 s, and then discards them. Its connections get no error
 //! until then, so only the sentinels reveal the change.

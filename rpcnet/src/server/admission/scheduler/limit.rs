@@ -27,7 +27,7 @@ pub(super) struct Limit {
     state: State,
     /// When a call last ended, or started on the idle method.
     progress_at: Option<Instant>,
-    /// How often the limit has doubled since then.
+    /// The number of times that the limit has doubled since then.
     stalls: u32,
 }
 

@@ -228,7 +228,7 @@ impl Queue {
         self.flows.get(&call.flow()).map_or(0, |flow| flow.calls.len())
     }
 
-    /// Records a call for which the queue has no place. One burst that is slightly too large is no overload.
+    /// Records a call for which the queue has no place. One burst that is slightly too large does not count as an overload.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
         self.trend.overflows += usize::from(!self.waiters.is_empty());
         if self.trend.is_growing {
