@@ -41,9 +41,12 @@ pub(super) struct Control {
 #[derive(Debug, Clone, Copy)]
 struct Test {
     before: Point,
+    /// The calls per second that the cut must keep.
+    throughput: f64,
     /// The calls that have ended between the cut and the end of the first call under it, and the seconds that this took.
     earlier_calls: f64,
     earlier_seconds: f64,
+    timeouts: u32,
     times: Times,
 }
 
@@ -65,9 +68,9 @@ struct Round {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     None,
-    /// The limit was cut, because calls are slow.
-    Cut,
-    /// The limit is of no use.
+    /// The calls are slow however few of them run.
+    Slower,
+    /// The limit is not needed, or its calls wait for others.
     Void,
 }
 
@@ -76,17 +79,14 @@ impl Control {
     /// The slowdown below which the limit rises, and the one at which a change aims.
     const SLOWDOWN_MIN: f64 = 1.5;
     const SLOWDOWN_TARGET: f64 = 2.0;
-    /// A cut is useless if calls still take this share of their time.
-    const USELESS_CUT: f64 = 0.85;
     /// After this many rounds, one has a third of the limit. It shows if calls have become faster, and costs a third of its calls.
     const STEADY_ROUNDS_MAX: u32 = 48;
     const CALM_ROUNDS_MAX: u32 = 64;
     const TIMEOUTS_MAX: usize = 24;
 
-    /// Starts with a cut.
-    pub(super) fn new(now: Instant, overload: Point, usual: Times, running: usize) -> Self {
+    pub(super) fn new(now: Instant, limit: usize, usual: Times, running: usize) -> Self {
         let mut control = Self {
-            limit: usize::MAX,
+            limit,
             usual,
             demand: running,
             is_shedding: false,
@@ -101,17 +101,31 @@ impl Control {
             timeouts: 0,
         };
 
-        control.cut(overload, running);
+        control.set_limit(limit as f64, running);
         control
+    }
+
+    /// Returns the limit at which calls that wait for each other would reach the target. It is low enough to show if they do not.
+    pub(super) fn limit_after_cut(before: Point, usual: f64) -> f64 {
+        let share = (Self::SLOWDOWN_TARGET * usual.max(SECONDS_MIN) / before.seconds).clamp(0.25, 0.55);
+        (before.concurrency * share).ceil()
     }
 
     pub(super) fn is_testing(&self) -> bool {
         self.test.is_some()
     }
 
-    /// Returns the durations under the current cut, if there are enough.
-    pub(super) fn tested_times(&self) -> Option<Times> {
-        self.test.map(|test| test.times).filter(|times| times.count >= 4.0)
+    /// Returns the point before the cut that is being tested.
+    pub(super) fn tested_point(&self) -> Option<Point> {
+        Some(self.test?.before)
+    }
+
+    /// Returns the current durations. The first calls to end under a cut are the short ones, so the time before it also counts.
+    pub(super) fn current_times(&self, recent: Times) -> Times {
+        let Some(test) = self.test else { return recent };
+
+        let times = if test.times.count >= 4.0 { test.times } else { recent };
+        times.scaled_to(times.mean.max(test.before.seconds))
     }
 
     /// Records the time since the last change of `running`.
@@ -156,12 +170,12 @@ impl Control {
     /// Records the end of a call, after which `running` calls remain.
     pub(super) fn handle_ended(&mut self, call: EndedCall, running: usize, curve: &mut Curve) -> Change {
         if self.is_cut_useless(call) {
-            return Change::Void;
+            return Change::Slower;
         }
 
         let round = &mut self.round;
         if round.skipped > 0 {
-            round.skipped -= usize::from(call.settled_start >= Some(self.limit_set_at));
+            round.skipped -= usize::from(call.started_at >= self.limit_set_at);
             return Change::None;
         }
 
@@ -173,17 +187,23 @@ impl Control {
 
         let round = std::mem::take(round);
         self.usual = curve.usual().unwrap_or(self.usual);
-        self.test = None;
         self.adjust(&round, running, curve)
     }
 
-    /// Cuts the limit, and tests the effect.
-    pub(super) fn cut(&mut self, before: Point, running: usize) {
-        let share = (Self::SLOWDOWN_TARGET * self.usual_seconds() / before.seconds).clamp(0.25, 0.65);
+    /// Cuts the limit, and tests whether it keeps the throughput of `before`, or `throughput` if that is higher.
+    pub(super) fn cut(&mut self, before: Point, throughput: f64, running: usize) {
+        let throughput = throughput.max(before.throughput());
 
         self.demand = running;
-        self.set_limit((before.concurrency * share).ceil(), running);
-        self.test = Some(Test { before, earlier_calls: 0.0, earlier_seconds: 0.0, times: Times::default() });
+        self.set_limit(Self::limit_after_cut(before, self.usual.mean), running);
+        self.test = Some(Test {
+            before,
+            throughput,
+            earlier_calls: 0.0,
+            earlier_seconds: 0.0,
+            timeouts: 0,
+            times: Times::default(),
+        });
         self.steady_rounds = 0;
     }
 
@@ -196,10 +216,16 @@ impl Control {
     ///
     /// A bottleneck has the same throughput at each concurrency above its capacity.
     fn is_cut_useless(&mut self, call: EndedCall) -> bool {
-        let slow = SLOWDOWN_MAX * self.usual_seconds();
+        let usual = self.usual_seconds();
         let Some(test) = &mut self.test else { return false };
 
-        if call.settled_start >= Some(self.limit_set_at) {
+        // The work of calls that have timed out can go on, and delay the next ones under any limit.
+        test.timeouts += u32::from(call.has_timed_out);
+        if self.is_shedding && test.timeouts >= 4 {
+            return false;
+        }
+
+        if call.started_at >= self.limit_set_at {
             test.times.add(call.seconds, f64::INFINITY);
         } else if test.times.count == 0.0 {
             test.earlier_calls += 1.0;
@@ -213,12 +239,14 @@ impl Control {
         }
 
         let seconds = test.times.mean * (1.0 - 1.5 * test.times.spread().max(0.15) / test.times.count.sqrt());
-        let earlier =
-            if test.earlier_calls >= 16.0 { test.earlier_calls / test.earlier_seconds } else { 0.0 };
-        let kept = self.limit as f64 / seconds / earlier.max(test.before.throughput());
+        let kept = self.limit as f64 / seconds / test.throughput;
 
-        let is_as_slow = test.times.count >= 12.0 && seconds > Self::USELESS_CUT * test.before.seconds;
-        test.times.count >= 4.0 && seconds > slow && kept < if is_as_slow { 0.75 } else { 0.3 }
+        // The next round raises a limit under which calls are fast.
+        match test.times.count {
+            ..4.0 => false,
+            ..12.0 => kept < 0.3 && seconds > SLOWDOWN_MAX * usual,
+            _ => kept < 0.7 && seconds > Self::SLOWDOWN_MIN * usual,
+        }
     }
 
     fn adjust(&mut self, round: &Round, running: usize, curve: &mut Curve) -> Change {
@@ -230,6 +258,9 @@ impl Control {
         let target =
             (point.concurrency * Self::SLOWDOWN_TARGET / slowdown).min(3.0 * point.concurrency).ceil();
 
+        // A series of cuts must not lose the throughput in steps that are each too small for a test.
+        let earlier_throughput = self.test.take().map_or(0.0, |test| 0.8 * test.throughput);
+
         self.calm_rounds = if round.was_full { 0 } else { self.calm_rounds + 1 };
         self.steady_rounds += u32::from(round.was_full);
 
@@ -239,11 +270,11 @@ impl Control {
         } else if !round.was_full {
             return if self.calm_rounds < Self::CALM_ROUNDS_MAX { Change::None } else { Change::Void };
         } else if slowdown > SLOWDOWN_MAX && self.limit > 2 {
-            self.cut(point, running);
-            return Change::Cut;
+            self.cut(point, earlier_throughput, running);
+            return Change::None;
         } else if slowdown > 2.0 * SLOWDOWN_MAX {
             // Two calls cannot delay each other so much.
-            return Change::Void;
+            return Change::Slower;
         }
 
         if slowdown < Self::SLOWDOWN_MIN && target > self.limit as f64 {

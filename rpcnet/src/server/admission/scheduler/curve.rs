@@ -20,6 +20,8 @@ pub(super) struct Curve {
     earlier_usual: Option<(Times, u32)>,
     /// The recent time that calls have spent which ended in order, minus that of the others.
     order: f64,
+    /// The recent means of the calls that end during a call, and of its seconds.
+    ends: (f64, f64),
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,8 +51,7 @@ pub(super) struct EndedCall {
     pub(super) concurrency: usize,
     pub(super) seconds: f64,
     pub(super) has_timed_out: bool,
-    /// Its start, if that was under a limit, and while all methods were within theirs.
-    pub(super) settled_start: Option<Instant>,
+    pub(super) started_at: Instant,
     /// The number of calls that have ended since its start, including itself. In one line of calls, this is about `concurrency`.
     pub(super) ended_meanwhile: usize,
 }
@@ -81,6 +82,8 @@ impl Curve {
 
     /// Creates a curve with one level.
     pub(super) fn starting_with(concurrency: usize, times: Times) -> Self {
+        let times = Times { count: times.count.max(concurrency as f64), ..times };
+
         let mut curve = Self::default();
         curve.levels[Self::level_of(concurrency)] = Level { times, concurrency: concurrency as f64 };
         curve
@@ -109,6 +112,9 @@ impl Curve {
             self.earlier_usual.and_then(|(usual, calls)| Some((usual, calls.checked_sub(1)?)));
         self.order = 0.95 * self.order + if 2 * ended_meanwhile > concurrency { seconds } else { -seconds };
 
+        self.ends.0 += (ended_meanwhile as f64 - self.ends.0) / 16.0;
+        self.ends.1 += (seconds - self.ends.1) / 16.0;
+
         let index = Self::level_of(concurrency);
 
         // A rising concurrency passes a level with at least this many calls, which then replace the earlier ones.
@@ -133,12 +139,18 @@ impl Curve {
 
     /// Returns the durations of the calls that did not wait: those of the level that is most certainly fast.
     pub(super) fn usual(&self) -> Option<Times> {
+        // The first calls to end at a level are its short ones.
+        let whole_level = |index: usize| Self::SAMPLES_MIN.max(f64::from(1 << index));
+        self.fastest(whole_level).or_else(|| self.fastest(|_| Self::SAMPLES_MIN))
+    }
+
+    fn fastest(&self, samples_min: impl Fn(usize) -> f64) -> Option<Times> {
         let upper_bound = |times: &Times| times.mean * (1.0 + 2.0 / times.count.sqrt());
         let mut pending = Times::default();
 
-        let groups = self.levels.iter().filter_map(|level| {
+        let groups = self.levels.iter().enumerate().filter_map(|(index, level)| {
             pending = pending.merge(level.times);
-            (pending.count >= Self::SAMPLES_MIN).then(|| std::mem::take(&mut pending))
+            (pending.count >= samples_min(index)).then(|| std::mem::take(&mut pending))
         });
         groups.min_by(|a, b| upper_bound(a).total_cmp(&upper_bound(b)))
     }
@@ -150,10 +162,10 @@ impl Curve {
         }
     }
 
-    /// Returns whether calls of this duration are slow, and end as if they were waiting in line.
-    pub(super) fn is_slow_and_orderly(&self, seconds: f64) -> bool {
-        let usual = self.earlier_usual.map(|(usual, _)| usual).or_else(|| self.usual());
-        self.order > 0.0 && usual.is_some_and(|usual| seconds > 2.0 * usual.mean.max(SECONDS_MIN))
+    /// Returns the usual time in seconds, if calls of this duration are slow and end as if they were waiting in line.
+    pub(super) fn usual_if_waiting(&self, seconds: f64) -> Option<f64> {
+        let usual = self.earlier_usual.map(|(usual, _)| usual).or_else(|| self.usual())?.mean;
+        (self.order > 0.0 && seconds > 2.0 * usual.max(SECONDS_MIN)).then_some(usual)
     }
 
     /// Returns the point of this concurrency, if the throughput of the nearest lower level cannot rise.
@@ -162,6 +174,12 @@ impl Curve {
             self.levels[..=Self::level_of(concurrency)].iter().rfind(|level| level.times.count >= 2.0)?;
         let concurrency = concurrency as f64;
         Some(Point { concurrency, seconds: concurrency / level.point().throughput() })
+    }
+
+    /// Returns a lower bound for the calls that have recently ended per second. A level can be older, and have fewer.
+    pub(super) fn recent_throughput(&self) -> f64 {
+        let (calls, seconds) = self.ends;
+        (calls - calls.sqrt()) / seconds.max(SECONDS_MIN)
     }
 
     /// Returns the highest number of calls per second that any level has reached.

@@ -31,6 +31,16 @@ pub(super) struct Limit {
     stalls: u32,
 }
 
+/// The measurements of a method whose calls seem to wait inside their handlers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Congestion {
+    /// In seconds.
+    pub(super) usual: f64,
+    /// In calls per second.
+    pub(super) throughput: f64,
+    pub(super) limit: usize,
+}
+
 #[derive(Debug)]
 enum State {
     Watching(Watch),
@@ -44,6 +54,8 @@ struct Watch {
     surge_min: usize,
     /// When the held calls start at the latest.
     release_at: Option<Instant>,
+    /// Until when the held calls are those that an earlier limit has left behind.
+    backlog_until: Option<Instant>,
     /// Whether the current surge has been released.
     is_released: bool,
     usual: Option<Times>,
@@ -56,6 +68,7 @@ impl Default for Watch {
             surge: usize::MAX,
             surge_min: SURGE_CALLS_MIN,
             release_at: None,
+            backlog_until: None,
             is_released: false,
             usual: None,
             ended: 0,
@@ -72,7 +85,7 @@ const SURGE_CALLS_MIN: usize = 24;
 const HOLD_CALL_TIMES: f64 = 10.0;
 
 /// The shortest hold, and the shortest time without an ended call that is a stall. Shorter pauses are normal on a busy machine.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// The number of doublings after which a stalled method has no limit.
 const STALLS_MAX: u32 = 4;
@@ -134,111 +147,129 @@ impl Limit {
         }
     }
 
-    /// Records the end of a call, after which `running` calls remain. Returns true if this has cut the limit.
+    /// Records the end of a call, after which `running` calls remain. After a change, call [`accept_slowdown`](Self::accept_slowdown).
     #[inline]
-    pub(super) fn handle_ended(
-        &mut self,
-        now: Instant,
-        call: EndedCall,
-        recent: Times,
-        running: usize,
-    ) -> bool {
+    pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, running: usize) -> Change {
         (self.progress_at, self.stalls) = (Some(now), 0);
-        let level = Curve::level_of(call.concurrency);
 
-        let change = match &mut self.state {
-            State::Watching(watch) => {
-                if self.curve.restart_if_changed(call.concurrency, call.seconds) {
-                    *watch = Watch::default();
-                }
-                self.curve.add(call);
-                watch.handle_ended(&self.curve, running);
-
-                if self.collapse.handle_ended(call, watch.usual) {
-                    return self.handle_collapse(now, call, running);
-                }
-
-                // An overload that is over needs no limit.
-                let usual = watch.usual.filter(|_| running >= call.concurrency / 2);
-                let overload = usual.and_then(|usual| self.curve.overload_at(level, usual));
-                return overload.is_some_and(|overload| self.start_limit(now, overload, running));
+        let watch = match &mut self.state {
+            State::Watching(watch) => watch,
+            State::Limited(control) => {
+                return control.handle_tainted(call, running).unwrap_or_else(|| {
+                    self.curve.add(call);
+                    control.handle_ended(call, running, &mut self.curve)
+                });
             }
-            State::Limited(control) => control.handle_tainted(call, running).unwrap_or_else(|| {
-                self.curve.add(call);
-                control.handle_ended(call, running, &mut self.curve)
-            }),
         };
 
-        if change == Change::Void {
-            self.remove_limit(recent);
+        if self.curve.restart_if_changed(call.concurrency, call.seconds) {
+            *watch = Watch::default();
         }
-        change == Change::Cut
+        self.curve.add(call);
+        watch.handle_ended(&self.curve, running);
+
+        // An overload that is over needs no limit.
+        let usual = watch.usual.filter(|_| running >= call.concurrency / 2);
+        let level = Curve::level_of(call.concurrency);
+
+        if self.collapse.handle_ended(call, watch.usual) {
+            self.handle_collapse(now, call, running);
+        } else if let Some(overload) = usual.and_then(|usual| self.curve.overload_at(level, usual)) {
+            self.start_limit(now, overload, running);
+        }
+        Change::None
     }
 
-    /// Cuts the limit together with that of another method, if calls are slow here too. The two can share a bottleneck, and the test
-    /// of either alone would then fail.
-    pub(super) fn join_cut(&mut self, now: Instant, recent: Times, running: usize) {
-        if running <= 2 || self.is_testing() || !self.curve.is_slow_and_orderly(recent.mean) {
-            return;
-        }
-
-        self.count(now, running);
-        let Some(point) = self.curve.extrapolate(running) else { return };
-        match &mut self.state {
-            State::Watching(_) => _ = self.start_limit(now, point, running),
-            State::Limited(control)
-                if running <= control.limit && recent.mean > SLOWDOWN_MAX * control.usual.mean =>
-            {
-                control.cut(point, running);
+    /// Returns the measurements of the method if it has reached its limit, or its calls are slow and end in order.
+    pub(super) fn congestion(&self, recent: Times, running: usize) -> Option<Congestion> {
+        let (point, usual, limit) = match &self.state {
+            State::Limited(control) => {
+                let current = Point { concurrency: running as f64, seconds: recent.mean.max(SECONDS_MIN) };
+                let point = control.tested_point().or((running + 1 >= control.limit).then_some(current))?;
+                (point, control.usual.mean, control.limit)
             }
-            State::Limited(_) => {}
-        }
+            State::Watching(_) if running <= 2 => return None,
+            State::Watching(_) => {
+                let usual = self.curve.usual_if_waiting(recent.mean)?;
+                let point = self.curve.extrapolate(running)?;
+                (point, usual, Control::limit_after_cut(point, usual) as usize)
+            }
+        };
+        Some(Congestion { usual, throughput: point.throughput().max(self.curve.recent_throughput()), limit })
     }
 
-    /// Takes the recent durations as usual. The waiting calls count as a surge, so that a wrong test does not flood the handler.
+    /// Takes the current durations as usual, and lets twice as many calls run as before the limit. `demand` is this number if another
+    /// limit has applied. `shed_timeout` is the timeout of the calls that are being lost.
+    ///
+    /// The waiting calls do not start all at once: the calls can be slower and also too many. A method that loses calls keeps a limit,
+    /// which rises while the throughput follows. Any other only watches again, so that a wrong test causes no rejection.
     #[cold]
-    fn remove_limit(&mut self, recent: Times) {
-        let State::Limited(control) = &self.state else { return };
-        let recent = control.tested_times().unwrap_or(recent);
-        let surge_min = SURGE_CALLS_MIN.max(2 * control.demand);
+    pub(super) fn accept_slowdown(
+        &mut self,
+        now: Instant,
+        recent: Times,
+        (running, demand): (usize, usize),
+        shed_timeout: Option<Duration>,
+    ) {
+        let (usual, concurrency, demand) = match &self.state {
+            State::Limited(control) => {
+                (control.current_times(recent), control.limit, demand.max(control.demand))
+            }
+            State::Watching(_) => (recent, running + 1, demand),
+        };
+        let limit = 2 * demand.max(concurrency);
+        self.curve = Curve::starting_with(concurrency, Times { count: 4.0, ..usual });
 
-        self.curve = Curve::starting_with(control.limit, Times { count: 4.0, ..recent });
-        self.state =
-            State::Watching(Watch { surge: surge_min, surge_min, usual: Some(recent), ..Watch::default() });
+        // Calls that take much of their timeout have waited for the work of calls that have timed out.
+        self.state = if shed_timeout.is_some_and(|timeout| usual.mean < timeout.as_secs_f64() / 4.0) {
+            State::Limited(Control::new(now, limit, usual, running))
+        } else {
+            let surge = SURGE_CALLS_MIN.max(limit);
+            let backlog_until = Some(now + Duration::from_secs_f64(HOLD_CALL_TIMES * usual.mean));
+            State::Watching(Watch {
+                surge,
+                surge_min: surge,
+                usual: Some(usual),
+                backlog_until,
+                ..Watch::default()
+            })
+        };
     }
 
     /// Starts with the concurrency at which calls had their best time.
     #[cold]
-    fn handle_collapse(&mut self, now: Instant, call: EndedCall, running: usize) -> bool {
+    fn handle_collapse(&mut self, now: Instant, call: EndedCall, running: usize) {
         let Collapse { best, last_in_order, .. } = std::mem::take(&mut self.collapse);
-        let (Some(best), Some(last)) = (best, last_in_order) else { return false };
+        let (Some(best), Some(last)) = (best, last_in_order) else { return };
         let concurrency = (last.throughput() * best.mean).max(1.0);
+        let overload = Point { concurrency: 8.0 * concurrency, seconds: call.seconds.max(8.0 * best.mean) };
 
         self.curve = Curve::starting_with(concurrency as usize, best);
-        self.start_limit(
-            now,
-            Point { concurrency: 8.0 * concurrency, seconds: call.seconds.max(8.0 * best.mean) },
-            running,
-        )
+        self.start_limit(now, overload, running);
     }
 
-    /// Returns false if the usual time is not known.
+    /// Starts a limit with a cut, if the usual time is known.
     #[cold]
-    fn start_limit(&mut self, now: Instant, evidence: Point, running: usize) -> bool {
+    fn start_limit(&mut self, now: Instant, overload: Point, running: usize) {
         self.curve.restore_usual();
-        let Some(usual) = self.curve.usual() else { return false };
+        let Some(usual) = self.curve.usual() else { return };
 
-        self.state = State::Limited(Control::new(now, evidence, usual, running));
-        true
+        let mut control = Control::new(now, running, usual, running);
+        control.cut(overload, self.curve.recent_throughput(), running);
+        self.state = State::Limited(control);
     }
 
     /// Records that a call with this much time left has to wait.
     pub(super) fn handle_held(&mut self, now: Instant, time_left: Option<Duration>) {
-        let State::Watching(Watch { usual: Some(usual), release_at, .. }) = &mut self.state else { return };
+        let State::Watching(Watch { usual: Some(usual), release_at, backlog_until, .. }) = &mut self.state
+        else {
+            return;
+        };
 
         let hold = Duration::from_secs_f64(HOLD_CALL_TIMES * usual.mean).max(PAUSE_MIN);
         let spare = time_left.map(|left| left.saturating_sub(Duration::from_secs_f64(2.0 * usual.mean)));
         let at = now + spare.map_or(hold, |spare| hold.min(spare / 4 * 3));
+        let at = at.max(backlog_until.unwrap_or(at));
 
         *release_at = Some(release_at.map_or(at, |earlier| earlier.min(at)));
     }

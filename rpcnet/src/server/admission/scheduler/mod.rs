@@ -2,12 +2,15 @@
 //!
 //! A call starts if its method is below its automatic `limit` or has a free slot, and the server is below `concurrent_calls_max`.
 //! Otherwise it waits in the `queue` of its method. `curve` and `collapse` recognize an overload, and `control` adjusts the limit during one.
+//! Methods that are overloaded together also get a `shared` limit.
 
 mod collapse;
 mod control;
 mod curve;
 mod limit;
+mod method;
 mod queue;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod times;
@@ -18,7 +21,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use self::{curve::EndedCall, limit::Limit, queue::Queue, times::Times};
+use self::{
+    method::{Counts, Method},
+    shared::SharedLimit,
+};
 use crate::base::Priority;
 
 /// Identifies a waiting call.
@@ -42,7 +48,6 @@ pub(super) struct Run {
     pub(super) method: usize,
     pub(super) started_at: Instant,
     concurrency: usize,
-    is_settled: bool,
     /// The number of calls of the method that had ended before its start.
     ended_before: usize,
 }
@@ -98,6 +103,7 @@ pub(super) struct Scheduler {
     pub(super) ceilings: Ceilings,
     methods: Vec<Method>,
     slots: Vec<Slots>,
+    shared: Option<SharedLimit>,
     pub(super) running: usize,
     pub(super) queued: usize,
     /// The methods with waiting calls.
@@ -115,31 +121,6 @@ struct Slots {
     used: usize,
 }
 
-#[derive(Debug)]
-struct Method {
-    gate: Gate,
-    limit: Limit,
-    queue: Queue,
-    counts: Counts,
-    /// The running handlers whose callers have given up.
-    abandoned: usize,
-    ended: usize,
-    /// The time for which recent calls have kept others waiting. With slots, this includes their streams.
-    recent: Times,
-    /// When a waiting call last started.
-    served_at: Option<Instant>,
-}
-
-/// The numbers of one method.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts {
-    pub(super) running: usize,
-    pub(super) shed: u64,
-    /// The calls that have started after a wait, and the sum of their waits.
-    pub(super) waits: u64,
-    pub(super) wait_time: Duration,
-}
-
 /// The number of handlers without a caller that a hanging method has at least.
 const ABANDONED_MIN: usize = 64;
 
@@ -151,6 +132,7 @@ impl Scheduler {
             ceilings,
             methods: Vec::new(),
             slots: Vec::new(),
+            shared: None,
             running: 0,
             queued: 0,
             waiting: BTreeSet::new(),
@@ -169,16 +151,7 @@ impl Scheduler {
 
     /// Adds a method, and returns its index.
     pub(super) fn add_method(&mut self, gate: Gate) -> usize {
-        self.methods.push(Method {
-            gate,
-            limit: Limit::new(),
-            queue: Queue::default(),
-            counts: Counts::default(),
-            abandoned: 0,
-            ended: 0,
-            recent: Times::default(),
-            served_at: None,
-        });
+        self.methods.push(Method::new(gate));
         self.methods.len() - 1
     }
 
@@ -234,32 +207,17 @@ impl Scheduler {
         method.ended = method.ended.wrapping_add(1);
         self.running -= 1;
 
-        if ending != Ending::Unused && !matches!(method.gate, Gate::Slots(_)) {
-            let seconds = now.saturating_duration_since(run.started_at).as_secs_f64();
-            method.recent.add(seconds, RECENT_CALLS);
+        let has_run = ending != Ending::Unused;
+        if method.member.is_some() {
+            self.handle_shared_ended(now, run.method, has_run.then_some(run.started_at));
+        }
 
-            if method.gate == Gate::Automatic {
-                let (Run { concurrency, started_at, is_settled, ended_before, .. }, has_timed_out) =
-                    (run, ending == Ending::TimedOut);
-                let ended_meanwhile = method.ended.wrapping_sub(ended_before);
-                let call = EndedCall {
-                    concurrency,
-                    seconds,
-                    has_timed_out,
-                    settled_start: is_settled.then_some(started_at),
-                    ended_meanwhile,
-                };
-
-                let was_limited = method.limit.found().is_some();
-                let is_cut = method.limit.handle_ended(now, call, method.recent, method.counts.running);
-                if is_cut || method.limit.is_testing() {
-                    self.methods
-                        .iter_mut()
-                        .for_each(|other| other.limit.join_cut(now, other.recent, other.counts.running));
-                } else if was_limited && method.queue.len() > 0 {
-                    method.limit.handle_held(now, method.queue.time_left(now));
-                }
-            }
+        let method = &mut self.methods[run.method];
+        if has_run
+            && !matches!(method.gate, Gate::Slots(_))
+            && method.measure(now, run, ending == Ending::TimedOut)
+        {
+            self.share_limit(now);
         }
         self.start_waiting(now);
     }
@@ -284,12 +242,16 @@ impl Scheduler {
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         let methods = self.waiting.iter().map(|method| &self.methods[*method]);
-        methods.flat_map(|method| [method.queue.next_timeout(), method.limit_timeout()]).flatten().min()
+        let timeouts = methods.flat_map(|method| [method.queue.next_timeout(), method.limit_timeout()]);
+        timeouts.chain([self.shared_timeout()]).flatten().min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
-        let mut next = self.waiting.first().copied();
+        if self.shared_timeout().is_some_and(|at| at <= now) {
+            self.end_sharing();
+        }
 
+        let mut next = self.waiting.first().copied();
         while let Some(index) = next {
             let method = &mut self.methods[index];
             while method.limit_timeout().is_some_and(|at| at <= now) {
@@ -313,7 +275,12 @@ impl Scheduler {
         let method = &self.methods[method];
         let limit = match method.gate {
             Gate::Slots(slots) => Some(self.slots[slots].max),
-            _ => method.limit.found(),
+            _ => method
+                .limit
+                .found()
+                .into_iter()
+                .chain(self.shared_limit(method).map(|shared| shared.limit))
+                .min(),
         };
         (method.counts, method.queue.len(), limit)
     }
@@ -350,6 +317,7 @@ impl Scheduler {
         let method = &self.methods[index];
         let is_limited = matches!(method.gate, Gate::Slots(_))
             || method.limit.found().is_some()
+            || method.member.is_some()
             || self.running + 1 >= self.ceilings.running_max;
         if is_limited { method.call_time() } else { Duration::ZERO }
     }
@@ -358,11 +326,21 @@ impl Scheduler {
     fn has_room(&self, index: usize) -> bool {
         let method = &self.methods[index];
         let is_open = match method.gate {
-            Gate::Automatic => method.counts.running < method.limit.value(),
+            Gate::Automatic => {
+                // Each method can run one call, because the handlers of the others may wait for it.
+                let is_shared_full =
+                    self.shared_limit(method).is_some_and(SharedLimit::is_full) && method.counts.running > 0;
+                method.counts.running < method.limit.value() && !is_shared_full
+            }
             Gate::Slots(slots) => self.slots[slots].used < self.slots[slots].max,
             Gate::None => true,
         };
         is_open && !self.is_at_ceiling() && !self.is_hanging(method)
+    }
+
+    #[inline]
+    fn shared_limit(&self, method: &Method) -> Option<&SharedLimit> {
+        self.shared.as_ref().filter(|_| method.member.is_some())
     }
 
     #[inline]
@@ -372,8 +350,6 @@ impl Scheduler {
 
     #[inline]
     fn start(&mut self, now: Instant, index: usize) -> Run {
-        let is_settled = self.methods[index].limit.found().is_some() && self.are_limits_settled();
-
         let method = &mut self.methods[index];
         method.limit.handle_started(now, method.counts.running);
         method.counts.running += 1;
@@ -382,20 +358,10 @@ impl Scheduler {
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
         }
-        Run {
-            method: index,
-            started_at: now,
-            concurrency: method.counts.running,
-            is_settled,
-            ended_before: method.ended,
+        if let Some(shared) = self.shared.as_mut().filter(|_| method.member.is_some()) {
+            shared.running += 1;
         }
-    }
-
-    /// Returns whether no method still runs the calls from before a cut of its limit. They would spoil the tests of all methods.
-    fn are_limits_settled(&self) -> bool {
-        self.methods
-            .iter()
-            .all(|method| !method.limit.is_testing() || method.counts.running <= method.limit.value())
+        Run { method: index, started_at: now, concurrency: method.counts.running, ended_before: method.ended }
     }
 
     fn refusal_at_arrival(&mut self, now: Instant, index: usize, call: &Call) -> Option<Refusal> {
@@ -445,7 +411,7 @@ impl Scheduler {
         found.max().map(|((_, _, ticket), method)| (method, ticket))
     }
 
-    /// Starts waiting calls while there is room. Methods that share a limit take turns within each priority.
+    /// Starts waiting calls while there is room. Within each priority, the method with the fewest running calls goes first.
     #[inline]
     fn start_waiting(&mut self, now: Instant) {
         while self.queued > 0 && self.start_next(now) {}
@@ -453,7 +419,8 @@ impl Scheduler {
 
     fn start_next(&mut self, now: Instant) -> bool {
         let rank = |index: &usize| {
-            (self.methods[*index].queue.next_priority(), Reverse(self.methods[*index].served_at))
+            let method = &self.methods[*index];
+            (method.queue.next_priority(), Reverse(method.counts.running), Reverse(method.served_at))
         };
         let Some(index) = self.waiting.iter().copied().filter(|index| self.has_room(*index)).max_by_key(rank)
         else {
@@ -500,7 +467,7 @@ impl Scheduler {
 
     fn handle_dequeued(&mut self, now: Instant, index: usize) {
         let method = &mut self.methods[index];
-        method.limit.set_shedding(method.queue.is_shedding());
+        method.limit.set_shedding(method.queue.shed_timeout().is_some());
         self.queued -= 1;
 
         if method.queue.len() == 0 {
@@ -510,17 +477,5 @@ impl Scheduler {
         if self.queued == 0 {
             (self.waiting_time, self.waiting_since) = (self.waiting_time(now), None);
         }
-    }
-}
-
-impl Method {
-    /// Returns the expected duration of a call that starts after a wait.
-    fn call_time(&self) -> Duration {
-        Duration::from_secs_f64(self.recent.mean.min(self.limit.seconds_max()))
-    }
-
-    fn limit_timeout(&self) -> Option<Instant> {
-        let is_reached = self.counts.running >= self.limit.value();
-        is_reached.then(|| self.limit.next_timeout(self.recent))?
     }
 }

@@ -64,7 +64,9 @@ struct Trend {
     starts: u32,
     /// The calls that found the queue full. They would have made it longer.
     overflows: usize,
+    /// The highest length at any look, and at any start.
     len_max: usize,
+    len_peak: usize,
     is_growing: bool,
 }
 
@@ -74,6 +76,8 @@ struct Overload {
     lost_at: Instant,
     /// Rises with each loss, and falls with each start.
     pressure: u32,
+    /// The longest timeout of a lost call.
+    timeout: Duration,
 }
 
 /// The number of turns that a flow can save up. A quiet caller then passes the busy ones, however many they are.
@@ -102,8 +106,9 @@ impl Queue {
         self.waiters.len()
     }
 
-    pub(super) fn is_shedding(&self) -> bool {
-        self.overload.is_some()
+    /// Returns the longest timeout of the lost calls, while calls are being lost.
+    pub(super) fn shed_timeout(&self) -> Option<Duration> {
+        Some(self.overload.as_ref()?.timeout)
     }
 
     pub(super) fn next_priority(&self) -> Option<Priority> {
@@ -296,7 +301,7 @@ impl Queue {
         if let Some(waiter) = self.remove(ticket) {
             match refusal {
                 Refusal::Expired => self.handle_loss(now, waiter.call.flow(), waiter.timeout(), call_time),
-                Refusal::Shed => self.add_pressure(now),
+                Refusal::Shed => self.add_pressure(now, waiter.timeout()),
                 _ => {}
             }
         }
@@ -304,7 +309,7 @@ impl Queue {
     }
 
     fn handle_loss(&mut self, now: Instant, id: FlowId, timeout: Option<Duration>, call_time: Duration) {
-        self.add_pressure(now);
+        self.add_pressure(now, timeout);
 
         // Small steps are ignored, so that the timers of a flow are set again only a few times.
         let Some((flow, timeout)) = self.flows.get_mut(&id).zip(timeout) else { return };
@@ -316,10 +321,13 @@ impl Queue {
         }
     }
 
-    fn add_pressure(&mut self, now: Instant) {
-        let pressure = self.overload.as_ref().map_or(PRESSURE_MAX / 2, |overload| overload.pressure);
-        self.overload =
-            Some(Overload { lost_at: now, pressure: PRESSURE_MAX.min(pressure + STARTS_PER_LOSS) });
+    fn add_pressure(&mut self, now: Instant, timeout: Option<Duration>) {
+        let first = Overload { lost_at: now, pressure: PRESSURE_MAX / 2, timeout: Duration::ZERO };
+        let overload = self.overload.get_or_insert(first);
+
+        overload.lost_at = now;
+        overload.pressure = PRESSURE_MAX.min(overload.pressure + STARTS_PER_LOSS);
+        overload.timeout = overload.timeout.max(timeout.unwrap_or(Duration::MAX));
     }
 
     fn end_overload_if_over(&mut self, now: Instant, call_time: Duration) {
@@ -383,13 +391,16 @@ impl Call {
 }
 
 impl Trend {
-    /// Only a new maximum counts. The queue of a fixed number of busy callers is long, but does not grow.
+    /// Only a new maximum counts. The queue of a fixed number of busy callers is long, but does not grow, and that of a burst
+    /// has its peak between two looks.
     fn handle_started(&mut self, len: usize) {
         self.starts = self.starts.wrapping_add(1);
+        let len = len + self.overflows;
+        self.len_peak = self.len_peak.max(len);
 
         if self.starts.is_multiple_of(TREND_STARTS) {
-            let len = len + self.overflows;
-            self.is_growing = self.starts > TREND_STARTS && len > self.len_max + 4;
+            let has_passed_peak = len + TREND_STARTS as usize / 4 < self.len_peak;
+            self.is_growing = self.starts > TREND_STARTS && len > self.len_max + 4 && !has_passed_peak;
             self.len_max = self.len_max.max(len);
         }
     }

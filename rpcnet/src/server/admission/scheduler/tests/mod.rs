@@ -34,7 +34,7 @@ fn assert_loses_nothing(
         let rng = &mut Rng::with_seed(seed);
         let jobs = arrivals(rng, phases).into_iter().map(|at| Job::new(at, work(rng, at), timeout)).collect();
 
-        let lost = simulate(pool, jobs)
+        let lost = simulate(&[pool], jobs)
             .iter()
             .filter(|job| job.latency.is_none() && job.work < 0.95 * timeout)
             .count();
@@ -52,7 +52,8 @@ fn an_overloaded_pool_stays_useful_and_fast() {
             arrivals(rng, &[(0.5 * capacity, 100.0 * call_time), (factor * capacity, 800.0 * call_time)]);
         let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, call_time), timeout)).collect();
 
-        let (useful, median) = useful_work(&simulate(pool, jobs), pool, 100.0 * call_time..900.0 * call_time);
+        let (useful, median) =
+            useful_work(&simulate(&[pool], jobs), pool, 100.0 * call_time..900.0 * call_time);
         assert!(
             useful > 0.95 && median < 6.0 * call_time,
             "{factor} times {capacity}/s: {useful}, {median} s"
@@ -60,17 +61,75 @@ fn an_overloaded_pool_stays_useful_and_fast() {
     }
 }
 
-#[test]
-fn methods_that_share_a_pool_stay_useful() {
-    let rng = &mut Rng::with_seed(2);
-    let times = arrivals(rng, &[(40.0, 10.0), (160.0, 60.0)]);
-    let jobs = times
-        .into_iter()
-        .map(|at| Job { method: rng.usize(..2), ..Job::new(at, gamma(rng, 0.05), 10.0) })
-        .collect();
+/// Returns the calls of several methods, each with its usual time, its calls per second and its pool. The first 15 s have a fifth of the
+/// load. `slowdown` gets the method and the time of the arrival.
+fn calls_of(seed: u64, methods: &[(f64, f64, usize)], slowdown: impl Fn(usize, f64) -> f64) -> Vec<Job> {
+    let (rng, mut jobs) = (&mut Rng::with_seed(seed), Vec::new());
 
-    let (useful, _) = useful_work(&simulate(4, jobs), 4, 10.0..70.0);
-    assert!(useful > 0.9, "{useful}");
+    for (method, &(usual, rate, pool)) in methods.iter().enumerate() {
+        for at in arrivals(rng, &[(rate / 5.0, 15.0), (rate, 55.0)]) {
+            let work = (gamma(rng, usual) * slowdown(method, at)).min(5.0);
+            jobs.push(Job { method, pool, ..Job::new(at, work, 10.0) });
+        }
+    }
+    jobs
+}
+
+fn lost_calls(jobs: &[Job], method: usize) -> usize {
+    jobs.iter().filter(|job| job.method == method && job.latency.is_none()).count()
+}
+
+#[test]
+fn methods_that_share_a_pool_stay_useful_and_fast() {
+    for (count, pool, factor) in [(2, 4, 2.0), (4, 4, 3.0), (8, 10, 2.0), (12, 4, 3.0)] {
+        let methods = vec![(0.05, factor * pool as f64 / 0.05 / count as f64, 0); count];
+
+        for seed in 0..2 {
+            let jobs = simulate(&[pool], calls_of(seed, &methods, |_, _| 1.0));
+            let (useful, median) = useful_work(&jobs, pool, 15.0..70.0);
+            assert!(useful > 0.95 && median < 0.3, "{count} methods, seed {seed}: {useful}, {median} s");
+        }
+    }
+}
+
+#[test]
+fn a_light_method_loses_no_call_to_heavy_ones_on_its_pool() {
+    let jobs =
+        simulate(&[10], calls_of(0, &[(0.1, 100.0, 0), (0.05, 200.0, 0), (0.005, 100.0, 0)], |_, _| 1.0));
+
+    assert_eq!(lost_calls(&jobs, 2), 0);
+    assert!(useful_work(&jobs, 10, 15.0..70.0).0 > 0.95);
+}
+
+#[test]
+fn overloaded_methods_with_their_own_pools_each_stay_useful() {
+    let pools = [20, 2, 2];
+    let jobs =
+        simulate(&pools, calls_of(1, &[(0.05, 800.0, 0), (0.05, 80.0, 1), (0.2, 20.0, 2)], |_, _| 1.0));
+
+    for (index, size) in pools.into_iter().enumerate() {
+        let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
+        assert!(useful_work(&jobs, size, 15.0..70.0).0 > 0.95, "pool {index}");
+    }
+}
+
+#[test]
+fn a_slow_provider_with_room_loses_nothing_beside_an_overloaded_pool() {
+    let methods = [(0.05, 80.0, 0), (0.05, 80.0, 0), (0.05, 100.0, 1)];
+
+    for seed in 0..3 {
+        let jobs = calls_of(seed, &methods, |method, at| if method == 2 && at > 15.0 { 20.0 } else { 1.0 });
+        assert_eq!(lost_calls(&simulate(&[4, ROOMY], jobs), 2), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_provider_with_room_that_gets_gradually_slower_loses_nothing() {
+    for (count, seed) in [(1, 0), (1, 1), (1, 2), (4, 0), (4, 1)] {
+        let jobs = calls_of(seed, &vec![(0.05, 100.0, 0); count], |_, at| 1.0 + (at - 30.0).clamp(0.0, 30.0));
+        let lost = simulate(&[ROOMY], jobs).iter().filter(|job| job.latency.is_none()).count();
+        assert_eq!(lost, 0, "{count} methods, seed {seed}");
+    }
 }
 
 #[test]
@@ -82,7 +141,7 @@ fn a_flood_displaces_neither_a_quiet_caller_nor_a_higher_priority() {
         Job { caller, priority, ..Job::new(at, gamma(rng, 0.05), 10.0) }
     });
 
-    let jobs = simulate(4, jobs.collect());
+    let jobs = simulate(&[4], jobs.collect());
     let lost: Vec<_> = jobs.iter().filter(|job| job.latency.is_none()).collect();
     assert!(lost.len() > 5_000 && lost.iter().all(|job| (job.caller, job.priority) == (0, Priority::Normal)));
 }

@@ -19,7 +19,8 @@ pub(super) struct Job {
     pub(super) caller: u64,
     pub(super) priority: Priority,
     pub(super) method: usize,
-    pub(super) uses_pool: bool,
+    /// The index of the pool that the handler uses.
+    pub(super) pool: usize,
     pub(super) waited: f64,
     /// The time until a response within the timeout.
     pub(super) latency: Option<f64>,
@@ -28,17 +29,7 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn new(at: f64, work: f64, timeout: f64) -> Self {
         let priority = Priority::Normal;
-        Self {
-            at,
-            work,
-            timeout,
-            caller: 0,
-            priority,
-            method: 0,
-            uses_pool: true,
-            waited: 0.0,
-            latency: None,
-        }
+        Self { at, work, timeout, caller: 0, priority, method: 0, pool: 0, waited: 0.0, latency: None }
     }
 }
 
@@ -80,12 +71,12 @@ struct Model {
     event_count: usize,
     tickets: BTreeMap<Ticket, usize>,
     runs: BTreeMap<usize, Run>,
-    pool_free: usize,
-    pool_queue: VecDeque<usize>,
+    /// The free connections of each pool, and the jobs that wait for one.
+    pools: Vec<(usize, VecDeque<usize>)>,
 }
 
-/// Runs the jobs on a server whose methods share a pool. A handler is dropped at its deadline, but its work goes on.
-pub(super) fn simulate(pool: usize, jobs: Vec<Job>) -> Vec<Job> {
+/// Runs the jobs on a server with pools of these sizes. A handler is dropped at its deadline, but its work goes on.
+pub(super) fn simulate(pools: &[usize], jobs: Vec<Job>) -> Vec<Job> {
     let mut model = Model {
         epoch: Instant::now(),
         scheduler: Scheduler::new(DEFAULTS),
@@ -94,10 +85,9 @@ pub(super) fn simulate(pool: usize, jobs: Vec<Job>) -> Vec<Job> {
         event_count: 0,
         tickets: BTreeMap::new(),
         runs: BTreeMap::new(),
-        pool_free: pool,
-        pool_queue: VecDeque::new(),
+        pools: pools.iter().map(|size| (*size, VecDeque::new())).collect(),
     };
-    (0..4).for_each(|_| _ = model.scheduler.add_method(Gate::Automatic));
+    (0..16).for_each(|_| _ = model.scheduler.add_method(Gate::Automatic));
     (0..model.jobs.len()).for_each(|job| model.schedule(model.time(model.jobs[job].at), Event::Arrival(job)));
 
     let mut now = model.epoch;
@@ -136,7 +126,7 @@ impl Model {
                 self.tickets.insert(self.scheduler.enqueue(now, method, call), index);
             }
             Event::WorkDone(index) => {
-                self.pool_free += usize::from(self.jobs[index].uses_pool);
+                self.pools[self.jobs[index].pool].0 += 1;
                 if let Some(run) = self.runs.remove(&index) {
                     self.jobs[index].latency = Some((now - self.time(self.jobs[index].at)).as_secs_f64());
                     self.scheduler.handle_ended(now, run, Ending::Finished);
@@ -163,18 +153,16 @@ impl Model {
             self.jobs[index].waited = (now - self.time(job.at)).as_secs_f64();
             self.runs.insert(index, run);
             self.schedule(self.time(job.at + job.timeout), Event::Deadline(index));
-            if job.uses_pool {
-                self.pool_queue.push_back(index);
-            } else {
-                self.schedule(now + Duration::from_secs_f64(job.work), Event::WorkDone(index));
-            }
+            self.pools[job.pool].1.push_back(index);
         }
 
-        while self.pool_free > 0
-            && let Some(index) = self.pool_queue.pop_front()
-        {
-            self.pool_free -= 1;
-            self.schedule(now + Duration::from_secs_f64(self.jobs[index].work), Event::WorkDone(index));
+        for pool in 0..self.pools.len() {
+            while self.pools[pool].0 > 0
+                && let Some(index) = self.pools[pool].1.pop_front()
+            {
+                self.pools[pool].0 -= 1;
+                self.schedule(now + Duration::from_secs_f64(self.jobs[index].work), Event::WorkDone(index));
+            }
         }
     }
 }

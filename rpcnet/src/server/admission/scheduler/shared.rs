@@ -1,0 +1,246 @@
+//! The common limit of methods that are overloaded at the same time, as they are if they use one pool.
+//!
+//! Their own limits cannot find such a bottleneck: if one method runs fewer calls, the others take its share, and its cut seems
+//! useless. The common limit is twice the number of calls that are *served* at once. By Little's law, that is the sum of the usual
+//! times of the calls that end per second. The limit ends when this number falls: either the load is over, or the limit does harm.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    RECENT_CALLS, Scheduler,
+    curve::SECONDS_MIN,
+    limit::{Congestion, PAUSE_MIN},
+    method::Method,
+    times::Times,
+};
+
+#[derive(Debug)]
+pub(super) struct SharedLimit {
+    pub(super) limit: usize,
+    pub(super) running: usize,
+    /// The number of calls that are served at once.
+    served: f64,
+    /// `None` until the calls beyond the limit have ended.
+    round: Option<Round>,
+    /// Whether a round has shown that the limit keeps the throughput.
+    is_tested: bool,
+    /// The number of rounds since a call has reached the limit.
+    calm_rounds: u32,
+    progress_at: Instant,
+}
+
+/// A method under the common limit.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Member {
+    /// Its usual time when it joined, in seconds. Its own limit can take a longer one as usual since.
+    usual: f64,
+    /// The calls that have started under the common limit.
+    recent: Times,
+    /// The number of calls that it ran when it joined.
+    demand: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    started_at: Instant,
+    /// The start of the first round with these members.
+    settled_at: Instant,
+    /// The usual times of the calls that have ended.
+    usual: Times,
+    was_full: bool,
+}
+
+impl SharedLimit {
+    /// The calls of the first round, which must quickly show a wrong limit, and those of the later ones.
+    const ROUND_CALLS: (f64, f64) = (32.0, 96.0);
+    /// The share of the served calls below which the limit ends. The first cut keeps at most 0.55 of the running calls.
+    const SERVED_MIN: f64 = 0.65;
+    const CALM_ROUNDS_MAX: u32 = 64;
+
+    fn new(now: Instant) -> Self {
+        Self {
+            limit: 0,
+            running: 0,
+            served: 0.0,
+            round: None,
+            is_tested: false,
+            calm_rounds: 0,
+            progress_at: now,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.running >= self.limit
+    }
+
+    fn add(&mut self, congestion: Congestion, running: usize) -> Member {
+        let usual = congestion.usual.max(SECONDS_MIN);
+
+        self.running += running;
+        self.limit += congestion.limit;
+        self.served += if self.is_tested { 0.0 } else { congestion.throughput * usual };
+        self.round = None;
+        Member { usual, recent: Times::default(), demand: running }
+    }
+
+    /// Records the end of a call. `started_at` is `None` if its handler has not run.
+    fn handle_ended(&mut self, now: Instant, member: &mut Member, started_at: Option<Instant>) {
+        let was_full = self.is_full();
+        self.running -= 1;
+        self.progress_at = now;
+
+        match (&mut self.round, started_at) {
+            (Some(round), Some(started_at)) => {
+                round.was_full |= was_full;
+                round.usual.add(member.usual, f64::INFINITY);
+                if started_at >= round.settled_at {
+                    member.recent.add(now.saturating_duration_since(started_at).as_secs_f64(), RECENT_CALLS);
+                }
+            }
+            (None, _) if self.running < self.limit => self.round = Some(Round::new(now, now)),
+            _ => {}
+        }
+    }
+
+    /// Sets the limit if a round is complete. Returns false if the limit is over.
+    fn adjust(&mut self, now: Instant) -> bool {
+        let calls = if self.is_tested { Self::ROUND_CALLS.1 } else { Self::ROUND_CALLS.0 };
+        let is_complete = |round: &Round| {
+            let calls = (calls * round.usual.calls_per_sample()).max(2.0 * self.running as f64);
+            round.usual.count >= calls && now > round.started_at
+        };
+        let Some(round) = self.round.filter(is_complete) else { return true };
+
+        let served = round.usual.count * round.usual.mean / (now - round.started_at).as_secs_f64();
+        if served < Self::SERVED_MIN * self.served {
+            return false;
+        }
+
+        let target = (2.0 * served).ceil() as usize;
+        self.limit = if round.was_full || self.running > target {
+            target.max(self.limit / 2).max(2)
+        } else {
+            self.limit.clamp(target, 2 * target)
+        };
+
+        self.served =
+            if self.is_tested { self.served + (served - self.served).max(0.0) / 4.0 } else { served };
+        self.is_tested = true;
+        self.calm_rounds = if round.was_full { 0 } else { self.calm_rounds + 1 };
+        self.round = Some(Round::new(now, round.settled_at));
+        self.calm_rounds < Self::CALM_ROUNDS_MAX
+    }
+}
+
+impl Round {
+    fn new(now: Instant, settled_at: Instant) -> Self {
+        Self { started_at: now, settled_at, usual: Times::default(), was_full: false }
+    }
+}
+
+impl Member {
+    /// Returns the seconds for which its calls wait inside their handlers.
+    fn delay(self) -> f64 {
+        self.recent.mean - self.usual
+    }
+}
+
+impl Scheduler {
+    /// Puts the methods with slow calls under the common limit, if there are at least two.
+    #[cold]
+    pub(super) fn share_limit(&mut self, now: Instant) {
+        if self.shared.is_none() && self.methods.iter().filter_map(Method::congestion).count() < 2 {
+            return;
+        }
+
+        let shared = self.shared.get_or_insert_with(|| SharedLimit::new(now));
+        for method in self.methods.iter_mut().filter(|method| method.member.is_none()) {
+            method.member =
+                method.congestion().map(|congestion| shared.add(congestion, method.counts.running));
+        }
+    }
+
+    /// Records the end of a call under the common limit. `started_at` is `None` if its handler has not run.
+    #[cold]
+    pub(super) fn handle_shared_ended(&mut self, now: Instant, index: usize, started_at: Option<Instant>) {
+        let (Some(shared), Some(member)) = (&mut self.shared, &mut self.methods[index].member) else {
+            return;
+        };
+        shared.handle_ended(now, member, started_at);
+
+        if !shared.adjust(now) {
+            let delay_max = self.methods.iter().filter_map(delay_of).fold(0.0, f64::max);
+            for index in 0..self.methods.len() {
+                if is_still_slow(&self.methods[index], delay_max) {
+                    self.remove_member(now, index);
+                }
+            }
+            self.end_sharing();
+        } else if self.is_unrelated(index) {
+            self.remove_member(now, index);
+            if self.methods.iter().filter(|method| method.member.is_some()).count() < 2 {
+                self.end_sharing();
+            }
+        }
+    }
+
+    /// Returns when the common limit ends unless a call ends before. Its handlers can wait for further calls.
+    pub(super) fn shared_timeout(&self) -> Option<Instant> {
+        let shared = self.shared.as_ref().filter(|shared| shared.is_full())?;
+        let waiting =
+            self.waiting.iter().map(|index| &self.methods[*index]).filter(|method| method.member.is_some());
+        let longest = waiting.map(|method| method.recent.mean).reduce(f64::max)?;
+
+        Some(shared.progress_at + Duration::from_secs_f64(3.0 * longest).max(PAUSE_MIN))
+    }
+
+    pub(super) fn end_sharing(&mut self) {
+        self.shared = None;
+        self.methods.iter_mut().for_each(|method| method.member = None);
+    }
+
+    /// Returns whether a method is slow for another reason than the others. One line delays all of its calls equally.
+    fn is_unrelated(&self, index: usize) -> bool {
+        let method = &self.methods[index];
+        let Some(member) = method.member.filter(|_| method.limit.found().is_none()) else { return false };
+
+        let others = self.methods.iter().enumerate().filter(|(other, _)| *other != index);
+        let (calls, delays) =
+            others.filter_map(|(_, other)| other.member).fold((0.0, 0.0), |(calls, delays), other| {
+                (calls + other.recent.count, delays + other.recent.count * other.delay())
+            });
+        if member.recent.count < 4.0 || calls < 8.0 {
+            return false;
+        }
+
+        let delay = delays / calls;
+        let error = 2.0 * member.recent.mean * member.recent.spread().max(0.15) / member.recent.count.sqrt();
+        (member.delay() - delay).abs() > error + 0.75 * (delay.max(0.0) + member.usual)
+    }
+
+    /// Removes a method whose calls the common limit has not made faster.
+    fn remove_member(&mut self, now: Instant, index: usize) {
+        let method = &mut self.methods[index];
+        let (Some(shared), Some(member)) = (&mut self.shared, method.member.take()) else { return };
+
+        shared.running -= method.counts.running;
+        shared.round = None;
+
+        let running = method.counts.running;
+        let demand = if shared.is_tested { 0 } else { member.demand };
+        method.limit.accept_slowdown(now, method.recent, (running, demand), method.queue.shed_timeout());
+    }
+}
+
+/// Returns the delay of a member, also before enough of its calls have ended under the common limit.
+fn delay_of(method: &Method) -> Option<f64> {
+    let member = method.member?;
+    Some(if member.recent.count >= 4.0 { member.delay() } else { method.recent.mean - member.usual })
+}
+
+/// Returns whether a member is among the slowest under the common limit. Under its own limit, its calls take twice their usual time.
+fn is_still_slow(method: &Method, delay_max: f64) -> bool {
+    let normal = if method.limit.found().is_some() { 1.25 } else { 0.5 };
+    let is_slow = |(member, delay): (Member, f64)| delay > (normal * member.usual).max(delay_max / 4.0);
+    method.member.zip(delay_of(method)).is_some_and(is_slow)
+}
