@@ -105,6 +105,9 @@ fn run_attack(attack: &Attack, duration: Duration) -> Result<AttackReport, Box<d
     }
     report.baseline.merge(client.call_for(quiet_time));
     report.survived = client.can_reconnect() && server.is_running();
+    if !report.survived {
+        eprintln!("the threads of the server: {}", server.describe_threads());
+    }
     report.response_counts = response_counts.to_vec();
     report.server_report = server.request_report().unwrap_or_default();
     Ok(report)

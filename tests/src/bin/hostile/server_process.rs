@@ -82,6 +82,19 @@ impl ServerProcess {
         let _ = fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5");
     }
 
+    /// Returns the state of each thread, and the kernel function in which it waits.
+    pub(crate) fn describe_threads(&self) -> String {
+        let threads =
+            fs::read_dir(format!("/proc/{}/task", self.process.id())).into_iter().flatten().flatten();
+        let describe = |thread: fs::DirEntry| {
+            let read = |name| fs::read_to_string(thread.path().join(name)).unwrap_or_default();
+            let status = read("status");
+            let state = status.lines().find_map(|line| line.strip_prefix("State:")).unwrap_or_default();
+            format!("{} {} in {}", read("comm").trim(), state.trim(), read("wchan"))
+        };
+        threads.map(describe).collect::<Vec<_>>().join("; ")
+    }
+
     fn read_memory_status(&self, name: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix(name));

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -89,7 +89,8 @@ const READING_DURATION: Duration = Duration::from_millis(600);
 /// The size of an item of `source`.
 const SOURCE_ITEM_BYTES: usize = 1000;
 
-static BLOB: [u8; 1 << 20] = [0; 1 << 20];
+/// On the heap, because the system reads a constant from the disk at its first use, and all threads of the server can wait for that.
+static BLOB: LazyLock<Bytes> = LazyLock::new(|| vec![7; 1 << 20].into());
 
 /// Counts the running handlers that cannot be cancelled.
 #[derive(Debug, Default, Clone)]
@@ -202,7 +203,7 @@ impl Target for TargetHandler {
     }
 
     async fn blob_source(&self) -> rpcnet::Result<Streaming<Bytes>> {
-        Ok(Streaming::iter(std::iter::repeat(Bytes::from_static(&BLOB))))
+        Ok(Streaming::iter(std::iter::repeat(BLOB.clone())))
     }
 }
 
