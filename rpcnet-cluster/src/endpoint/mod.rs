@@ -134,6 +134,8 @@ struct EndpointState {
     /// The result of the running connection attempt, for all calls that wait for it.
     connecting: Option<watch::Receiver<Option<ConnectResult>>>,
     last_connect_error: Option<(Instant, ConnectError)>,
+    /// When connecting first failed, after the worker was last reachable.
+    failed_at: Option<std::time::Instant>,
     /// The last failure of the worker, for logs and the health dashboard. Kept when the worker recovers.
     last_error: Option<Arc<str>>,
     /// When the worker was last reported to membership.
@@ -209,6 +211,12 @@ impl Endpoint {
         let state = self.state.lock();
         let (_, error) = state.last_connect_error.as_ref()?;
         state.reachability.has_failed().then(|| error.clone())
+    }
+
+    /// Returns since when connecting fails, if the last try got no response at all.
+    pub(crate) fn silent_since(&self) -> Option<std::time::Instant> {
+        let is_silent = matches!(self.last_connect_error(), Some(ConnectError::TimedOut { .. }));
+        self.state.lock().failed_at.filter(|_| is_silent)
     }
 
     pub(crate) fn identity(&self) -> Option<&str> {
@@ -489,6 +497,8 @@ impl Endpoint {
             self.load.handle_reachable(now());
         }
         if after.has_failed() && !before.has_failed() {
+            state.failed_at = Some(now());
+
             let error = state.last_error.as_deref();
             tracing::warn!(worker = %self, reason = CONNECTING_FAILED, error, "worker ejected");
             metrics::record_circuit_opened();

@@ -12,6 +12,7 @@
 //! | it is of a release without handovers | the client starts again, with that worker as the target |
 //! | it was missed by another client | the client also asks the next worker |
 //! | it never runs this call | the client continues without it |
+//! | it has just become silent | the client waits a few seconds, or until gossip reports its failure |
 //! | it cannot be reached, or denies access | the client continues without it, and `missed` reports this to it later |
 //! | it fails in another way, for example in its store | the attempt fails |
 //!
@@ -282,8 +283,8 @@ impl ResilientCall<'_> {
             queries.push((worker, Handover { turn: turn.number, step }));
         }
         let ask = |(worker, query): (Arc<Endpoint>, Handover)| async move {
-            let shares_with = (!Arc::ptr_eq(&worker, target)).then_some(records.id);
-            let reply = self.ask(&worker, query, shares_with).await;
+            let of_target = (!Arc::ptr_eq(&worker, target)).then_some(&records);
+            let reply = self.ask(&worker, query, of_target).await;
             (worker, reply)
         };
 

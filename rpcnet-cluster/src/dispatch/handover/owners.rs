@@ -54,7 +54,9 @@ impl ResilientCall<'_> {
                 Some(turn.records)
             } else {
                 ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
-                self.reach(worker).await.map_err(|status| (Arc::clone(worker), status))?
+                self.reach(worker, Some(&turn.records))
+                    .await
+                    .map_err(|status| (Arc::clone(worker), status))?
             };
             let Some(records) = records else { continue };
 

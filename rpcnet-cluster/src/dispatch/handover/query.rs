@@ -7,12 +7,11 @@ use rpcnet::{
     private::{Handover, HandoverNote, ServerRecords, plain_json},
 };
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::{
     dispatch::{
         attempt::{may_be_draining, record_fault},
-        resilient_call::ResilientCall,
+        resilient_call::{ResilientCall, now},
         verdict::{Cost, Verdict},
     },
     endpoint::Endpoint,
@@ -22,6 +21,10 @@ use crate::{
 const PING_DELAY: Duration = Duration::from_millis(250);
 /// The time after the ping from which a new connection decides whether the worker is reachable.
 const PONG_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time after the first failed connection for which a silent worker can be only paused. Gossip usually decides earlier.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The time between two connections to such a worker.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// The result of a query.
 pub(super) enum Reply {
@@ -39,15 +42,15 @@ pub(super) enum Reply {
 }
 
 impl ResilientCall<'_> {
-    /// Sends a query to a worker, unless its records have the id `shares_with`. The status of a failure has [`Executed::No`].
+    /// Sends a query to a worker, unless it shares the records of `target`, which is `None` for the target itself. The status of a failure has [`Executed::No`].
     pub(super) async fn ask(
         &self,
         worker: &Arc<Endpoint>,
         query: Handover,
-        shares_with: Option<Uuid>,
+        target: Option<&ServerRecords>,
     ) -> Result<Reply, Status> {
-        let Some(records) = self.reach(worker).await? else { return Ok(Reply::Unreachable) };
-        if Some(records.id) == shares_with {
+        let Some(records) = self.reach(worker, target).await? else { return Ok(Reply::Unreachable) };
+        if target.is_some_and(|target| target.id == records.id) {
             return Ok(Reply::SameRecords);
         }
         if !records.reads_plain_json && self.request.payload.starts_with(plain_json::PREFIX) {
@@ -62,7 +65,7 @@ impl ResilientCall<'_> {
             biased;
             result = self.send_query(worker, query) => result,
             () = self.left_registry(worker) => return Ok(Reply::Unreachable),
-            () = self.found_unreachable(worker, started_at) => return Ok(Reply::Unreachable),
+            () = self.found_unreachable(worker, target, started_at) => return Ok(Reply::Unreachable),
         };
 
         // A layer can respond in place of the method. It will do the same for the call.
@@ -80,16 +83,35 @@ impl ResilientCall<'_> {
     }
 
     /// Connects to a worker other than the target. Returns `None` if it cannot be reached.
-    pub(super) async fn reach(&self, worker: &Arc<Endpoint>) -> Result<Option<ServerRecords>, Status> {
+    ///
+    /// Unless the target has a shared store, this waits for a worker that has just become silent. Its process can be paused or its
+    /// threads blocked, and it then still has its records.
+    pub(super) async fn reach(
+        &self,
+        worker: &Arc<Endpoint>,
+        target: Option<&ServerRecords>,
+    ) -> Result<Option<ServerRecords>, Status> {
+        let needs_records = target.is_some_and(|target| !target.is_shared);
+        let may_be_paused =
+            || needs_records && worker.silent_since().is_some_and(|since| now() < since + PAUSE_MAX);
         let may_be_draining = || worker.last_connect_error().is_some_and(|error| error.may_be_draining());
-        if worker.is_unreachable(Instant::now().into_std()) && !may_be_draining() {
+        if worker.is_unreachable(now()) && !may_be_draining() && !may_be_paused() {
             return Ok(None);
         }
 
-        match connect(worker, self.schedule.deadline().into()).await {
-            Ok(records) => Ok(Some(records)),
-            Err(_) if worker.last_connect_error().is_some() => Ok(None),
-            Err(status) => Err(status),
+        let deadline = self.schedule.deadline();
+        loop {
+            match connect(worker, deadline.into()).await {
+                Ok(records) => return Ok(Some(records)),
+                Err(status) if worker.last_connect_error().is_none() => return Err(status),
+                Err(_) if !may_be_paused() => return Ok(None),
+                Err(status) if now() + RECONNECT_DELAY >= deadline => return Err(query_error(status)),
+                Err(_) => {}
+            }
+
+            if tokio::time::timeout(RECONNECT_DELAY, self.left_registry(worker)).await.is_ok() {
+                return Ok(None);
+            }
         }
     }
 
@@ -126,12 +148,17 @@ impl ResilientCall<'_> {
     }
 
     /// Completes if the worker is silent, and a new connection fails. A static list has no other way to find this out.
-    async fn found_unreachable(&self, worker: &Arc<Endpoint>, since: Instant) {
+    async fn found_unreachable(
+        &self,
+        worker: &Arc<Endpoint>,
+        target: Option<&ServerRecords>,
+        since: Instant,
+    ) {
         tokio::time::sleep_until(since + PING_DELAY).await;
         worker.channel().ping_if_silent_since(since);
         tokio::time::sleep(PONG_TIMEOUT).await;
 
-        if !matches!(self.reach(worker).await, Ok(None)) {
+        if !matches!(self.reach(worker, target).await, Ok(None)) {
             std::future::pending::<()>().await;
         }
     }

@@ -371,6 +371,45 @@ async fn a_silent_earlier_owner_delays_the_first_calls_but_does_not_fail_them() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn repeats_wait_for_a_worker_that_is_paused_for_a_few_seconds() {
+    for pause in [ms(1_600), ms(2_600), ms(5_000)] {
+        let cluster = Cluster::with_old_workers(1..3).await;
+        let (first, second) = (cluster.process(1, 1..3).await, cluster.process(2, 1..3).await);
+        let workers = first.pay(1..41).await;
+        second.pay(41..51).await;
+
+        let repeat = async |id: u128| {
+            sleep(pause / 40 * id as u32).await;
+            second.pay(id..id + 1).await[0]
+        };
+        let resume = async {
+            sleep(pause).await;
+            cluster.network.resume(worker_ip(1));
+        };
+
+        cluster.network.pause(worker_ip(1));
+        assert_eq!(tokio::join!(join_all((1..41).map(repeat)), resume).0, workers, "{pause:?}");
+        cluster.assert_paid_once(50);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_silent_worker_ends_when_gossip_reports_its_failure() {
+    let cluster = Cluster::with_old_workers(1..3).await;
+    let process = cluster.process(1, 1..3).await;
+    cluster.network.pause(worker_ip(1));
+
+    let started_at = tokio::time::Instant::now();
+    let report = async {
+        sleep(ms(2_000)).await;
+        process.apply(ClusterEvent::NodeFailed(node(1, 1))).await;
+    };
+
+    assert_eq!(tokio::join!(process.pay(1..21), report).0, [2; 20]);
+    assert!(started_at.elapsed() < ms(3_200), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_that_went_to_an_unknown_worker_has_an_unknown_outcome() {
     let cluster = Cluster::with_old_workers(1..2).await;
     cluster.start_worker(2).await;
