@@ -256,6 +256,11 @@ impl MethodHealth {
         self.probe_due_at().is_some()
     }
 
+    /// Returns whether calls wait in the queue of the worker, as they would at the other workers.
+    fn is_as_full_as_peers(&self, group: &PeerGroup) -> bool {
+        self.shedding.is_full() && is_majority(group.shedding.full_count, group.worker_count)
+    }
+
     pub(super) fn is_probing(&self) -> bool {
         matches!(self.state, State::Probing { .. })
     }
@@ -383,6 +388,9 @@ impl MethodHealth {
         let elapsed_since = |time| now.saturating_duration_since(time);
         let waited = || elapsed_since(ticket.waiting_since.unwrap_or(ticket.started_at));
         let usual = inputs.group.usual();
+        let grace = || usual.map_or(Duration::ZERO, UsualTimes::slow_response).max(Self::OVERLOAD_GRACE);
+        let last_response_at = self.last_response_at;
+        let is_responding = || last_response_at.is_some_and(|at| elapsed_since(at) < grace());
 
         let counts = match ending {
             Ending::Succeeded => return Some(false),
@@ -392,9 +400,8 @@ impl MethodHealth {
             }
             Ending::Overloaded => {
                 let is_unusual = self.shedding.handle_rejected(&mut inputs.group.shedding);
-                let grace = usual.map_or(Duration::ZERO, UsualTimes::slow_response).max(Self::OVERLOAD_GRACE);
 
-                let counts = is_unusual && self.last_response_at.is_none_or(|at| elapsed_since(at) >= grace);
+                let counts = is_unusual && !is_responding();
                 if !counts {
                     inputs.group.add_rejection();
                 }
@@ -409,6 +416,11 @@ impl MethodHealth {
                     self.last_connection_loss_at = Some(inputs.now + Duration::from_nanos(1));
                 }
                 is_first
+            }
+            Ending::TimedOut | Ending::Cancelled
+                if self.is_as_full_as_peers(inputs.group) && is_responding() =>
+            {
+                false
             }
             Ending::TimedOut => usual.is_none_or(|usual| waited() > usual.slow_response()),
             Ending::Cancelled => {
@@ -476,9 +488,7 @@ impl MethodHealth {
             return;
         }
 
-        // The calls wait in its queue, as they would at the other workers.
-        if self.shedding.is_full() && is_majority(inputs.group.shedding.full_count, inputs.group.worker_count)
-        {
+        if self.is_as_full_as_peers(inputs.group) {
             return;
         }
 
