@@ -26,6 +26,13 @@ impl ResilientCall<'_> {
             && self.shared.registry.balancer().ejection.moves_keyed_calls
     }
 
+    /// Returns whether the call is keyed and must stay with one worker.
+    #[inline]
+    pub(super) fn is_bound(&self) -> bool {
+        self.request.request_id.is_some()
+            && (self.schedule.pinned_to().is_some() || !self.can_move_keyed_call())
+    }
+
     /// Returns the status of a worker for a keyed call, given its status for other calls.
     pub(super) fn keyed_status(&self, worker: &Worker, status: EndpointStatus) -> EndpointStatus {
         let ejected = self.can_move_keyed_call() && (status.ejected || !worker.is_ready());

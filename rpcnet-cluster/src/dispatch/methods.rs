@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use rpcnet::MethodId;
 
 use super::{
-    hedge::HedgeController, refusals::CommonRefusals, retry::Budget, room::SearchBudget,
-    settings::Resilience, throttle::Throttle, verdict::Verdict,
+    hedge::HedgeController, overloaded::OverloadedWorkers, refusals::CommonRefusals, retry::Budget,
+    room::SearchBudget, settings::Resilience, throttle::Throttle, verdict::Verdict,
 };
 use crate::balance::MethodSpeed;
 
@@ -37,6 +37,7 @@ pub(crate) struct MethodKey {
 #[derive(Debug)]
 pub(super) struct MethodRecord {
     pub(super) throttle: Throttle,
+    pub(super) overloaded: OverloadedWorkers,
     pub(super) budget: Budget,
     pub(super) searches: SearchBudget,
     pub(super) hedging: HedgeController,
@@ -112,6 +113,7 @@ impl MethodRecord {
     fn new(now: Instant, settings: Resilience) -> Self {
         Self {
             throttle: Throttle::new(now),
+            overloaded: OverloadedWorkers::default(),
             budget: Budget::new(now, settings.retry_ratio, settings.retries_per_second_min),
             searches: SearchBudget::new(now),
             hedging: HedgeController::new(),

@@ -7,6 +7,7 @@
 //! | `verdict`, `refusals` | whether a failed attempt is retried, and what it shows about its worker |
 //! | `select`, `keyed` | which worker gets an attempt |
 //! | `room` | which worker gets an attempt that a full one has refused |
+//! | `overloaded` | whether a rejected call can go to a worker that sheds no load |
 //! | `retry` | the next attempt, its start and its deadline |
 //! | `hedge` with `latency_histogram` | when a slow call is also sent to a second worker |
 //! | `throttle` | whether a call is sent at all |
@@ -29,6 +30,7 @@ mod hedge;
 mod keyed;
 mod latency_histogram;
 mod methods;
+mod overloaded;
 mod race;
 mod refusals;
 mod resilient_call;

@@ -201,7 +201,7 @@ impl<'a> ResilientCall<'a> {
         });
 
         (self.burst_length, self.room.waits) = admitted.unwrap_or_default();
-        admitted.is_some()
+        admitted.is_some() || self.can_avoid_overload(now)
     }
 
     #[cold]
@@ -258,7 +258,8 @@ impl<'a> ResilientCall<'a> {
             }
         };
         match self.schedule.next_decision(now, &workers.statuses) {
-            RetryDecision::Attempt { indexes } => {
+            RetryDecision::Attempt { mut indexes } => {
+                self.avoid_overload(now, &workers, &mut indexes);
                 CallStep::Attempt(self.pick_endpoint(now, &workers, &indexes))
             }
             RetryDecision::Wait { until } => CallStep::Wait { until: Instant::from_std(until) },

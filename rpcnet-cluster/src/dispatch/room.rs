@@ -144,13 +144,11 @@ impl ResilientCall<'_> {
     #[inline]
     fn can_search(&self) -> bool {
         let has_affinity = self.policy.affinity.is_some() && self.shared.registry.balancer().uses_keys();
-        let is_bound = self.request.request_id.is_some()
-            && (self.schedule.pinned_to().is_some() || !self.can_move_keyed_call());
 
         self.request.payload.len() <= PAYLOAD_BYTES_MAX
             && self.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream)
             && !has_affinity
-            && !is_bound
+            && !self.is_bound()
     }
 
     /// Records that a worker has refused an attempt that started at `started_at`, because it is full.

@@ -20,6 +20,8 @@ pub(crate) struct AttemptFailure {
     pub(crate) stream_consumed: bool,
     /// Whether all workers have recently refused a call of this method and caller.
     pub(crate) is_refusal_common: bool,
+    /// Whether the worker is overloaded, and the retry goes to one that is not. It then needs no budget.
+    pub(crate) is_retry_free: bool,
 }
 
 impl From<&Status> for AttemptFailure {
@@ -30,6 +32,7 @@ impl From<&Status> for AttemptFailure {
             retry_after: status.retry_after(),
             stream_consumed: false,
             is_refusal_common: false,
+            is_retry_free: false,
         }
     }
 }
@@ -68,7 +71,7 @@ impl RetrySchedule {
         match failure.verdict.cost {
             _ if failure.stream_consumed => self.stop(GiveUpReason::StreamConsumed),
             Cost::Refusal => self.handle_refusal(now, failure.is_refusal_common),
-            Cost::Budget => self.handle_sent_failure(now, failure.retry_after, budget, random),
+            Cost::Budget => self.handle_sent_failure(now, failure, budget, random),
             cost @ (Cost::Unsent | Cost::AtCapacity) => {
                 self.handle_unsent_failure(now, instance, cost, random);
             }
@@ -81,7 +84,7 @@ impl RetrySchedule {
     fn handle_sent_failure(
         &mut self,
         now: Instant,
-        retry_after: Option<Duration>,
+        AttemptFailure { retry_after, is_retry_free, .. }: AttemptFailure,
         budget: &mut Budget,
         random: f64,
     ) {
@@ -92,7 +95,7 @@ impl RetrySchedule {
         self.not_before.tried_worker = now + Backoff::apply_retry_after(delay, retry_after);
         if self.sent_failures >= self.policy.attempts_max {
             self.stop(GiveUpReason::AttemptsExhausted);
-        } else if self.in_flight == 0 && now < self.deadline && !budget.withdraw(now) {
+        } else if self.in_flight == 0 && now < self.deadline && !is_retry_free && !budget.withdraw(now) {
             // While a parallel attempt runs, it is the retry and is already paid for.
             self.stop(GiveUpReason::BudgetExhausted);
         }

@@ -81,6 +81,29 @@ fn count_throttled(errors: &[String]) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_is_throttled_after_most_of_its_calls_were_rejected() {
+    let shop = TestShop::start(1, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client();
+    shop.reject(|_, _, _| Some(rejection(Reason::Overloaded)));
+    errors(&client, "search").await;
+
+    let mut throttled = 0;
+    for _ in 0..1_000 {
+        let error = client.call("search", "").await.unwrap_err();
+        assert_eq!((error.reason(), error.executed()), (Some(Reason::Overloaded), Executed::No));
+        throttled += usize::from(error.to_string().contains("throttled"));
+    }
+    assert!((650..=850).contains(&throttled), "{throttled} of 1000 calls");
+
+    let unthrottled = client.resilience(crate::Resilience::default().throttle(false));
+    assert_eq!(count_throttled(&errors(&unthrottled, "search").await), 0);
+
+    shop.reject(|_, _, _| None);
+    sleep(ms(10_000)).await;
+    assert_eq!(errors(&client, "search").await.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_overloaded_method_does_not_throttle_another() {
     let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
     let client = shop.workers.client();
@@ -104,6 +127,17 @@ async fn an_overloaded_method_leaves_the_retries_and_hedges_of_another() {
     }
     let (_, report) = client.hedge(Hedge::After(ms(10))).call_with_report("work", "").await;
     assert!(report.is_hedged(), "{report}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn overloaded_workers_keep_no_call_from_one_that_has_room() {
+    let shop = TestShop::start(4, LoadBalancing::RoundRobin).await;
+    shop.reject(|worker, _, _| (worker < 4).then(|| rejection(Reason::Overloaded)));
+
+    // The first call does not know yet which workers are overloaded.
+    let client = shop.workers.client();
+    let _ = client.call("search", "").await;
+    assert_eq!(errors(&client, "search").await, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

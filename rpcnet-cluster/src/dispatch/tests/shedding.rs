@@ -2,8 +2,8 @@
 
 use rpcnet::{Executed, Reason};
 
-use super::test_workers::{TestWorkers, let_tasks_run, ms};
-use crate::{LoadBalancing, Resilience, membership::ClusterEvent::NodeJoined, registry::testing::node};
+use super::test_workers::{TestWorkers, let_tasks_run};
+use crate::{LoadBalancing, membership::ClusterEvent::NodeJoined, registry::testing::node};
 
 /// Starts one worker for each capacity.
 async fn start_with_capacities(capacities: &[Option<u32>]) -> TestWorkers {
@@ -59,36 +59,4 @@ async fn the_capacity_of_an_ejected_worker_does_not_count() {
         let _ = client.call("whoami", vec![]).await;
     }
     assert_eq!(count_shed_calls(&workers, 20).await, 18);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_client_is_throttled_after_most_of_its_calls_were_rejected() {
-    let workers = TestWorkers::with_workers(1..=1, LoadBalancing::RoundRobin).await;
-    let client = workers.client();
-    let record_rejections = |client: &crate::ResilientClient| {
-        let now = tokio::time::Instant::now().into_std();
-        let key = client.shared.selection.method_key(rpcnet::MethodId::from_name("whoami"));
-        client.shared.methods.update(now, key, |record| {
-            (0..5_000).for_each(|_| record.throttle.handle_ended(now, true));
-            record.throttle.handle_rejected(now, (rpcnet::Priority::Normal, 0));
-        });
-    };
-    record_rejections(&client);
-    let mut throttled = 0;
-    for _ in 0..1_000 {
-        if let Err(error) = client.call("whoami", vec![]).await {
-            assert_eq!((error.reason(), error.executed()), (Some(Reason::Overloaded), Executed::No));
-            assert!(error.to_string().contains("throttled"), "{error}");
-            throttled += 1;
-        }
-    }
-    assert!((650..=850).contains(&throttled), "{throttled} of 1000 calls");
-    tokio::time::sleep(ms(10_000)).await;
-    client.call("whoami", vec![]).await.expect("the rejections have expired");
-
-    let unthrottled = client.resilience(Resilience::default().throttle(false));
-    record_rejections(&unthrottled);
-    for _ in 0..100 {
-        unthrottled.call("whoami", vec![]).await.expect("throttling is off");
-    }
 }
