@@ -154,6 +154,16 @@ impl TestNodeBuilder {
         self
     }
 
+    /// Sets the transport of the node's calls, given its host. Not part of the API.
+    #[doc(hidden)]
+    pub fn call_transport<T: rpcnet::transport::Transport>(
+        mut self,
+        wrap: impl FnOnce(rpcnet::transport::memory::MemoryHost) -> T,
+    ) -> Self {
+        self.membership_builder = self.membership_builder.transport(wrap(self.cluster.network.host(self.ip)));
+        self
+    }
+
     /// Starts the node. It joins the cluster in the background; use [`TestCluster::converged`] to wait for that.
     ///
     /// # Panics

@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use super::{
+    earlier_release::CallerHost,
     history::{EndedCall, History},
     plan::{Call, Cause, Plan},
     services::{self, Handler, Run},
@@ -76,7 +77,15 @@ async fn run_worker(cluster: TestCluster, run: Arc<Run>, worker: usize) {
             node.drain(DRAIN_GRACE).await;
         }
     };
-    tokio::join!(readiness, drain);
+    let pause = async {
+        if let Some(during) = run.plan.period(Cause::Paused).filter(|_| worker == 0) {
+            sleep_until(run.epoch + during.start).await;
+            cluster.network().pause(node.ip());
+            sleep_until(run.epoch + during.end).await;
+            cluster.network().resume(node.ip());
+        }
+    };
+    tokio::join!(readiness, drain, pause);
 }
 
 /// Starts a client process with its own node, registry and client, and makes its calls.
@@ -86,6 +95,7 @@ async fn run_process(cluster: TestCluster, run: Arc<Run>, process: usize) {
     }
 
     let node = cluster.node(&format!("caller-{process}")).balancing(LoadBalancing::default());
+    let node = node.call_transport(|host| CallerHost { host, run: Arc::clone(&run) });
     let node = Box::pin(node.start()).await;
     let client = ResilientClient::new(node.registry());
 

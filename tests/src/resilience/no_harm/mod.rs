@@ -4,6 +4,7 @@
 
 mod checker;
 mod driver;
+mod earlier_release;
 mod history;
 mod plan;
 mod services;
@@ -119,6 +120,8 @@ fn count_causes(plan: &Plan, history: &History) -> Vec<Count> {
         ("not_ready", "workers that were not ready", not_ready.count()),
         ("shedding", "workers whose layer shed load", shedding.count()),
         ("missed", "workers that a process could not ask", missed.count()),
+        ("paused", "workers that were paused", plan.period(Cause::Paused).into_iter().count()),
+        ("earlier_release", "workers of an earlier release", plan.has_earlier_release.into()),
         ("ejected_stalled", "ejections of stalled workers", ejections("NO_RESPONSE")),
         ("ejected_failing", "ejections of failing workers", ejections("APP_ERROR")),
         ("not_executed", "attempts that a handler refused", history.refusals),

@@ -24,6 +24,8 @@ pub(super) struct Plan {
     pub(super) entries_max: Option<usize>,
     /// From when the failed calls of one worker must have led to a probe of the other one, which has recovered.
     pub(super) probed_at: Option<Duration>,
+    /// Whether worker 0 appears to be of a release without handovers.
+    pub(super) has_earlier_release: bool,
 }
 
 /// The position of the layer that sets the identity of all callers.
@@ -71,6 +73,8 @@ pub(super) enum Cause {
     Denies(usize),
     /// The last process cannot reach this number of workers, from the first one on.
     CutOff(usize),
+    /// The process of worker 0 is stopped.
+    Paused,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,6 +192,8 @@ impl Plan {
                 [rng.usize(..3)];
         if plan.idle_time.is_zero() || is_long || plan.period(Cause::Offline).is_some() {
             plan.draw_rejections(rng);
+        } else if seed.is_multiple_of(4) {
+            plan.add_long_pause();
         } else {
             plan.draw_missed_workers(rng);
         }
@@ -195,6 +201,24 @@ impl Plan {
             match plan.workers[..] {
                 [_, _] => plan.draw_outdated_ejection(rng),
                 [_, _, Lifetime { drains_at: None, .. }] if plan.idle_time.is_zero() => plan.add_departure(),
+                _ => {}
+            }
+        }
+
+        let is_plain = |fault: &Fault| {
+            matches!(
+                fault.cause,
+                Cause::Fails(_)
+                    | Cause::Stalls(_)
+                    | Cause::NotReady(_)
+                    | Cause::SlowProvider
+                    | Cause::Outage(_)
+            )
+        };
+        if !is_long && plan.faults.iter().all(is_plain) {
+            match rng.u8(..4) {
+                0 => plan.has_earlier_release = true,
+                1 => plan.draw_short_pause(rng),
                 _ => {}
             }
         }
@@ -404,6 +428,33 @@ impl Plan {
         }
         // The process ends with its last call.
         self.calls.push(Call { process, ..Call::new(Method::Pay, self.calls.len(), repeated_at) });
+    }
+
+    /// Adds payments, and their repeats during a pause that is too short for gossip to report a failure.
+    fn draw_short_pause(&mut self, rng: &mut Rng) {
+        let start = Duration::from_secs(32);
+        let length = millis(rng, 1_500..2_600);
+        self.faults.push(Fault { cause: Cause::Paused, during: start..start + length });
+
+        for number in 0..30 {
+            let call = Call::new(Method::Pay, self.calls.len(), start - Duration::from_secs(1));
+            self.calls.extend([call, Call { process: 1, at: start + length / 30 * number, ..call }]);
+        }
+    }
+
+    /// Adds payments while gossip reports a worker as failed, and their repeats from a process that starts after its return.
+    fn add_long_pause(&mut self) {
+        let at = Duration::from_secs;
+        self.faults.push(Fault { cause: Cause::Paused, during: at(70)..at(95) });
+        let process = self.processes.len();
+        self.processes.push(Some(at(115)));
+
+        for _ in 0..30 {
+            let call = Call::new(Method::Pay, self.calls.len(), at(92));
+            self.calls.extend([call, Call { process, at: at(118), ..call }]);
+        }
+        // The process that reports the absence ends with its last call.
+        self.calls.push(Call::new(Method::Pay, self.calls.len(), at(118)));
     }
 
     /// Adds a short fault that ejects one of two workers. The other one then refuses payments, before the ejection would end by itself.

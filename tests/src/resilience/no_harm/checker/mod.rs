@@ -197,8 +197,10 @@ impl Checker<'_> {
         });
         let error = ended.response.as_ref().err().map_or("", String::as_str);
 
+        // A client throttles its calls if the records of all workers are full.
+        let is_table_full = error.contains("entries_max") || error.contains("throttled");
+
         started().any(|fault| match fault.cause {
-            Cause::Sheds(_) if error.contains("throttled") => true,
             Cause::Sheds(worker) if ended.call.at < fault.during.end => {
                 is_combined
                     || error.contains("budget")
@@ -209,7 +211,7 @@ impl Checker<'_> {
                 is_combined && executions.iter().all(|execution| execution.started_at > ended.ended_at)
             }
             _ => false,
-        }) || self.plan.entries_max.is_some() && error.contains("entries_max")
+        }) || self.plan.entries_max.is_some() && is_table_full
     }
 
     /// Returns whether a worker has refused the call, and another one may be ejected or not ready.
@@ -274,6 +276,8 @@ impl Checker<'_> {
     /// Checks that new payments avoid a broken worker, as long as no other worker has had a fault.
     fn check_avoidance(&self, fault: &Fault, keys: &[KeyHistory<'_>]) -> Option<Violation> {
         let (worker, start, permitted) = match fault.cause {
+            // A worker that cannot hand request ids over keeps them.
+            Cause::Fails(0) | Cause::NotReady(0) if self.plan.has_earlier_release => return None,
             Cause::Fails(worker) => {
                 (worker, fault.during.start, FAILURES_PER_PROCESS_MAX * self.plan.processes.len())
             }
