@@ -70,7 +70,11 @@ impl Cell {
             Case::Uneven => self.tail(&cluster, rng, 0.85, Goal::UnevenTail).await,
             Case::KeyedUneven => self.tail(&cluster, rng, 0.7, Goal::UnevenTail).await,
             Case::Slots => self.tail(&cluster, rng, 0.8, Goal::SlotsTail).await,
-            _ => vec![failures(&traffic::run(&cluster, self.harmless_jobs(rng), self.timeout()).await)],
+            _ => {
+                let jobs = self.harmless_jobs(rng);
+                let ideal = traffic::run_ideal(&self.layout(), jobs.clone());
+                vec![self.failures(&traffic::run(&cluster, jobs, self.timeout()).await, &ideal)]
+            }
         }
     }
 
@@ -163,10 +167,10 @@ impl Cell {
 
         let ideal = traffic::run_ideal(&self.layout(), jobs.clone());
         let jobs = traffic::run(cluster, jobs, self.timeout()).await;
-        let [p99, ideal] =
+        let [p99, ideal_p99] =
             [&jobs, &ideal].map(|jobs| latency(jobs.iter().filter(|job| job.at >= start), 0.99));
 
-        let mut measurements = vec![(goal, p99 as f64 / ideal as f64), failures(&jobs)];
+        let mut measurements = vec![(goal, p99 as f64 / ideal_p99 as f64), self.failures(&jobs, &ideal)];
         if self.case == Case::Slots {
             measurements.push((Goal::ExceededSlots, cluster.concurrency_max.load(Relaxed) as f64 - 1.0));
         }
@@ -197,10 +201,14 @@ impl Cell {
         }
         jobs
     }
-}
 
-fn failures(jobs: &[Job]) -> (Goal, f64) {
-    (Goal::Failures, jobs.iter().filter(|job| job.latency.is_none()).count() as f64)
+    /// Counts the failed calls beyond those that miss their timeout with the ideal dispatcher.
+    fn failures(self, jobs: &[Job], ideal: &[Job]) -> (Goal, f64) {
+        let count = |jobs: &[Job]| {
+            jobs.iter().filter(|job| job.latency.is_none_or(|latency| latency > self.timeout())).count()
+        };
+        (Goal::Failures, count(jobs).saturating_sub(count(ideal)) as f64)
+    }
 }
 
 impl fmt::Display for Cell {

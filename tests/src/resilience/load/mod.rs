@@ -52,12 +52,12 @@ fn cells() -> Vec<Cell> {
     cells
 }
 
-/// The short run has each case. It leaves out the cells that miss a goal; the book lists them.
+/// The short run has each case, and each call time, number of clients and number of tiers.
 fn is_in_short_run(cell: &Cell) -> bool {
     match (cell.call_time, cell.clients, cell.tiers) {
-        (50, 1, 1) => ![Case::Overload(1.2), Case::Overload(10.0), Case::Slots].contains(&cell.case),
+        (50, 1, 1) => cell.case != Case::Slots,
         (50, 50, 1) => matches!(cell.case, Case::Uneven | Case::Slots),
-        (5_000, 1, 1) | (50, 1, 3) => cell.case == Case::Overload(2.0),
+        (2 | 5_000, 1, 1) | (50, 1, 3) => cell.case == Case::Overload(2.0),
         _ => false,
     }
 }

@@ -97,8 +97,10 @@ pub(super) async fn run(cluster: &Cluster, mut jobs: Vec<Job>, timeout: u64) -> 
 
 /// Returns the results with one central queue, whose next call goes to the connection that is free first.
 pub(super) fn run_ideal(layout: &Layout, mut jobs: Vec<Job>) -> Vec<Job> {
-    let connections =
-        layout.slowness.iter().flat_map(|slowness| std::iter::repeat_n(Reverse((0, *slowness)), layout.pool));
+    let connections = layout
+        .slowness
+        .iter()
+        .flat_map(|slowness| std::iter::repeat_n(Reverse((0, *slowness)), layout.pool.min(jobs.len())));
     let mut connections: BinaryHeap<_> = connections.collect();
 
     for job in &mut jobs {
