@@ -5,8 +5,8 @@
 //!
 //! [`PostgresLeases`] grants the leases that run a job on one node at a time, and [`fence`] refuses the writes of a former holder.
 //!
-//! All tables are in the schema `rpcnet`, unless the store has a [namespace](PostgresSettings::namespace). The crate needs
-//! PostgreSQL 13 or later, and is tested with version 15.
+//! All tables are in the schema `rpcnet`, unless the store or the leases have a [namespace](PostgresSettings::namespace). The
+//! crate needs PostgreSQL 13 or later, and is tested with version 15.
 
 mod connections;
 mod error;

@@ -1,5 +1,6 @@
 //! Creates and upgrades the tables in the schema `rpcnet`, or in that of a namespace.
 
+use rpcnet::private::namespace_name;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
 use crate::error::DatabaseError;
@@ -9,6 +10,11 @@ const UPGRADE_LOCK: i64 = 0x7270_636e_6574;
 
 /// The name of the schema without a namespace, which the SQL files use.
 pub(crate) const DEFAULT_SCHEMA: &str = "rpcnet";
+
+/// Returns the name of the schema of a namespace. It needs no quotes.
+pub(crate) fn schema_name(namespace: Option<&str>) -> Result<String, String> {
+    namespace.map_or_else(|| Ok(DEFAULT_SCHEMA.to_owned()), namespace_name)
+}
 
 /// The tables of one part of this crate. Each part has its own version in the table `rpcnet.versions`.
 #[derive(Debug)]

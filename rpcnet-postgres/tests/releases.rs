@@ -89,6 +89,9 @@ async fn leases_of_f9a3adc4_keep_their_holders_and_tokens() {
         "SET idle_in_transaction_session_timeout = '1h'; SELECT rpcnet.fence('report', {held})"
     ));
     assert!(acquire("cleanup").await.unwrap().token() > released.parse().unwrap());
+
+    // The statement of that release.
+    assert_eq!(postgres.sql("SELECT rpcnet.acquire_lease('cleanup', 'worker-1', '1 hour') IS NULL"), "t");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::agent::clock;
 #[derive(Debug, Clone)]
 pub struct Lease {
     pub(super) name: Arc<str>,
+    pub(super) namespace: Option<Arc<str>>,
     pub(super) token: u64,
     /// When the job must stop. The channel is closed before the lease is released, and when it is lost.
     pub(super) held_until: watch::Receiver<Instant>,
@@ -19,6 +20,11 @@ impl Lease {
     /// Returns the name of the lease.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the namespace of the lease in its store, if it has one. Leases in different namespaces are independent.
+    pub fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
     }
 
     /// Returns the fencing token: a number that is greater than that of each earlier holder of this lease.

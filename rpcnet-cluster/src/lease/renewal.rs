@@ -76,7 +76,8 @@ impl Renewal {
         let renew_at = requested_at + schedule.renewal_delay();
         let (held_until, receiver) = watch::channel(requested_at + schedule.job_time());
 
-        let lease = Lease { name: name.into(), token: grant.token(), held_until: receiver };
+        let namespace = grant.namespace().map(Arc::from);
+        let lease = Lease { name: name.into(), namespace, token: grant.token(), held_until: receiver };
         (Self { name: name.into(), grant, held_until, renew_at, failure: None }, lease)
     }
 

@@ -35,6 +35,11 @@ pub trait Grant: Send + 'static {
     /// Returns the fencing token.
     fn token(&self) -> u64;
 
+    /// Returns the namespace of the lease, if the store has several. The job reads it with [`Lease::namespace`](super::Lease::namespace).
+    fn namespace(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns the time that the last successful request has granted. It can differ from the requested time.
     fn duration(&self) -> Duration;
 

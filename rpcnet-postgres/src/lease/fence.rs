@@ -1,7 +1,9 @@
 //! Rejects the transactions of an earlier holder of a lease.
 
 use rpcnet_cluster::lease::Lease;
-use sqlx::{Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Postgres, Transaction};
+
+use crate::schema::schema_name;
 
 /// The SQLSTATE with which `rpcnet.fence` rejects a token.
 const STALE_TOKEN: &str = "RN001";
@@ -9,7 +11,8 @@ const STALE_TOKEN: &str = "RN001";
 /// Lets `transaction` commit only if no later holder has acquired `lease`.
 ///
 /// The lease must come from a [`PostgresLeases`](super::PostgresLeases) in the same database. The fence works at each isolation level,
-/// and at any place in the transaction. Other drivers and services run `SELECT rpcnet.fence(name, token)`.
+/// and at any place in the transaction. Other drivers and services run `SELECT rpcnet.fence(name, token)`, or the function in the
+/// schema of the namespace.
 ///
 /// After the fence, the next holder waits for the end of the transaction. So that a paused process cannot block it, PostgreSQL ends
 /// the connection if the transaction is then idle for the duration of the lease.
@@ -21,8 +24,11 @@ const STALE_TOKEN: &str = "RN001";
 pub async fn fence(transaction: &mut Transaction<'_, Postgres>, lease: &Lease) -> Result<(), FenceError> {
     let name = lease.name();
     let token = lease.token();
+    let schema =
+        schema_name(lease.namespace()).map_err(|problem| sqlx::Error::Configuration(problem.into()))?;
 
-    let query = sqlx::query("SELECT rpcnet.fence($1, $2)").bind(name).bind(token.cast_signed());
+    let statement = AssertSqlSafe(format!("SELECT {schema}.fence($1, $2)"));
+    let query = sqlx::query(statement).bind(name).bind(token.cast_signed());
     match query.execute(&mut **transaction).await {
         Ok(_) => Ok(()),
         Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(STALE_TOKEN) => {

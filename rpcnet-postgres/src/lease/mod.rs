@@ -1,8 +1,8 @@
-//! Leases in the table `rpcnet.leases`.
+//! Leases in the table `leases` of the schema `rpcnet`, or of that of a namespace.
 
 mod fence;
 
-use std::{fmt, io, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use rpcnet::{private::StoreUrl, transport::BoxFuture};
 use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore};
@@ -12,7 +12,7 @@ pub use self::fence::{FenceError, fence};
 use crate::{
     connections::{Connections, Target},
     error::DatabaseError,
-    schema::{DEFAULT_SCHEMA, Schema},
+    schema::{DEFAULT_SCHEMA, Schema, schema_name},
     sql,
 };
 
@@ -50,18 +50,27 @@ const TRANSACTION_SETTINGS: &str = "SET LOCAL synchronous_commit = on; SET LOCAL
 #[derive(Clone)]
 pub struct PostgresLeases {
     connections: Connections,
+    namespace: Option<Arc<str>>,
+    schema: Arc<str>,
 }
 
 impl PostgresLeases {
     /// Connects to the database at `url`, and creates the table `rpcnet.leases` and its functions if they are missing. The URL
-    /// can have several hosts, of which the primary is used. Leases have no namespace: their names apply to the whole database.
+    /// can have several hosts, of which the primary is used.
+    ///
+    /// With `?namespace=shop`, the table is in the schema `rpcnet_shop`, so that other applications in the database can use the same
+    /// names for their leases. **Nodes in different namespaces do not exclude each other**, and release 0.2.1 ignores the parameter.
     ///
     /// # Errors
     ///
     /// Returns an error if the URL is invalid, the login fails or takes more than 10 s, or the table cannot be created or belongs to a
     /// newer release.
     pub async fn connect(url: &str) -> io::Result<Self> {
-        Self::connect_with(Target::from_url(StoreUrl::new(url)).map_err(io_error)?).await
+        let mut url = StoreUrl::new(url);
+        let namespace = url.take("namespace");
+
+        let target = Target::from_url(url).map_err(io_error)?;
+        Self::connect_with(target, namespace.as_deref()).await
     }
 
     /// Connects with the current settings of `pool`, without using its connections.
@@ -70,7 +79,16 @@ impl PostgresLeases {
     ///
     /// The same as for [`connect`](Self::connect).
     pub async fn from_pool(pool: &PgPool) -> io::Result<Self> {
-        Self::connect_with(Target::Pool(pool.clone())).await
+        Self::connect_with(Target::Pool(pool.clone()), None).await
+    }
+
+    /// Like [`from_pool`](Self::from_pool), with a namespace as in the URL of [`connect`](Self::connect).
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`connect`](Self::connect). A namespace has 1 to 48 of the characters a-z, 0-9 and _.
+    pub async fn from_pool_in_namespace(pool: &PgPool, namespace: &str) -> io::Result<Self> {
+        Self::connect_with(Target::Pool(pool.clone()), Some(namespace)).await
     }
 
     /// Returns the SQL that creates the table and its functions, for an administrator or a migration tool. It can run repeatedly.
@@ -78,17 +96,29 @@ impl PostgresLeases {
         SCHEMA.script(DEFAULT_SCHEMA)
     }
 
-    async fn connect_with(target: Target) -> io::Result<Self> {
+    /// Returns the SQL of [`schema_sql`](Self::schema_sql) for a namespace.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the namespace is invalid.
+    pub fn namespace_schema_sql(namespace: &str) -> io::Result<String> {
+        Ok(SCHEMA.script(&schema_name(Some(namespace)).map_err(invalid_input)?))
+    }
+
+    async fn connect_with(target: Target, namespace: Option<&str>) -> io::Result<Self> {
+        let schema = schema_name(namespace).map_err(invalid_input)?;
+
         let install = async {
             let mut connection = target.connect(FIRST_LOGIN_TIMEOUT).await?;
-            SCHEMA.install(&mut connection, DEFAULT_SCHEMA).await?;
+            SCHEMA.install(&mut connection, &schema).await?;
             connection.close().await.map_err(DatabaseError::from)
         };
         // Boxed, so that the future of the caller stays small.
         let installed = tokio::time::timeout(INSTALL_TIMEOUT, Box::pin(install)).await;
         installed.unwrap_or(Err(DatabaseError::NoConnection)).map_err(io_error)?;
 
-        Ok(Self { connections: Connections::new(target, CONNECTIONS_MAX, LOGIN_TIMEOUT) })
+        let connections = Connections::new(target, CONNECTIONS_MAX, LOGIN_TIMEOUT);
+        Ok(Self { connections, namespace: namespace.map(Arc::from), schema: schema.into() })
     }
 
     /// Runs a statement for a lease of this duration, and returns its row after the commit.
@@ -107,7 +137,7 @@ impl PostgresLeases {
 
 impl fmt::Debug for PostgresLeases {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PostgresLeases").finish_non_exhaustive()
+        f.debug_struct("PostgresLeases").field("namespace", &self.namespace).finish_non_exhaustive()
     }
 }
 
@@ -118,7 +148,9 @@ impl LeaseStore for PostgresLeases {
             let holder_sql = sql::text(&request.holder);
             let duration_sql = sql::interval(request.duration);
 
-            let statement = format!("SELECT rpcnet.acquire_lease({name_sql}, {holder_sql}, {duration_sql})");
+            let schema = &self.schema;
+            let statement =
+                format!("SELECT {schema}.acquire_lease({name_sql}, {holder_sql}, {duration_sql})");
             let row = self.execute(&statement, request.duration).await?;
             let token: Option<i64> = row.try_get(0).map_err(io_error)?;
 
@@ -140,9 +172,10 @@ impl PostgresGrant {
     /// Sets the expiry to an SQL expression, and returns whether this grant held the lease.
     async fn set_expiry(&self, expiry_sql: &str) -> io::Result<bool> {
         let Self { store, name_sql, token, duration } = self;
+        let schema = &store.schema;
 
         let statement = format!(
-            "WITH held AS (UPDATE rpcnet.leases SET expires_at = {expiry_sql} \
+            "WITH held AS (UPDATE {schema}.leases SET expires_at = {expiry_sql} \
              WHERE name = {name_sql} AND token = {token} AND expires_at > clock_timestamp() RETURNING token) \
              SELECT count(*) > 0 FROM held"
         );
@@ -153,6 +186,10 @@ impl PostgresGrant {
 impl Grant for PostgresGrant {
     fn token(&self) -> u64 {
         self.token.cast_unsigned()
+    }
+
+    fn namespace(&self) -> Option<&str> {
+        self.store.namespace.as_deref()
     }
 
     fn duration(&self) -> Duration {
@@ -170,4 +207,8 @@ impl Grant for PostgresGrant {
 
 fn io_error(error: impl Into<DatabaseError>) -> io::Error {
     io::Error::other(format!("cannot use the lease store: {}", error.into()))
+}
+
+fn invalid_input(problem: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, format!("cannot use the lease store: {problem}"))
 }

@@ -25,14 +25,11 @@ use rpcnet::{
 use serde::Serialize;
 use sqlx::{PgPool, Postgres, Transaction};
 
+use self::records::{Records, SCHEMA};
 pub use self::{commit::CommitError, settings::PostgresSettings};
-use self::{
-    records::{Records, SCHEMA},
-    settings::schema_name,
-};
 use crate::{
     connections::{Connections, Target},
-    schema::DEFAULT_SCHEMA,
+    schema::{DEFAULT_SCHEMA, schema_name},
 };
 
 /// The time between two clean-ups.
@@ -101,8 +98,8 @@ impl PostgresStore {
     /// Reconnects automatically.
     ///
     /// Add `?sslmode=verify-full` to require TLS with a valid certificate, and `&sslrootcert=FILE` for a private CA. Each new connection
-    /// reads the file. Of several hosts, as in `@one:5432,two:5432/`, the store uses the primary. Further parameters override the
-    /// [settings](PostgresSettings), as in `?namespace=shop&window=24h`. An unknown parameter causes a warning.
+    /// reads the file. If the URL has several hosts, as in `@one:5432,two:5432/`, the store uses the primary. Further parameters
+    /// override the [settings](PostgresSettings), as in `?namespace=shop&window=24h`. An unknown parameter causes a warning.
     ///
     /// # Errors
     ///

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::private::{StoreUrl, namespace_name};
-
-use crate::schema::DEFAULT_SCHEMA;
+use rpcnet::private::StoreUrl;
 
 /// The settings of a [`PostgresStore`](crate::PostgresStore). Servers that share the records can use different ones,
 /// except for the namespace. A parameter of the URL overrides the setting of the same name.
@@ -17,7 +15,7 @@ use crate::schema::DEFAULT_SCHEMA;
 #[non_exhaustive]
 pub struct PostgresSettings {
     /// Separates the records from those of other applications in the database. With `shop`, the tables are in the schema `rpcnet_shop`.
-    /// It has 1 to 48 of the characters a-z, 0-9 and _. The default is none: the schema `rpcnet`.
+    /// It has 1 to 48 of the characters a-z, 0-9 and _. By default, the tables are in the schema `rpcnet`.
     pub namespace: Option<&'static str>,
     /// The time for which a record is kept after its request has ended. The default is 1 h, and the maximum is 100 years.
     pub window: Duration,
@@ -90,9 +88,4 @@ impl PostgresSettings {
         }
         Ok(())
     }
-}
-
-/// Returns the name of the schema of a namespace.
-pub(super) fn schema_name(namespace: Option<&str>) -> Result<String, String> {
-    namespace.map_or_else(|| Ok(DEFAULT_SCHEMA.to_owned()), namespace_name)
 }

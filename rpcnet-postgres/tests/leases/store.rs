@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rpcnet_cluster::lease::{Grant, LeaseRequest, LeaseStore, Leases};
-use rpcnet_postgres::{PostgresLeases, fence, test_proxy::TestProxy, test_server::TestPostgres};
+use rpcnet_postgres::{FenceError, PostgresLeases, fence, test_proxy::TestProxy, test_server::TestPostgres};
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 
 pub(crate) const BEGIN_AT_EACH_LEVEL: [&str; 3] = [
@@ -128,6 +128,35 @@ async fn works_with_a_printed_schema_and_a_user_that_cannot_create_tables() {
          GRANT SELECT, INSERT, UPDATE ON rpcnet.leases TO shop",
     );
     assert!(acquire(&PostgresLeases::connect(&url).await.unwrap(), "report").await.is_some());
+}
+
+#[tokio::test]
+async fn namespaces_separate_the_leases_of_applications_and_of_their_users() {
+    let Some((postgres, default, pool)) = start().await else { return };
+    postgres.sql("CREATE USER shop; GRANT CREATE ON DATABASE postgres TO shop");
+    postgres.sql(&PostgresLeases::namespace_schema_sql("billing").unwrap());
+    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet_billing.leases"), "0");
+
+    let shop =
+        PostgresLeases::connect(&format!("{}&user=shop&namespace=shop", postgres.url())).await.unwrap();
+    let billing = PostgresLeases::from_pool_in_namespace(&pool, "billing").await.unwrap();
+    let _in_default = acquire(&default, "report").await.unwrap();
+    let mut in_shop = acquire(&shop, "report").await.unwrap();
+
+    let other_shop = PostgresLeases::from_pool_in_namespace(&pool, "shop").await.unwrap();
+    assert!(in_shop.renew().await.unwrap() && acquire(&other_shop, "report").await.is_none());
+    in_shop.release().await.unwrap();
+    assert!(acquire(&other_shop, "report").await.is_some());
+
+    let leases = || Leases::new(billing.clone()).duration(HOUR);
+    let old = leases().run_while_held("report", async |lease| lease).await.unwrap();
+    let new = leases().run_while_held("report", async |lease| lease).await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    fence(&mut transaction, &new).await.unwrap();
+    assert!(matches!(fence(&mut transaction, &old).await, Err(FenceError::Stale { .. })));
+
+    let error = PostgresLeases::from_pool_in_namespace(&pool, "a;b").await.unwrap_err().to_string();
+    assert!(error.contains("`namespace` is invalid"), "{error}");
 }
 
 #[tokio::test]
