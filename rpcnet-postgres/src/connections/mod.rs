@@ -162,20 +162,20 @@ impl Connections {
         let shared = Arc::clone(&self.0);
         let connect = async move {
             let started_at = Instant::now();
-            loop {
+            while slot.connection.is_none() {
                 match shared.target.connect(shared.connect_timeout.max(timeout)).await {
-                    Ok(connection) => {
-                        slot.connection = Some(connection);
-                        return Ok(slot);
-                    }
+                    Ok(connection) => slot.connection = Some(connection),
                     Err(error)
                         if error.is_starting() && started_at.elapsed() + 2 * CONNECT_INTERVAL < timeout =>
                     {
+                        // If the database is at its limit, another statement may return a connection meanwhile.
                         sleep(CONNECT_INTERVAL).await;
+                        slot.connection = slot.lane.take_idle();
                     }
                     Err(error) => return Err(error),
                 }
             }
+            Ok(slot)
         };
         tokio::spawn(connect).await.unwrap_or(Err(DatabaseError::NoConnection))
     }
@@ -259,14 +259,13 @@ impl Lane {
     /// Waits for a slot, which has an idle connection if there is one.
     async fn take_slot(self: &Arc<Self>) -> Slot {
         let permit = Arc::clone(&self.slots).acquire_owned().await.expect("the semaphore is never closed");
+        Slot { lane: Arc::clone(self), connection: self.take_idle(), _permit: permit }
+    }
 
+    fn take_idle(&self) -> Option<PgConnection> {
         let mut idle = self.idle.lock();
         idle.retain(|(_, since)| since.elapsed() < IDLE_TIME_MAX);
-        Slot {
-            lane: Arc::clone(self),
-            connection: idle.pop().map(|(connection, _)| connection),
-            _permit: permit,
-        }
+        idle.pop().map(|(connection, _)| connection)
     }
 }
 

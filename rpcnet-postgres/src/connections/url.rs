@@ -93,58 +93,7 @@ fn take_host_list(url: &mut StoreUrl<'_>) -> Result<Option<String>, DatabaseErro
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use parking_lot::Mutex;
-    use tracing::{Event, Metadata, Subscriber, field::Field, span};
-
     use super::*;
-
-    /// Collects the values of all fields.
-    struct Log(Arc<Mutex<String>>);
-
-    impl Subscriber for Log {
-        fn event(&self, event: &Event<'_>) {
-            event.record(&mut |_: &Field, value: &dyn std::fmt::Debug| {
-                *self.0.lock() += &format!("{value:?} ");
-            });
-        }
-
-        fn enabled(&self, _: &Metadata<'_>) -> bool {
-            true
-        }
-
-        fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-            span::Id::from_u64(1)
-        }
-
-        fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-        fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-        fn enter(&self, _: &span::Id) {}
-        fn exit(&self, _: &span::Id) {}
-    }
-
-    #[test]
-    fn an_unknown_parameter_is_logged_without_its_value() {
-        let log = Arc::default();
-        let url = "postgres://shop@db/orders?sslmode=require&pasword=hunter2";
-        let options = with_default(Log(Arc::clone(&log)), || parse(StoreUrl::new(url))).unwrap();
-
-        let log = log.lock();
-        assert_eq!(options[0].get_database(), Some("orders"));
-        assert!(log.contains("pasword") && !log.contains("hunter2") && !log.contains("sslmode"), "{log}");
-    }
-
-    #[test]
-    fn the_roots_of_the_system_with_a_weak_mode_get_a_warning() {
-        for (mode, warns) in [("require", true), ("verify-ca", true), ("verify-full", false)] {
-            let log = Arc::default();
-            let url = format!("postgres://shop@db/orders?sslrootcert=system&sslmode={mode}");
-            with_default(Log(Arc::clone(&log)), || parse(StoreUrl::new(&url))).unwrap();
-
-            assert_eq!(log.lock().contains("verify-full"), warns, "{mode}");
-        }
-    }
 
     #[test]
     fn rejects_the_url_of_another_database() {

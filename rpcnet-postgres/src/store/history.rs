@@ -33,7 +33,14 @@ impl Timeline {
         );
 
         match database.run(&probe).await {
-            Ok(row) => Ok(Some(Self { last_seen: AtomicI32::new(row.try_get(0)?) })),
+            Ok(row) => {
+                let timeline = row.try_get(0)?;
+                if timeline > 1 {
+                    // After an error, the failover counts as a new one, which is safe.
+                    let _ = record_first_timeline(database).await;
+                }
+                Ok(Some(Self { last_seen: AtomicI32::new(timeline) }))
+            }
             // A missing right, or a service with its own storage that lacks the functions.
             Err(error) if matches!(error.code(), Some("42501" | "42883" | "0A000" | "55000" | "XX000")) => {
                 tracing::warn!(
@@ -69,6 +76,20 @@ impl Timeline {
         );
         Ok(())
     }
+}
+
+/// Records the timeline in a store that has none, if its failover needs no action.
+///
+/// That is the case if `forgotten` is later than the end of the recovery: this server has set it as the primary, so it covers all lost
+/// requests. It is set at the creation of the store, and when records expire.
+async fn record_first_timeline(database: &Database) -> Result<(), DatabaseError> {
+    let schema = &database.schema;
+    let statements = format!(
+        "{COMMIT_LOCALLY}; INSERT INTO {schema}.versions SELECT 'timeline', {TIMELINE} FROM {schema}.record_store \
+         WHERE forgotten > coalesce(pg_last_xact_replay_timestamp(), pg_postmaster_start_time()) \
+         AND NOT EXISTS (SELECT FROM {schema}.versions WHERE part = 'timeline') ON CONFLICT DO NOTHING"
+    );
+    database.run(&statements).await.map(drop)
 }
 
 /// Records the name of a cluster, and returns the previous one if it differs.

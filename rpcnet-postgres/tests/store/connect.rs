@@ -7,7 +7,7 @@ use rpcnet::store::RecordStore;
 use rpcnet_cluster::lease::Leases;
 use rpcnet_postgres::{PostgresLeases, PostgresSettings, PostgresStore, test_server::TestPostgres};
 
-use crate::bank::*;
+use crate::{bank::*, log::TestLog};
 
 const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
 
@@ -48,6 +48,32 @@ async fn invalid_urls_and_settings_are_rejected_without_repeating_the_url() {
         let mut settings = patient_settings();
         change(&mut settings);
         assert!(connect_error(&url, settings).await.contains(name));
+    }
+}
+
+/// Returns the log of an attempt to connect with these parameters to a folder without a server.
+async fn log_of_parameters(parameters: &str) -> TestLog {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("postgres://bank@localhost/bank?host={}&{parameters}", folder.path().display());
+
+    let log = TestLog::start();
+    connect_error(&url, patient_settings()).await;
+    log
+}
+
+#[tokio::test]
+async fn an_unknown_parameter_is_logged_without_its_value() {
+    let log = log_of_parameters("sslmode=require&pasword=hunter2").await;
+
+    log.assert_contains(&["WARN", "pasword"]);
+    assert_eq!((log.count(&["hunter2"]), log.count(&["sslmode"])), (0, 0));
+}
+
+#[tokio::test]
+async fn the_roots_of_the_system_with_a_weak_mode_get_a_warning() {
+    for (mode, warnings) in [("require", 1), ("verify-ca", 1), ("verify-full", 0)] {
+        let log = log_of_parameters(&format!("sslrootcert=system&sslmode={mode}")).await;
+        assert_eq!(log.count(&["WARN", "verify-full"]), warnings, "{mode}");
     }
 }
 

@@ -7,6 +7,8 @@ mod bank;
 mod commit;
 mod connect;
 mod format;
+#[path = "../../../rpcnet-cluster/src/test_support/log.rs"]
+mod log;
 mod maintenance;
 mod other_driver;
 mod outages;

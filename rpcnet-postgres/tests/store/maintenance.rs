@@ -2,11 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{CallOptions, Executed, Reason, prelude::Uuid, store::RecordStore};
-use rpcnet_postgres::{test_proxy::TestProxy, test_server::TestPostgres};
+use rpcnet::{
+    CallOptions, Executed, Reason,
+    prelude::Uuid,
+    store::{ClaimedRecord, RecordStore},
+};
+use rpcnet_postgres::{PostgresStore, sqlx::Executor, test_proxy::TestProxy, test_server::TestPostgres};
 use tokio::{task::JoinSet, time::sleep};
 
-use crate::bank::*;
+use crate::{bank::*, log::TestLog};
 
 /// Longer than the default lease.
 const LONG_CALL: Duration = Duration::from_secs(12);
@@ -60,6 +64,76 @@ async fn a_record_that_an_asynchronous_failover_has_lost_is_detected() {
     let later = new.client.with(CallOptions::new().timeout(PATIENCE).first_sent_at(Instant::now()));
     let call = new.start_call(async move { later.print_cheque(Uuid::from_u128(3), 5).await }).await;
     assert!(!call.ctx.is_rerun());
+}
+
+#[tokio::test]
+async fn the_first_start_reports_a_failover_only_if_it_is_more_recent_than_the_records() {
+    let Some(mut postgres) = start_postgres() else { return };
+    let count_reports = async |postgres: &TestPostgres| {
+        let log = TestLog::start();
+        PostgresStore::connect(&postgres.url(), patient_settings()).await.unwrap();
+        log.count(&["has failed over"])
+    };
+
+    // The store as release 0.2.1 leaves it, created before the failover.
+    postgres.sql(&PostgresStore::schema());
+    postgres.fail_over();
+    assert_eq!(count_reports(&postgres).await, 1);
+
+    // The same, but created after it.
+    postgres.sql("DROP SCHEMA rpcnet CASCADE");
+    postgres.sql(&PostgresStore::schema());
+    let forgotten = postgres.sql("SELECT forgotten FROM rpcnet.record_store");
+    assert_eq!(count_reports(&postgres).await, 0);
+    assert_eq!(postgres.sql("SELECT forgotten FROM rpcnet.record_store"), forgotten);
+
+    postgres.fail_over();
+    assert_eq!(count_reports(&postgres).await, 1);
+}
+
+#[tokio::test]
+async fn renewals_and_claims_share_the_open_connections_while_new_ones_are_refused() {
+    let Some(postgres) = start_postgres() else { return };
+    postgres.sql("CREATE ROLE bank LOGIN; GRANT CREATE ON DATABASE postgres TO bank");
+    let mut server = TestServer::start(&format!("{}&user=bank", postgres.url())).await;
+    let call = server.start_payment(1).await;
+    let claimed = ClaimedRecord::from_context(&call.ctx, &server.store).unwrap();
+
+    postgres.sql("ALTER ROLE bank CONNECTION LIMIT 0");
+    server.store.renew(claimed.record, claimed.fence).await.unwrap();
+
+    // More operations at once than there are connections.
+    let mut checks = JoinSet::new();
+    for _ in 0..8 {
+        let store = server.store.clone();
+        checks.spawn(async move { store.check_health().await.unwrap() });
+    }
+    checks.join_all().await;
+    assert_eq!(server.start_cheque(2).await.finish(Ok(2)).await.unwrap(), 2);
+}
+
+#[tokio::test]
+async fn a_locked_renewal_of_a_committed_request_does_not_fail_its_batch() {
+    let Some(postgres) = start_postgres() else { return };
+    let mut server = TestServer::start(&postgres.url()).await;
+    let (first, second) = (server.start_payment(1).await, server.start_payment(2).await);
+
+    let store = &server.store;
+    let [committed, running] =
+        [&first, &second].map(|call| ClaimedRecord::from_context(&call.ctx, store).unwrap());
+    store.renew(committed.record, committed.fence).await.unwrap();
+
+    // The clean-up takes this lock, and keeps it while it waits for a standby.
+    let mut clean_up = server.pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await.unwrap();
+    clean_up.execute("SELECT FROM rpcnet.renewals FOR UPDATE").await.unwrap();
+    server.pay(first, 1).await.unwrap();
+
+    let batch = tokio::join!(
+        store.renew(committed.record, committed.fence),
+        store.renew(running.record, running.fence)
+    );
+    batch.1.unwrap();
+    assert_eq!(postgres.sql("SELECT count(*) FROM rpcnet.renewals"), "2");
 }
 
 #[tokio::test]
