@@ -25,6 +25,7 @@ pub struct TestProxy {
 #[derive(Debug, Default)]
 struct State {
     delay: Duration,
+    rewrite: Option<fn(&mut [u8])>,
     /// Connections from before its last increase are silent.
     generation: AtomicU64,
     /// Nothing is forwarded while the write lock is held.
@@ -35,9 +36,18 @@ struct State {
 impl TestProxy {
     /// Starts a proxy that delays each message by `delay` in each direction.
     pub fn start(socket: PathBuf, delay: Duration) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+        Self::listen(([127, 0, 0, 1], 0).into(), socket, State { delay, ..State::default() })
+    }
+
+    /// Starts a proxy at `address` that changes the forwarded bytes, for a database that tells clients its own addresses.
+    pub fn start_rewriting(address: SocketAddr, socket: PathBuf, rewrite: fn(&mut [u8])) -> Self {
+        Self::listen(address, socket, State { rewrite: Some(rewrite), ..State::default() })
+    }
+
+    fn listen(address: SocketAddr, socket: PathBuf, state: State) -> Self {
+        let listener = TcpListener::bind(address).expect("the port is free");
         let address = listener.local_addr().expect("the listener is bound");
-        let state = Arc::new(State { delay, ..State::default() });
+        let state = Arc::new(state);
 
         let shared = Arc::clone(&state);
         thread::spawn(move || {
@@ -100,6 +110,9 @@ fn forward(mut from: impl Read, mut to: impl Write, state: &State, generation: u
         thread::sleep(state.delay);
         drop(state.gate.read());
 
+        if let Some(rewrite) = state.rewrite {
+            rewrite(&mut buffer[..read]);
+        }
         if state.generation.load(SeqCst) == generation && to.write_all(&buffer[..read]).is_err() {
             return;
         }

@@ -8,9 +8,9 @@
 //! | `postgres` | the same | the same as for `redis`, and a failover to a synchronous standby. Requests use all three isolation levels |
 //! | `memory` | two to four in a cluster | they join, drain, restart and are killed |
 //!
-//! A database also gets maintenance: planned switchovers, stalls of about the lease time and, unless it tells the workers its own
-//! addresses, connections that go silent. During some of them, one worker has 300 long calls that would run again if they lost their
-//! leases. The stores have only settings that their URL carries.
+//! A database also gets maintenance: planned switchovers, stalls of about the lease time, and connections that go silent. During
+//! some of them, one worker has 300 long calls that would run again if they lost their leases. The stores have only settings that their
+//! URL carries.
 //!
 //! In a cluster, two clients repeat each other's request ids. With records in memory, such a request can run again after one of
 //! these events. The program checks that each duplicate execution has such a cause.
