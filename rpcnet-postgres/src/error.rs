@@ -21,6 +21,9 @@ pub(crate) enum DatabaseError {
     Settings,
     #[error("no connection to PostgreSQL became available in time: it is down or overloaded")]
     NoConnection,
+    /// The error of each host, in the order of the URL.
+    #[error("no host accepts writes: {}", list_hosts(.0))]
+    NoPrimary(Vec<Self>),
     #[error("PostgreSQL did not respond within {0:?} (setting: timeout)")]
     Timeout(Duration),
     #[error("PostgreSQL sent an unexpected response")]
@@ -48,6 +51,9 @@ impl DatabaseError {
 
     /// Returns whether a server has refused a connection that it may accept in a moment.
     pub(crate) fn is_starting(&self) -> bool {
+        if let Self::NoPrimary(errors) = self {
+            return errors.iter().any(Self::is_starting);
+        }
         matches!(self, Self::Connection(io::ErrorKind::ConnectionRefused))
             || matches!(self.code(), Some("53300" | "57P03"))
     }
@@ -76,6 +82,11 @@ impl From<sqlx::Error> for DatabaseError {
     }
 }
 
+fn list_hosts(errors: &[DatabaseError]) -> String {
+    let hosts: Vec<_> = (1..).zip(errors).map(|(number, error)| format!("host {number}: {error}")).collect();
+    hosts.join("; ")
+}
+
 /// Continues a sentence that starts with "PostgreSQL". The codes are in appendix A of its manual.
 fn explain_code(code: &str) -> &'static str {
     match code {
@@ -85,13 +96,13 @@ fn explain_code(code: &str) -> &'static str {
         "28000" | "28P01" => "rejected the login: check the user, the password and pg_hba.conf",
         "3D000" => "has no database of this name",
         "3F000" | "42P01" | "42883" => {
-            "lacks the tables or functions of the schema `rpcnet`: restart this process to create them"
+            "lacks the tables or functions of RpcNet: restart this process to create them"
         }
         "40001" => "could not serialize the transaction: retry it",
         "40P01" => "detected a deadlock: retry the transaction",
         "42501" => {
-            "denied a permission: let an administrator create the schema `rpcnet` and grant access to it, or give this \
-             application its own `namespace`"
+            "denied a permission: let an administrator create the schema `rpcnet`, or `rpcnet_NAMESPACE`, and grant the right to write \
+             its tables; if it belongs to another application, use another `namespace`"
         }
         "53100" => "has a full disk",
         "53300" => "has too many connections",

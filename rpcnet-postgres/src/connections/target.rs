@@ -45,8 +45,8 @@ impl Target {
             }
         }
 
-        // All hosts but one are standbys, so another error is more specific.
-        Err(errors.into_iter().min_by_key(|error| error.code() == Some(READ_ONLY)).expect("a URL has a host"))
+        errors.rotate_right(first);
+        Err(DatabaseError::NoPrimary(errors))
     }
 }
 

@@ -60,15 +60,18 @@ impl Records {
 
         let connections = Connections::new(target, settings.connections as usize, timeout);
         let database = Database { connections, schema, timeout };
-        let records = Self {
+        let mut records = Self {
             settings,
             secret: u128::from_be_bytes(row.try_get(0)?),
             renewals: Renewals::start(database.clone(), settings.lease),
-            timeline: Timeline::open(&database).await?,
+            timeline: None,
             database,
             lost_claims: LostClaims::default(),
         };
 
+        // First without the timeline, whose warning would mislead a user that can only read.
+        records.check_health().await?;
+        records.timeline = Timeline::open(&records.database).await?;
         records.check_health().await?;
         Ok(records)
     }

@@ -102,11 +102,13 @@ async fn a_standby_or_a_user_that_can_only_read_is_refused() {
     postgres.sql(&PostgresStore::schema());
     postgres.sql("CREATE ROLE bank LOGIN; GRANT USAGE ON SCHEMA rpcnet TO bank");
 
+    let log = TestLog::start();
     for rights in ["SELECT", "UPDATE, DELETE"] {
         postgres.sql(&format!("GRANT {rights} ON ALL TABLES IN SCHEMA rpcnet TO bank"));
         let message = connect_error(&format!("{}&user=bank", postgres.url()), patient_settings()).await;
-        assert!(message.contains("denied a permission"), "{message}");
+        assert!(message.contains("denied a permission") && message.contains("right to write"), "{message}");
     }
+    assert_eq!(log.count(&["WARN", "timeline"]), 0);
 
     let standby = postgres.start_standby();
     let message = connect_error(&standby.url(), patient_settings()).await;
@@ -184,6 +186,12 @@ async fn of_several_hosts_the_store_uses_the_current_primary() {
     primary.require_standby();
     server.start_cheque(1).await.finish(Ok(1)).await.unwrap();
     primary.crash();
+
+    let message = connect_error(&url, patient_settings()).await;
+    assert!(
+        message.contains("host 1: the connection") && message.contains("host 2: PostgreSQL is read-only"),
+        "{message}"
+    );
     standby.promote();
 
     assert_eq!(server.repeat_cheque(1).await.unwrap(), 1);
