@@ -1,8 +1,12 @@
 //! Redis loses records. The servers detect this, and run no marked retry twice.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rpcnet::{Reason, prelude::*, store::RedisSettings};
+use rpcnet::{
+    Reason,
+    prelude::*,
+    store::{RecordStore, RedisSettings, RedisStore},
+};
 use rpcnet_tests::redis::{DURABLE, RedisNode, ReplicatedRedis, is_installed, wait_until};
 
 use crate::payments::{Log, TestServer, eventually};
@@ -97,6 +101,12 @@ async fn writes_to_a_former_primary_after_the_promotion_count_as_lost() {
     let new = TestServer::start(&replica.url()).await;
     new.assert_rejects_retry(&server.pay().await).await;
 
+    // The same for a store that was not replicated before the promotion.
+    let on_former = TestServer::start(&format!("{}?namespace=late", former.url())).await;
+    let on_promoted = TestServer::start(&format!("{}?namespace=late", replica.url())).await;
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    on_promoted.assert_rejects_retry(&on_former.pay().await).await;
+
     // The end of the failover.
     replica.command("HSET {rpcnet}:meta doubt_until 0");
     eventually("a retry of a later call runs", async || new.send(Uuid::new_v4(), Some(Instant::now())).await)
@@ -145,6 +155,27 @@ async fn no_retry_runs_twice_after_a_planned_failover_during_which_a_server_star
     assert!(former.has_info(&["role:master"]));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_finds_its_record_on_a_primary_that_a_sentinel_has_just_named() {
+    if std::env::var_os("RPCNET_LONG_TESTS").is_none() || !is_installed() {
+        return;
+    }
+    let redis = ReplicatedRedis::with_sentinels("");
+    let server = TestServer::start(&redis.url()).await;
+    let promoted = &redis.pair[1 - redis.wait_until_stable()];
+    wait_until("the replica has the store", || promoted.command("EXISTS {rpcnet}:meta") == "1");
+
+    // This server stands for one that has asked the sentinel a moment later.
+    tokio::task::block_in_place(|| redis.switch_over());
+    let payment = TestServer::start(&promoted.url()).await.pay().await;
+
+    let port = promoted.address().port().to_string();
+    wait_until("a sentinel names the new primary", || {
+        redis.voters[0].command("SENTINEL MASTER records").contains(&format!("\nport\n{port}\n"))
+    });
+    assert_eq!(server.send(payment.id, Some(payment.sent_at)).await, Ok(payment.receipt));
+}
+
 #[tokio::test]
 async fn eviction_that_is_turned_on_later_is_detected() {
     if !is_installed() {
@@ -164,6 +195,22 @@ async fn eviction_that_is_turned_on_later_is_detected() {
 
     server.assert_rejects_retry(&oldest).await;
     assert!(log.contains(LOSS_WARNING) && log.contains("evicted"));
+}
+
+#[tokio::test]
+async fn policy_that_can_evict_records_is_logged_before_a_loss() {
+    if !is_installed() {
+        return;
+    }
+    let (log, redis) = (Log::capture(), RedisNode::start("maxmemory-policy allkeys-lru"));
+    let url = format!("{}?timeout=60", redis.url());
+    let store = RedisStore::connect(&url, RedisSettings::default()).await.unwrap();
+
+    for (maxmemory, can_evict) in [("0", false), ("100mb", true)] {
+        redis.run(&format!("CONFIG SET maxmemory {maxmemory}"));
+        store.check_health().await.unwrap();
+        assert_eq!(log.contains("can now evict"), can_evict);
+    }
 }
 
 #[tokio::test]

@@ -61,6 +61,8 @@ async fn store_follows_the_failovers_of_sentinel() {
     let redis = ReplicatedRedis::with_sentinels("");
     for node in &redis.pair {
         node.run(&user_of_the_book().replacen("user", "ACL SETUSER", 1));
+        // Release 0.2.1 works without this command, so existing users lack it.
+        node.run("ACL SETUSER rpcnet -role");
         node.run("CONFIG REWRITE");
     }
     for sentinel in &redis.voters {
@@ -189,6 +191,15 @@ async fn tls_works_with_a_server_sentinels_and_a_cluster() {
 
     let error = connect_error(&single.url(), settings).await;
     assert!(error.contains("`rediss`"), "{error}");
+}
+
+#[tokio::test]
+async fn timeout_of_a_handshake_names_tls() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("rediss://{}?timeout=50ms", silent.local_addr().unwrap());
+
+    let error = connect_error(&url, RedisSettings::default()).await;
+    assert!(error.contains("offers TLS"), "{error}");
 }
 
 #[tokio::test]

@@ -50,4 +50,7 @@ async fn the_url_sets_the_limits_of_records_in_memory_and_on_disk() {
         assert_eq!(client.reserve(Uuid::new_v4()).await.unwrap_err().reason(), Some(Reason::Overloaded));
     }
     assert!(folder.path().join("records").exists());
+
+    let error = app(&[("RPCNET_STORE", "memory?window=0")]).bind().await.unwrap_err();
+    assert_contains(error, &["`window`", "above 0"]);
 }

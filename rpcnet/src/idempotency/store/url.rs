@@ -51,9 +51,7 @@ impl<'a> StoreUrl<'a> {
 
     /// Sets a duration. A number without a unit counts as seconds, as in the URLs of other clients.
     pub fn set_duration(&mut self, name: &'static str, setting: &mut Duration) -> Result<(), String> {
-        let seconds = |text: &str| Duration::try_from_secs_f64(text.parse().ok()?).ok();
-        let parse = |text: &str| seconds(text).or_else(|| humantime::parse_duration(text).ok());
-        self.set(name, setting, "a duration, such as `500ms`, `3s` or `1h`", parse)
+        self.set(name, setting, "a duration, such as `500ms`, `3s` or `1h`", parse_duration)
     }
 
     /// Sets a number.
@@ -75,7 +73,10 @@ impl<'a> StoreUrl<'a> {
 
     /// Sets each limit that the URL names.
     pub fn set_limits(&mut self, limits: &mut CacheLimits) -> Result<(), String> {
-        self.set_duration("window", &mut limits.window)?;
+        // Elsewhere, 0 often means "no limit". Here it would keep no record.
+        let positive = |text: &str| parse_duration(text).filter(|window| !window.is_zero());
+        self.set("window", &mut limits.window, "a duration above 0, such as `5min` or `1h`", positive)?;
+
         self.set_number("entries_max", &mut limits.entries_max)?;
         self.set_number("bytes_max", &mut limits.bytes_max)?;
         self.set_number("response_bytes_max", &mut limits.response_bytes_max)?;
@@ -118,6 +119,11 @@ impl<'a> StoreUrl<'a> {
         }
         Ok(())
     }
+}
+
+fn parse_duration(text: &str) -> Option<Duration> {
+    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    seconds.or_else(|| humantime::parse_duration(text).ok())
 }
 
 fn value_of(parameter: &str, name: &str) -> Option<String> {
@@ -165,7 +171,9 @@ mod tests {
 
     #[test]
     fn an_invalid_value_is_rejected_with_the_name_of_its_parameter_only() {
-        for parameter in ["window=secret", "window=-1", "window", "caller_percent=256", "when_full=secret"] {
+        for parameter in
+            ["window=secret", "window=-1", "window=0", "window", "caller_percent=256", "when_full=secret"]
+        {
             let error = StoreUrl::new(&format!("x://h?{parameter}"))
                 .set_limits(&mut CacheLimits::default())
                 .unwrap_err();

@@ -50,6 +50,11 @@ impl RedisConnection {
         Ok(self.connect(&self.current()).await?.connection)
     }
 
+    /// Makes the next operation follow each failover that a sentinel had announced at `time`.
+    pub(super) async fn follow_failovers_until(&self, time: Instant) {
+        self.discovery.update_reports(time).await;
+    }
+
     /// Runs a script, and waits for the replicas. After an error, repeats this once on a new connection.
     ///
     /// Sets `may_have_run` if Redis can have executed the script in an attempt that has failed.

@@ -14,7 +14,7 @@ use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, ErrorKind, InfoDict,
     RedisError, RedisResult, TlsCertificates, Value, aio::MultiplexedConnection,
 };
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::Instant};
 
 use super::{
     RedisSettings,
@@ -24,6 +24,8 @@ use super::{
 
 /// The pause between two requests to a sentinel. Without `replicas`, a planned failover loses the records of about this time.
 const SENTINEL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time for which a retry waits for the reports of the sentinels.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A connection to the server that accepts writes.
 #[derive(Clone)]
@@ -67,6 +69,25 @@ impl Discovery {
         self.reports.latest_primary().is_some_and(|latest| latest != primary.address)
     }
 
+    /// Asks the sentinels whose reports are older than `time`. Does nothing without sentinels.
+    pub(super) async fn update_reports(self: &Arc<Self>, time: Instant) {
+        let sentinels = self.location.seeds.iter().filter(|_| self.location.sentinel.is_some());
+
+        let mut requests = JoinSet::new();
+        for seed in sentinels.filter(|seed| self.reports.is_outdated(seed.addr(), time)) {
+            let (discovery, address) = (Arc::clone(self), seed.addr().clone());
+            requests.spawn(async move { discovery.update_report(&address).await });
+        }
+        let _ = tokio::time::timeout(REPORT_WAIT_MAX, requests.join_all()).await;
+    }
+
+    async fn update_report(&self, address: &ConnectionAddr) {
+        if let Some(sentinel) = &self.location.sentinel {
+            // The search for the primary reports the errors.
+            let _ = self.ask_sentinel(address, sentinel, self.reports.connection(address)).await;
+        }
+    }
+
     /// Asks all known servers at the same time, so that one that does not respond causes no delay.
     pub(super) async fn connect_to_primary(self: &Arc<Self>) -> RedisResult<Primary> {
         let mut addresses: Vec<_> = self.location.seeds.iter().map(|seed| seed.addr().clone()).collect();
@@ -97,7 +118,7 @@ impl Discovery {
 
     async fn search_from(&self, address: ConnectionAddr) -> RedisResult<Primary> {
         if let Some(sentinel) = &self.location.sentinel {
-            let named = self.ask_sentinel(&address, sentinel, &mut None).await?;
+            let named = self.ask_sentinel(&address, sentinel, None).await?;
             let mut primary = self.connect(self.reports.latest_primary().unwrap_or(named)).await?;
 
             // Not `ROLE`, which a user without the category `dangerous` lacks. The store needs `INFO` anyway.
@@ -125,23 +146,21 @@ impl Discovery {
         }
     }
 
-    /// Returns the primary that a sentinel names, and keeps its report. `idle` has the connection to it between two requests.
+    /// Returns the primary that a sentinel names, and keeps its report. Without `idle`, opens a new connection to it.
     async fn ask_sentinel(
         &self,
         address: &ConnectionAddr,
         sentinel: &SentinelLocation,
-        idle: &mut Option<MultiplexedConnection>,
+        idle: Option<MultiplexedConnection>,
     ) -> RedisResult<ConnectionAddr> {
         let request = async {
             let info = self.location.seeds[0].clone().set_addr(address.clone());
-            let mut connection = match idle.take() {
+            let connection = match idle {
                 Some(connection) => connection,
                 None => self.open(info.set_redis_settings(sentinel.login.clone())).await?,
             };
 
-            let report = Report::request(&mut connection, address, &sentinel.primary_name).await?;
-            *idle = Some(connection);
-            RedisResult::Ok(report)
+            Report::request(connection, address, &sentinel.primary_name).await
         };
 
         let report = request.await;
@@ -225,12 +244,8 @@ impl Discovery {
 
 /// Keeps the report of a sentinel current until the store is dropped.
 async fn watch_sentinel(discovery: Weak<Discovery>, address: ConnectionAddr) {
-    let mut idle = None;
     while let Some(discovery) = discovery.upgrade() {
-        if let Some(sentinel) = &discovery.location.sentinel {
-            // The search for the primary reports the errors.
-            let _ = discovery.ask_sentinel(&address, sentinel, &mut idle).await;
-        }
+        discovery.update_report(&address).await;
 
         drop(discovery);
         tokio::time::sleep(SENTINEL_INTERVAL).await;

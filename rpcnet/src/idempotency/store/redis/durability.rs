@@ -1,6 +1,6 @@
 //! Reports the ways in which Redis can lose records: its configuration at the start, and the losses that the script detects.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use redis::{InfoDict, Value, aio::MultiplexedConnection};
 
@@ -53,9 +53,20 @@ async fn has_delayed_fsync(primary: &mut MultiplexedConnection) -> bool {
 pub(super) struct LossLog {
     /// The time of the last loss that was logged, by the clock of Redis.
     lost_at: AtomicU64,
+    can_evict: AtomicBool,
 }
 
 impl LossLog {
+    /// Logs a policy that was changed after the start, before it causes a loss.
+    pub(super) fn report_policy(&self, can_evict: bool) {
+        if !self.can_evict.swap(can_evict, Ordering::Relaxed) && can_evict {
+            tracing::warn!(
+                "Redis can now evict records of keyed calls, and new workers do not start: set `maxmemory-policy` to noeviction or \
+                 volatile-lru"
+            );
+        }
+    }
+
     /// Logs the loss whose time and cause are at `index` in a reply, if there is one.
     pub(super) fn report(&self, reply: &[Value], index: usize) {
         let Ok(lost_at) = reply_number(reply, index) else { return };

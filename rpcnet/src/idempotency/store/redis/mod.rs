@@ -150,8 +150,13 @@ impl RedisInner {
         // A lease that expires before it is renewed would let a request run twice.
         settings.lease = settings.lease.max(RedisSettings::LEASE_MIN);
 
+        // A server without TLS does not respond to the handshake.
+        let tls_hint = if location.uses_tls() { "; check that this port offers TLS" } else { "" };
         let connection = RedisConnection::new(location, &settings);
-        let mut primary = connection.primary().await.map_err(|error| error.to_string())?;
+        let mut primary = connection.primary().await.map_err(|error| match error.is_timeout() {
+            true => format!("{error}{tls_hint}"),
+            false => error.to_string(),
+        })?;
         durability::check_configuration(&mut primary, &settings).await?;
 
         // Offers a random secret. If the store exists already, the script returns its secret instead.
@@ -221,6 +226,7 @@ impl RedisInner {
         }
 
         self.loss_log.report(&reply, 4);
+        self.loss_log.report_policy(reply_text(&reply, 7) == Some("1"));
         *self.history.lock() = reply_text(&reply, 6).unwrap_or_default().to_owned();
         *self.stats.lock() = Some(KeyedCallStats {
             entries: reply_number(&reply, 1)? as usize,
@@ -256,6 +262,10 @@ impl RedisInner {
         token: Uuid,
         may_be_recorded: &mut bool,
     ) -> Result<Vec<Value>, StoreError> {
+        // Another server can have run the first attempt on a new primary. The former one has no record of it, and detects no loss.
+        if claim.first_attempt_age().is_some() {
+            self.script.connection.follow_failovers_until(claim.received_at).await;
+        }
         self.release_lost_claims(claim.record).await?;
 
         let secret = self.script.secret();

@@ -136,7 +136,10 @@ if not header[1] then
     -- The store is new, or Redis has lost it.
     redis.call('HSET', meta, 'secret', secret, 'entries', 0, 'bytes', 0)
     if operation == 'open' then forget_earlier_calls() else record_loss('empty') end
-    detect_loss()
+
+    -- The store can exist on a former primary, which had not replicated it yet.
+    local _, is_promoted = detect_loss()
+    if is_promoted then redis.call('HSET', meta, 'doubt_until', integer(now + FAILOVER_DURATION)) end
 end
 
 local function add_entries(caller, change)
@@ -439,7 +442,8 @@ local function check(history_of_server)
 
     if is_out_of_memory then return { 'out_of_memory', has_freed_memory and '1' or '0' } end
     local lost_at, cause = recent_loss()
-    return { 'checked', integer(entries), integer(bytes), integer(now - forgotten), lost_at, cause, history }
+    local can_evict = redis.call('HGET', meta, 'evicts') and not string.find(info('memory'), '\nmaxmemory:0\r')
+    return { 'checked', integer(entries), integer(bytes), integer(now - forgotten), lost_at, cause, history, can_evict and '1' or '0' }
 end
 
 -- Adds a batch of the records of callers without an identity to `ended:0`, which release 2b7d8f3 does not write. Returns the

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
 use redis::{ConnectionAddr, ErrorKind, RedisResult, aio::MultiplexedConnection};
+use tokio::time::Instant;
 
-/// The last report of each sentinel that responds, by its address.
+/// The last report of each sentinel, by its address, or `None` if the last request has failed.
 #[derive(Debug, Default)]
-pub(super) struct SentinelReports(Mutex<BTreeMap<String, Report>>);
+pub(super) struct SentinelReports(Mutex<BTreeMap<String, Option<Report>>>);
 
 #[derive(Debug, Clone)]
 pub(super) struct Report {
@@ -19,21 +20,34 @@ pub(super) struct Report {
     epoch: u64,
     /// The sentinel that leads a failover has the new epoch before it names the new primary.
     is_settled: bool,
+    requested_at: Instant,
+    /// The connection for the next request.
+    connection: MultiplexedConnection,
 }
 
 impl SentinelReports {
     pub(super) fn set(&self, sentinel: &ConnectionAddr, report: Option<Report>) {
-        let mut reports = self.0.lock();
-        match report {
-            Some(report) => reports.insert(sentinel.to_string(), report),
-            None => reports.remove(&sentinel.to_string()),
-        };
+        self.0.lock().insert(sentinel.to_string(), report);
+    }
+
+    /// Returns the connection of the last request, unless that has failed.
+    pub(super) fn connection(&self, sentinel: &ConnectionAddr) -> Option<MultiplexedConnection> {
+        Some(self.0.lock().get(&sentinel.to_string())?.as_ref()?.connection.clone())
+    }
+
+    /// Returns whether a sentinel has not reported since `time`. One that has failed does not count: it would delay each retry.
+    pub(super) fn is_outdated(&self, sentinel: &ConnectionAddr, time: Instant) -> bool {
+        match self.0.lock().get(&sentinel.to_string()) {
+            Some(Some(report)) => report.requested_at < time,
+            Some(None) => false,
+            None => true,
+        }
     }
 
     /// Returns the primary after the latest failover that any sentinel has reported.
     pub(super) fn latest_primary(&self) -> Option<ConnectionAddr> {
         let reports = self.0.lock();
-        let latest = reports.values().max_by_key(|report| (report.epoch, report.is_settled))?;
+        let latest = reports.values().flatten().max_by_key(|report| (report.epoch, report.is_settled))?;
         Some(latest.primary.clone())
     }
 }
@@ -41,22 +55,28 @@ impl SentinelReports {
 impl Report {
     /// Asks the sentinel at `address` for the primary with this name.
     pub(super) async fn request(
-        sentinel: &mut MultiplexedConnection,
+        mut sentinel: MultiplexedConnection,
         address: &ConnectionAddr,
         name: &str,
     ) -> RedisResult<Self> {
+        let requested_at = Instant::now();
         let primaries: Vec<HashMap<String, String>> =
-            redis::cmd("SENTINEL").arg("MASTERS").query_async(sentinel).await?;
+            redis::cmd("SENTINEL").arg("MASTERS").query_async(&mut sentinel).await?;
 
         let fields = primaries.iter().find(|fields| fields.get("name").is_some_and(|found| found == name));
-        fields.and_then(|fields| Self::parse(fields, address)).ok_or_else(|| {
+        fields.and_then(|fields| Self::parse(fields, address, requested_at, sentinel)).ok_or_else(|| {
             (ErrorKind::InvalidClientConfig, "the sentinel monitors no primary of this name: check the URL")
                 .into()
         })
     }
 
     /// The primary uses TLS if the sentinel does.
-    fn parse(fields: &HashMap<String, String>, sentinel: &ConnectionAddr) -> Option<Self> {
+    fn parse(
+        fields: &HashMap<String, String>,
+        sentinel: &ConnectionAddr,
+        requested_at: Instant,
+        connection: MultiplexedConnection,
+    ) -> Option<Self> {
         let mut primary = sentinel.clone();
         let (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }) = &mut primary
         else {
@@ -68,6 +88,6 @@ impl Report {
         // Other implementations of the protocol, such as proxies, have no epochs.
         let epoch = fields.get("config-epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
         let is_settled = !fields.get("flags").is_some_and(|flags| flags.contains("failover_in_progress"));
-        Some(Self { primary, epoch, is_settled })
+        Some(Self { primary, epoch, is_settled, requested_at, connection })
     }
 }
