@@ -21,20 +21,21 @@ STORES = [
 ]
 
 
-def start_stores() -> None:
+def start_stores() -> list[subprocess.Popen[bytes]]:
     certificate, key = SECRETS / "worker/tls.crt", SECRETS / "worker/tls.key"
     tls = ["--tls-port", "6379", "--tls-cert-file", certificate, "--tls-key-file", key, "--tls-auth-clients", "no"]
-    start("redis", "redis-server", "--bind", "127.0.0.1", "--port", "0", "--dir", RUN, *tls)
+    redis = start("redis", "redis-server", "--bind", "127.0.0.1", "--port", "0", "--dir", RUN, *tls)
 
     programs, data = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin")), RUN / "postgres"
     run("install", "-d", "-o", "postgres", data)
     run(programs / "initdb", "--auth=trust", "--no-sync", "--no-locale", data, user="postgres", cwd=RUN)
     run("install", "-o", "postgres", "-m", "600", certificate, data / "server.crt")
     run("install", "-o", "postgres", "-m", "600", key, data / "server.key")
-    start("postgres", programs / "postgres", "-D", data, "-k", data, "-c", "ssl=on", user="postgres", cwd=RUN)
+    postgres = start("postgres", programs / "postgres", "-D", data, "-k", data, "-c", "ssl=on", user="postgres", cwd=RUN)
 
     wait_for("Redis", lambda: "Ready to accept" in (RUN / "redis.out").read_text())
     wait_for("PostgreSQL", lambda: "ready to accept" in (RUN / "postgres.log").read_text())
+    return [redis, postgres]
 
 
 def create_image(root: pathlib.Path) -> None:
@@ -70,7 +71,10 @@ class Image(unittest.TestCase):
     def test_verifies_the_stores_with_the_root_certificates_that_it_copies(self) -> None:
         shell("mount -t tmpfs tmpfs /run")
         run(DEPLOY / "create-secrets", SECRETS)
-        start_stores()
+        for server in start_stores():
+            self.addCleanup(server.wait)
+            self.addCleanup(server.terminate)
+
         root = RUN / "image"
         create_image(root)
 
