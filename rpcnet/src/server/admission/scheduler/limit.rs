@@ -7,8 +7,8 @@
 //!       └────────────────────────────────────────┘ limit for a long time, or no call ends
 //! ```
 //!
-//! While the limit only watches, it holds back a sudden surge for a short time, to see whether the throughput follows. It never
-//! causes a rejection then.
+//! While the limit only watches, it holds back a sudden surge for a short time, to see whether the throughput follows. It causes no
+//! rejection then, except of calls that an earlier limit has held almost until their deadline.
 
 use std::time::{Duration, Instant};
 
@@ -83,6 +83,9 @@ const SURGE_CALLS_MIN: usize = 24;
 
 /// The number of usual times for which a surge is held back. The curve shows an overload after about six.
 const HOLD_CALL_TIMES: f64 = 10.0;
+
+/// The longest usual time with which a backlog is held beyond its deadlines. Longer calls could not make up for the wait.
+const BACKLOG_CALL_SECONDS_MAX: f64 = 1.0;
 
 /// The shortest hold, and the shortest time without an ended call that is a stall. Shorter pauses are normal on a busy machine.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -202,7 +205,7 @@ impl Limit {
     /// limit has applied. `shed_timeout` is the timeout of the calls that are being lost.
     ///
     /// The waiting calls do not start all at once: the calls can be slower and also too many. A method that loses calls keeps a limit,
-    /// which rises while the throughput follows. Any other only watches again, so that a wrong test causes no rejection.
+    /// which rises while the throughput follows. Any other only watches again, so that a wrong test causes no further rejections.
     #[cold]
     pub(super) fn accept_slowdown(
         &mut self,
@@ -225,7 +228,8 @@ impl Limit {
             State::Limited(Control::new(now, limit, usual, running))
         } else {
             let surge = SURGE_CALLS_MIN.max(limit);
-            let backlog_until = Some(now + Duration::from_secs_f64(HOLD_CALL_TIMES * usual.mean));
+            let backlog_until = (usual.mean < BACKLOG_CALL_SECONDS_MAX)
+                .then(|| now + Duration::from_secs_f64(SURGE_SECONDS.min(HOLD_CALL_TIMES * usual.mean)));
             State::Watching(Watch {
                 surge,
                 surge_min: surge,

@@ -69,13 +69,20 @@ impl Method {
 
         let change = self.limit.handle_ended(now, call, self.counts.running);
         if change != Change::None {
-            let shed_timeout = self.queue.shed_timeout().filter(|_| change == Change::Slower);
-            self.limit.accept_slowdown(now, self.recent, (self.counts.running, 0), shed_timeout);
-            if self.queue.len() > 0 {
-                self.limit.handle_held(now, self.queue.time_left(now));
-            }
+            self.accept_slowdown(now, change, 0);
         }
         self.limit.is_testing()
+    }
+
+    /// Takes the current durations as usual. `demand` is the number of calls that ran before the common limit.
+    #[cold]
+    pub(super) fn accept_slowdown(&mut self, now: Instant, change: Change, demand: usize) {
+        let shed_timeout = self.queue.shed_timeout().filter(|_| change == Change::Slower);
+        self.limit.accept_slowdown(now, self.recent, (self.counts.running, demand), shed_timeout);
+
+        if self.queue.len() > 0 {
+            self.limit.handle_held(now, self.queue.time_left(now));
+        }
     }
 
     pub(super) fn congestion(&self) -> Option<Congestion> {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::{
     RECENT_CALLS, Scheduler,
+    control::Change,
     curve::SECONDS_MIN,
     limit::{Congestion, PAUSE_MIN},
     method::Method,
@@ -18,6 +19,9 @@ use super::{
 pub(super) struct SharedLimit {
     pub(super) limit: usize,
     pub(super) running: usize,
+    member_count: usize,
+    /// The lowest number of running calls while `round` is `None`.
+    running_min: usize,
     /// The number of calls that are served at once.
     served: f64,
     /// `None` until the calls beyond the limit have ended.
@@ -36,7 +40,7 @@ pub(super) struct Member {
     usual: f64,
     /// The calls that have started under the common limit.
     recent: Times,
-    /// The number of calls that it ran when it joined.
+    /// The number of calls that it ran when it joined. 0 once the limit has passed its test.
     demand: usize,
 }
 
@@ -61,6 +65,8 @@ impl SharedLimit {
         Self {
             limit: 0,
             running: 0,
+            member_count: 0,
+            running_min: usize::MAX,
             served: 0.0,
             round: None,
             is_tested: false,
@@ -79,15 +85,28 @@ impl SharedLimit {
         self.running += running;
         self.limit += congestion.limit;
         self.served += if self.is_tested { 0.0 } else { congestion.throughput * usual };
-        self.round = None;
+        self.member_count += 1;
+        (self.round, self.running_min) = (None, usize::MAX);
         Member { usual, recent: Times::default(), demand: running }
+    }
+
+    /// The next round measures anew what the remaining members serve.
+    fn remove(&mut self, running: usize) {
+        self.running -= running;
+        self.member_count -= 1;
+        (self.served, self.is_tested) = (0.0, false);
+        (self.round, self.running_min) = (None, usize::MAX);
     }
 
     /// Records the end of a call. `started_at` is `None` if its handler has not run.
     fn handle_ended(&mut self, now: Instant, member: &mut Member, started_at: Option<Instant>) {
         let was_full = self.is_full();
         self.running -= 1;
-        self.progress_at = now;
+
+        // The single calls of one member are no progress while those of another one hang above the limit.
+        if self.round.is_some() || self.running < self.running_min {
+            (self.progress_at, self.running_min) = (now, self.running);
+        }
 
         match (&mut self.round, started_at) {
             (Some(round), Some(started_at)) => {
@@ -97,7 +116,9 @@ impl SharedLimit {
                     member.recent.add(now.saturating_duration_since(started_at).as_secs_f64(), RECENT_CALLS);
                 }
             }
-            (None, _) if self.running < self.limit => self.round = Some(Round::new(now, now)),
+            (None, _) if self.running < self.limit.max(self.member_count) => {
+                self.round = Some(Round::new(now, now))
+            }
             _ => {}
         }
     }
@@ -168,7 +189,16 @@ impl Scheduler {
         };
         shared.handle_ended(now, member, started_at);
 
-        if !shared.adjust(now) {
+        let was_tested = shared.is_tested;
+        let goes_on = shared.adjust(now);
+        if shared.is_tested && !was_tested {
+            self.methods
+                .iter_mut()
+                .flat_map(|method| &mut method.member)
+                .for_each(|member| member.demand = 0);
+        }
+
+        if !goes_on {
             let delay_max = self.methods.iter().filter_map(delay_of).fold(0.0, f64::max);
             for index in 0..self.methods.len() {
                 if is_still_slow(&self.methods[index], delay_max) {
@@ -178,7 +208,7 @@ impl Scheduler {
             self.end_sharing();
         } else if self.is_unrelated(index) {
             self.remove_member(now, index);
-            if self.methods.iter().filter(|method| method.member.is_some()).count() < 2 {
+            if self.shared.as_ref().is_some_and(|shared| shared.member_count < 2) {
                 self.end_sharing();
             }
         }
@@ -223,12 +253,8 @@ impl Scheduler {
         let method = &mut self.methods[index];
         let (Some(shared), Some(member)) = (&mut self.shared, method.member.take()) else { return };
 
-        shared.running -= method.counts.running;
-        shared.round = None;
-
-        let running = method.counts.running;
-        let demand = if shared.is_tested { 0 } else { member.demand };
-        method.limit.accept_slowdown(now, method.recent, (running, demand), method.queue.shed_timeout());
+        shared.remove(method.counts.running);
+        method.accept_slowdown(now, Change::Slower, member.demand);
     }
 }
 

@@ -114,6 +114,17 @@ fn overloaded_methods_with_their_own_pools_each_stay_useful() {
 }
 
 #[test]
+fn methods_that_hang_under_a_common_limit_do_not_starve_a_fast_one() {
+    let mut jobs = calls_of(0, &[(0.05, 200.0, 0), (0.01, 400.0, 0)], |_, _| 1.0);
+    for job in jobs.iter_mut().filter(|job| job.method == 0 && job.at > 15.5) {
+        (job.work, job.timeout, job.pool) = (1_000.0, 2_000.0, 1);
+    }
+
+    let jobs = simulate(&[8, ROOMY], jobs);
+    assert_eq!(lost_calls(&jobs, 1), 0);
+}
+
+#[test]
 fn a_slow_provider_with_room_loses_nothing_beside_an_overloaded_pool() {
     let methods = [(0.05, 80.0, 0), (0.05, 80.0, 0), (0.05, 100.0, 1)];
 
