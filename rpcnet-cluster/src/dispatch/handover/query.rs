@@ -101,16 +101,18 @@ impl ResilientCall<'_> {
 
         let deadline = self.schedule.deadline();
         loop {
-            match connect(worker, deadline.into()).await {
+            let connected = tokio::select! {
+                biased;
+                connected = connect(worker, deadline.into()) => connected,
+                () = self.left_registry(worker), if may_be_paused() => return Ok(None),
+            };
+
+            match connected {
                 Ok(records) => return Ok(Some(records)),
                 Err(status) if worker.last_connect_error().is_none() => return Err(status),
                 Err(_) if !may_be_paused() => return Ok(None),
                 Err(status) if now() + RECONNECT_DELAY >= deadline => return Err(query_error(status)),
-                Err(_) => {}
-            }
-
-            if tokio::time::timeout(RECONNECT_DELAY, self.left_registry(worker)).await.is_ok() {
-                return Ok(None);
+                Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
             }
         }
     }

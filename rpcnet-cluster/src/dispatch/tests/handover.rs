@@ -406,7 +406,7 @@ async fn the_wait_for_a_silent_worker_ends_when_gossip_reports_its_failure() {
     };
 
     assert_eq!(tokio::join!(process.pay(1..21), report).0, [2; 20]);
-    assert!(started_at.elapsed() < ms(3_200), "{:?}", started_at.elapsed());
+    assert!(started_at.elapsed() < ms(2_200), "{:?}", started_at.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
