@@ -47,15 +47,21 @@ impl ResilientCall<'_> {
     /// Returns whether the call can go to a healthy and untried worker that is not overloaded.
     pub(super) fn can_avoid_overload(&self, now: Instant) -> bool {
         let snapshot = self.shared.registry.snapshot();
-        let Ok(AvailableWorkers { mut statuses, .. }) = self.available_workers(now, &snapshot) else {
-            return false;
-        };
-        statuses.retain(|status| status.is_healthy() && !self.schedule.has_tried(status.instance));
+        let Ok(available) = self.available_workers(now, &snapshot) else { return false };
 
-        !self.is_bound()
-            && self.with_record(now, |record| {
-                statuses.iter().any(|status| !record.overloaded.contains(status.instance))
-            })
+        let is_next = |index: &usize| {
+            let status = available.statuses[*index];
+            status.is_healthy() && !self.schedule.has_tried(status.instance)
+        };
+        let mut indexes: Vec<_> = (0..available.workers.len()).filter(is_next).collect();
+
+        // All clients must select the same worker for a request id.
+        if !indexes.is_empty() && self.needs_handover(&available) {
+            let candidates: Vec<_> =
+                indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
+            indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));
+        }
+        !self.is_bound() && !self.with_room(now, &available, &indexes).is_empty()
     }
 
     /// Removes the overloaded workers from the candidates of a retry, unless none would remain.
@@ -63,18 +69,24 @@ impl ResilientCall<'_> {
         &self,
         now: Instant,
         available: &AvailableWorkers<'_>,
-        indexes: &mut Vec<usize>,
-    ) {
-        // All clients must select the same worker for a request id.
+        indexes: Vec<usize>,
+    ) -> Vec<usize> {
         if self.last_failure.is_none() || self.needs_handover(available) {
-            return;
+            return indexes;
         }
 
+        let with_room = self.with_room(now, available, &indexes);
+        if with_room.is_empty() { indexes } else { with_room }
+    }
+
+    /// Returns those of these workers that get calls and are not overloaded.
+    fn with_room(&self, now: Instant, available: &AvailableWorkers<'_>, indexes: &[usize]) -> Vec<usize> {
+        let mut indexes = indexes.to_vec();
+        indexes.retain(|index| available.workers[*index].candidate(now).weight() > 0);
+
         self.with_record(now, |record| {
-            let has_room = |index: &usize| !record.overloaded.contains(available.statuses[*index].instance);
-            if indexes.iter().any(has_room) {
-                indexes.retain(has_room);
-            }
+            indexes.retain(|index| !record.overloaded.contains(available.statuses[*index].instance));
         });
+        indexes
     }
 }

@@ -258,8 +258,8 @@ impl<'a> ResilientCall<'a> {
             }
         };
         match self.schedule.next_decision(now, &workers.statuses) {
-            RetryDecision::Attempt { mut indexes } => {
-                self.avoid_overload(now, &workers, &mut indexes);
+            RetryDecision::Attempt { indexes } => {
+                let indexes = self.avoid_overload(now, &workers, indexes);
                 CallStep::Attempt(self.pick_endpoint(now, &workers, &indexes))
             }
             RetryDecision::Wait { until } => CallStep::Wait { until: Instant::from_std(until) },

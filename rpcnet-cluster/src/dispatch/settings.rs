@@ -52,8 +52,13 @@ impl Resilience {
         self
     }
 
+    pub(super) fn permits_retries(&self) -> bool {
+        self.retry_ratio > 0.0 || self.retries_per_second_min > 0
+    }
+
     /// Limits retries and hedges to this share of a method's calls of the last 10 s, in addition to
-    /// [`retries_per_second_min`](Self::retries_per_second_min). Default: 0.2. Clamped to 0–1.
+    /// [`retries_per_second_min`](Self::retries_per_second_min). Default: 0.2. Clamped to 0–1. Unless both are 0, a retry
+    /// from an overloaded worker to one that is not overloaded is always allowed.
     ///
     /// Above 0.5, retries can keep an overload going after its cause is gone: see Bronson et al., "Metastable Failures in
     /// Distributed Systems", HotOS 2021.
@@ -76,7 +81,7 @@ impl Resilience {
     ///
     /// The probability is `(requests − 2·accepts) / (requests + 1)` over the last 10 s, at most 80 %. Methods with fewer
     /// than five attempts per second are never throttled, and neither are priorities that no worker has rejected in
-    /// the last second. Source: "Site Reliability Engineering",
+    /// the last second, or calls that can go to a worker that is not overloaded. Source: "Site Reliability Engineering",
     /// <https://sre.google/sre-book/handling-overload/>.
     #[must_use]
     pub fn throttle(mut self, enabled: bool) -> Self {
