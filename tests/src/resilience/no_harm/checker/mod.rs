@@ -68,6 +68,8 @@ const RESPONSE_TIME: Duration = Duration::from_millis(50);
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
 /// The time after a slow provider in which a healthy worker can be ejected: its overdue calls end, and two ejections pass.
 const STALL_EJECTION_TIME: Duration = Duration::from_secs(3 + 1 + 2);
+/// The time after the last rejection for which a client can throttle its calls.
+const THROTTLE_TIME: Duration = Duration::from_millis(1_050);
 /// A client process ejects a worker after four or five failures, and probes it later.
 const FAILURES_PER_PROCESS_MAX: usize = 12;
 /// The retries that a default budget permits without any calls: three per second, for 10 s.
@@ -201,6 +203,10 @@ impl Checker<'_> {
         let is_table_full = error.contains("entries_max") || error.contains("throttled");
 
         started().any(|fault| match fault.cause {
+            // The throttle needs all healthy workers to be overloaded, and outlasts them.
+            Cause::Sheds(_) if is_combined && error.contains("throttled") => {
+                ended.call.at < fault.during.end + THROTTLE_TIME
+            }
             Cause::Sheds(worker) if ended.call.at < fault.during.end => {
                 is_combined
                     || error.contains("budget")
