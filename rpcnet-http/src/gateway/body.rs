@@ -85,7 +85,8 @@ impl Bodies {
             if is_gzip {
                 Box::pin(self.read_gzip(body, &mut message, &mut reservation)).await
             } else {
-                self.read(body, &mut message, &mut reservation).await
+                let final_bytes = body.size_hint().exact().and_then(|bytes| bytes.try_into().ok());
+                self.read(body, final_bytes, &mut message, &mut reservation).await
             }
         };
         timeout(self.limits.read_timeout, read).await.map_err(|_| self.timed_out())??;
@@ -107,11 +108,11 @@ impl Bodies {
     async fn read<'b>(
         &'b self,
         body: Body,
+        final_bytes: Option<usize>,
         message: &mut Vec<u8>,
         reservation: &mut Reservation<'b>,
     ) -> Result<(), Failure> {
         let start = message.len();
-        let final_bytes = body.size_hint().exact().and_then(|bytes| bytes.try_into().ok());
         let mut chunks = body.into_data_stream();
 
         while let Some(chunk) = chunks.next().await {
@@ -122,31 +123,27 @@ impl Bodies {
         Ok(())
     }
 
+    /// Decompresses only a complete body. Otherwise a client could hold a thousand times the memory that it has sent.
     async fn read_gzip<'b>(
         &'b self,
         body: Body,
         message: &mut Vec<u8>,
         reservation: &mut Reservation<'b>,
     ) -> Result<(), Failure> {
+        let mut compressed = Vec::new();
+        self.read(body, None, &mut compressed, reservation).await?;
+
         let start = message.len();
         let mut decoder = MultiGzDecoder::new(message);
-        let mut chunks = body.into_data_stream();
-        let mut received_bytes = 0;
+        let mut rest = &compressed[..];
 
-        while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(unreadable)?;
-            received_bytes += chunk.len();
-            self.check_size(received_bytes)?;
-
-            // Each write decompresses at most 32 KiB.
-            let mut rest = &chunk[..];
-            while !rest.is_empty() {
-                match decoder.write(rest).map_err(invalid_gzip)? {
-                    0 => return Err(invalid_gzip(std::io::ErrorKind::InvalidData.into())),
-                    count => rest = &rest[count..],
-                }
-                self.reserve(reservation, decoder.get_ref().len() - start, None).await?;
+        // Each write decompresses at most 32 KiB.
+        while !rest.is_empty() {
+            match decoder.write(rest).map_err(invalid_gzip)? {
+                0 => return Err(invalid_gzip(std::io::ErrorKind::InvalidData.into())),
+                count => rest = &rest[count..],
             }
+            self.reserve(reservation, decoder.get_ref().len() - start, None).await?;
         }
 
         let message = decoder.finish().map_err(invalid_gzip)?;

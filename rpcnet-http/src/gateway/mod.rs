@@ -99,6 +99,7 @@ impl Gateway {
         if caller.is_unverified {
             self.check_access(&caller, name)?;
         }
+        self.check_rules(&caller, name).await?;
 
         let (payload, _permit) = self.bodies.read_arguments(dialect, headers, body).await?;
         let response =
@@ -126,6 +127,20 @@ impl Gateway {
         let lends_credentials = process.forwarded.is_none()
             && process.client.lock().as_ref().is_some_and(forward::has_credentials);
         if lends_credentials && self.may_forward(name) { caller.check_secured_forwarding() } else { Ok(()) }
+    }
+
+    /// Returns an error if an access rule of this process's server forbids the call.
+    async fn check_rules(&self, caller: &Caller, name: &str) -> Result<(), Status> {
+        let process = &self.process;
+        let is_forbidden =
+            process.server.get().is_some_and(|server| server.forbids(name, caller.identity.as_ref()));
+        if !is_forbidden || find_method(&process.server_schema(), name).is_none() {
+            return Ok(());
+        }
+
+        // The server rejects the call itself, so that its log and its metrics have it.
+        let request = Request::untyped(name, Vec::new(), CallOptions::new());
+        Box::pin(local::invoke(process, caller.clone(), request)).await.map(drop)
     }
 
     async fn invoke(

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::{
     clients::{Client, JSON, VERSIONS, Version, call, read},
     files::{NEVER, SOON, start},
-    test_server::{connect, request},
+    test_server::{TestServer, connect, request},
 };
 
 const GZIP: &str = "Content-Encoding: gzip";
@@ -123,6 +123,37 @@ async fn bodies_that_are_only_declared_take_no_memory() {
         request(http, "POST /api/Files/upload", &[JSON], &arguments(bytes))
             .await
             .assert(200, &(bytes - 11).to_string());
+    }
+}
+
+#[tokio::test]
+async fn an_incomplete_gzip_body_takes_only_the_memory_of_its_compressed_bytes() {
+    let http =
+        HttpServer::builder().body_bytes_max(1 << 20).all_bodies_bytes_max(2 << 20).queue_timeout(SOON);
+    let (http, _) = &start(http).await;
+    let mut client = Client::connect(http, Version::Http2).await;
+
+    let mut waiting = Vec::new();
+    for _ in 0..4 {
+        let chunks = stream::iter([Ok::<_, std::io::Error>(gzip(&arguments(1 << 20)))]);
+        let body = Body::from_stream(chunks.chain(stream::pending()));
+        waiting.push(client.start(call("upload", &[GZIP], body)).await);
+    }
+
+    // The first call passes the chunks on the same connection.
+    for _ in 0..2 {
+        client.send(call("upload", &[], arguments(1 << 20))).await.assert(200, "1048565");
+    }
+}
+
+#[tokio::test]
+async fn an_access_rule_rejects_a_call_without_asking_for_its_body() {
+    let server = rpcnet::Server::builder().allow("Shop/*", ["bob"]);
+    let http = &TestServer::start_with(HttpServer::builder(), server).await.http;
+
+    for path in ["/api/Shop/price", "/Shop/pay"] {
+        let response = send_head(http, path, "Content-Length: 4000000\r\nExpect: 100-continue").await;
+        assert!(response.starts_with("HTTP/1.1 401") && response.contains("no identity"), "{response}");
     }
 }
 

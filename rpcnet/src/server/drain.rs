@@ -254,6 +254,12 @@ impl ServerHandle {
         calls.invoke(peer, identity, request, is_listening).await
     }
 
+    /// Returns whether an access rule rejects each call of `method` by this client. For `rpcnet-http`, which then reads no body.
+    #[doc(hidden)]
+    pub fn forbids(&self, method: &str, identity: Option<&Identity>) -> bool {
+        self.channel.local_calls.get().is_some_and(|calls| calls.forbids(method, identity))
+    }
+
     /// Shuts the server down gracefully, and waits until it has stopped.
     ///
     /// 1. The server tells each client which of its calls was the last to be accepted. It accepts no further connections, except

@@ -10,7 +10,7 @@ use tokio::{runtime::Handle, sync::watch, time::Instant};
 
 use super::{dispatcher::RequestDispatcher, local::LocalCall};
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, MethodId, Reason, Status},
     call::{DrainNotice, PeerInfo, PriorAttempt, Request, Response},
     client::channel::build_retry_head,
     transport::{Identity, Peer},
@@ -51,6 +51,14 @@ impl LocalCalls {
     /// Aborts the running calls and streams.
     pub(super) fn stop(&self) {
         self.is_stopped.send_replace(true);
+    }
+
+    pub(super) fn forbids(&self, method: &str, identity: Option<&Identity>) -> bool {
+        let Some(dispatcher) = self.dispatcher.upgrade() else { return false };
+        dispatcher
+            .router
+            .find(MethodId::from_name(method))
+            .is_some_and(|route| route.check_access(identity).is_err())
     }
 
     /// Runs a call. A draining server accepts only keyed calls, and only while `accepts_replays` returns true.
