@@ -259,6 +259,10 @@ impl RecordStore for PostgresStore {
     fn kind(&self) -> &'static str {
         "postgres"
     }
+
+    fn may_have_legacy_records(&self) -> bool {
+        false
+    }
 }
 
 impl fmt::Debug for PostgresStore {

@@ -104,6 +104,10 @@ impl PendingClaim {
         method: &'static MethodLayout,
         message: &Bytes,
     ) {
+        if self.lease.store_lease.as_ref().is_some_and(|lease| !lease.store.may_have_legacy_records()) {
+            return;
+        }
+
         self.claim.former_records =
             compat::former_records(self.claim.secret, key, method, connection_identity);
 

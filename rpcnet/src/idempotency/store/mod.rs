@@ -163,6 +163,12 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     fn kind(&self) -> &'static str {
         "custom"
     }
+
+    /// Returns whether release 0.1 can have written to the store. The server then also looks for records in its form.
+    #[doc(hidden)]
+    fn may_have_legacy_records(&self) -> bool {
+        true
+    }
 }
 
 /// An `Arc` lets several servers in one process use the same store, if the store supports this.
@@ -214,6 +220,10 @@ impl<S: RecordStore + ?Sized> RecordStore for Arc<S> {
 
     fn kind(&self) -> &'static str {
         (**self).kind()
+    }
+
+    fn may_have_legacy_records(&self) -> bool {
+        (**self).may_have_legacy_records()
     }
 }
 
