@@ -17,6 +17,7 @@ pub(super) fn command() -> Command {
         .after_help(
             "Exit status: 0 without a breaking change, 1 with a breaking change, 2 if a file cannot be read.",
         )
+        .arg(arg!(--strict "Also exit with 1 for a warning, and for a type that cannot be checked"))
         .arg(arg!(<OLD> "The schema file of the deployed version"))
         .arg(arg!(<NEW> "The schema file of the new version"));
     let fetch = Command::new("fetch")
@@ -43,7 +44,9 @@ fn check(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         .map(|name| read_schema(arguments.get_one::<String>(name).expect("clap requires both files")));
     let report = rpcnet::schema::check(&old?, &new?);
     output::lines("", Tone::Plain, &report.to_string());
-    Ok(ExitCode::from(u8::from(report.is_breaking())))
+
+    let has_failed = if arguments.get_flag("strict") { !report.is_clean() } else { report.is_breaking() };
+    Ok(ExitCode::from(u8::from(has_failed)))
 }
 
 async fn fetch(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {

@@ -51,6 +51,8 @@ summary: changes=1 breaking=1 warnings=0
     assert_eq!(run(&["check", &old, &new]).await, (1, report.to_owned()));
     let (status, output) = run(&["check", &new, &old]).await;
     assert!(status == 0 && output.starts_with("warning: "), "{output}");
+    assert_eq!(run(&["check", "--strict", &new, &old]).await, (1, output));
+    assert_eq!(run(&["check", "--strict", &old, &old]).await.0, 0);
     for invalid in ["missing.json", &write_file("invalid.json", "{}")] {
         let (status, output) = run(&["check", &old, invalid]).await;
         assert!(status == 2 && output.contains(invalid), "{output}");

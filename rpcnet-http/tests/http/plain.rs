@@ -254,7 +254,11 @@ async fn rejects_an_unknown_argument_with_the_nearest_name_in_any_order() {
 async fn rejects_an_unknown_field_in_each_kind_of_type() {
     let ports = TestPorts::start().await;
     let table = [
-        ("lines", r#"[{"weight":1},{"giftWrap":true,"weight":1}]"#, "`gift_wrap`) at `value[1].giftWrap`"),
+        (
+            "lines",
+            r#"[{"weight":1},{"giftWrap":true,"weight":1}]"#,
+            "`gift_wrap`) in `Line` at `value[1].giftWrap`",
+        ),
         ("lines", r#"[{"type":"Line","weight":1,"giftWrap":true}]"#, "`gift_wrap`"),
         ("lines", r#"[{"wieght":1}]"#, "`wieght` (the nearest name is `weight`)"),
         (

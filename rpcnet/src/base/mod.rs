@@ -16,6 +16,7 @@ pub mod text;
 pub(crate) mod time;
 mod trace_context;
 pub(crate) mod trace_state;
+pub(crate) mod trial;
 mod write_batch;
 
 pub use self::{

@@ -1,16 +1,32 @@
 //! Reads the tokens of a value in the encodings with names. It handles containers, keys and positions, and a [`Lexer`] the bytes.
 
+use serde::de::DeserializeOwned;
+
 use super::{
     CodecError,
     json::number::{self, Number},
     model::{
+        arguments::{ArgumentNames, locate_argument_error},
+        backtracking,
         bulk::NumberType,
-        erased::{Hint, Source, Token},
-        position::Position,
+        erased::{ErasedDeserializer, Hint, Source, Token},
+        position::{Position, locate_error},
     },
 };
+use crate::base::time::Clocks;
 
 type Result<T> = std::result::Result<T, CodecError>;
+
+/// Reads a value, and stores it. Only this function depends on its type.
+pub(super) type ReadValue<'f> = &'f mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<()>;
+
+/// Returns the value that `decode` reads.
+#[inline]
+pub(super) fn value_of<T: DeserializeOwned>(decode: impl FnOnce(ReadValue<'_>) -> Result<()>) -> Result<T> {
+    let mut value = None;
+    decode(&mut |deserializer| T::deserialize(deserializer).map(|read| value = Some(read)))?;
+    Ok(value.expect("a decoding succeeds only if it has read a value"))
+}
 
 /// Splits a message into items.
 pub(super) trait Lexer<'m> {
@@ -108,6 +124,21 @@ enum Implied<'m> {
 impl<'m, L: Lexer<'m>> Reader<'m, L> {
     pub(super) fn new(lexer: L) -> Self {
         Self { lexer, containers: Vec::with_capacity(8), implied: None, is_at_key: false }
+    }
+
+    /// Reads a whole message within the limits for its length. An error gets its path.
+    pub(super) fn decode(
+        &mut self,
+        message_len: usize,
+        names: ArgumentNames<'_>,
+        is_missing: impl FnOnce(usize) -> bool,
+        read: ReadValue<'_>,
+    ) -> Result<()> {
+        let decode = || read(&mut ErasedDeserializer::new(self, message_len));
+        backtracking::limit(message_len, Clocks::SYSTEM, decode).map_err(|error| match names {
+            Some(names) => locate_argument_error(names, is_missing, &self.positions(), error),
+            None => locate_error("", &self.positions(), 0, error),
+        })
     }
 
     /// Returns the position in each open container, starting with the outermost.

@@ -10,7 +10,10 @@ use super::{
     Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
     Field, MethodSchema, Presence, Report, Schema, ServiceSchema, Severity, Type, Variant, hidden, untraced,
 };
-use crate::{codec::NESTING_DEPTH_MAX, descriptor::Idempotency};
+use crate::{
+    codec::{NESTING_DEPTH_MAX, letters},
+    descriptor::Idempotency,
+};
 
 /// Lists the changes from `old` to `new` with their effects on calls between the two versions.
 ///
@@ -177,6 +180,21 @@ impl<'s> Comparison<'s> {
                 && !has_other_partner(before, new, after)
                 && !has_other_partner(after, old, before)
         };
+
+        // A server takes an unknown argument for a missing one at its position, even if an alias in the client shows the right one.
+        let is_taken = |senders: &[Field], receivers: &[Field], index: usize| {
+            receivers.iter().all(|receiver| !reads(receiver, &senders[index]))
+                && senders.iter().all(|sender| !reads(&receivers[index], sender))
+        };
+        for (index, pair) in old.iter().zip(new).enumerate().filter(|_| old.len() == new.len()) {
+            if !is_renamed(&pair) && (is_taken(old, new, index) || is_taken(new, old, index)) {
+                let (before, after) = (&pair.0.name, &pair.1.name);
+                self.add_changed_value(at, format!(
+                    "argument `{after}` is at the position of `{before}`, and one can get the value of the other; keep the order until \
+                     both versions have the new names"
+                ));
+            }
+        }
 
         let (mut other_old, mut other_new) = (Vec::from_iter(old), Vec::from_iter(new));
         for (before, after) in old.iter().zip(new).filter(is_renamed) {
@@ -352,7 +370,7 @@ impl<'s> Comparison<'s> {
                 && self.can_be_renamed(old, new)
             {
                 self.add_changed_value(at, format!(
-                    "{} can be `{}` with a new name, whose value would be lost; keep the name, or remove `{}` in a later version",
+                    "{} can be `{}` with a new name, whose value would be lost; keep the name, add `#[serde(alias)]` in an argument, or remove `{}` in a later version",
                     label(&new.name), old.name, old.name
                 ));
             }
@@ -367,66 +385,57 @@ impl<'s> Comparison<'s> {
                     self.add_missing_field(at, describe(old, "removed"), new_unknown, missing_effect(old));
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
-                    let forward = if new_reads {
-                        omission_effect(old, new)
-                    } else {
-                        missing_effect(new).max(new_unknown)
+                    let effect = |is_read, written, read, unknown| match is_read {
+                        true => omission_effect(written, read),
+                        false => missing_effect(read).max(unknown),
                     };
-                    let backward = if old_reads {
-                        omission_effect(new, old)
-                    } else {
-                        missing_effect(old).max(old_unknown)
-                    };
-                    if old.name != new.name {
-                        let change = self.add_missing_field(
-                            at,
-                            format!("{} renamed from `{}`", label(&new.name), old.name),
-                            forward,
-                            backward,
-                        );
-                        if change.old_clients == Ignored {
-                            change.severity = Severity::Breaking;
-                        } else if backward == Ignored {
-                            change.severity = change.severity.max(Severity::Warning);
-                        }
-                    } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
-                        let description = format!(
-                            "{} can be omitted by one version, but the other requires it",
-                            label(&new.name)
-                        );
-                        self.add(at, description, forward, backward);
-                    }
-                    self.compare_defaults(at, &label(&new.name), old, new);
-                    self.compare_types(&format!("{at}.{}", new.name), &old.value, &new.value);
+                    let effects =
+                        [effect(new_reads, old, new, new_unknown), effect(old_reads, new, old, old_unknown)];
+                    self.compare_kept_field(at, &label(&new.name), old, new, effects);
                 }
             }
         }
     }
 
-    /// Returns whether a removed and an added field have similar names, or types that hold the same values.
-    fn can_be_renamed(&self, old: &Field, new: &Field) -> bool {
-        let content = |schema: &ServiceSchema, value: &Type| match schema.resolve(value) {
-            Type::Optional(content) => schema.resolve(content).clone(),
-            value => value.clone(),
-        };
-        let letters = |field: &Field| field.name.to_lowercase().replace(['_', '-'], "");
+    /// Compares a field that both versions have. The effects are those of its name and its presence.
+    fn compare_kept_field(
+        &mut self,
+        at: &str,
+        label: &str,
+        old: &'s Field,
+        new: &'s Field,
+        [forward, backward]: [Effect; 2],
+    ) {
+        if old.name != new.name {
+            let change =
+                self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
+            change.raise_for_lost_value();
+        } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
+            let description = format!("{label} can be omitted by one version, but the other requires it");
+            self.add(at, description, forward, backward);
+        }
 
-        let (before, after) = (content(self.old, &old.value), content(self.new, &new.value));
-        letters(old) == letters(new)
-            || std::mem::discriminant(&before) == std::mem::discriminant(&after)
-            || conversion_effect(&before, &after) != AllFail
+        self.compare_defaults(at, label, old, new);
+        self.compare_types(&format!("{at}.{}", new.name), &old.value, &new.value);
+    }
+
+    /// Returns whether a removed and an added field have similar names, or types that can hold the same values.
+    fn can_be_renamed(&self, old: &Field, new: &Field) -> bool {
+        let forms = json_form(self.old, &old.value).zip(json_form(self.new, &new.value));
+        letters(&old.name).eq(letters(&new.name)) || forms.is_none_or(|(before, after)| before == after)
     }
 
     /// Reports a field that a sender leaves out at its default, if only one of the two defaults is `None`.
     fn compare_defaults(&mut self, at: &str, label: &str, old: &Field, new: &Field) {
         let types = [self.old.resolve(&old.value), self.new.resolve(&new.value)];
         let [was_option, is_option] = types.map(|value| matches!(value, Type::Optional(_)));
-        let (sender, receiver) = self.for_old_clients(old, new);
+        let gets_default = |sender: &Field, receiver: &Field| {
+            sender.may_be_omitted && receiver.presence == Presence::Optional
+        };
 
         if was_option != is_option
             && !types.contains(&&Type::Any)
-            && sender.may_be_omitted
-            && receiver.presence == Presence::Optional
+            && (gets_default(old, new) || gets_default(new, old))
         {
             self.add_changed_value(
                 at,
@@ -459,12 +468,12 @@ impl<'s> Comparison<'s> {
         let new_variants = untraced::variants_without_aliases(new, old);
         let pairs = pair_by_name(&old_variants, &new_variants, |variant| (&variant.name, &variant.aliases));
         for (old, new) in replacements(&pairs) {
-            if self.for_old_clients(old_accepts, new_accepts).1
-                && old.content.is_none()
-                && new.content.is_none()
+            // With `tag`, the variant with `other` accepts any content.
+            if (old_accepts || new_accepts)
+                && (self.is_hidden || old.content.is_none() && new.content.is_none())
             {
                 let change = format!(
-                    "can be `{}` with a new name, which would arrive as the variant with `other`; keep the name",
+                    "can be `{}` with a new name, which a variant with `other` would accept; keep the name",
                     old.name
                 );
                 self.add_changed_value(at, describe(new, &change));
@@ -489,13 +498,22 @@ impl<'s> Comparison<'s> {
                             forward,
                             backward,
                         );
-                        if change.old_clients == Ignored {
-                            change.severity = Severity::Breaking;
-                        }
+                        change.raise_for_lost_value();
                     }
                     self.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
                 }
             }
+        }
+    }
+}
+
+impl Change {
+    /// Sets the severity of a renamed field or variant whose new name one version ignores.
+    fn raise_for_lost_value(&mut self) {
+        if self.old_clients == Ignored {
+            self.severity = Severity::Breaking;
+        } else if self.new_clients == Ignored {
+            self.severity = self.severity.max(Severity::Warning);
         }
     }
 }
@@ -533,6 +551,25 @@ fn replacements<T: Copy>(pairs: &[Pair<T>]) -> Vec<(T, T)> {
         pairs.iter().filter_map(|pair| if let Pair::Removed(old) = pair { Some(*old) } else { None });
     let added = pairs.iter().filter_map(|pair| if let Pair::Added(new) = pair { Some(*new) } else { None });
     removed.flat_map(|old| added.clone().map(move |new| (old, new))).collect()
+}
+
+/// Returns the kind of JSON value that a type has besides `null`, or `None` if it can have several.
+fn json_form(schema: &ServiceSchema, value: &Type) -> Option<&'static str> {
+    let value = match schema.resolve(value) {
+        Type::Optional(content) => schema.resolve(content),
+        value => value,
+    };
+
+    Some(match value {
+        Type::Any | Type::Optional(_) | Type::Binary => return None,
+        Type::Unit => "null",
+        Type::Bool => "boolean",
+        Type::Unsigned(_) | Type::Signed(_) | Type::Float(_) => "number",
+        Type::Char | Type::Text => "string",
+        Type::List(_) | Type::Tuple(_) => "array",
+        Type::Named(name) if matches!(schema.types.get(name), Some(Definition::Enum { .. })) => "string",
+        Type::Named(_) | Type::Map(..) => "object",
+    })
 }
 
 /// Returns the effect of a message without this field on a receiver that has it.

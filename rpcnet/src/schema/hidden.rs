@@ -111,7 +111,16 @@ impl<'p> Revealer<'p> {
                 }
             })),
         };
-        Definition::Enum { variants, accepts_unknown: false }
+
+        // schemars does not show `#[serde(other)]`. Only the last variant can have it, and only without content.
+        let accepts_unknown = match form {
+            Form::Union { variants, .. } => {
+                let tag = variants.last().and_then(|last| only_member(self.plain, last));
+                tag.is_some_and(|tag| matches!(tag.shape, Shape::Literal(_)))
+            }
+            _ => false,
+        };
+        Definition::Enum { variants, accepts_unknown }
     }
 
     fn convert(&mut self, shape: &'p Shape) -> Type {
@@ -139,7 +148,7 @@ impl<'p> Revealer<'p> {
     }
 }
 
-/// Returns the member of a variant that has content and no `tag`.
+/// Returns the only member of a variant: its content, or else its `tag`.
 fn only_member<'p>(plain: &'p PlainService, variant: &Shape) -> Option<&'p Member> {
     let Shape::Named(name) = variant else { return None };
     let Form::Object { members, .. } = &plain.types[name].form else { return None };

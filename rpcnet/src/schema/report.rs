@@ -18,6 +18,11 @@ impl Report {
         self.count(Severity::Breaking) > 0
     }
 
+    /// Returns whether all parts were checked, and all changes are [`Severity::Info`]. `rpcnet schema check --strict` requires this.
+    pub fn is_clean(&self) -> bool {
+        self.unchecked.is_empty() && self.count(Severity::Info) == self.changes.len()
+    }
+
     fn count(&self, severity: Severity) -> usize {
         self.changes.iter().filter(|change| change.severity == severity).count()
     }
@@ -76,6 +81,13 @@ impl fmt::Display for Report {
         for location in &self.unchecked {
             writeln!(f, "not checked: {location}: the structure of the type is unknown")?;
         }
+        if !self.unchecked.is_empty() {
+            writeln!(
+                f,
+                "    a value can be lost there without a report; `#[rpc_trait(schemars)]` shows `tag`, `untagged` and `flatten`"
+            )?;
+        }
+
         let (breaking, warnings) = (self.count(Severity::Breaking), self.count(Severity::Warning));
         write!(f, "summary: changes={} breaking={breaking} warnings={warnings}", self.changes.len())
     }

@@ -226,3 +226,10 @@ pub fn decode_plain<T: serde::Serialize + serde::de::DeserializeOwned>(
     let message = [plain::PREFIX, b"[", json, b"]"].concat();
     plain::decode(&message, Parameters { names: &["value"], aliases: &[] }).map(|(value,)| value)
 }
+
+/// Decodes a message of the named codec or of JSON, with the checks of a generated server.
+pub fn decode_with_names<T: serde::Serialize + serde::de::DeserializeOwned>(
+    message: &[u8],
+) -> Result<T, crate::CodecError> {
+    crate::codec::decode_with_names(message, None)
+}

@@ -41,6 +41,30 @@ version!(camel_case {
 });
 
 #[test]
+fn a_renamed_variant_is_breaking_if_another_one_can_accept_it() {
+    macro_rules! schema {
+        ($variant:ident) => {{
+            #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+            #[serde(tag = "kind")]
+            enum State {
+                $variant,
+                #[serde(other)]
+                Unknown,
+            }
+
+            #[rpc_trait(schemars)]
+            trait Orders {
+                async fn set(&self, state: State) -> rpcnet::Result<()>;
+            }
+            Schema::of::<OrdersClient>()
+        }};
+    }
+
+    let report = check(&schema!(Open), &schema!(Pending));
+    assert!(report.is_breaking(), "{report}");
+}
+
+#[test]
 fn a_new_variant_in_a_flattened_option_is_reported() {
     let report = added::changes_from_old();
     let descriptions: Vec<_> = report.changes.iter().map(|change| change.description.as_str()).collect();

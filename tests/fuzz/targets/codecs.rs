@@ -63,8 +63,11 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
 }
 
 /// For types with buffers, whose values serde can change on the way back.
-fn check_buffers<T: DeserializeOwned>(codec: Codec, bytes: &[u8]) {
-    let _ = check_cost(bytes.len(), || codec.decode::<T>(bytes));
+fn check_buffers<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
+    let _ = check_cost(bytes.len(), || match codec {
+        Codec::Bincode => codec.decode::<T>(bytes),
+        _ => rpcnet::fuzzing::decode_with_names(bytes),
+    });
 }
 
 /// Returns a message of the named codec with this value, and the names of the types above.

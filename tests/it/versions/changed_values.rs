@@ -8,7 +8,7 @@ use std::{
 use rpcnet::{
     InProcessChannel,
     prelude::*,
-    schema::{Schema, Severity, check},
+    schema::{Change, Effect, Report, Schema, Severity, check},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -39,6 +39,10 @@ fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap()
 }
 
+fn sum_of_numbers(json: &str) -> f64 {
+    json.split(|letter: char| !letter.is_ascii_digit() && letter != '.').flat_map(str::parse::<f64>).sum()
+}
+
 fn from_json<T: DeserializeOwned>(json: &str) -> T {
     serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"))
 }
@@ -50,8 +54,9 @@ struct Version {
     schema: Schema,
     server: InProcessChannel,
     /// Calls a server with the JSON of one value in the version of the client and in that of the server.
-    call: fn(InProcessChannel, [String; 2]) -> Arrivals,
-    normalize: fn(&str) -> String,
+    call: fn(InProcessChannel, [Option<String>; 2]) -> Arrivals,
+    /// Returns `None` if the type cannot hold the value.
+    normalize: fn(&str) -> Option<String>,
     /// A value, in which `$0` and `$1` stand for numbers.
     template: &'static str,
 }
@@ -63,13 +68,15 @@ fn version<T: Message>(template: &'static str) -> Version {
         call: |server, [own, other]| {
             Box::pin(async move {
                 let client = MirrorClient::<T, _>::new(server);
-                [
-                    client.put(from_json(&own)).await.ok(),
-                    client.get(other).await.ok().map(|value| to_json(&value)),
-                ]
+                let put = async { client.put(from_json(&own?)).await.ok() };
+                let get = async { client.get(other?).await.ok().map(|value| to_json(&value)) };
+                [put.await, get.await]
             })
         },
-        normalize: |json| to_json(&from_json::<T>(json)),
+        normalize: |json| {
+            let held = to_json(&serde_json::from_str::<T>(json).ok()?);
+            (sum_of_numbers(&held) == sum_of_numbers(json)).then_some(held)
+        },
         template,
     }
 }
@@ -106,7 +113,15 @@ messages! {
     enum MoreDiscounts { Percent(u32), Coupon(u32) }
     #[serde(tag = "kind")] enum Tagged { Percent { value: u32 } }
     #[serde(tag = "kind")] enum MoreTagged { Percent { value: u32 }, Coupon { value: u32 } }
+    #[serde(rename_all = "snake_case")] enum LowerDiscounts { Percent(u32), Free }
+    enum AliasedDiscount { #[serde(alias = "Percent")] Rate(u8) }
+    #[serde(untagged)] enum Untagged { Percent { value: u32 } }
+    #[serde(untagged)] enum MoreUntagged { Percent { value: u32 }, Coupon { code: u32 } }
     struct WithState<S> { state: S }
+    struct WithReason { reason: String, state: u32 }
+    struct Noted<D> { count: u32, note: Option<String>, #[serde(flatten)] discount: Option<D> }
+    #[serde(tag = "kind")] enum Event<T> { Placed(T) }
+    struct WithStatus { status: Option<String> }
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -117,6 +132,8 @@ fn is_zero(count: &u32) -> bool {
 fn edits() -> Vec<[Version; 2]> {
     const ORDER: &str = r#"{"unit_price":$0,"count":$1}"#;
     const COST: &str = r#"{"cost":$0,"count":$1}"#;
+    const PERCENT: &str = r#"{"count":$0,"Percent":$1}"#;
+    const PLACED: &str = r#"{"kind":"Placed","unit_price":$0,"count":$1}"#;
     const OPEN: &str = r#""Open""#;
     const PAID: &str = r#"{"Paid":$0}"#;
     let order = |other| [version::<Order>(ORDER), other];
@@ -155,37 +172,72 @@ fn edits() -> Vec<[Version; 2]> {
         [version::<Vec<u32>>("[$0,$1]"), version::<Bytes>("[$0,$1]")],
         [version::<BTreeMap<String, u32>>(r#"{"$0":$1}"#), version::<BTreeMap<u32, u32>>(r#"{"$0":$1}"#)],
         [
-            version::<Discounted<Discount>>(r#"{"count":$0}"#),
-            version::<Discounted<MoreDiscounts>>(r#"{"count":$0}"#),
+            version::<WithStatus>(r#"{"status":"Open"}"#),
+            version::<WithState<Option<State>>>(r#"{"state":"Open"}"#),
+        ],
+        [version::<Discounted<Discount>>(PERCENT), version::<Discounted<MoreDiscounts>>(PERCENT)],
+        [
+            version::<Discounted<Discount>>(PERCENT),
+            version::<Discounted<LowerDiscounts>>(r#"{"count":$0,"percent":$1}"#),
+        ],
+        [
+            version::<Discounted<Discount>>(PERCENT),
+            version::<Discounted<AliasedDiscount>>(r#"{"count":$0,"Rate":$1}"#),
+        ],
+        [version::<Event<Order>>(PLACED), version::<Event<Narrowed>>(PLACED)],
+        [
+            version::<Event<Order>>(PLACED),
+            version::<Event<Renamed>>(r#"{"kind":"Placed","cost":$0,"count":$1}"#),
         ],
     ]
 }
 
+/// Only `--strict` fails for a loss that the report shows as a warning about new clients, or in a type that it lists as not checked.
+fn is_reported(report: &Report, method: &str, is_old_client: bool) -> bool {
+    let changes = report.changes.iter().filter(|change| change.location.contains(method));
+    let is_announced = |change: &Change| {
+        !is_old_client && change.new_clients == Effect::Ignored && change.severity == Severity::Warning
+    };
+
+    changes.clone().any(|change| change.severity == Severity::Breaking)
+        || !report.is_clean() && (changes.clone().any(is_announced) || !report.unchecked.is_empty())
+}
+
 #[tokio::test]
-async fn no_edit_of_a_type_changes_a_value_without_a_breaking_report() {
+async fn no_edit_of_a_type_changes_a_value_without_a_report() {
     let mut rng = fastrand::Rng::with_seed(1);
     let (mut unchanged, mut refused, mut reported) = (0, 0, 0);
 
     for [first, second] in &edits() {
         for (client, server) in [(first, second), (second, first)] {
-            let report = check(&client.schema, &server.schema);
+            let reports = [
+                (check(&client.schema, &server.schema), true),
+                (check(&server.schema, &client.schema), false),
+            ];
 
             for round in 0..8 {
-                let [a, b] = [rng.u8(..) * u8::from(round > 0), rng.u8(..)].map(|number| number.to_string());
-                let texts =
-                    [client, server].map(|version| version.template.replace("$0", &a).replace("$1", &b));
-                let expected = [(server.normalize)(&texts[1]), (client.normalize)(&texts[0])];
+                let mut number = || rng.u32(..) >> rng.choice([0, 16, 24, 24]).unwrap();
+                let [a, b] = [number() * u32::from(round > 0), number()].map(|number| number.to_string());
+                let texts = [client, server].map(|version| {
+                    (version.normalize)(&version.template.replace("$0", &a).replace("$1", &b))
+                });
                 let arrivals = (client.call)(server.server.clone(), texts.clone()).await;
 
-                for ((arrived, expected), method) in arrivals.into_iter().zip(expected).zip(["/put", "/get"])
+                for ((arrived, expected), method) in
+                    arrivals.iter().zip(texts.iter().rev()).zip(["/put", "/get"])
                 {
-                    let mut changes = report.changes.iter().filter(|change| change.location.contains(method));
-                    let is_breaking = changes.any(|change| change.severity == Severity::Breaking);
-                    match arrived {
-                        None => refused += 1,
-                        Some(arrived) if arrived == expected => unchanged += 1,
-                        Some(_) if is_breaking => reported += 1,
-                        Some(arrived) => panic!("{method} of {texts:?}: {arrived} has arrived\n{report}"),
+                    if arrived.is_none() {
+                        refused += 1;
+                    } else if arrived == expected {
+                        unchanged += 1;
+                    } else {
+                        for (report, is_old_client) in &reports {
+                            assert!(
+                                is_reported(report, method, *is_old_client),
+                                "{method} of {texts:?}: {arrived:?} has arrived\n{report}"
+                            );
+                        }
+                        reported += 1;
                     }
                 }
             }
@@ -197,8 +249,8 @@ async fn no_edit_of_a_type_changes_a_value_without_a_breaking_report() {
 /// Returns the values that an old server gets from a new client, and that an old client gets from a new server.
 async fn read_as_old<Old: Message, New: Message>(json: &str) -> [Option<String>; 2] {
     let (old, new) = (version::<Old>(""), version::<New>(""));
-    let [in_argument, _] = (new.call)(old.server, [json.to_owned(), r#"{"count":1}"#.to_owned()]).await;
-    let [_, in_result] = (old.call)(new.server, [r#"{"count":1}"#.to_owned(), json.to_owned()]).await;
+    let [in_argument, _] = (new.call)(old.server, [Some(json.to_owned()), None]).await;
+    let [_, in_result] = (old.call)(new.server, [None, Some(json.to_owned())]).await;
     [in_argument, in_result]
 }
 
@@ -213,12 +265,45 @@ async fn an_unknown_value_in_a_flattened_option_is_refused() {
     assert_eq!(tagged(r#"{"count":1,"kind":"Coupon","value":5}"#).await, [None, None]);
     assert_eq!(nested(r#"{"count":1,"state":"Closed"}"#).await, [None, None]);
 
-    let arrives = |json: &str| [Some(json.to_owned()), Some(json.to_owned())];
+    let lower_case = read_as_old::<Discounted<Discount>, Discounted<LowerDiscounts>>;
+    let untagged = read_as_old::<Discounted<Untagged>, Discounted<MoreUntagged>>;
+    let required = read_as_old::<Discounted<WithReason>, Discounted<WithState<u32>>>;
+    let other_type = read_as_old::<Discounted<WithState<u32>>, Discounted<WithState<Vec<u32>>>>;
+    let in_map = read_as_old::<BTreeMap<u8, Discounted<Tagged>>, BTreeMap<u8, Discounted<MoreTagged>>>;
+
+    assert_eq!(lower_case(r#"{"count":1,"percent":5}"#).await, [None, None]);
+    assert_eq!(lower_case(r#"{"count":1,"free":null}"#).await, [None, None]);
+    assert_eq!(untagged(r#"{"count":1,"code":5}"#).await, [None, None]);
+    assert_eq!(required(r#"{"count":1,"state":5}"#).await, [None, None]);
+    assert_eq!(other_type(r#"{"count":1,"state":[5]}"#).await, [None, None]);
+    assert_eq!(in_map(r#"{"7":{"count":1,"kind":"Coupon","value":5}}"#).await, [None, None]);
+
     for json in [r#"{"count":1}"#, r#"{"count":1,"Percent":5}"#] {
         assert_eq!(external(json).await, arrives(json));
     }
-    let with_new_field = read_as_old::<Discounted<Discount>, Added>(r#"{"count":1,"note":"Coupon"}"#);
-    assert_eq!(with_new_field.await, arrives(r#"{"count":1}"#));
+}
+
+fn arrives(json: &str) -> [Option<String>; 2] {
+    [Some(json.to_owned()), Some(json.to_owned())]
+}
+
+#[tokio::test]
+async fn a_new_field_beside_a_flattened_option_is_ignored_unless_it_can_be_a_variant() {
+    const NOTED: &str = r#"{"count":1,"note":"Coupon"}"#;
+    assert_eq!(read_as_old::<Discounted<Tagged>, Noted<Tagged>>(NOTED).await, arrives(r#"{"count":1}"#));
+    assert_eq!(
+        read_as_old::<Discounted<WithReason>, Noted<WithReason>>(NOTED).await,
+        arrives(r#"{"count":1}"#)
+    );
+    assert_eq!(read_as_old::<Discounted<Discount>, Noted<Discount>>(NOTED).await, [None, None]);
+
+    let elsewhere = read_as_old::<Vec<Discounted<Discount>>, (Noted<Discount>, Discounted<Discount>)>;
+    let arrived = elsewhere(r#"[{"count":1,"note":"a","Percent":5},{"count":2}]"#).await;
+    assert_eq!(arrived, arrives(r#"[{"count":1,"Percent":5},{"count":2}]"#));
+
+    let aliased = read_as_old::<Vec<Discounted<AliasedDiscount>>, Vec<Discounted<Discount>>>;
+    let arrived = aliased(r#"[{"count":1,"Percent":5},{"count":2}]"#).await;
+    assert_eq!(arrived, arrives(r#"[{"count":1,"Rate":5},{"count":2}]"#));
 }
 
 #[test]
@@ -297,4 +382,23 @@ async fn an_argument_in_place_of_another_is_read_only_if_it_was_renamed() {
         ["extended", "renamed", "replaced"].map(|name| format!("Accounts/{name} arguments"))
     );
     assert!(report.to_string().contains(r#"add `#[rpc(alias = "notify")]`"#), "{report}");
+}
+
+#[test]
+fn arguments_that_are_renamed_and_reordered_at_once_are_breaking() {
+    #[rpc_trait(name = "Accounts")]
+    trait Old {
+        async fn send(&self, from: u64, to: u64) -> Result<(), ()>;
+    }
+    #[rpc_trait(name = "Accounts")]
+    trait New {
+        async fn send(
+            &self,
+            #[rpc(alias = "to")] target: u64,
+            #[rpc(alias = "from")] source: u64,
+        ) -> Result<(), ()>;
+    }
+
+    let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
+    assert!(report.is_breaking() && report.to_string().contains("keep the order"), "{report}");
 }

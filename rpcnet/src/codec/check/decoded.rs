@@ -1,14 +1,12 @@
 //! The structure of a decoded value, and the pairs of its parts with the nodes of the message.
 
-use std::{
-    any::TypeId,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{any::TypeId, collections::BTreeSet};
 
-use super::received::{Kind, Received, content, hash};
+use super::received::{Kind, Received, content};
 use crate::codec::model::{
     bulk::Numbers,
     erased::{ErasedSerialize, Event, Order, Sink},
+    hash::hash,
 };
 
 /// The length from which a list of bytes is not split into its elements.
@@ -18,8 +16,10 @@ const OPAQUE_LEN_MIN: usize = 1024;
 #[derive(Default)]
 pub(in crate::codec) struct Decoded {
     pub(in crate::codec) parts: Vec<Part>,
-    /// The names of fields, by their content.
-    names: BTreeMap<u64, String>,
+    /// The texts of all names, without separators.
+    names: String,
+    /// The contents of all tags.
+    tags: BTreeSet<u64>,
 }
 
 pub(in crate::codec) struct Part {
@@ -28,7 +28,9 @@ pub(in crate::codec) struct Part {
     pub(in crate::codec) identity: u64,
     /// Whether it is an object with a [`PartKind::Tag`].
     pub(in crate::codec) has_tag: bool,
-    content: u64,
+    pub(in crate::codec) content: u64,
+    /// The length of [`Decoded::names`] before this part.
+    name_start: usize,
     /// The part after the last descendant.
     end: usize,
 }
@@ -38,6 +40,8 @@ pub(in crate::codec) enum PartKind {
     /// An integer type of Rust itself, which accepts no string.
     Integer,
     Float,
+    /// An infinite `f32`.
+    Infinity,
     Text,
     Bytes,
     /// The name of a field or variant.
@@ -73,13 +77,18 @@ impl Decoded {
         (!self.parts.is_empty()).then_some(0)
     }
 
+    /// Returns a hash of the types and variants of all parts. Unlike their content, it does not depend on a default such as the time.
+    pub(in crate::codec) fn structure(&self) -> u64 {
+        self.parts.iter().map(|part| hash((part.kind as u8, part.identity))).fold(0, u64::wrapping_add)
+    }
+
     fn children(&self, part: usize) -> impl Iterator<Item = usize> + Clone {
         let end = self.parts[part].end;
         let inside = move |child: usize| Some(child).filter(|child| *child < end);
         std::iter::successors(inside(part + 1), move |child| inside(self.parts[*child].end))
     }
 
-    pub(in crate::codec) fn keys(&self, object: usize) -> impl Iterator<Item = usize> {
+    fn keys(&self, object: usize) -> impl Iterator<Item = usize> {
         self.children(object).step_by(2).filter(move |key| self.value_of(*key) < self.parts[object].end)
     }
 
@@ -87,9 +96,10 @@ impl Decoded {
         self.parts[key].end
     }
 
-    /// Returns the name and the key of each field of an object.
-    pub(in crate::codec) fn fields(&self, object: usize) -> impl Iterator<Item = (&str, usize)> {
-        self.keys(object).filter_map(|key| Some((self.names.get(&self.parts[key].content)?.as_str(), key)))
+    /// Returns the names of the fields of an object.
+    pub(in crate::codec) fn fields(&self, object: usize) -> impl Iterator<Item = &str> {
+        let keys = self.keys(object).filter(|key| self.parts[*key].kind == PartKind::Name);
+        keys.map(|key| &self.names[self.parts[key].name_start..self.parts[key + 1].name_start])
     }
 
     /// Returns the part for each element of an array. Returns `None` if `part` is not the list that was decoded from it.
@@ -110,11 +120,13 @@ impl Decoded {
 
                 let mut unpaired = self.index(parts);
                 let mut pairs: Vec<_> =
-                    elements.map(|node| take(&mut unpaired, received.nodes[node].content)).collect();
+                    elements.map(|node| unpaired.take(received.nodes[node].content)).collect();
 
                 // An element has another content if a field has got its default.
-                for pair in pairs.iter_mut().filter(|pair| is_uniform && pair.is_none()) {
-                    *pair = unpaired.pop_first().map(|(_, part)| part);
+                let others =
+                    unpaired.0.iter().map(|(_, part)| *part).filter(|part| is_uniform && *part != TAKEN);
+                for (pair, other) in pairs.iter_mut().filter(|pair| pair.is_none()).zip(others) {
+                    *pair = Some(other);
                 }
                 Some(pairs)
             }
@@ -122,39 +134,80 @@ impl Decoded {
         }
     }
 
-    /// Returns the key for each member of an object. Returns `None` if `part` is not the object that was decoded from it.
+    /// Returns the key for each member of an object, and the other keys. Returns `None` if `part` is not the object that was decoded
+    /// from these members.
     pub(in crate::codec) fn pair_members(
         &self,
         received: &Received<'_>,
-        object: usize,
+        members: impl Iterator<Item = (usize, usize)>,
         part: usize,
-    ) -> Option<Vec<Option<usize>>> {
+    ) -> Option<(Vec<Option<usize>>, Unpaired)> {
         let mut unpaired = self.parts[part].kind.is_object().then(|| self.index(self.keys(part)))?;
+        let mut keys = Vec::with_capacity(unpaired.0.len());
 
-        let pair = |(key, value): (usize, usize)| {
-            let mut forms = std::iter::once(key).chain(received.children(key));
-            let found = forms.find_map(|form| take(&mut unpaired, received.nodes[form].content));
+        for (key, value) in members {
+            let found = unpaired.take(received.nodes[key].content);
+            let found = found.or_else(|| self.take_other_form(received, key, &mut unpaired));
 
-            let written = found.map(|key| &self.parts[self.value_of(key)]);
-            let has_other_tag = written.is_some_and(|written| {
-                written.kind == PartKind::Tag
-                    && (written.content, Kind::String)
-                        != (received.nodes[value].content, received.nodes[value].kind)
-            });
-            (!has_other_tag).then_some(found)
-        };
-        received.members(object).map(pair).collect()
+            // A tag that the value does not have anywhere is an alias.
+            let sent = &received.nodes[value];
+            if let Some(written) = found.map(|key| &self.parts[self.value_of(key)])
+                && written.kind == PartKind::Tag
+                && (sent.kind != Kind::String
+                    || sent.content != written.content && self.tags.contains(&sent.content))
+            {
+                return None;
+            }
+            keys.push(found);
+        }
+        Some((keys, unpaired))
     }
 
-    fn index(&self, parts: impl Iterator<Item = usize>) -> BTreeSet<(u64, usize)> {
-        parts.map(|part| (self.parts[part].content, part)).collect()
+    /// The key of a map can contain JSON, or be written in lower case, as a UUID is.
+    fn take_other_form(&self, received: &Received<'_>, key: usize, unpaired: &mut Unpaired) -> Option<usize> {
+        if let Some(json) = received.children(key).next() {
+            return unpaired.take(received.nodes[json].content);
+        }
+
+        let lower_case = content::text(received.nodes[key].text.to_ascii_lowercase().as_bytes());
+        let index = unpaired.find(lower_case)?;
+        (self.parts[unpaired.0[index].1].kind == PartKind::Text).then(|| unpaired.take(lower_case))?
+    }
+
+    fn index(&self, parts: impl Iterator<Item = usize>) -> Unpaired {
+        let mut index = Vec::with_capacity(16);
+        index.extend(parts.map(|part| (self.parts[part].content, part)));
+        index.sort_unstable_by_key(|(content, part)| u128::from(*content) << 64 | *part as u128);
+        Unpaired(index)
     }
 }
 
-/// Removes a part with this content. Each part is paired once, so that repeated names do not repeat the work.
-fn take(unpaired: &mut BTreeSet<(u64, usize)>, content: u64) -> Option<usize> {
-    let found = *unpaired.range((content, 0)..=(content, usize::MAX)).next()?;
-    unpaired.take(&found).map(|(_, part)| part)
+/// Parts with their contents, sorted. Each part is paired once, so that repeated names do not repeat the work.
+pub(in crate::codec) struct Unpaired(Vec<(u64, usize)>);
+
+/// Replaces a part that was paired. It is the root, which keeps the order.
+const TAKEN: usize = 0;
+
+impl Unpaired {
+    #[inline]
+    fn find(&self, content: u64) -> Option<usize> {
+        let index = self.0.partition_point(|entry| *entry <= (content, TAKEN));
+        (self.0.get(index)?.0 == content).then_some(index)
+    }
+
+    #[inline]
+    fn take(&mut self, content: u64) -> Option<usize> {
+        self.find(content).map(|index| std::mem::replace(&mut self.0[index].1, TAKEN))
+    }
+
+    pub(in crate::codec) fn take_field(&mut self, name: &str) -> Option<usize> {
+        self.take(content::text(name.as_bytes()))
+    }
+
+    /// Returns whether a part with this content was paired.
+    pub(in crate::codec) fn was_taken(&self, content: u64) -> bool {
+        self.0.binary_search(&(content, TAKEN)).is_ok()
+    }
 }
 
 /// Builds a [`Decoded`].
@@ -165,6 +218,8 @@ struct Recorder {
     open: Vec<Option<Container>>,
     /// The innermost Rust type of the next value.
     next_type: Option<TypeId>,
+    /// The identity of the variant whose content is next.
+    next_variant: u64,
     next_type_name: &'static str,
     is_set_next: bool,
 }
@@ -184,12 +239,14 @@ impl Recorder {
     }
 
     fn push(&mut self, kind: PartKind, content: u64) -> usize {
+        let variant = std::mem::take(&mut self.next_variant);
         let parts = &mut self.decoded.parts;
         parts.push(Part {
             kind,
-            identity: hash(self.next_type.take()),
+            identity: self.next_type.take().map_or(variant, hash),
             has_tag: false,
             content,
+            name_start: self.decoded.names.len(),
             end: parts.len() + 1,
         });
         self.next_type_name = "";
@@ -202,9 +259,8 @@ impl Recorder {
     }
 
     fn add_name(&mut self, name: &str) {
-        let content = content::text(name.as_bytes());
-        self.decoded.names.entry(content).or_insert_with(|| name.to_owned());
-        self.add(PartKind::Name, content);
+        self.add(PartKind::Name, content::text(name.as_bytes()));
+        self.decoded.names += name;
     }
 
     fn add_integer(&mut self, number: i128) {
@@ -260,7 +316,10 @@ impl Recorder {
         let Some(container) = self.open.iter_mut().rev().flatten().next() else { return };
         let outer = &mut self.decoded.parts[container.part];
         container.count += 1;
-        outer.has_tag |= kind == PartKind::Tag;
+        if kind == PartKind::Tag {
+            outer.has_tag = true;
+            self.decoded.tags.insert(content);
+        }
 
         if !outer.kind.is_object() {
             outer.content = outer.content.wrapping_add(content);
@@ -286,6 +345,9 @@ impl Sink for Recorder {
             }
             Event::Unsigned { value, .. } => self.add_integer(value.try_into().unwrap_or(i128::MAX)),
             Event::Signed { value, .. } => self.add_integer(value),
+            Event::F32(value) if value.is_infinite() => {
+                self.add(PartKind::Infinity, content::float(value.into()));
+            }
             Event::F32(value) => self.add(PartKind::Float, content::float(value.into())),
             Event::F64(value) => self.add(PartKind::Float, content::float(value)),
             Event::Char(value) => self.add_string(value.encode_utf8(&mut [0; 4])),
@@ -305,9 +367,10 @@ impl Sink for Recorder {
             Event::Map { has_len } => self.open(if has_len { PartKind::Map } else { PartKind::Flattened }),
             Event::Variant(_, name) => {
                 self.next_type_name = "";
+                let variant = hash((self.next_type, name));
                 self.open(PartKind::Struct);
                 self.add_name(name);
-                self.next_type = None;
+                self.next_variant = variant;
             }
             Event::End => self.close(),
         }

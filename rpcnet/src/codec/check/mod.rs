@@ -5,6 +5,6 @@
 
 pub(super) mod canonical;
 pub(super) mod decoded;
-pub(super) mod dropped;
+pub(crate) mod dropped;
 pub(super) mod outline;
 pub(super) mod received;

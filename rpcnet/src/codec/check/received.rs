@@ -1,11 +1,9 @@
 //! The JSON of a message as a tree.
 
-use std::hash::{Hash, Hasher};
-
 use crate::codec::{
     CodecError, NESTING_DEPTH_MAX,
     json::cursor::{self, Cursor, Scratch},
-    model::position::Position,
+    model::{hash::hash, position::Position},
 };
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
@@ -101,6 +99,16 @@ impl<'t> Received<'t> {
         self.nodes[element].step as usize
     }
 
+    /// Returns whether a value is `null`, `false`, 0, or has no content.
+    pub(in crate::codec) fn is_empty(&self, node: usize) -> bool {
+        let Node { kind, text, .. } = self.nodes[node];
+        match kind {
+            Kind::Array | Kind::Object => self.end(node) == node + 1,
+            Kind::String => text.is_empty(),
+            _ => matches!(text, "null" | "false" | "0"),
+        }
+    }
+
     pub(in crate::codec) fn at_place(&self, place: usize) -> Option<usize> {
         self.nodes.binary_search_by(|node| place.cmp(&node.place())).ok()
     }
@@ -147,12 +155,18 @@ impl<'t> Parser<'t> {
             }
             Some(b'[') => return self.array(cursor, node, depth + 1),
             Some(b'{') => return self.object(cursor, node, depth + 1),
-            Some(b'"') => (Kind::String, self.scratch.take_string(cursor)?),
+            Some(b'"') => (Kind::String, self.string(cursor)?),
             Some(b'n') => return cursor.take_literal().map(|text| self.finish(node, Kind::Null, text, 0)),
             Some(b't' | b'f') => (Kind::Bool, cursor.take_literal()?),
             _ => (Kind::Number, cursor.take_literal()?),
         };
         Ok(self.finish(node, kind, text, content::text(text.as_bytes())))
+    }
+
+    /// A string with a lone surrogate counts as empty. Only a `RawValue` accepts it, or a key whose content is not read as JSON.
+    #[inline]
+    fn string(&mut self, cursor: &mut Cursor<'t>) -> Result<&'t str> {
+        cursor.take_string().map_or(Ok(""), |string| self.scratch.keep(string))
     }
 
     fn array(&mut self, cursor: &mut Cursor<'t>, node: usize, depth: usize) -> Result<u64> {
@@ -177,7 +191,7 @@ impl<'t> Parser<'t> {
     }
 
     fn key(&mut self, cursor: &mut Cursor<'t>, node: usize, depth: usize) -> Result<u64> {
-        let text = self.scratch.take_string(cursor)?;
+        let text = self.string(cursor)?;
 
         let may_be_json =
             matches!(text.as_bytes(), [b'0'..=b'9' | b'-' | b'[' | b'{', ..] | b"true" | b"false" | b"null");
@@ -224,11 +238,4 @@ pub(super) mod content {
     pub(in crate::codec::check) fn member(key: u64, value: u64) -> u64 {
         if value == 0 { 0 } else { hash((key, value)) }
     }
-}
-
-/// Returns a hash that is the same in each run.
-pub(in crate::codec) fn hash(value: impl Hash) -> u64 {
-    let mut hasher = siphasher::sip::SipHasher13::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }

@@ -191,7 +191,12 @@ impl<'t> Scratch<'t> {
     /// Skips the string that is next, and returns its content.
     #[inline]
     pub(in crate::codec) fn take_string(&mut self, cursor: &mut Cursor<'t>) -> Result<&'t str, CodecError> {
-        match cursor.take_string()? {
+        cursor.take_plain_string().map_or_else(|| self.keep(cursor.take_string()?), Ok)
+    }
+
+    #[inline]
+    pub(in crate::codec) fn keep(&mut self, string: Cow<'t, str>) -> Result<&'t str, CodecError> {
+        match string {
             Cow::Borrowed(string) => Ok(string),
             Cow::Owned(string) => str::from_utf8(self.store(string.as_bytes())?).map_err(CodecError::new),
         }

@@ -26,14 +26,11 @@ use super::{
     Codec, CodecError, ORIGINAL_SEPARATOR,
     check::outline::{Outline, Tee},
     model::{
-        arguments::{ArgumentNames, Parameters, Renamed, locate_argument_error},
-        backtracking,
-        erased::{ErasedDeserializer, ErasedSerialize, Source},
-        position::locate_error,
+        arguments::{ArgumentNames, Parameters, Renamed},
+        erased::{ErasedSerialize, Source},
     },
-    reader::Reader,
+    reader::{self, ReadValue, Reader},
 };
-use crate::base::time::Clocks;
 
 pub(super) const BYTES_TAG: &str = r#""$bytes""#;
 pub(super) const FLOAT_TAG: &str = r#""$float""#;
@@ -67,18 +64,13 @@ pub(super) fn decode<T: DeserializeOwned>(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
 ) -> Result<T, CodecError> {
-    let mut value = None;
-    decode_with(message, parameters, &mut |deserializer| {
-        value = Some(T::deserialize(deserializer)?);
-        Ok(())
-    })?;
-    Ok(value.expect("`decode_with` succeeds only if the function has succeeded"))
+    reader::value_of(|read| decode_with(message, parameters, read))
 }
 
 pub(super) fn decode_with(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
-    deserialize: &mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>,
+    read: ReadValue<'_>,
 ) -> Result<(), CodecError> {
     // Only arguments can be followed by their original form.
     let content = message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message);
@@ -87,20 +79,18 @@ pub(super) fn decode_with(
     let tuple = arguments.as_ref().map(arguments::to_tuple);
     let text = tuple.as_deref().map_or_else(|| cursor::validate(content), Ok)?;
 
-    let mut space = Vec::new();
-    let mut reader =
-        Reader::new(JsonLexer { cursor: Cursor::new(text), scratch: Scratch::new(&mut space, text) });
-    let result = backtracking::limit(message.len(), Clocks::SYSTEM, || {
-        deserialize(&mut ErasedDeserializer::new(&mut reader, message.len()))
-    });
-
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
-    result.map_err(|error| match parameters {
-        Some(Parameters { names, .. }) => {
-            locate_argument_error(names, is_missing, &reader.positions(), error)
-        }
-        None => locate_error("", &reader.positions(), 0, error),
-    })
+    let names = parameters.map(|parameters| parameters.names);
+    Reader::new(lexer(text, &mut Vec::new())).decode(message.len(), names, is_missing, read)
+}
+
+fn lexer<'t>(text: &'t str, space: &'t mut Vec<u8>) -> JsonLexer<'t> {
+    JsonLexer { cursor: Cursor::new(text), scratch: Scratch::new(space, text) }
+}
+
+/// Returns the source of a [`value_text`]. `space` gets its bytes, and its strings with escapes.
+pub(super) fn source_with_space<'t>(text: &'t str, space: &'t mut Vec<u8>) -> impl Source<'t> {
+    Reader::new(lexer(text, space))
 }
 
 /// Returns whether a message contains the key of a `RawValue`. The named codec cannot tell such a value from a map with this key.

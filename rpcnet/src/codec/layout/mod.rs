@@ -27,8 +27,8 @@ use super::{
     json,
     model::{
         arguments::{Parameters, Renamed},
+        backtracking,
         erased::ErasedSerialize,
-        failures::{Failures, Observer},
     },
     named, plain,
     reflect::{Ambiguity, Trace, Traceable},
@@ -299,36 +299,19 @@ impl Layout {
 
     #[inline(never)]
     fn decode_with_names<T: Serialize + DeserializeOwned>(&self, message: &[u8]) -> Result<T, CodecError> {
-        let parameters = self.parameters();
-        if let Some(parameters) = parameters.filter(|_| message.starts_with(plain::PREFIX)) {
-            return plain::decode(message, parameters);
+        fn decode<T: Serialize + DeserializeOwned>(
+            message: &[u8],
+            parameters: Option<Parameters<'_>>,
+        ) -> Result<T, CodecError> {
+            match parameters.filter(|_| message.starts_with(plain::PREFIX)) {
+                Some(parameters) => plain::decode(message, parameters),
+                None => dropped::decode(message, parameters),
+            }
         }
 
-        let observer = Failures::observer();
-        let decoded = match Codec::of_message(message) {
-            Codec::Named => named::decode(message, parameters),
-            _ => json::decode(message, parameters),
-        };
-        self.reject_dropped_values(message, decoded.as_ref().map_err(Clone::clone)? as &T, observer)?;
-        decoded
-    }
-
-    fn reject_dropped_values(
-        &self,
-        message: &[u8],
-        value: &dyn ErasedSerialize,
-        observer: Observer,
-    ) -> Result<(), CodecError> {
-        let failures = observer.finish();
-        if !dropped::is_possible(&failures) {
-            return Ok(());
-        }
-
-        let text = || match Codec::of_message(message) {
-            Codec::Named => json::value_text(&named::to_json(message)?, self.parameters()),
-            _ => json::value_text(message, self.parameters()),
-        };
-        dropped::check(text, self.argument_names.as_deref(), value, &failures)
+        backtracking::guard(message, self.parameters(), decode, |message, parameters| {
+            drop(decode::<T>(message, parameters));
+        })
     }
 
     /// Returns an error if the message is undecodable. Does nothing unless a recent message of this type was undecodable.

@@ -128,6 +128,11 @@ fn write_tuple<V: Copy>(values: &[Option<V>], depth: usize, write: &mut impl FnM
     write(TuplePart::End);
 }
 
+/// Returns the part of a name that `rename_all` does not change.
+pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|letter| !matches!(letter, '_' | '-')).map(|letter| letter.to_ascii_lowercase())
+}
+
 /// Returns the error for an argument or a field that the type does not have, with the nearest known name.
 pub(in crate::codec) fn unknown_name<'k>(
     kind: &str,
@@ -138,15 +143,19 @@ pub(in crate::codec) fn unknown_name<'k>(
     const COMPARED_MAX: usize = 128;
 
     let shorten = |name: &str| name.chars().take(64).collect::<String>();
-    let letters = |name: &str| shorten(name).to_lowercase().replace(['_', '-'], "");
+    let letters = |name: &str| String::from_iter(letters(name).take(64));
 
     let wanted = letters(name);
     let known = known.take(COMPARED_MAX).filter(|known| *known != name);
-    let nearest = known.min_by_key(|known| strsim::osa_distance(&wanted, &letters(known)));
+    let distances = known.map(|known| (strsim::osa_distance(&wanted, &letters(known)), known));
+
+    // A distant name is another field, and advice to use it would send the value there.
+    let is_similar = |(distance, _): &(usize, &str)| *distance <= (wanted.len() / 3).max(1);
+    let nearest = distances.filter(is_similar).min().map(|(_, known)| known);
 
     let advice = match nearest {
         Some(nearest) => format!("the nearest name is `{}`", shorten(nearest).escape_debug()),
-        None => "remove it".to_owned(),
+        None => "no name is similar".to_owned(),
     };
     CodecError::new(format_args!("unknown {kind} `{}` ({advice})", shorten(name).escape_debug()))
 }

@@ -9,7 +9,8 @@
 //! errors tells the two apart, so this is the one place where a codec depends on a clock. It counts the processor time of the thread,
 //! which does not pass while a busy or throttled machine pauses it.
 //!
-//! With `panic = "abort"` there is no limit.
+//! With `panic = "abort"`, nothing can stop the attempts. Their number is small in a shallow buffer, and a message with a deeper one is
+//! first decoded in a [`trial`], which can be abandoned.
 
 use std::{
     cell::Cell,
@@ -17,7 +18,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{base::time::Clocks, codec::CodecError};
+use super::arguments::Parameters;
+use crate::{
+    base::{time::Clocks, trial},
+    codec::CodecError,
+};
 
 /// An element of a list takes at least two bytes, so each element may fail to match 128 variants.
 const FAILURES_PER_BYTE: usize = 64;
@@ -46,7 +51,12 @@ const SLICE: Duration = Duration::from_millis(1);
 /// The number of slow attempts that reach the limit, so that one slow `Deserialize` does not.
 const SLOW_ATTEMPTS_MIN: u32 = 8;
 
+/// The nesting in a buffer that needs no trial. Two variants that contain their enum read its innermost values 64 times.
+const SHALLOW_LEVELS_MAX: usize = 6;
+
 thread_local! {
+    /// Whether a deep buffer was rejected. `None` while deep buffers are accepted.
+    static NEEDS_TRIAL: Cell<Option<bool>> = const { Cell::new(None) };
     /// `None` outside of [`limit`].
     static ATTEMPTS: Cell<Option<Attempts>> = const { Cell::new(None) };
 }
@@ -141,8 +151,70 @@ pub(in crate::codec) fn limit(
     })
 }
 
+type Decode<T> = fn(&[u8], Option<Parameters<'_>>) -> T;
+
+/// Runs `decode`, and makes its [`limit`] work without unwinding. `discard` does the same as `decode`, but drops the value.
+#[inline]
+pub(in crate::codec) fn guard<T>(
+    message: &[u8],
+    parameters: Option<Parameters<'_>>,
+    decode: Decode<Result<T, CodecError>>,
+    discard: Decode<()>,
+) -> Result<T, CodecError> {
+    if cfg!(panic = "unwind") {
+        decode(message, parameters)
+    } else {
+        decode_after_trial(message, parameters, decode, discard)
+    }
+}
+
+pub(in crate::codec) fn decode_after_trial<T>(
+    message: &[u8],
+    parameters: Option<Parameters<'_>>,
+    decode: Decode<Result<T, CodecError>>,
+    discard: Decode<()>,
+) -> Result<T, CodecError> {
+    let outer = NEEDS_TRIAL.replace(Some(false));
+    let mut result = decode(message, parameters);
+
+    if NEEDS_TRIAL.take() == Some(true) {
+        result = run_trial(message.to_vec(), parameters, discard).and_then(|()| decode(message, parameters));
+    }
+    NEEDS_TRIAL.set(outer);
+    result
+}
+
+fn run_trial(
+    message: Vec<u8>,
+    parameters: Option<Parameters<'_>>,
+    discard: Decode<()>,
+) -> Result<(), CodecError> {
+    let owned = parameters.map(|Parameters { names, aliases }| (names.to_vec(), aliases.to_vec()));
+    let work =
+        move || discard(&message, owned.as_ref().map(|(names, aliases)| Parameters { names, aliases }));
+
+    trial::run(work).map_err(|reason| {
+        CodecError::new(reason.unwrap_or(format!(
+            "nested deeper than {SHALLOW_LEVELS_MAX} levels inside `tag`, `untagged` or `flatten`, after too many messages have \
+             exceeded the limit of `untagged` enums; restart the process, and build it with `panic = \"unwind\"`"
+        )))
+    })
+}
+
+/// Records that serde copies a value that is this many levels inside a buffer.
+#[inline]
+pub(in crate::codec) fn enter_buffer(levels: usize) -> Result<(), CodecError> {
+    if levels == 0 {
+        start_buffer();
+    } else if levels > SHALLOW_LEVELS_MAX && NEEDS_TRIAL.get().is_some() {
+        NEEDS_TRIAL.set(Some(true));
+        return Err(CodecError::too_deep());
+    }
+    Ok(())
+}
+
 /// Records that serde starts to fill a buffer. The time since the last failure was then spent on other values.
-pub(in crate::codec) fn start_buffer() {
+fn start_buffer() {
     ATTEMPTS.set(ATTEMPTS.get().map(|attempts| Attempts {
         buffer_failures: 0,
         last_failure: None,
@@ -156,10 +228,11 @@ pub(in crate::codec) fn count_failure() {
     let result = attempts.add_failure();
     ATTEMPTS.set(Some(attempts));
 
-    if let Err(exceeded) = result
-        && cfg!(panic = "unwind")
-    {
-        resume_unwind(Box::new(exceeded));
+    if let Err(exceeded) = result {
+        trial::abandon(&exceeded.0);
+        if cfg!(panic = "unwind") {
+            resume_unwind(Box::new(exceeded));
+        }
     }
 }
 

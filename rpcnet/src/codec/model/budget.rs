@@ -45,6 +45,11 @@ impl MemoryBudget {
     }
 
     #[inline]
+    pub(in crate::codec) fn has(&self, bytes: usize) -> bool {
+        bytes <= self.left
+    }
+
+    #[inline]
     pub(in crate::codec) fn consume(&mut self, bytes: usize) -> Result<(), CodecError> {
         self.left = self.left.checked_sub(bytes).ok_or_else(exceeded)?;
         Ok(())

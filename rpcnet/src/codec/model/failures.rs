@@ -4,21 +4,21 @@
 //! discards some of these errors. So they are the only view into this conversion.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeSet, VecDeque},
 };
 
 use serde::de::Unexpected;
 
+use super::hash::hash;
+
 /// The number of recent failures that are kept. An `untagged` enum fails once per variant.
 const RECENT_MAX: usize = 32;
-
-/// The length of the longest name of a variant that is kept.
-const UNKNOWN_BYTES_MAX: usize = 128;
 
 thread_local! {
     /// `None` without an [`Observer`].
     static FAILURES: RefCell<Option<Failures>> = const { RefCell::new(None) };
+    static LAST_CONTAINER: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The errors of one decoding.
@@ -27,10 +27,10 @@ pub(in crate::codec) struct Failures {
     pub(in crate::codec) count: usize,
     /// Starts with the last one.
     pub(in crate::codec) recent: VecDeque<Failure>,
-    /// The names that no variant has, and the digits of the integers that were out of range.
-    pub(in crate::codec) unknown: BTreeSet<String>,
-    /// Whether a flattened enum has found none of its variants.
-    pub(in crate::codec) lacks_variant: bool,
+    /// A hash of all messages.
+    pub(in crate::codec) digest: u64,
+    /// The places of the containers in which an enum without a tag has found none of its variants.
+    pub(in crate::codec) without_variant: BTreeSet<usize>,
 }
 
 /// The cause of an error.
@@ -105,6 +105,12 @@ impl Failures {
         Observer { outer: FAILURES.replace(Some(Self::default())) }
     }
 
+    /// Records the place of a container that has ended. serde converts the buffers with its content next.
+    #[inline]
+    pub(in crate::codec) fn end_container(place: usize) {
+        LAST_CONTAINER.set(place);
+    }
+
     /// Records an error. `text` is the name of an unknown variant, or else the message.
     pub(super) fn record(failure: Failure, text: &str) {
         let _ = FAILURES.try_with(|failures| {
@@ -118,14 +124,13 @@ impl Failures {
         self.count += 1;
         self.recent.truncate(RECENT_MAX - 1);
         self.recent.push_front(failure);
+        self.digest = hash((self.digest, text));
 
-        match failure {
-            Failure::UnknownVariant(_) if text.len() <= UNKNOWN_BYTES_MAX => {
-                _ = self.unknown.insert(text.to_owned());
-            }
-            Failure::Value(Found::Integer(number)) => _ = self.unknown.insert(number.to_string()),
-            Failure::Custom => self.lacks_variant |= text.ends_with("found in flattened data"),
-            _ => {}
+        if failure == Failure::Custom
+            && (text.ends_with("found in flattened data")
+                || text.starts_with("data did not match any variant"))
+        {
+            self.without_variant.insert(LAST_CONTAINER.get());
         }
     }
 }

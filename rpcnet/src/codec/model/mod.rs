@@ -7,6 +7,7 @@ pub(super) mod bulk;
 pub(crate) mod erased;
 pub(super) mod error;
 pub(super) mod failures;
+pub(super) mod hash;
 pub(super) mod position;
 mod probe;
 pub(super) mod wire_value;

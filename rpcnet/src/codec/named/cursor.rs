@@ -132,19 +132,22 @@ impl<'m> Cursor<'m> {
     /// Skips the next value if it is a shared name, or a valid string whose length is one byte.
     #[inline]
     pub(super) fn take_short_string(&mut self) -> Option<&'m str> {
-        let (string, rest) = match *self.rest {
-            [tag @ tag::FIRST_NAME..=u8::MAX, ref rest @ ..] => {
-                (*self.names.get(usize::from(tag - tag::FIRST_NAME))?, rest)
-            }
-            [tag::STRING, len @ 0..=0x7f, ref rest @ ..] => {
-                let (bytes, rest) = rest.split_at_checked(len.into())?;
-                (str::from_utf8(bytes).ok()?, rest)
-            }
-            _ => return None,
+        let [tag @ tag::FIRST_NAME..=u8::MAX, ref rest @ ..] = *self.rest else {
+            return self.take_short_text();
         };
-
+        let name = self.names.get(usize::from(tag - tag::FIRST_NAME))?;
         self.rest = rest;
-        Some(string)
+        Some(name)
+    }
+
+    /// Not inlined, so that the path of a name saves no registers.
+    #[inline(never)]
+    fn take_short_text(&mut self) -> Option<&'m str> {
+        let [tag::STRING, len @ 0..=0x7f, ref rest @ ..] = *self.rest else { return None };
+        let (bytes, rest) = rest.split_at_checked(len.into())?;
+        let text = str::from_utf8(bytes).ok()?;
+        self.rest = rest;
+        Some(text)
     }
 
     /// Skips the next value if it is an integer of up to 63 bits that is not negative.

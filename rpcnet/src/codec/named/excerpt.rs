@@ -23,6 +23,7 @@ use crate::{
             arguments::ArgumentNames,
             bulk::Numbers,
             erased::{ErasedSerialize, Event, Sink},
+            hash::mix,
         },
         reflect::{Ambiguity, PartId},
     },
@@ -119,12 +120,6 @@ struct Container {
     sum: u64,
     entry_start: usize,
     first_structure: usize,
-}
-
-#[inline]
-fn mix(hash: u64, word: u64) -> u64 {
-    let product = u128::from(hash ^ word ^ 0x243f_6a88_85a3_08d3) * 0x9e37_79b9_7f4a_7c15;
-    product as u64 ^ (product >> 64) as u64
 }
 
 /// Identifies a name by its address. The same code writes both values, and a second address would only cause the full check.

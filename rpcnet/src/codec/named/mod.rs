@@ -29,16 +29,11 @@ use super::{
     CodecError,
     check::outline::{Outline, Tee},
     model::{
-        arguments::{
-            ArgumentNames, Arguments, Parameters, Renamed, TuplePart, locate_argument_error, tuple_depth,
-        },
-        backtracking,
-        erased::{ErasedDeserializer, ErasedSerialize},
-        position::locate_error,
+        arguments::{ArgumentNames, Arguments, Parameters, Renamed, TuplePart, tuple_depth},
+        erased::ErasedSerialize,
     },
-    reader::Reader,
+    reader::{self, ReadValue, Reader},
 };
-use crate::base::time::Clocks;
 
 /// The first bytes of each message. They start with the prefix of JSON, because earlier releases keep only that out of bincode.
 pub(super) const PREFIX: &[u8] = b"\xffJSON\x01";
@@ -91,35 +86,22 @@ pub(super) fn decode<T: DeserializeOwned>(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
 ) -> Result<T, CodecError> {
-    let mut value = None;
-    decode_with(message, parameters, &mut |deserializer| {
-        value = Some(T::deserialize(deserializer)?);
-        Ok(())
-    })?;
-    Ok(value.expect("`decode_with` succeeds only if the function has succeeded"))
+    reader::value_of(|read| decode_with(message, parameters, read))
 }
 
 fn decode_with(
     bytes: &[u8],
     parameters: Option<Parameters<'_>>,
-    deserialize: &mut dyn FnMut(&mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>,
+    read: ReadValue<'_>,
 ) -> Result<(), CodecError> {
     let message = Message::parse(bytes)?;
     let arguments = parameters.and_then(|parameters| match_arguments(parameters, &message)).transpose()?;
 
     let tuple = arguments.as_ref().map(to_tuple);
     let mut reader = Reader::new(Cursor::new(tuple.as_deref().unwrap_or(message.value), &message.names));
-    let result = backtracking::limit(bytes.len(), Clocks::SYSTEM, || {
-        deserialize(&mut ErasedDeserializer::new(&mut reader, bytes.len()))
-    });
-
     let is_missing = |index| arguments.as_ref().is_some_and(|arguments| arguments.is_missing(index));
-    result.map_err(|error| match parameters {
-        Some(Parameters { names, .. }) => {
-            locate_argument_error(names, is_missing, &reader.positions(), error)
-        }
-        None => locate_error("", &reader.positions(), 0, error),
-    })?;
+
+    reader.decode(bytes.len(), parameters.map(|parameters| parameters.names), is_missing, read)?;
     reader.lexer.check_end()
 }
 

@@ -12,16 +12,20 @@ use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use super::{
     Result,
-    lexer::{Form, Mark},
+    lexer::{Form, Mark, POISON},
     passes::{Pass, Passes},
     review::TAGGED_INTEGER,
     scalar,
 };
 use crate::codec::{
-    check::received::{Kind, Received, hash},
+    check::{
+        decoded::Decoded,
+        received::{Kind, Received},
+    },
     model::{
         erased::{AnyVisitor, Hint, Token},
         failures::{Failure, Found},
+        hash::hash,
     },
 };
 
@@ -45,6 +49,7 @@ pub(super) struct Conversions<'r> {
     witnesses: Vec<Witness>,
     /// Whether the members with these names are tags, as far as a split has needed it.
     is_tag: BTreeMap<u64, bool>,
+    is_split_by_name: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -86,12 +91,35 @@ impl<'r> Conversions<'r> {
             candidates: (0..received.nodes.len()).filter_map(candidate).collect(),
             witnesses: Vec::new(),
             is_tag: BTreeMap::new(),
+            is_split_by_name: false,
         }
+    }
+
+    /// Converts values that a flattened `Option` has [discarded](find_discarded), and those in fields of the same names.
+    pub(super) fn start_with(&mut self, passes: &mut Passes<'_>, discarded: &[usize]) -> Result<Pass> {
+        let received = self.received;
+        let name = |node: usize| {
+            received
+                .ancestors(node)
+                .skip(usize::from(received.nodes[node].kind == Kind::Key))
+                .find_map(|node| received.key_of(node))
+                .map(|key| received.nodes[key].content)
+        };
+        let names = BTreeSet::from_iter(discarded.iter().map(|node| name(*node)));
+
+        for candidate in self.candidates.iter_mut().filter(|candidate| names.contains(&name(candidate.node)))
+        {
+            candidate.group = hash((candidate.group, name(candidate.node)));
+        }
+        self.witnesses.extend(discarded.iter().map(|node| Witness { node: *node, is_certain: true }));
+
+        self.apply(passes);
+        passes.read()
     }
 
     /// Repeats a failed pass for as long as its error can come from the form of a value. Returns the last pass.
     pub(super) fn search(&mut self, passes: &mut Passes<'_>, mut pass: Pass) -> Result<Pass> {
-        while pass.error.is_some() && self.learn(passes, &pass)? {
+        while pass.error.is_some() && (self.learn(passes, &pass)? || self.split_by_name()) {
             self.apply(passes);
             pass = passes.read()?;
         }
@@ -105,6 +133,7 @@ impl<'r> Conversions<'r> {
             converted.contains(&candidate.group) && sites[candidate.node] != TAGGED_INTEGER
         });
         self.candidates.iter_mut().for_each(|candidate| candidate.group = sites[candidate.node]);
+        self.is_split_by_name = true;
         self.witnesses.retain(|witness| witness.is_certain && sites[witness.node] != 0);
 
         let converted = self.converted_groups();
@@ -199,6 +228,34 @@ impl<'r> Conversions<'r> {
             }
         }
         Ok(false)
+    }
+
+    /// Gives the small integers in strings one group per field, once. A converted value can cause an error that does not name it: a tag
+    /// of digits selects a variant by its index. Returns whether fewer values are converted now.
+    fn split_by_name(&mut self) -> bool {
+        if std::mem::replace(&mut self.is_split_by_name, true) {
+            return false;
+        }
+
+        let received = self.received;
+        let before = self.converted_count();
+        for Candidate { node, group } in &mut self.candidates {
+            let value = &received.nodes[*node];
+            let is_small = value.kind == Kind::String && scalar::large_integer(value.text).is_none();
+            let is_in_struct = |object| received.members(object).nth(MEMBERS_MAX).is_none();
+
+            if let Some(key) = received.key_of(*node).filter(|_| is_small)
+                && received.parent(*node).is_some_and(is_in_struct)
+            {
+                *group = hash((*group, received.nodes[key].content));
+            }
+        }
+        self.converted_count() < before
+    }
+
+    fn converted_count(&self) -> usize {
+        let converted = self.converted_groups();
+        self.candidates.iter().filter(|candidate| converted.contains(&candidate.group)).count()
     }
 
     /// Moves a suspect out of its converted group, with the values that share a feature with it which the witness lacks.
@@ -302,6 +359,34 @@ impl<'r> Conversions<'r> {
         };
         value.unwrap_or(u64::MAX)
     }
+}
+
+/// Returns a value with another form that a successful pass has rejected as it is written, and that its result lacks.
+pub(super) fn find_discarded(passes: &mut Passes<'_>, received: &Received<'_>, pass: &Pass) -> Option<usize> {
+    /// The number of rejected values that are probed. Those of an `untagged` enum are in the result.
+    const PROBES_MAX: usize = 4;
+
+    let can_convert = |node: &usize| {
+        found(received, *node, Form::Converted).is_some()
+            && passes.form(received.nodes[*node].place()) == Form::AsWritten
+    };
+    let rejected = pass.failures.recent.iter().filter_map(|failure| match *failure {
+        Failure::Type(Found::String { address }) => {
+            received.at_place(pass.observed.place_of_string(address)?).filter(can_convert)
+        }
+        Failure::Type(float @ Found::Float { .. }) => (0..received.nodes.len())
+            .filter(|node| found(received, *node, Form::AsWritten) == Some(float))
+            .rfind(can_convert),
+        _ => None,
+    });
+    let rejected = Vec::from_iter(rejected.take(PROBES_MAX));
+
+    let decoded = (!rejected.is_empty()).then(|| Decoded::of(passes.target.value(false)))?;
+    rejected.into_iter().find(|node| {
+        passes
+            .probe(POISON, [received.nodes[*node].place()])
+            .is_ok_and(|probe| !passes.has_changed(&probe, &decoded))
+    })
 }
 
 /// Returns a node as an error would show it. Returns `None` for a string, and if the node does not have this form.

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use super::{Result, scalar};
 use crate::codec::{
     json::cursor::{self, Cursor, Scratch},
-    model::erased::{AnyVisitor, Hint, Scalar, Token},
+    model::{
+        arguments::{letters, unknown_name},
+        erased::{Hint, Scalar, Token},
+    },
     reader::{Item, Lexer, Next},
 };
-
-const BUFFER: Hint = Hint::Any(AnyVisitor::Buffer);
 
 /// The name in probes that no field and no variant has.
 pub(super) const UNKNOWN_NAME: &str = "\0";
@@ -33,6 +34,8 @@ pub(super) enum Probe {
     Insert(&'static str),
 }
 
+pub(super) const POISON: Probe = Probe::Replace(Replacement::Poison);
+
 /// A value that is not in the message.
 #[derive(Clone, Copy)]
 pub(super) enum Replacement {
@@ -52,7 +55,7 @@ pub(super) enum Mark {
     Hidden,
     /// A struct has ignored it.
     Ignored,
-    /// It is a number that a type of unknown precision has got as a float.
+    /// A type of unknown structure has skipped it, or has got it as a float with other digits.
     Untyped,
 }
 
@@ -158,13 +161,21 @@ impl<'t> PlainLexer<'t> {
     }
 
     fn mark(&mut self, place: usize, mark: Mark) {
-        self.observed.marks.resize(self.text_len + 1, Mark::None);
+        if self.observed.marks.is_empty() {
+            self.observed.marks = vec![Mark::None; self.text_len + 1];
+        }
         self.observed.marks[place] = mark;
     }
 
     #[inline]
     fn probe_at(&self, place: usize) -> Option<Probe> {
         self.probe.filter(|(_, places)| places.contains(&place)).map(|(probe, _)| probe)
+    }
+
+    /// Returns the cursor for a shortcut, which would skip a probe.
+    #[inline]
+    fn unprobed(&mut self) -> Option<&mut Cursor<'t>> {
+        self.probe.is_none().then_some(&mut self.cursor)
     }
 
     fn take_injected(&mut self, injected: Injected<'t>, hint: &Hint) -> PlainItem<'t> {
@@ -184,7 +195,7 @@ impl<'t> PlainLexer<'t> {
 
     /// A key whose type is not a string contains its JSON.
     fn take_key(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
-        if *hint == Hint::Option && !self.cursor.rest().starts_with(r#""null""#) {
+        if matches!(hint, Hint::Option) && !self.cursor.rest().starts_with(r#""null""#) {
             return Ok(Item::Some);
         }
 
@@ -207,7 +218,7 @@ impl<'t> PlainLexer<'t> {
     }
 
     fn take_string(&mut self, hint: &Hint, place: usize, form: Form) -> Result<PlainItem<'t>> {
-        if *hint == Hint::Scalar(Scalar::Bytes) || form == Form::Base64 {
+        if matches!(hint, Hint::Scalar(Scalar::Bytes)) || form == Form::Base64 {
             let base64 = self.cursor.take_string()?;
             return self.store_bytes(&base64);
         }
@@ -223,7 +234,7 @@ impl<'t> PlainLexer<'t> {
     }
 
     fn string(&mut self, string: &'t str, hint: &Hint, place: usize) -> PlainItem<'t> {
-        if *hint == BUFFER {
+        if hint.is_buffer() {
             self.observed.strings.push((string.as_ptr().addr(), place));
         }
         Item::String(string)
@@ -239,7 +250,7 @@ impl<'t> PlainLexer<'t> {
         let number = converted.map_or_else(|| scalar::number(text, hint), Ok)?;
 
         if matches!((hint, number), (Hint::Any(_), Token::Float(_)))
-            && *hint != BUFFER
+            && !hint.is_buffer()
             && scalar::is_rounded(text)
         {
             self.mark(place, Mark::Untyped);
@@ -247,6 +258,7 @@ impl<'t> PlainLexer<'t> {
         Ok(Item::Scalar(number))
     }
 
+    #[inline]
     fn advance_object(&mut self, added_key: &mut Option<&'t str>) -> Result<Next> {
         if let Some(key) = added_key.take() {
             self.injected = vec![Injected::Value(Replacement::Poison), Injected::Key(key)];
@@ -262,6 +274,7 @@ impl<'t> PlainLexer<'t> {
 impl<'t> Lexer<'t> for PlainLexer<'t> {
     type Container = Container<'t>;
 
+    #[inline(always)]
     fn take(&mut self, hint: &Hint, is_key: bool) -> Result<PlainItem<'t>> {
         if let Some(injected) = self.injected.pop() {
             return Ok(self.take_injected(injected, hint));
@@ -275,7 +288,7 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         }
 
         let mut form = Form::AsWritten;
-        if *hint == BUFFER {
+        if hint.is_buffer() {
             self.mark(place, Mark::Hidden);
             form = self.forms.get(place).copied().unwrap_or(form);
         }
@@ -303,15 +316,23 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         }
 
         let place = self.next_place();
-        if let Some((Container::Object { fields: Some(fields), .. }, key)) = member
-            && !fields.contains(&key)
-        {
-            self.mark(place, Mark::Ignored);
-            self.observed.last_ignored = Some((place, fields));
+        match member {
+            Some((Container::Object { fields: Some(fields), .. }, key)) if !fields.contains(&key) => {
+                // The review would accept the name if the type writes it.
+                if fields.iter().any(|field| letters(field).eq(letters(key))) {
+                    return Err(unknown_name("field", key, fields.iter().copied()));
+                }
+                self.mark(place, Mark::Ignored);
+                self.observed.last_ignored = Some((place, fields));
+            }
+            // A variant of an enum with `tag` and `content` does not name its fields.
+            Some((Container::Object { fields: None, .. }, _)) => self.mark(place, Mark::Untyped),
+            _ => {}
         }
         self.cursor.take_value().map(drop)
     }
 
+    #[inline(always)]
     fn advance(&mut self, container: &mut Container<'t>, count: usize) -> Result<Next> {
         match container {
             Container::Array { place } => {
@@ -334,12 +355,35 @@ impl<'t> Lexer<'t> for PlainLexer<'t> {
         }
     }
 
+    #[inline]
     fn try_str(&mut self) -> Option<&'t str> {
-        if self.probe.is_none() { self.cursor.take_plain_string() } else { None }
+        self.unprobed()?.take_plain_string()
     }
 
+    #[inline]
     fn try_u64(&mut self) -> Option<u64> {
-        if self.probe.is_none() { self.cursor.take_short_unsigned() } else { None }
+        self.unprobed()?.take_short_unsigned()
+    }
+
+    #[inline]
+    fn try_f64(&mut self) -> Option<f64> {
+        let cursor = self.unprobed().filter(|cursor| matches!(cursor.peek(), Some(b'-' | b'0'..=b'9')))?;
+        let mut ahead = *cursor;
+        let float = ahead.take_literal().ok()?.parse().ok().filter(|float: &f64| float.is_finite())?;
+
+        *cursor = ahead;
+        Some(float)
+    }
+
+    #[inline]
+    fn try_bool(&mut self) -> Option<bool> {
+        let cursor = self.unprobed()?;
+        if cursor.take("true") { Some(true) } else { cursor.take("false").then_some(false) }
+    }
+
+    #[inline]
+    fn try_none(&mut self) -> Option<()> {
+        self.unprobed()?.take("null").then_some(())
     }
 
     fn take_raw_json(&mut self) -> Result<Option<&'t str>> {

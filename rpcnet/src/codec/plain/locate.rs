@@ -2,7 +2,7 @@
 
 use super::{
     conversions::found,
-    lexer::{Mark, Probe, Replacement},
+    lexer::{Mark, POISON, Probe},
     passes::{Pass, Passes},
 };
 use crate::codec::{
@@ -16,8 +16,6 @@ use crate::codec::{
 
 /// The number of probes that halve the suspects. If several are left, the error names their container.
 const PROBES_MAX: usize = 10;
-
-const POISON: Probe = Probe::Replace(Replacement::Poison);
 
 /// Returns the error of a failed pass with the whole path, or `None` if the reader has found the best path.
 pub(super) fn locate(passes: &mut Passes<'_>, received: &Received<'_>, pass: &Pass) -> Option<CodecError> {

@@ -40,6 +40,9 @@ type Result<T = ()> = std::result::Result<T, CodecError>;
 /// The first bytes of arguments in plain JSON. The mark is white space, so layers and untyped methods still get valid JSON.
 pub const PREFIX: &[u8] = b"\xffJSON\r\t";
 
+/// The number of fields in flattened `Option`s that can need a conversion.
+const DISCARDED_MAX: usize = 8;
+
 /// Decodes the arguments of a method. Rejects the members that the types would ignore.
 #[inline(never)]
 pub(crate) fn decode<T: Serialize + DeserializeOwned>(
@@ -70,26 +73,53 @@ fn decode_into(target: &mut dyn Target, message: &[u8], parameters: Parameters<'
 
 /// Continues after a first pass that has marked some values.
 fn complete(passes: &mut Passes<'_>, received: &Received<'_>, mut pass: Pass) -> Result {
-    let mut answers = Answers::new();
+    // A flattened `Option` discards its error, so only the review shows that one of its fields needs a conversion.
+    let mut discarded = Vec::new();
 
-    if pass.error.is_some() {
-        let mut conversions = Conversions::new(received);
-        pass = conversions.search(passes, pass)?;
+    loop {
+        let mut answers = Answers::new();
+        if pass.error.is_some() || !discarded.is_empty() {
+            pass = convert(passes, received, pass, &discarded, &mut answers)?;
+        }
+        if pass.error.is_some() {
+            return locate::locate(passes, received, &pass).map_or(pass.into_result(), Err);
+        }
 
-        if pass.error.is_none() {
-            let sites = review::sites(passes, &pass, received, &mut answers)?;
-            pass = conversions.narrow(passes, pass, &sites)?;
+        match review::check(passes, &pass, received, &mut answers) {
+            Ok(base64) if base64.is_empty() => return Ok(()),
+            Ok(base64) => {
+                base64.into_iter().for_each(|place| passes.set_form(place, Form::Base64));
+                return passes.read()?.into_result();
+            }
+            Err(error) => {
+                let node = conversions::find_discarded(passes, received, &pass);
+                discarded.push(
+                    node.filter(|node| discarded.len() < DISCARDED_MAX && !discarded.contains(node))
+                        .ok_or(error)?,
+                );
+            }
         }
     }
+}
+
+/// Finds the conversions that the types need, and returns the last pass.
+fn convert(
+    passes: &mut Passes<'_>,
+    received: &Received<'_>,
+    mut pass: Pass,
+    discarded: &[usize],
+    answers: &mut Answers,
+) -> Result<Pass> {
+    let mut conversions = Conversions::new(received);
+    if !discarded.is_empty() {
+        pass = conversions.start_with(passes, discarded)?;
+    }
+
+    let pass = conversions.search(passes, pass)?;
     if pass.error.is_some() {
-        return locate::locate(passes, received, &pass).map_or(pass.into_result(), Err);
+        return Ok(pass);
     }
 
-    let base64 = review::check(passes, &pass, received, &mut answers)?;
-    if base64.is_empty() {
-        return Ok(());
-    }
-
-    base64.into_iter().for_each(|place| passes.set_form(place, Form::Base64));
-    passes.read()?.into_result()
+    let sites = review::sites(passes, &pass, received, answers)?;
+    conversions.narrow(passes, pass, &sites)
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::codec::{
     CodecError,
-    check::received::Received,
+    check::{decoded::Decoded, received::Received},
     model::{
         arguments::{locate_argument_error, locate_in_message},
         erased::{ErasedDeserializer, ErasedSerialize},
@@ -21,6 +21,10 @@ use crate::codec::{
 
 /// The work per byte of a message, in bytes that are decoded. The number of passes depends on the type, and is usually 1 or 2.
 const WORK_PER_BYTE: usize = 64;
+
+/// The same for a large message, and the work in addition to it. This applies from 341 KiB, and limits how long a request holds its thread.
+const LARGE_WORK_PER_BYTE: usize = 16;
+const LARGE_WORK_MIN: usize = 16 << 20;
 
 /// The work that any message may cause.
 const WORK_MIN: usize = 1 << 20;
@@ -81,7 +85,9 @@ impl<'a> Passes<'a> {
         names: &'a [&'static str],
         is_missing: &'a dyn Fn(usize) -> bool,
     ) -> Self {
-        let work_left = text.len().saturating_mul(WORK_PER_BYTE).saturating_add(WORK_MIN);
+        let work = |per_byte: usize, min| text.len().saturating_mul(per_byte).saturating_add(min);
+        let work_left =
+            work(WORK_PER_BYTE, WORK_MIN).min(work(LARGE_WORK_PER_BYTE, WORK_MIN + LARGE_WORK_MIN));
         Self { target, text, names, is_missing, forms: Vec::new(), work_left }
     }
 
@@ -102,6 +108,11 @@ impl<'a> Passes<'a> {
     /// Decodes the message with a change at these places.
     pub(super) fn probe(&mut self, probe: Probe, places: impl IntoIterator<Item = usize>) -> Result<Pass> {
         self.run(Some((probe, &places.into_iter().collect())))
+    }
+
+    /// Returns whether the last probe has failed, or its value has another structure than `decoded`.
+    pub(super) fn has_changed(&self, probe: &Pass, decoded: &Decoded) -> bool {
+        probe.error.is_some() || Decoded::of(self.target.value(true)).structure() != decoded.structure()
     }
 
     /// Returns whether a string selects a variant.

@@ -8,18 +8,17 @@ use std::collections::BTreeMap;
 
 use super::{
     Result,
-    lexer::{Form, Mark, Probe, Replacement, UNKNOWN_NAME},
+    lexer::{Form, Mark, POISON, Probe, Replacement, UNKNOWN_NAME},
     passes::{Pass, Passes},
     scalar,
 };
 use crate::codec::{
     CodecError,
     check::{
-        canonical::CanonicalWriter,
         decoded::{Decoded, PartKind},
-        received::{Kind, Received, hash},
+        received::{Kind, Received},
     },
-    model::{arguments::unknown_name, erased::ErasedSerialize, failures::Failure},
+    model::{arguments::unknown_name, failures::Failure, hash::hash},
 };
 
 /// The number of children up to which a container that is not written can be a struct or a tuple, without a probe.
@@ -70,8 +69,6 @@ pub(super) struct Review<'r, 'p> {
     answers: &'r mut Answers,
     /// Whether each node or one of its descendants has to be visited.
     is_relevant: Vec<bool>,
-    /// The value of `pass`, for comparisons. Written at the first use.
-    canonical: Option<Option<Vec<u8>>>,
     purpose: Purpose,
 }
 
@@ -129,8 +126,7 @@ impl Review<'_, '_> {
         }
 
         let decoded = &Decoded::of(passes.target.value(false));
-        let mut review =
-            Review { passes, pass, received, decoded, answers, is_relevant, canonical: None, purpose };
+        let mut review = Review { passes, pass, received, decoded, answers, is_relevant, purpose };
         review.visit(Received::ROOT, decoded.root(), Site::default())?;
         Ok(review.purpose)
     }
@@ -147,9 +143,21 @@ impl Review<'_, '_> {
         (outer, identity): (Site, u64),
         step: Step,
     ) -> Result {
-        if !self.is_relevant[node] {
+        let sent = &self.received.nodes[node];
+        if !self.is_relevant[node] || matches!(sent.kind, Kind::Null | Kind::Bool) {
             return Ok(());
         }
+
+        // A part with another content does not show the type: it can be redacted, left out, or belong to another element of a set.
+        let part = part.filter(|part| {
+            let written = &self.decoded.parts[*part];
+            written.content == sent.content
+                || !matches!(sent.kind, Kind::String | Kind::Number)
+                || matches!(
+                    written.kind,
+                    PartKind::Integer | PartKind::Float | PartKind::Infinity | PartKind::Tag
+                )
+        });
 
         let site = match part.map(|part| &self.decoded.parts[part]) {
             Some(written) => {
@@ -162,7 +170,7 @@ impl Review<'_, '_> {
                 Site { own, id: hash((outer.own, own)) }
             }
             None => {
-                let id = hash((outer.id, identity, step, self.received.nodes[node].kind));
+                let id = hash((outer.id, identity, step, sent.kind));
                 Site { own: id, id }
             }
         };
@@ -202,13 +210,11 @@ impl Review<'_, '_> {
         }
 
         let is_bytes = match written {
-            Some(PartKind::Bytes) => true,
-            Some(PartKind::Text | PartKind::Name | PartKind::Tag) => false,
+            Some(kind) => kind == PartKind::Bytes,
             // A tag with `#[serde(other)]` also accepts any bytes, and a `Value` any list.
-            _ if written.is_none() => self.ask(Question::Bytes, site.id, |this| {
+            None => self.ask(Question::Bytes, site.id, |this| {
                 Ok(this.accepts(node, Replacement::Binary)? && this.accepts(node, Replacement::EmptyList)?)
             })?,
-            _ => false,
         };
         if is_bytes && let Purpose::Check(base64) = &mut self.purpose {
             base64.push(self.received.nodes[node].place());
@@ -219,6 +225,9 @@ impl Review<'_, '_> {
     /// A type that writes a string, such as a decimal, can store more digits than the float through which it gets a number.
     fn check_number(&mut self, node: usize, written: Option<PartKind>, site: Site) -> Result {
         let text = self.received.nodes[node].text;
+        if written == Some(PartKind::Infinity) && text.parse().is_ok_and(f32::is_infinite) {
+            return Err(self.passes.error_at(self.received, node, scalar::too_large(text)));
+        }
         if written.is_some_and(|kind| kind != PartKind::Text) || !scalar::is_rounded(text) {
             return Ok(());
         }
@@ -256,27 +265,40 @@ impl Review<'_, '_> {
 
     fn visit_object(&mut self, object: usize, part: Option<usize>, site: Site) -> Result {
         let (received, decoded) = (self.received, self.decoded);
-        let paired = part.and_then(|part| Some((part, decoded.pair_members(received, object, part)?)));
-        let Some((part, keys)) = paired else { return self.visit_unwritten_object(object, site) };
+        let paired = part
+            .and_then(|part| Some((part, decoded.pair_members(received, received.members(object), part)?)));
+        let Some((part, (keys, mut unpaired))) = paired else {
+            return self.visit_unwritten_object(object, site);
+        };
 
         let written = &decoded.parts[part];
         let outer = (site, written.identity);
-        // A map can write a key in another way, such as a UUID in lower case.
+        // A map can write a key in another way.
         let is_map = written.kind == PartKind::Map && decoded.fields(part).nth(1).is_none();
+        let mut written_names = None;
 
         for ((key, value), mut written_key) in received.members(object).zip(keys) {
             let name = received.nodes[key].content;
-            let is_field = written_key.map_or(!is_map, |key| decoded.parts[key].kind == PartKind::Name);
+            let is_field = match written_key {
+                Some(key) => decoded.parts[key].kind == PartKind::Name,
+                // Only a map accepts a repeated key.
+                None => !is_map && !unpaired.was_taken(name),
+            };
             let step = || if is_field { Step::Field(name) } else { Step::Any };
 
             if written_key.is_none() {
-                let field = self.check_member(key, hash((written.identity, step())), Some(part))?;
-                // Each alias is paired once, because a second member for its field is an error.
-                written_key = field
-                    .and_then(|field| decoded.fields(part).find(|(name, _)| *name == field))
-                    .map(|(_, key)| key);
+                let site = hash((written.identity, step()));
+                let field = self.check_member(key, site, Some(part))?.filter(|_| is_field);
+                written_key = field.and_then(|field| unpaired.take_field(field));
+
+                // Only the written names show the variant of a flattened enum. An empty value is not worth a probe per set of names.
+                if written_key.is_none() && written.kind == PartKind::Flattened && !received.is_empty(value) {
+                    let names =
+                        *written_names.get_or_insert_with(|| hash(Vec::from_iter(decoded.fields(part))));
+                    self.check_member(key, hash((site, names)), Some(part))?;
+                }
             }
-            if written_key.is_some() || !is_field {
+            if !is_field {
                 self.visit_child(key, written_key, outer, Step::Key)?;
             }
 
@@ -313,9 +335,10 @@ impl Review<'_, '_> {
             }
         }
 
+        let variant = if tags == 0 { names } else { tags };
         for (key, value) in members {
             let step = || if is_map { Step::Any } else { Step::Field(received.nodes[key].content) };
-            self.check_member(key, hash((site.id, tags, names, step())), None)?;
+            self.check_member(key, hash((site.id, variant, step())), None)?;
 
             // The name of a field stays text, because a struct accepts no list as a key.
             let outer = (site, tags);
@@ -341,7 +364,7 @@ impl Review<'_, '_> {
             _ => match self.answers.get(&hash((Question::Read, site))) {
                 Some(answer) => *answer,
                 None => {
-                    let answer = self.has_effect(Probe::Repeat, key)?;
+                    let answer = self.is_read(key)?;
                     *self.answers.entry(hash((Question::Read, site))).or_insert(answer)
                 }
             },
@@ -350,9 +373,28 @@ impl Review<'_, '_> {
             return Ok(field);
         }
 
-        let known = part.into_iter().flat_map(|part| self.decoded.fields(part)).map(|(name, _)| name);
-        let error = unknown_name("field", self.received.nodes[key].text, known);
+        // A flattened `Option` has read the member if the errors that it discards depend on it.
+        let is_flattened = part.is_some_and(|part| self.decoded.parts[part].kind == PartKind::Flattened);
+        let place = self.received.nodes[value].place();
+        let error = if is_flattened
+            && (field.is_some()
+                || self.passes.probe(POISON, [place])?.failures.digest != self.pass.failures.digest)
+        {
+            CodecError::new("a field of the flattened value that contains this one is missing or invalid")
+        } else {
+            let known = part.into_iter().flat_map(|part| self.decoded.fields(part));
+            unknown_name("field", self.received.nodes[key].text, known)
+        };
         Err(self.passes.error_at(self.received, key, error))
+    }
+
+    /// Returns whether the value contains a member, and the name of its field if an error shows it.
+    fn is_read(&mut self, key: usize) -> Result<(bool, Option<&'static str>)> {
+        match self.has_effect(Probe::Repeat, key)? {
+            // A flattened map can have read the copy, after a flattened `Option` has discarded the member.
+            (true, None) if self.pass.failures.count > 0 => self.has_effect(POISON, self.received.end(key)),
+            answer => Ok(answer),
+        }
     }
 
     fn ask(
@@ -394,24 +436,14 @@ impl Review<'_, '_> {
         Ok(pass.error.is_none() && pass.failures.count == self.pass.failures.count)
     }
 
-    /// Returns whether a probe changes the value or fails. Also returns the field that it has repeated, if an error names it.
+    /// Returns whether a probe fails, or changes the structure of the value. Also returns the field that it has repeated, if an error names it.
     fn has_effect(&mut self, probe: Probe, node: usize) -> Result<(bool, Option<&'static str>)> {
         let pass = self.passes.probe(probe, [self.received.nodes[node].place()])?;
         let field = pass.failures.recent.iter().find_map(|failure| match failure {
-            Failure::Duplicate(field) => Some(*field),
+            Failure::Duplicate(field) if !self.pass.failures.recent.contains(failure) => Some(*field),
             _ => None,
         });
 
-        let target = &*self.passes.target;
-        let has_effect = pass.error.is_some()
-            || *self.canonical.get_or_insert_with(|| canonical(target.value(false)))
-                != canonical(target.value(true));
-        Ok((has_effect, field))
+        Ok((self.passes.has_changed(&pass, self.decoded), field))
     }
-}
-
-fn canonical(value: &dyn ErasedSerialize) -> Option<Vec<u8>> {
-    let mut writer = CanonicalWriter::new();
-    value.write_to(&mut writer).ok()?;
-    Some(writer.finish())
 }

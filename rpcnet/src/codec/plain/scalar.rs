@@ -27,12 +27,16 @@ pub(super) fn number<'t>(text: &str, hint: &Hint) -> Result<Token<'t>> {
         return Ok(integer);
     }
 
-    let is_f32 = *hint == Hint::Scalar(Scalar::F32);
+    let is_f32 = matches!(hint, Hint::Scalar(Scalar::F32));
     let float = if is_f32 { text.parse::<f32>().map(f64::from) } else { text.parse() };
     match float.map_err(CodecError::new)? {
         float if float.is_finite() => Ok(Token::Float(float)),
-        _ => Err(CodecError::new(format_args!("the number {text:.64} is too large for its type"))),
+        _ => Err(too_large(text)),
     }
+}
+
+pub(super) fn too_large(number: &str) -> CodecError {
+    CodecError::new(format_args!("the number {number:.64} is too large for its type"))
 }
 
 /// Returns the number that a string stands for in one of serde's buffers, which have no integers of 128 bits.
@@ -45,19 +49,27 @@ pub(super) fn convert_number<'t>(text: &str) -> Option<Token<'t>> {
     if integer(text).is_some() { None } else { whole_float(text).filter(fits_64_bits) }
 }
 
-/// Returns whether a type of unknown precision gets a number as a float with other digits.
+/// Returns whether a type of unknown precision can round a number: its float has other digits, or too many decimal places.
 pub(super) fn is_rounded(text: &str) -> bool {
+    /// The scale of `rust_decimal::Decimal`.
+    const PLACES_MAX: i64 = 28;
+
     let significant_digits = |text: &str| {
         let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
         mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
+    };
+    let is_changed = |float: f64| {
+        let shortest = format!("{float:e}");
+        let digits = significant_digits(&shortest);
+        let exponent: i64 =
+            shortest.rsplit('e').next().and_then(|exponent| exponent.parse().ok()).unwrap_or(0);
+        digits != significant_digits(text) || digits.len() as i64 - 1 - exponent > PLACES_MAX
     };
 
     // A float keeps 15 digits.
     (text.len() > 15 || text.contains(['e', 'E']))
         && !integer(text).is_some_and(|integer| fits_64_bits(&integer))
-        && text
-            .parse::<f64>()
-            .is_ok_and(|float| significant_digits(&format!("{float:e}")) != significant_digits(text))
+        && text.parse().is_ok_and(is_changed)
 }
 
 fn fits_64_bits(integer: &Token<'_>) -> bool {

@@ -1,6 +1,10 @@
 //! Tests that malicious input is rejected before it costs much memory or time.
 
 use super::*;
+use crate::codec::{
+    json::decode as decode_json,
+    model::{arguments::Parameters, backtracking},
+};
 
 /// Returns an encoded length of 2⁶². A decoder that allocates this much memory aborts the process.
 fn huge_length_prefix() -> Vec<u8> {
@@ -198,6 +202,23 @@ fn an_untagged_enum_cannot_take_exponential_time() {
     assert!(Codec::Json.decode::<Filter>(nested(10).as_bytes()).is_ok());
     let list = format!("[{}]", vec![nested(2); 5_000].join(","));
     assert!(Codec::Json.decode::<Vec<Filter>>(list.as_bytes()).is_ok());
+}
+
+#[test]
+fn the_attempts_are_also_limited_without_unwinding() {
+    let decode = |depth| {
+        let text = format!("{}0{}", r#"{"inner":"#.repeat(depth), r#","skip":1}"#.repeat(depth));
+        let discard = |text: &[u8], _: Option<Parameters<'_>>| drop(decode_json::<Filter>(text, None));
+        backtracking::decode_after_trial(text.as_bytes(), None, decode_json::<Filter>, discard)
+    };
+    let error = |depth| decode(depth).unwrap_err().to_string();
+
+    for _ in 0..8 {
+        assert!(decode(8).is_ok());
+        assert!(error(50).contains("attempts to match a variant"));
+    }
+    assert!(error(8).contains("restart the process"));
+    assert!(decode(6).is_ok());
 }
 
 /// Without the limit on the time of the attempts, this takes hours.

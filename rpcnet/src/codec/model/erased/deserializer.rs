@@ -64,14 +64,11 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
 
     /// Reads the first token of a value that takes `size` bytes of memory.
     fn read(&mut self, hint: &Hint, size: usize) -> Result<Token<'de>> {
-        self.buffer_depth = matches!(hint, Hint::Any(AnyVisitor::Buffer))
-            .then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
-        if self.buffer_depth == Some(self.depth) {
-            backtracking::start_buffer();
-        }
+        self.buffer_depth = hint.is_buffer().then(|| self.buffer_depth.unwrap_or(self.depth).min(self.depth));
 
-        let copies = self.buffer_depth.map_or(0, |start| (self.depth - start) / LEVELS_PER_COPY);
-        self.start_value(size, copies)?;
+        let levels = self.buffer_depth.map(|start| self.depth - start);
+        levels.map_or(Ok(()), backtracking::enter_buffer)?;
+        self.start_value(size, levels.unwrap_or(0) / LEVELS_PER_COPY)?;
 
         // The token is not moved, because a copy of bytes that were just written stalls the processor.
         let mut token = self.source.read(hint);
@@ -104,6 +101,7 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
         Some(value)
     }
 
+    #[inline]
     fn try_read_str(&mut self, size: usize) -> Option<&'de str> {
         self.try_read(size, |source| source.try_read_str())
     }
@@ -111,10 +109,16 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
     /// Returns a string that a visitor may get. Each string passes here, because the type behind a buffer is not known.
     #[inline]
     fn check_string(&mut self, string: &'de str) -> Result<&'de str> {
-        if std::mem::replace(&mut self.follows_raw_key, string == RAW_KEY) && !self.is_in_raw_value {
-            reject_nested_raw_key(string)?;
+        if self.follows_raw_key || string == RAW_KEY {
+            self.check_raw_entry(string)?;
         }
         Ok(string)
+    }
+
+    #[cold]
+    fn check_raw_entry(&mut self, string: &str) -> Result<()> {
+        let is_value = std::mem::replace(&mut self.follows_raw_key, string == RAW_KEY);
+        if is_value && !self.is_in_raw_value { reject_nested_raw_key(string) } else { Ok(()) }
     }
 
     /// Like `check_string`, for a visitor that copies the string. In the named codec, each byte of a message can refer to a name.
@@ -124,6 +128,14 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
             self.budget.consume(string.len().min(NAME_BYTES_MAX))?;
         }
         self.check_string(string)
+    }
+
+    /// The shortcut for a string that is copied. After `None`, `read` reads the value, and reports a limit.
+    fn try_read_string(&mut self, size: usize) -> Option<&'de str> {
+        if self.follows_raw_key || !self.budget.has(NAME_BYTES_MAX) {
+            return None;
+        }
+        self.try_read_str(size).and_then(|string| self.count_string(string).ok())
     }
 
     fn try_read_f64(&mut self, size: usize) -> Option<f64> {
@@ -275,8 +287,8 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.try_read_str(size_of::<V::Value>()) {
-            Some(string) => visitor.visit_borrowed_str(self.count_string(string)?),
+        match self.try_read_string(size_of::<V::Value>()) {
+            Some(string) => visitor.visit_borrowed_str(string),
             None => self.read_any(&Hint::Scalar(Scalar::String), visitor),
         }
     }

@@ -91,6 +91,11 @@ pub(crate) enum Hint {
 }
 
 impl Hint {
+    #[inline]
+    pub(crate) fn is_buffer(&self) -> bool {
+        matches!(self, Hint::Any(AnyVisitor::Buffer))
+    }
+
     pub(crate) fn type_key(&self) -> Option<TypeKey> {
         match *self {
             Hint::Tuple(key, _) => key,

@@ -279,13 +279,13 @@ fn fields_that_are_never_written_get_their_values() {
 }
 
 #[test]
-fn a_set_of_any_size_is_checked_without_probes() {
+fn a_set_of_any_size_is_checked_with_one_probe() {
     let passes = passes_at_any_size(|size| {
         let items = Value::from_iter((0..size).rev().map(|index| json!({"notes": [index.to_string()]})));
         let ship = echo::<Command>(json!({"type": "Ship", "addresses": [], "items": items}));
         assert_eq!(ship["items"].as_array().unwrap().len(), size);
     });
-    assert_eq!(passes, 1);
+    assert_eq!(passes, 2);
 }
 
 #[test]
@@ -294,6 +294,7 @@ fn a_decimal_is_exact_or_refused() {
     assert_refused::<Decimal>(long, advice);
     assert_refused::<BTreeSet<Decimal>>(format!("[2,{long}]"), advice);
     assert_refused::<Decimal>("18446744073709551617", advice);
+    assert_refused::<Decimal>("1.5e-28", advice);
     assert_refused::<Command>(format!(r#"{{"type":"Pay","amount":{long}}}"#), advice);
     assert_refused::<Command>(
         format!(r#"{{"type":"Login","hidden":[{{"type":"Pay","amount":{long}}}]}}"#),
@@ -411,4 +412,220 @@ fn random_values_whose_strings_equal_their_numbers_arrive_unchanged() {
             assert_eq!(decoded, commands, "{plain}");
         }
     }
+}
+
+#[test]
+fn a_random_default_does_not_hide_a_misspelled_field() {
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Job {
+        Delete {
+            #[serde(default = "uuid::Uuid::new_v4")]
+            id: uuid::Uuid,
+            dry_run: Option<bool>,
+        },
+    }
+
+    assert_refused::<Job>(json!({"type": "Delete", "dryRun": true}), "unknown field `dryRun`");
+}
+
+/// Puts a value into a buffer.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Tagged<T> {
+    Put { id: Option<u64>, value: T },
+}
+
+fn put(value: impl std::fmt::Display) -> String {
+    format!(r#"{{"type":"Put","value":{value}}}"#)
+}
+
+fn read_tagged<T: Serialize + DeserializeOwned>(json: impl std::fmt::Display) -> T {
+    let Tagged::Put { value, .. } = read(put(json)).unwrap();
+    value
+}
+
+#[test]
+fn a_value_that_is_written_differently_is_probed() {
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    struct File<T> {
+        name: String,
+        #[serde(default)]
+        mode: u8,
+        data: Option<T>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Secret(#[serde(serialize_with = "redact")] Bytes);
+
+    fn redact<S: serde::Serializer>(_: &Bytes, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.serialize_str("***")
+    }
+
+    let bytes = Bytes::from_static(&[0, 1, 2]);
+    assert_eq!(read_tagged::<Secret>(r#""AAEC""#).0, bytes);
+    assert_eq!(
+        read_tagged::<BTreeMap<String, _>>(r#"{"1.10":"AAEC","1.1":null}"#).remove("1.10"),
+        Some(Some(bytes.clone()))
+    );
+
+    for files in [r#"[{"name":"a","data":?},{"name":"b"}]"#, r#"[{"name":"b"},{"name":"a","data":?}]"#] {
+        let set: BTreeSet<File<Bytes>> = read_tagged(files.replace('?', r#""AAEC""#));
+        assert_eq!(set.first().unwrap().data.as_ref(), Some(&bytes));
+        assert_refused::<BTreeSet<File<Decimal>>>(files.replace('?', "1.234567890123456789"), "rounded");
+    }
+}
+
+#[test]
+fn a_field_of_one_variant_is_unknown_in_another() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Job {
+        #[serde(flatten)]
+        target: Target,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Target {
+        File {
+            path: String,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            dry_run: Option<bool>,
+        },
+        Url {
+            url: String,
+        },
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Action {
+        Stop {
+            #[serde(default, skip_serializing)]
+            force: bool,
+        },
+        Start {},
+    }
+
+    let jobs = json!([{"path": "a", "dry_run": null}, {"url": "b", "dry_run": true}]);
+    assert_refused::<Vec<Job>>(jobs, "at `root[1].dry_run`");
+    let actions = json!([{"Stop": {"force": true}}, {"Start": {"force": true}}]);
+    assert_refused::<Tagged<Vec<Action>>>(put(actions), "at `root.value[1].Start.force`");
+}
+
+#[test]
+fn a_name_that_a_field_only_writes_is_refused() {
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(rename_all(serialize = "camelCase"))]
+    struct Options {
+        dry_run: Option<bool>,
+    }
+
+    assert_refused::<Options>(json!({"dryRun": true}), "the nearest name is `dry_run`");
+}
+
+#[test]
+fn the_keys_of_a_flattened_map_need_no_probes_of_their_own() {
+    #[derive(Serialize, Deserialize)]
+    struct Extras<K: Ord> {
+        #[serde(flatten)]
+        extras: BTreeMap<K, u8>,
+    }
+    let object = |members: Vec<String>| format!("{{{}}}", members.join(","));
+
+    passes_at_any_size(|size| {
+        let repeated = (0..size).map(|index| format!(r#""k{index}":1,"k{index}":2"#));
+        assert_eq!(read::<Extras<String>>(object(repeated.collect())).unwrap().extras.len(), size);
+    });
+    passes_at_any_size(|size| {
+        let ids = (0..size as u128).map(|index| format!(r#""{:X}":1"#, uuid::Uuid::from_u128(!index)));
+        assert_eq!(read::<Extras<uuid::Uuid>>(object(ids.collect())).unwrap().extras.len(), size);
+    });
+}
+
+#[test]
+fn the_alias_of_a_tag_needs_no_probes() {
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Search {
+        #[serde(alias = "find")]
+        Find { a: Option<u8>, b: Option<u8>, c: Option<u8> },
+    }
+
+    let search = |subset: usize| {
+        let fields = ["a", "b", "c"].into_iter().enumerate().filter(|(bit, _)| subset >> bit & 1 == 1);
+        Value::from_iter(fields.map(|(_, name)| (name, json!(1))).chain([("type", json!("find"))]))
+    };
+    assert_eq!(read::<Vec<Search>>(Value::from_iter((0..8).map(search))).unwrap().len(), 8);
+    assert_eq!(PASSES.get(), 1);
+    assert_refused::<Search>(json!({"type": "find", "d": 1}), "unknown field `d`");
+}
+
+#[test]
+fn a_tag_of_digits_stays_a_name_beside_a_converted_integer() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "version")]
+    enum Document {
+        #[serde(rename = "1")]
+        First {},
+        #[serde(rename = "2")]
+        Second { title: String },
+    }
+
+    for value in [json!({"version": "1"}), json!({"version": "2", "title": "a"})] {
+        let decoded = echo::<Tagged<Document>>(json!({"type": "Put", "id": "7", "value": value}));
+        assert_eq!(decoded, json!({"type": "Put", "id": 7, "value": value}));
+    }
+}
+
+#[test]
+fn a_misspelled_field_is_refused_in_the_content_of_a_variant() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "t", content = "c")]
+    enum Action {
+        Refund { dry_run: Option<bool> },
+    }
+
+    assert_eq!(read(r#"{"t":"Refund","c":{"dry_run":true}}"#), Ok(Action::Refund { dry_run: Some(true) }));
+    for json in [r#"{"t":"Refund","c":{"dryRun":true}}"#, r#"{"c":{"dryRun":true},"t":"Refund"}"#] {
+        assert_refused::<Action>(json, "(the nearest name is `dry_run`) at `root.c.dryRun`");
+    }
+    assert_refused::<Action>(r#"{"t":"Refund","c":{"run":true}}"#, "(no name is similar)");
+}
+
+#[test]
+fn a_number_does_not_become_infinite() {
+    assert_refused::<Tagged<f32>>(put("1e39"), "too large for its type at `root.value`");
+    assert_eq!(read_tagged::<f32>(r#""Infinity""#), f32::INFINITY);
+}
+
+#[test]
+fn a_flattened_option_gets_its_conversions_or_is_refused() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Query<R> {
+        key: Option<Lookup>,
+        #[serde(flatten)]
+        page: Option<Page>,
+        #[serde(flatten)]
+        rest: R,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Page {
+        after: u64,
+        label: String,
+        limit: u8,
+    }
+
+    fn check<R: Serialize + DeserializeOwned + Debug>() {
+        let text = LARGE.to_string();
+        let query =
+            |after: Value, limit: Value| json!({"key": text, "after": after, "label": text, "limit": limit});
+
+        passes_at_any_size(|size| {
+            let sent = vec![query(json!(text), json!(5.0)); size];
+            assert_eq!(echo::<Vec<Query<R>>>(json!(sent)), json!(vec![query(json!(LARGE), json!(5)); size]));
+        });
+        for invalid in [query(json!(1), json!("x")), json!({"label": "a"})] {
+            assert_refused::<Query<R>>(invalid, "a field of the flattened value that contains this one");
+        }
+    }
+
+    check::<()>();
+    check::<BTreeMap<String, Value>>();
 }
