@@ -117,7 +117,7 @@ impl SharedLimit {
                 }
             }
             (None, _) if self.running < self.limit.max(self.member_count) => {
-                self.round = Some(Round::new(now, now))
+                self.round = Some(Round::new(now, now));
             }
             _ => {}
         }
