@@ -94,8 +94,9 @@ struct Search<'s> {
     text: &'s str,
     received: &'s Received<'s>,
     read: ReadStructure,
-    /// The values of the members that flattened structs lack, by the type of the struct and the name.
-    lacking: BTreeMap<(u64, &'s str), Vec<usize>>,
+    /// The values of the members that flattened structs lack, by the type of the struct, the number of fields that it has under
+    /// other names, and the name. A struct that has read an alias so differs from one that has dropped it.
+    lacking: BTreeMap<(u64, usize, &'s str), Vec<usize>>,
 }
 
 impl Search<'_> {
@@ -110,12 +111,14 @@ impl Search<'_> {
         } else if received.nodes[node].kind == Kind::Object {
             let members = self.members(node);
             let (keys, _) = decoded.pair_members(received, members.iter().copied(), part)?;
+            let unpaired = decoded.fields(part).count().saturating_sub(keys.iter().flatten().count());
 
             for ((key, value), written_key) in members.into_iter().zip(keys) {
                 if let Some(written_key) = written_key {
                     self.collect(decoded, value, decoded.value_of(written_key));
                 } else if written.kind == PartKind::Flattened {
-                    self.lacking.entry((written.identity, received.nodes[key].text)).or_default().push(value);
+                    let group = (written.identity, unpaired, received.nodes[key].text);
+                    self.lacking.entry(group).or_default().push(value);
                 }
             }
         }
@@ -204,5 +207,38 @@ impl Sink for HasFlatten {
 
     fn is_human_readable(&self) -> bool {
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Item {
+        #[serde(flatten)]
+        limit: Option<Limit>,
+    }
+
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Limit {
+        #[serde(alias = "limit")]
+        max: std::num::NonZeroU32,
+    }
+
+    #[test]
+    fn an_item_that_reads_an_alias_does_not_hide_one_that_drops_it() {
+        let read = |items: serde_json::Value| {
+            let mut message = bytes::BytesMut::new();
+            named::encode(&items, None, None, &mut message).unwrap();
+            decode::<Vec<Item>>(&message, None)
+        };
+
+        assert!(read(json!([{"limit": 5}, {"limit": 6}])).unwrap().iter().all(|item| item.limit.is_some()));
+        let error = read(json!([{"limit": 5}, {"limit": 0}])).unwrap_err().to_string();
+        assert!(error.contains("flattened `Option`"), "{error}");
     }
 }

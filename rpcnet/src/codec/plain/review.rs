@@ -291,8 +291,10 @@ impl Review<'_, '_> {
                 let field = self.check_member(key, site, Some(part))?.filter(|_| is_field);
                 written_key = field.and_then(|field| unpaired.take_field(field));
 
-                // Only the written names show the variant of a flattened enum. An empty value is not worth a probe per set of names.
-                if written_key.is_none() && written.kind == PartKind::Flattened && !received.is_empty(value) {
+                // Only the written names show the variant of a flattened enum. An empty value is not worth a probe per set of names,
+                // unless other objects have its field.
+                let can_be_lost = field.is_some() || !received.is_empty(value);
+                if written_key.is_none() && written.kind == PartKind::Flattened && can_be_lost {
                     let names =
                         *written_names.get_or_insert_with(|| hash(Vec::from_iter(decoded.fields(part))));
                     self.check_member(key, hash((site, names)), Some(part))?;

@@ -540,6 +540,24 @@ fn the_keys_of_a_flattened_map_need_no_probes_of_their_own() {
 }
 
 #[test]
+fn an_item_that_reads_an_alias_does_not_hide_one_that_drops_an_empty_value() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Item {
+        #[serde(flatten)]
+        limit: Option<Limit>,
+    }
+
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Limit {
+        #[serde(alias = "limit")]
+        max: std::num::NonZeroU32,
+    }
+
+    assert_eq!(echo::<Vec<Item>>(json!([{"limit": 5}, {}])), json!([{"max": 5}, {}]));
+    assert_refused::<Vec<Item>>(json!([{"limit": 5}, {"limit": 0}]), "limit");
+}
+
+#[test]
 fn the_alias_of_a_tag_needs_no_probes() {
     #[derive(Debug, Serialize, Deserialize)]
     #[serde(tag = "type")]
