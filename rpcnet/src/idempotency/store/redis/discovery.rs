@@ -153,17 +153,21 @@ impl Discovery {
         sentinel: &SentinelLocation,
         idle: Option<MultiplexedConnection>,
     ) -> RedisResult<ConnectionAddr> {
-        let request = async {
+        let request = |connection| Report::request(connection, address, &sentinel.primary_name);
+        let on_new_connection = async {
             let info = self.location.seeds[0].clone().set_addr(address.clone());
-            let connection = match idle {
-                Some(connection) => connection,
-                None => self.open(info.set_redis_settings(sentinel.login.clone())).await?,
-            };
-
-            Report::request(connection, address, &sentinel.primary_name).await
+            request(self.open(info.set_redis_settings(sentinel.login.clone())).await?).await
         };
 
-        let report = request.await;
+        // A closed connection must not count as a failure of its sentinel: retries would then skip it.
+        let report = match idle {
+            Some(connection) => request(connection).await.ok(),
+            None => None,
+        };
+        let report = match report {
+            Some(report) => Ok(report),
+            None => on_new_connection.await,
+        };
         self.reports.set(address, report.as_ref().ok().cloned());
         Ok(report?.primary)
     }
