@@ -411,7 +411,7 @@ impl Scheduler {
         found.max().map(|((_, _, ticket), method)| (method, ticket))
     }
 
-    /// Starts waiting calls while there is room. Within each priority, the method with the fewest running calls goes first.
+    /// Starts waiting calls while there is room. Methods take turns within each priority.
     #[inline]
     fn start_waiting(&mut self, now: Instant) {
         while self.queued > 0 && self.start_next(now) {}
@@ -420,7 +420,9 @@ impl Scheduler {
     fn start_next(&mut self, now: Instant) -> bool {
         let rank = |index: &usize| {
             let method = &self.methods[*index];
-            (method.queue.next_priority(), Reverse(method.counts.running), Reverse(method.served_at))
+            // Under the common limit, turns would let a method with long calls take almost all places.
+            let places = if method.member.is_some() { method.counts.running } else { 0 };
+            (method.queue.next_priority(), Reverse(places), Reverse(method.served_at))
         };
         let Some(index) = self.waiting.iter().copied().filter(|index| self.has_room(*index)).max_by_key(rank)
         else {

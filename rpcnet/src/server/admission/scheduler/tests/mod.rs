@@ -2,9 +2,12 @@
 
 mod model;
 
+use std::time::{Duration, Instant};
+
 use fastrand::Rng;
 
 use self::model::{Job, arrivals, exponential, gamma, simulate};
+use super::{Call, Ceilings, Ending, Gate, Scheduler};
 use crate::base::Priority;
 
 /// A pool that is never full.
@@ -203,4 +206,37 @@ fn a_surge_with_room_loses_nothing_even_if_calls_need_most_of_their_time() {
 fn long_polls_that_end_with_their_deadline_are_no_overload() {
     let work = |rng: &mut Rng, at| if at < 50.0 { 0.1 } else { exponential(rng, 60.0) };
     assert_loses_nothing(ROOMY, &[(2.0, 50.0), (2_000.0, 1.0), (60.0, 100.0)], 30.0, work);
+}
+
+#[test]
+fn a_method_with_one_long_call_keeps_its_turns_at_slots_and_at_the_ceiling() {
+    for has_slots in [true, false] {
+        let running_max = if has_slots { 100 } else { 2 };
+        let mut scheduler = Scheduler::new(Ceilings { running_max, queued_max: 100, hanging_max: 100 });
+        let gate = if has_slots { Gate::Slots(scheduler.add_slots(2)) } else { Gate::Automatic };
+        let methods = [scheduler.add_method(gate), scheduler.add_method(gate)];
+
+        let mut now = Instant::now();
+        let [_long, mut short] = methods.map(|method| scheduler.try_start(now, method).unwrap());
+        let call = Call {
+            priority: Priority::Normal,
+            caller: 0,
+            deadline: None,
+            wait_max: None,
+            waited: Duration::ZERO,
+        };
+        for method in methods.repeat(8) {
+            scheduler.enqueue(now, method, call);
+        }
+
+        let mut starts = [0; 2];
+        for _ in 0..8 {
+            now += Duration::from_millis(1);
+            scheduler.handle_ended(now, short, Ending::Finished);
+            scheduler.handle_released(now, short, Ending::Finished);
+            short = scheduler.poll_output().unwrap().1.unwrap();
+            starts[short.method] += 1;
+        }
+        assert_eq!(starts, [4, 4], "{gate:?}");
+    }
 }
