@@ -157,6 +157,15 @@ async fn no_retry_runs_twice_after_a_planned_failover_during_which_a_server_star
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_finds_its_record_on_a_primary_that_a_sentinel_has_just_named() {
+    check_retry_after_switch_over(|_| {}).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_asks_a_sentinel_that_has_closed_its_connection() {
+    check_retry_after_switch_over(|sentinel| _ = sentinel.command("CLIENT KILL TYPE normal")).await;
+}
+
+async fn check_retry_after_switch_over(before_retry: fn(&RedisNode)) {
     if std::env::var_os("RPCNET_LONG_TESTS").is_none() || !is_installed() {
         return;
     }
@@ -173,6 +182,7 @@ async fn retry_finds_its_record_on_a_primary_that_a_sentinel_has_just_named() {
     wait_until("a sentinel names the new primary", || {
         redis.voters[0].command("SENTINEL MASTER records").contains(&format!("\nport\n{port}\n"))
     });
+    redis.voters.iter().for_each(before_retry);
     assert_eq!(server.send(payment.id, Some(payment.sent_at)).await, Ok(payment.receipt));
 }
 

@@ -146,7 +146,7 @@ impl Discovery {
         }
     }
 
-    /// Returns the primary that a sentinel names, and keeps its report. Without `idle`, opens a new connection to it.
+    /// Returns the primary that a sentinel names, and keeps its report. Opens a new connection unless `idle` works.
     async fn ask_sentinel(
         &self,
         address: &ConnectionAddr,
@@ -154,20 +154,19 @@ impl Discovery {
         idle: Option<MultiplexedConnection>,
     ) -> RedisResult<ConnectionAddr> {
         let request = |connection| Report::request(connection, address, &sentinel.primary_name);
-        let on_new_connection = async {
+        let report = async {
+            // A closed connection must not count as a failure of its sentinel: retries would then skip it.
+            if let Some(connection) = idle
+                && let Ok(report) = request(connection).await
+            {
+                return Ok(report);
+            }
+
             let info = self.location.seeds[0].clone().set_addr(address.clone());
             request(self.open(info.set_redis_settings(sentinel.login.clone())).await?).await
         };
 
-        // A closed connection must not count as a failure of its sentinel: retries would then skip it.
-        let report = match idle {
-            Some(connection) => request(connection).await.ok(),
-            None => None,
-        };
-        let report = match report {
-            Some(report) => Ok(report),
-            None => on_new_connection.await,
-        };
+        let report = report.await;
         self.reports.set(address, report.as_ref().ok().cloned());
         Ok(report?.primary)
     }
