@@ -46,6 +46,10 @@ impl OverloadedWorkers {
 impl ResilientCall<'_> {
     /// Returns whether the call can go to a healthy and untried worker that is not overloaded.
     pub(super) fn can_avoid_overload(&self, now: Instant) -> bool {
+        if self.is_bound() {
+            return false;
+        }
+
         let snapshot = self.shared.registry.snapshot();
         let Ok(available) = self.available_workers(now, &snapshot) else { return false };
 
@@ -61,7 +65,7 @@ impl ResilientCall<'_> {
                 indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
             indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));
         }
-        !self.is_bound() && !self.with_room(now, &available, &indexes).is_empty()
+        !self.without_overloaded(now, &available, &indexes).is_empty()
     }
 
     /// Removes the overloaded workers from the candidates of a retry, unless none would remain.
@@ -75,12 +79,17 @@ impl ResilientCall<'_> {
             return indexes;
         }
 
-        let with_room = self.with_room(now, available, &indexes);
-        if with_room.is_empty() { indexes } else { with_room }
+        let remaining = self.without_overloaded(now, available, &indexes);
+        if remaining.is_empty() { indexes } else { remaining }
     }
 
     /// Returns those of these workers that get calls and are not overloaded.
-    fn with_room(&self, now: Instant, available: &AvailableWorkers<'_>, indexes: &[usize]) -> Vec<usize> {
+    fn without_overloaded(
+        &self,
+        now: Instant,
+        available: &AvailableWorkers<'_>,
+        indexes: &[usize],
+    ) -> Vec<usize> {
         let mut indexes = indexes.to_vec();
         indexes.retain(|index| available.workers[*index].candidate(now).weight() > 0);
 

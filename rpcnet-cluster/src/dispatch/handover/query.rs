@@ -21,7 +21,7 @@ use crate::{
 const PING_DELAY: Duration = Duration::from_millis(250);
 /// The time after the ping from which a new connection decides whether the worker is reachable.
 const PONG_TIMEOUT: Duration = Duration::from_millis(500);
-/// The time after the first failed connection for which a silent worker can be only paused. Gossip usually decides earlier.
+/// How long a silent worker counts as paused after the first failed connection. Gossip usually decides earlier.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The time between two connections to such a worker.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -42,7 +42,9 @@ pub(super) enum Reply {
 }
 
 impl ResilientCall<'_> {
-    /// Sends a query to a worker, unless it shares the records of `target`, which is `None` for the target itself. The status of a failure has [`Executed::No`].
+    /// Sends a query to a worker, unless it shares the records of `target`.
+    ///
+    /// `target` is `None` if the query goes to the target itself. The status of a failure has [`Executed::No`].
     pub(super) async fn ask(
         &self,
         worker: &Arc<Endpoint>,

@@ -180,7 +180,7 @@ impl Search<'_> {
             let (before, value) = rest.split_at(rest.len() - node.place());
             rest = &value[Cursor::new(value).take_value()?.len()..];
 
-            // Of another kind than the value, so that it cannot cause the same error.
+            // The replacement has another type than the value, so that it cannot cause the same error.
             let is_list = value.starts_with('[');
             text.extend([
                 before,

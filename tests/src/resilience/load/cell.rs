@@ -43,7 +43,7 @@ pub(super) struct Cell {
     pub(super) tiers: u32,
 }
 
-/// What is measured, with the goal.
+/// A measured quantity that has a goal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Goal {
     UsefulWork,

@@ -70,7 +70,7 @@ pub(super) enum Change {
     None,
     /// The calls are slow however few of them run.
     Slower,
-    /// The limit is not needed, or its calls wait for others.
+    /// The limit has no use: calls do not reach it, or they time out even under the lowest limit.
     Void,
 }
 

@@ -20,8 +20,10 @@ pub(super) struct Curve {
     earlier_usual: Option<(Times, u32)>,
     /// The recent time that calls have spent which ended in order, minus that of the others.
     order: f64,
-    /// The recent means of the calls that end during a call, and of its seconds.
-    ends: (f64, f64),
+    /// The recent mean of the number of calls that end during one call.
+    ended_per_call: f64,
+    /// The recent mean of the duration of a call.
+    seconds_per_call: f64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -112,8 +114,8 @@ impl Curve {
             self.earlier_usual.and_then(|(usual, calls)| Some((usual, calls.checked_sub(1)?)));
         self.order = 0.95 * self.order + if 2 * ended_meanwhile > concurrency { seconds } else { -seconds };
 
-        self.ends.0 += (ended_meanwhile as f64 - self.ends.0) / 16.0;
-        self.ends.1 += (seconds - self.ends.1) / 16.0;
+        self.ended_per_call += (ended_meanwhile as f64 - self.ended_per_call) / 16.0;
+        self.seconds_per_call += (seconds - self.seconds_per_call) / 16.0;
 
         let index = Self::level_of(concurrency);
 
@@ -178,7 +180,7 @@ impl Curve {
 
     /// Returns a lower bound for the calls that have recently ended per second. A level can be older, and have fewer.
     pub(super) fn recent_throughput(&self) -> f64 {
-        let (calls, seconds) = self.ends;
+        let (calls, seconds) = (self.ended_per_call, self.seconds_per_call);
         (calls - calls.sqrt()) / seconds.max(SECONDS_MIN)
     }
 

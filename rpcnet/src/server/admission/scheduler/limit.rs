@@ -7,8 +7,8 @@
 //!       └────────────────────────────────────────┘ limit for a long time, or no call ends
 //! ```
 //!
-//! While the limit only watches, it holds back a sudden surge for a short time, to see whether the throughput follows. It causes no
-//! rejection then, except of calls that an earlier limit has held almost until their deadline.
+//! While the limit only watches, it holds back a sudden surge for a short time, to see whether the throughput follows. It then
+//! rejects only calls that an earlier limit has held almost until their deadline.
 
 use std::time::{Duration, Instant};
 

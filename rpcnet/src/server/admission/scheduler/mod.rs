@@ -2,7 +2,7 @@
 //!
 //! A call starts if its method is below its automatic `limit` or has a free slot, and the server is below `concurrent_calls_max`.
 //! Otherwise it waits in the `queue` of its method. `curve` and `collapse` recognize an overload, and `control` adjusts the limit during one.
-//! Methods that are overloaded together also get a `shared` limit.
+//! Methods that are overloaded together also get a common limit, in `shared`.
 
 mod collapse;
 mod control;
@@ -275,12 +275,10 @@ impl Scheduler {
         let method = &self.methods[method];
         let limit = match method.gate {
             Gate::Slots(slots) => Some(self.slots[slots].max),
-            _ => method
-                .limit
-                .found()
-                .into_iter()
-                .chain(self.shared_limit(method).map(|shared| shared.limit))
-                .min(),
+            _ => {
+                let common = self.shared_limit(method).map(|shared| shared.limit);
+                [method.limit.found(), common].into_iter().flatten().min()
+            }
         };
         (method.counts, method.queue.len(), limit)
     }

@@ -64,8 +64,9 @@ struct Trend {
     starts: u32,
     /// The calls that found the queue full. They would have made it longer.
     overflows: usize,
-    /// The highest length at any look, and at any start.
+    /// The highest of the lengths that are sampled every `TREND_STARTS` starts.
     len_max: usize,
+    /// The highest length at any start.
     len_peak: usize,
     is_growing: bool,
 }

@@ -36,7 +36,7 @@ pub(super) struct SharedLimit {
 /// A method under the common limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Member {
-    /// Its usual time when it joined, in seconds. Its own limit can take a longer one as usual since.
+    /// Its usual time when it joined, in seconds. The estimate of its own limit can rise afterwards.
     usual: f64,
     /// The calls that have started under the common limit.
     recent: Times,
@@ -55,8 +55,9 @@ struct Round {
 }
 
 impl SharedLimit {
-    /// The calls of the first round, which must quickly show a wrong limit, and those of the later ones.
-    const ROUND_CALLS: (f64, f64) = (32.0, 96.0);
+    /// The first round is short, so that a wrong limit ends quickly.
+    const FIRST_ROUND_CALLS: f64 = 32.0;
+    const ROUND_CALLS: f64 = 96.0;
     /// The share of the served calls below which the limit ends. The first cut keeps at most 0.55 of the running calls.
     const SERVED_MIN: f64 = 0.65;
     const CALM_ROUNDS_MAX: u32 = 64;
@@ -103,7 +104,7 @@ impl SharedLimit {
         let was_full = self.is_full();
         self.running -= 1;
 
-        // The single calls of one member are no progress while those of another one hang above the limit.
+        // Above the limit, only a falling number of running calls counts as progress. One method can hang while another one ends calls.
         if self.round.is_some() || self.running < self.running_min {
             (self.progress_at, self.running_min) = (now, self.running);
         }
@@ -125,7 +126,7 @@ impl SharedLimit {
 
     /// Sets the limit if a round is complete. Returns false if the limit is over.
     fn adjust(&mut self, now: Instant) -> bool {
-        let calls = if self.is_tested { Self::ROUND_CALLS.1 } else { Self::ROUND_CALLS.0 };
+        let calls = if self.is_tested { Self::ROUND_CALLS } else { Self::FIRST_ROUND_CALLS };
         let is_complete = |round: &Round| {
             let calls = (calls * round.usual.calls_per_sample()).max(2.0 * self.running as f64);
             round.usual.count >= calls && now > round.started_at
