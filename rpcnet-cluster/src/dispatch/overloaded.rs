@@ -59,8 +59,8 @@ impl ResilientCall<'_> {
         };
         let mut indexes: Vec<_> = (0..available.workers.len()).filter(is_next).collect();
 
-        // All clients must select the same worker for a request id.
-        if !indexes.is_empty() && self.needs_handover(&available) {
+        // A retry goes to the next worker of its request id. A new call can still reach each of them.
+        if self.last_failure.is_some() && !indexes.is_empty() && self.needs_handover(&available) {
             let candidates: Vec<_> =
                 indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
             indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));

@@ -516,6 +516,23 @@ async fn a_worker_whose_layer_rejects_calls_keeps_its_records_and_releases_other
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_overloaded_worker_does_not_throttle_the_new_request_ids_that_it_owns() {
+    fastrand::seed(1);
+    let cluster = Cluster::with_old_workers(1..3).await;
+    let before = cluster.process(1, 1..3).await.pay(1..401).await;
+    *cluster.bank.rejection.lock() = Some(Reason::Overloaded);
+
+    // Repeats must stay with worker 1, so that most attempts of this client are rejected.
+    let process = cluster.process(2, 1..3).await;
+    let owned = (1..401).zip(before).filter(|(_, worker)| *worker == 1);
+    let repeats = join_all(owned.map(|(id, _)| process.payments.pay(Uuid::from_u128(id), 10))).await;
+    assert!(repeats.iter().all(Result::is_err));
+
+    assert_eq!(process.pay(401..421).await, [2; 20]);
+    cluster.assert_paid_once(420);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_that_rejects_a_query_before_it_knows_the_caller_keeps_the_request_id() {
     let cluster = Cluster::configured(1..3, |server, gate| authenticate(gate(server))).await;
     let before = cluster.process(1, 1..3).await.pay(1..11).await;
