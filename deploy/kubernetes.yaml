@@ -40,9 +40,9 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: RPCNET_MONITORING_TOKEN
               valueFrom: { secretKeyRef: { name: compute, key: monitoring.token } }
-            - { name: RPCNET_RPC_ADDRESS, value: "$(POD_IP):7001" }
-            - { name: RPCNET_GOSSIP_ADDRESS, value: "$(POD_IP):7946" }
-            - { name: RPCNET_HTTP_ADDRESS, value: "0.0.0.0:9090" } # `kubectl port-forward` needs the loopback interface
+            - { name: RPCNET_RPC_ADDRESS, value: "[$(POD_IP)]:7001" } # the brackets work for IPv4 and IPv6
+            - { name: RPCNET_GOSSIP_ADDRESS, value: "[$(POD_IP)]:7946" }
+            - { name: RPCNET_HTTP_ADDRESS, value: "[::]:9090" } # `kubectl port-forward` needs the loopback interface
             - { name: RPCNET_SEEDS, value: "compute-nodes:7946" }
             - { name: RPCNET_SECURITY, value: /run/secrets/compute/security.toml }
             - { name: RPCNET_DRAIN_SECONDS, value: "20" }

@@ -9,6 +9,7 @@ scrape_configs:
   - job_name: rpcnet-compute
     dns_sd_configs:
       - { names: [compute-nodes.default.svc.cluster.local], type: A, port: 9090, refresh_interval: 10s }
+      - { names: [compute-nodes.default.svc.cluster.local], type: AAAA, port: 9090, refresh_interval: 10s }
     scheme: https
     tls_config: { ca_file: /run/secrets/prometheus/ca.crt, server_name: compute-nodes }
     authorization: { credentials_file: /run/secrets/prometheus/monitoring.token }

@@ -2,13 +2,15 @@
 
 use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time::Duration};
 
-use rpcnet::private::text::unquote;
+use rpcnet::private::text::{may_be_secret, redact, unquote};
 
 use crate::{error::StartError, process};
 
 const PREFIX: &str = "RPCNET_";
 
 const ANY_LOCAL_PORT: &str = "127.0.0.1:0";
+
+const HOST_AND_PORT: &str = "a host and a port, such as `10.0.0.5:7946`";
 
 /// With the notice of 2 s and the time to leave, the shutdown fits into the 30 s that Kubernetes waits by default.
 const DRAIN_SECONDS_DEFAULT: u32 = 20;
@@ -38,20 +40,21 @@ impl Environment {
     pub(crate) fn parse(vars: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, StartError> {
         let mut vars = Variables::new(vars);
 
-        let gossip_address = vars.text("RPCNET_GOSSIP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned());
-        let (gossip_host, _) = gossip_address.rsplit_once(':').ok_or_else(|| {
-            invalid("RPCNET_GOSSIP_ADDRESS", &gossip_address, "a host and a port, such as `10.0.0.5:7946`")
-        })?;
+        let gossip_address =
+            vars.addresses("RPCNET_GOSSIP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned());
+        let (gossip_host, _) = gossip_address
+            .rsplit_once(':')
+            .ok_or_else(|| invalid("RPCNET_GOSSIP_ADDRESS", &gossip_address, HOST_AND_PORT))?;
         let drain_seconds = vars.parse("RPCNET_DRAIN_SECONDS", "a whole number of seconds, such as `20`")?;
 
         Ok(Self {
-            seeds: vars.text("RPCNET_SEEDS")?,
+            seeds: vars.addresses("RPCNET_SEEDS")?,
             security_file: vars.text("RPCNET_SECURITY")?,
             allow_plaintext: vars.flag("RPCNET_ALLOW_PLAINTEXT")?,
             cluster_name: vars.text("RPCNET_CLUSTER")?,
-            rpc_address: vars.text("RPCNET_RPC_ADDRESS")?.unwrap_or_else(|| format!("{gossip_host}:0")),
+            rpc_address: vars.addresses("RPCNET_RPC_ADDRESS")?.unwrap_or_else(|| format!("{gossip_host}:0")),
             gossip_address,
-            http_address: vars.text("RPCNET_HTTP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned()),
+            http_address: vars.addresses("RPCNET_HTTP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned()),
             reachable_at: vars
                 .parse("RPCNET_REACHABLE_AT", "an IP address without a port, such as `10.0.0.5`")?,
             label: vars
@@ -106,6 +109,14 @@ impl Variables {
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 
+    /// Rejects a secret here, because the errors of the ports and of the node quote an invalid address.
+    fn addresses(&mut self, name: &'static str) -> Result<Option<String>, StartError> {
+        match self.text(name)? {
+            Some(text) if may_be_secret(&text) => Err(invalid(name, &text, HOST_AND_PORT)),
+            text => Ok(text),
+        }
+    }
+
     fn parse<T: FromStr>(&mut self, name: &'static str, expected: &str) -> Result<Option<T>, StartError> {
         let parse = |text: String| text.parse().map_err(|_| invalid(name, &text, expected));
         self.text(name)?.map(parse).transpose()
@@ -134,5 +145,8 @@ impl Variables {
 }
 
 fn invalid(name: &'static str, value: &str, expected: &str) -> StartError {
-    StartError::Variable { name, problem: format!("got `{}`; set it to {expected}", value.escape_debug()) }
+    StartError::Variable {
+        name,
+        problem: format!("got `{}`; set it to {expected}", redact(value).escape_debug()),
+    }
 }

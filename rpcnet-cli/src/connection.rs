@@ -14,7 +14,8 @@ use rpcnet_cluster::{ClusterMembership, Keyring, Security};
 pub(crate) fn arguments() -> [Arg; 6] {
     [
         arg!(--security <FILE> "Connects with the certificate and the gossip key of this security file")
-            .env("RPCNET_SECURITY"),
+            .env("RPCNET_SECURITY")
+            .hide_env_values(true),
         arg!(--ca <FILE> "Connects with TLS, and trusts the certificates in this PEM file"),
         arg!(--cert <FILE> "The client certificate").requires("key").requires("ca"),
         arg!(--key <FILE> "The private key of the client certificate").requires("cert"),
@@ -33,7 +34,7 @@ pub(crate) fn value<'a>(arguments: &'a ArgMatches, name: &str) -> Option<&'a str
 }
 
 pub(crate) fn read_file(path: &str) -> Result<String, String> {
-    text::read(path).map_err(|error| format!("cannot read {path}: {error}"))
+    text::read(path).map_err(|error| format!("cannot read {}: {error}", text::redact(path)))
 }
 
 /// Opens channels with the credentials of the command.
@@ -142,7 +143,11 @@ fn tls_from_flags(arguments: &ArgMatches) -> rpcnet::Result<Option<Tls>> {
 fn token_options(arguments: &ArgMatches) -> rpcnet::Result<CallOptions> {
     let Some(path) = value(arguments, "token-file") else { return Ok(CallOptions::new()) };
 
+    // The value can be the token itself, in any form.
+    let token = text::read(path)
+        .map_err(|error| format!("cannot read the file of --token-file: {}", error.kind()))?;
+
     let mut metadata = Metadata::new();
-    metadata.insert("authorization", &format!("Bearer {}", read_file(path)?.trim()))?;
+    metadata.insert("authorization", &format!("Bearer {}", token.trim()))?;
     Ok(CallOptions::new().metadata(metadata))
 }

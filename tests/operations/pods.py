@@ -12,6 +12,7 @@ import ssl
 import subprocess
 import threading
 import time
+from typing import NamedTuple
 
 import yaml
 
@@ -26,6 +27,19 @@ DOMAIN = "default.svc.cluster.local"
 # The test mounts an empty file system here.
 RUN = pathlib.Path("/run")
 SECRETS = RUN / "created"
+
+
+class Network(NamedTuple):
+    """The text around the number of a host in its address, and the flags of `ip address add`."""
+
+    prefix: str
+    suffix: str
+    flags: str
+
+
+IPV4 = Network("10.0.0.", "/24", "")
+# Without `nodad`, no process could bind an address in its first second.
+IPV6 = Network("fd00:10::", "/64", "nodad")
 
 
 def run(*command, **options):
@@ -62,14 +76,14 @@ def start(name, *command, **options):
 class TestCluster:
     """A bridge, a DNS server for the headless service, and the secrets. Each test file can create one."""
 
-    def __init__(self, has_stores=False):
-        self.has_stores = has_stores
+    def __init__(self, has_stores: bool = False, network: Network = IPV4) -> None:
+        self.has_stores, self.network = has_stores, network
         assert os.environ.get("RPCNET_ISOLATED"), "this test changes network and mounts; start it with tests/operations/run"
         shell(f"""mount -t tmpfs tmpfs /run
             ip link add pods address 02:00:00:00:00:01 type bridge
-            ip address add 10.0.0.1/24 dev pods
+            ip address add {network.prefix}1{network.suffix} dev pods {network.flags}
             ip link set pods up
-            printf 'nameserver 10.0.0.1\nsearch {DOMAIN}\n' >/run/resolv.conf
+            printf 'nameserver {network.prefix}1\nsearch {DOMAIN}\n' >/run/resolv.conf
             touch /run/hosts""")
         # With systemd, this file is a link into /run.
         resolver = pathlib.Path("/etc/resolv.conf").resolve()
@@ -86,7 +100,7 @@ class TestCluster:
         self.client_tls.check_hostname = False
 
     def start_pod(self, role="worker"):
-        pod = Pod(next(self.numbers), role, self.client_tls, self.has_stores)
+        pod = Pod(next(self.numbers), role, self.client_tls, self.has_stores, self.network)
         self.pods.append(pod)
         self.update_dns()
         return pod
@@ -125,13 +139,13 @@ class TestCluster:
 class Pod:
     """A worker, or the load generator if `role` is "client"."""
 
-    def __init__(self, number, role, client_tls, has_store):
-        self.name, self.ip, self.role, self.client_tls = f"{role}-{number}", f"10.0.0.{number}", role, client_tls
+    def __init__(self, number: int, role: str, client_tls: ssl.SSLContext, has_store: bool, network: Network) -> None:
+        self.name, self.ip, self.role, self.client_tls = f"{role}-{number}", f"{network.prefix}{number}", role, client_tls
         self.is_ready, self.deleted_at, self.liveness = False, float("inf"), []
         shell(f"""ip netns add {self.name}
             ip link add {self.name} type veth peer name eth0 netns {self.name}
             ip link set {self.name} master pods up
-            ip -n {self.name} address add {self.ip}/24 dev eth0
+            ip -n {self.name} address add {self.ip}{network.suffix} dev eth0 {network.flags}
             ip -n {self.name} link set eth0 up
             ip -n {self.name} link set lo up""")
         mount = CONTAINER["volumeMounts"][0]["mountPath"]

@@ -11,7 +11,7 @@ import urllib.request
 
 import yaml
 
-from pods import DEPLOY, RUN, SECRETS, TestCluster, run, start, wait_for
+from pods import DEPLOY, IPV6, RUN, SECRETS, TestCluster, run, start, wait_for
 
 RULES = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"][0]["rules"]
 
@@ -94,7 +94,8 @@ def http_test(metric, labels, per_minute, alerts):
 class Prometheus(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = TestCluster(has_stores=True)
+        # test_kubernetes.py covers IPv4.
+        cls.cluster = TestCluster(has_stores=True, network=IPV6)
         cls.cluster.start_workers(3)
         cls.client = cls.cluster.start_pod("client")
         run("install", "-Dt", RUN / "secrets/prometheus", SECRETS / "ca.crt", SECRETS / "monitoring.token")

@@ -62,6 +62,28 @@ async fn errors_and_debug_output_contain_no_secret() {
 }
 
 #[tokio::test]
+async fn a_secret_in_the_wrong_variable_is_not_in_the_error() {
+    let names =
+        ["SECURITY", "SEEDS", "GOSSIP_ADDRESS", "RPC_ADDRESS", "HTTP_ADDRESS", "REACHABLE_AT", "TAGS"];
+    let key = "5a1e".repeat(16);
+
+    for name in names.map(|name| format!("RPCNET_{name}")) {
+        for (value, secret) in [(&*key, "5a1e"), ("postgres://shop:hunter2@db:5432", "hunter2")] {
+            let error = start_error(&name, value).await;
+            assert!(error.contains(&name) && !error.contains(secret), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_ipv4_address_can_have_brackets_as_in_a_template_for_both_versions() {
+    let vars = ["GOSSIP", "HTTP"].map(|port| format!("RPCNET_{port}_ADDRESS"));
+    let worker = app(&vars.each_ref().map(|name| (&**name, "[127.0.0.1]:0"))).bind().await.unwrap();
+
+    assert_contains(worker.server().unwrap().local_addr(), &["127.0.0.1:"]);
+}
+
+#[tokio::test]
 async fn white_space_quotes_and_empty_values_have_no_effect() {
     let vars = [
         ("RPCNET_LABEL", "replaced"),

@@ -124,7 +124,7 @@ impl SecurityFile {
     fn parse(path: &Path, text: &str) -> Result<Self, SecurityError> {
         let syntax = |error: toml::de::Error| SecurityError::Syntax {
             path: path.to_owned(),
-            cause: error.to_string() + lookalike_hint(text, &error),
+            cause: describe_syntax_error(text, &error),
         };
 
         // The version is checked first, because a newer file can have other settings.
@@ -153,18 +153,24 @@ impl SecurityFile {
     }
 }
 
-/// Returns a hint if the line of an error looks correct, because a character resembles a space or a quote.
-fn lookalike_hint(text: &str, error: &toml::de::Error) -> &'static str {
-    let Some((before, after)) = error.span().and_then(|span| text.split_at_checked(span.start)) else {
-        return "";
-    };
+/// Returns the position and the cause of an error. The message of `toml` would quote the line, but the file can be that of a key.
+fn describe_syntax_error(text: &str, error: &toml::de::Error) -> String {
+    let start = error.span().map_or(0, |span| span.start);
+    let (before, after) = text.split_at_checked(start).unwrap_or(("", text));
+    let line_number = before.split('\n').count();
     let mut line = before.rsplit('\n').take(1).chain(after.lines().take(1)).flat_map(str::chars);
 
-    if line.any(|character| !character.is_ascii() && (is_blank(character) || is_quote(character))) {
+    let cause = if line.any(|character| !character.is_ascii() && (is_blank(character) || is_quote(character)))
+    {
         "the line has a no-break space, an invisible character or a typographic quote; type it again"
+    } else if !text.contains('[') && !text.contains("tls") {
+        "the file has no section `[tls]`; use the path of `security.toml`, and not that of a key, token or certificate"
+    } else if text::may_be_secret(error.message()) {
+        "the line seems to contain a secret; the settings take the paths of files"
     } else {
-        ""
-    }
+        error.message()
+    };
+    format!("line {line_number}: {cause}")
 }
 
 #[derive(Deserialize)]
@@ -191,7 +197,7 @@ impl Security {
     /// Returns an error if one of the files cannot be read or is invalid. See [`SecurityError`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
-        let read = |cause| SecurityError::Read { path: path.to_owned(), cause };
+        let read = |cause| SecurityError::Read { path: text::redact_path(path), cause };
         let text = text::read(path).map_err(read)?;
         let file = SecurityFile::parse(path, &text)?;
         let resolve = |relative: &Path| path.parent().unwrap_or(Path::new("")).join(relative);

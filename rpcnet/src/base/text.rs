@@ -5,7 +5,7 @@
 use std::{
     fmt::{self, Write},
     fs, io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 /// The byte order mark, which some editors on Windows put at the start of a file.
@@ -83,11 +83,49 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
 /// Returns the error of the system, with a hint if the path seems to have stray characters.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path).map_err(|error| match path.to_str() {
-        Some(text) if error.kind() == io::ErrorKind::NotFound && unquote(text) != text => {
+        Some(text)
+            if error.kind() == io::ErrorKind::NotFound && unquote(text) != text && !may_be_secret(text) =>
+        {
             io::Error::new(error.kind(), format!("{error}; remove the white space or quotes around {text:?}"))
         }
         _ => error,
     })
+}
+
+/// Returns whether a text seems to contain a key, a token, PEM text or a URL with a password.
+///
+/// Only the end of each word counts, so that a path with a hash in a folder's name stays visible.
+pub fn may_be_secret(text: &str) -> bool {
+    /// The length of 128 bits in hexadecimal digits, and of 256 bits in base64.
+    const HEX_LEN: usize = 32;
+    const BASE64_LEN: usize = 43;
+    /// A key in base64 has 17 on average, and fewer than 7 once in 6000 keys. A path has fewer.
+    const CAPITALS_MIN: usize = 7;
+
+    let ends_with_key = |word: &str| {
+        let from_end = || word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric()).bytes().rev();
+        let base64 = from_end().take_while(|byte| byte.is_ascii_alphanumeric() || b"+/-_".contains(byte));
+        let base64 = Vec::from_iter(base64.take(BASE64_LEN));
+
+        from_end().take_while(u8::is_ascii_alphanumeric).count() >= HEX_LEN
+            || base64.len() == BASE64_LEN
+                && base64.into_iter().filter(u8::is_ascii_uppercase).count() >= CAPITALS_MIN
+    };
+    let has_password = |word: &str| {
+        word.split_once("://").is_some_and(|(_, rest)| rest.contains('@') || rest.contains("password="))
+    };
+
+    text.contains("-----BEGIN") || split_list(text).any(|word| ends_with_key(word) || has_password(word))
+}
+
+/// Returns a value for an error message, or a placeholder if it [may be a secret](may_be_secret) in the wrong setting.
+pub fn redact(value: &str) -> &str {
+    if may_be_secret(value) { "<hidden: the value looks like a secret>" } else { value }
+}
+
+/// Returns the path of a file that cannot be read, for an error. It can be the secret itself instead of the name of its file.
+pub fn redact_path(path: &Path) -> PathBuf {
+    path.to_str().filter(|_| !path.exists()).map_or_else(|| path.to_owned(), |text| redact(text).into())
 }
 
 /// Logs a warning if a value starts or ends with a blank character.
@@ -137,6 +175,26 @@ mod tests {
     fn escapes_only_characters_that_change_the_layout() {
         let printed = Printable("zöne \"a\\b\"\r\n\u{1b}[2J\u{202e}").to_string();
         assert_eq!(printed, r#"zöne "a\b"\r\n\u{1b}[2J\u{202e}"#);
+    }
+
+    #[test]
+    fn hides_secrets_but_not_paths_and_addresses() {
+        let hex = "5a1e".repeat(16);
+        let secrets = [
+            format!("/etc/shop/{hex}\n"),
+            format!("{hex} # since May"),
+            "q/Zk3vT+8LmWx0/Rb5NcYe7HsUa2/Gd9JfPo4Vi1KwE=".to_owned(),
+            "redis://:hunter2@db".to_owned(),
+        ];
+        let others = [
+            format!("/nix/store/{hex}/tls.key"),
+            format!("{hex}.internal:7946"),
+            "/Users/Ann/Projects/Shop/deploy/secrets/worker/security".to_owned(),
+            "http://orders:7000".to_owned(),
+        ];
+
+        assert_eq!(secrets.each_ref().map(|text| may_be_secret(text)), [true; 4]);
+        assert_eq!(others.each_ref().map(|text| may_be_secret(text)), [false; 4]);
     }
 
     #[test]

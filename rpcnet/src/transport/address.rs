@@ -2,11 +2,11 @@
 
 use std::{
     fmt, io,
-    net::{Ipv6Addr, SocketAddr},
+    net::{Ipv6Addr, SocketAddr, SocketAddrV4},
     path::{Path, PathBuf},
 };
 
-use crate::base::text::{is_blank, split_list, unquote};
+use crate::base::text::{is_blank, may_be_secret, redact, split_list, unquote};
 
 /// The address of a server: `host:port`, where the host is a name or an IP address, or `unix:` and the path of a Unix
 /// domain socket.
@@ -16,7 +16,8 @@ use crate::base::text::{is_blank, split_list, unquote};
 /// file and exists only on Linux. Text that starts with `unix:` is never parsed as a host.
 ///
 /// White space and quotes around the text are ignored. A link-local IPv6 address has the number or the name of its interface as its
-/// zone: `[fe80::11%3]:7000` or `[fe80::11%eth0]:7000`.
+/// zone: `[fe80::11%3]:7000` or `[fe80::11%eth0]:7000`. An IPv4 address can have brackets too, so that the template `[$IP]:7000`
+/// works for both versions.
 ///
 /// ```
 /// use rpcnet::Address;
@@ -58,7 +59,10 @@ impl Address {
             let address = Self::from(item);
             match address.check_connectable() {
                 Ok(()) => Ok(address),
-                Err(error) => Err(invalid_address_error(format!("invalid address `{address}`: {error}"))),
+                Err(error) => Err(invalid_address_error(format!(
+                    "invalid address `{}`: {error}",
+                    redact(&address.to_string())
+                ))),
             }
         };
 
@@ -136,6 +140,8 @@ impl Address {
     /// Checks whether the address has the form `host:port`, or is a Unix domain socket.
     pub(crate) fn check_form(&self) -> io::Result<()> {
         let Some((problem, example)) = self.host_and_port().and_then(find_problem) else { return Ok(()) };
+        let is_secret = self.host_and_port().is_some_and(may_be_secret);
+        let example = if is_secret { "orders.internal:7000" } else { &example };
         Err(invalid_address_error(format!("{problem}; use `host:port`, such as `{example}`")))
     }
 
@@ -228,6 +234,11 @@ pub(super) fn strip_brackets(host: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
+fn parse_ipv4_in_brackets(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.strip_prefix('[')?.split_once("]:")?;
+    Some(SocketAddrV4::new(ip.parse().ok()?, port.parse().ok()?).into())
+}
+
 pub(crate) fn is_abstract_socket(name: &Path) -> bool {
     name.as_os_str().as_encoded_bytes().starts_with(b"\0")
 }
@@ -267,7 +278,9 @@ impl From<&str> for Address {
             Some(path) => Self(AddressKind::Unix(parse_unix_socket_name(path))),
             None => text
                 .parse::<SocketAddr>()
-                .map_or_else(|_| Self(AddressKind::HostPort(text.to_owned())), Self::from),
+                .ok()
+                .or_else(|| parse_ipv4_in_brackets(text))
+                .map_or_else(|| Self(AddressKind::HostPort(text.to_owned())), Self::from),
         }
     }
 }

@@ -61,11 +61,21 @@ impl Transport for Tcp {
     fn listen<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listen = |addr| open_listener(self.check_addr_allowed(addr)?);
-            let listener = listen_on_any(at.resolve().await?, listen)?;
+            let listener = listen_on_any(with_ipv4_fallback(at.resolve().await?), listen)?;
             let local_addr = listener.local_addr()?;
             Ok(Box::new(TcpSocketListener { listener, local_addr }) as Box<dyn Listener>)
         })
     }
+}
+
+/// `[::]` stands for all interfaces, also on a host whose kernel has no IPv6.
+fn with_ipv4_fallback(mut addrs: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    if let [SocketAddr::V6(addr)] = addrs[..]
+        && addr.ip().is_unspecified()
+    {
+        addrs.push(([0, 0, 0, 0], addr.port()).into());
+    }
+    addrs
 }
 
 /// Explains a link-local IPv6 address without an interface, which Linux rejects only as an invalid argument.

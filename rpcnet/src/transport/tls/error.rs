@@ -8,6 +8,7 @@ use std::{
 };
 
 use super::{super::Address, pem::PemOrigin};
+use crate::base::text::redact_path;
 
 /// The reason why certificates could not be loaded or created.
 ///
@@ -103,7 +104,7 @@ const VERSION_3_HINT: &str = "create version 3; with `openssl x509 -req`, add `-
 
 impl TlsError {
     pub(super) fn read_error(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        |cause| Self::Read { path: path.to_owned(), cause }
+        |cause| Self::Read { path: redact_path(path), cause }
     }
 }
 

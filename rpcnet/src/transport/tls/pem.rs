@@ -122,7 +122,7 @@ impl PemText {
                 Err(TlsError::NoPemItems { origin: self.origin.clone(), what })
             }
             Ok(certificates) => Ok(certificates),
-            Err(error) => Err(self.invalid_pem_error(what, error)),
+            Err(error) => Err(self.invalid_pem_error(what, describe(&error))),
         }
     }
 
@@ -136,7 +136,7 @@ impl PemText {
                 self.invalid_pem_error(what, "it has a password; remove it with `openssl pkey`")
             }
             pem::Error::NoItemsFound => TlsError::NoPemItems { origin: self.origin.clone(), what },
-            error => self.invalid_pem_error(what, error),
+            error => self.invalid_pem_error(what, describe(&error)),
         })
     }
 
@@ -153,7 +153,6 @@ impl PemText {
 
         let mut cleaned = String::new();
         for line in String::from_utf8_lossy(bytes).split(['\n', '\r']).map(text::unquote) {
-            // The parser's error would contain the line, which can be a private key.
             if line.starts_with(BEGIN_MARKER) && line.contains(END_MARKER) {
                 return Err(self.invalid_pem_error(what, "its line breaks are missing, or written as `\\n`"));
             }
@@ -168,6 +167,16 @@ impl PemText {
 
     pub(super) fn invalid_pem_error(&self, what: &'static str, why: impl fmt::Display) -> TlsError {
         TlsError::InvalidPem { origin: self.origin.clone(), what, why: why.to_string() }
+    }
+}
+
+/// The parser's own messages contain bytes of the text, which can be a private key.
+fn describe(error: &pem::Error) -> &'static str {
+    match error {
+        pem::Error::IllegalSectionStart { .. } => "a line with `-----BEGIN` does not end with `-----`",
+        pem::Error::MissingSectionEnd { .. } => "the line `-----END …-----` is missing",
+        pem::Error::SectionTooLarge => "it is too large",
+        _ => "the text between its markers is not base64",
     }
 }
 
