@@ -2,7 +2,12 @@
 
 use std::{ffi::OsString, fmt};
 
-use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
+use rpcnet::{
+    Address, Server, ServerBuilder,
+    private::text::trim,
+    schema::Schema,
+    transport::{IdentityPattern, Transport},
+};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, ResilientClient, Security,
     WorkerRegistry,
@@ -164,8 +169,9 @@ impl AppBuilder {
     ///
     /// # Errors
     ///
-    /// Returns an error if a port or the store cannot be opened, or if clients would reject the certificate.
+    /// Returns an error if a port or the store cannot be opened, or if clients or other workers would reject the certificate.
     pub async fn bind(mut self) -> Result<App, StartError> {
+        self.security.iter().try_for_each(check_client_auth)?;
         self.start_logs();
         let http = self.bind_http().await?;
         let server = self.server_builder().await?;
@@ -254,7 +260,11 @@ impl AppBuilder {
             server = store::add_store(server, url).await?;
         }
 
-        Ok(self.server_settings.drain(..).fold(server, |server, configure| configure(server)))
+        let mut server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
+        if let Some(security) = &self.security {
+            server.set_default_gateways(worker_identities(security));
+        }
+        Ok(server)
     }
 
     fn node_builder(&mut self) -> ClusterMembershipBuilder {
@@ -296,6 +306,28 @@ impl fmt::Debug for AppBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AppBuilder").field("security", &self.security).finish_non_exhaustive()
     }
+}
+
+/// Returns the patterns in `servers` that name workers. One for a whole domain, such as `spiffe://prod/*`, matches clients too.
+fn worker_identities(security: &Security) -> Vec<IdentityPattern> {
+    let is_specific = |pattern: &IdentityPattern| {
+        let text = pattern.to_string();
+        let path = text.split_once("://").and_then(|(_, rest)| rest.split_once('/'));
+        !text.starts_with('*') && path.is_none_or(|(_, path)| path != "*")
+    };
+
+    security.tls().server_identities().iter().filter(|pattern| is_specific(pattern)).cloned().collect()
+}
+
+/// Each worker is a client too: it passes keyed HTTP calls to the worker of their key.
+fn check_client_auth(security: &Security) -> Result<(), StartError> {
+    if !security.tls().lacks_client_auth() {
+        return Ok(());
+    }
+
+    let problem = "the certificate is not valid for clients, so other workers would reject the calls of this one; issue it with \
+                   both usages, `server auth` and `client auth`";
+    Err(StartError::Variable { name: "RPCNET_SECURITY", problem: problem.to_owned() })
 }
 
 /// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.

@@ -7,7 +7,7 @@ use rustls::{
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::CryptoProvider,
     pki_types::CertificateDer,
-    server::WebPkiClientVerifier,
+    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
     version::TLS13,
 };
@@ -47,6 +47,8 @@ pub(super) struct LoadedConfig {
     pub(super) client_config: Option<Arc<ClientConfig>>,
     /// The certificate verifier in `client_config`, which does not expose it.
     pub(super) server_verifier: Option<Arc<dyn ServerCertVerifier>>,
+    /// The verifier with which a server checks its clients. `None` without roots.
+    pub(super) client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// The local certificate and its intermediate certificates. Empty without a certificate.
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// `None` without a certificate.
@@ -100,6 +102,7 @@ impl LoadedConfig {
             || roots.as_ref().is_some_and(|(_, is_development)| *is_development);
         let roots = roots.map(|(roots, _)| Arc::new(roots));
         let verifier = roots.as_ref().map(|roots| build_server_verifier(roots, settings, provider));
+        let client_verifier = roots.as_ref().map(|roots| build_client_verifier(roots, settings, provider));
         Ok(Self {
             client_config: verifier
                 .as_ref()
@@ -108,7 +111,8 @@ impl LoadedConfig {
             chain: local.as_ref().map(|local| local.certified_key.cert.clone()).unwrap_or_default(),
             server_config: local
                 .as_ref()
-                .map(|local| build_server_config(local, roots.as_ref(), settings, provider)),
+                .map(|local| build_server_config(local, client_verifier.clone(), settings, provider)),
+            client_verifier,
             identity: local.as_ref().and_then(|local| local.identity.clone()),
             expires_at: local.map(|local| local.expires_at),
             is_development,
@@ -191,6 +195,16 @@ fn build_server_verifier(
     Arc::new(IdentityVerifier::new(roots, settings.server_identities.clone(), algorithms))
 }
 
+fn build_client_verifier(
+    roots: &Arc<RootCertStore>,
+    settings: &TlsSettings,
+    provider: &Arc<CryptoProvider>,
+) -> Arc<dyn ClientCertVerifier> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
+    let verifier = if settings.allow_anonymous { verifier.allow_unauthenticated() } else { verifier };
+    verifier.build().expect("it fails only without roots or for invalid revocation lists")
+}
+
 fn build_client_config(
     local: Option<&LocalCertificate>,
     verifier: &Arc<dyn ServerCertVerifier>,
@@ -216,22 +230,15 @@ fn build_client_config(
 
 fn build_server_config(
     local: &LocalCertificate,
-    roots: Option<&Arc<RootCertStore>>,
+    client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     settings: &TlsSettings,
     provider: &Arc<CryptoProvider>,
 ) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&[&TLS13])
         .expect("the provider supports TLS 1.3");
-    let builder = match roots {
-        Some(roots) => {
-            let verifier =
-                WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
-            let verifier = if settings.allow_anonymous { verifier.allow_unauthenticated() } else { verifier };
-            builder.with_client_cert_verifier(
-                verifier.build().expect("it fails only without roots or for invalid revocation lists"),
-            )
-        }
+    let builder = match client_verifier {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
     };
     let mut config =

@@ -22,7 +22,7 @@ use std::{fmt, io, net::IpAddr, sync::Arc, time::SystemTime};
 
 use parking_lot::{Mutex, RwLock};
 use rustls::{
-    ClientConfig, ServerConfig,
+    CertificateError, ClientConfig, ServerConfig,
     crypto::CryptoProvider,
     pki_types::{ServerName, UnixTime},
 };
@@ -42,7 +42,9 @@ use self::{
     loaded_config::{LoadedConfig, PemContents, PemSources},
     stream::EncryptedStream,
 };
-use super::{AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Transport};
+use super::{
+    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, IdentityPattern, Listener, Transport,
+};
 
 /// TLS 1.3 over TCP, for servers and clients.
 ///
@@ -175,6 +177,30 @@ impl Tls {
     /// Returns the identity of the local certificate, or `None` without a certificate.
     pub fn identity(&self) -> Option<Identity> {
         self.inner.loaded_config().identity.clone()
+    }
+
+    /// Returns the patterns of [`TlsBuilder::server_identity`], for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn server_identities(&self) -> &[IdentityPattern] {
+        &self.inner.settings.server_identities
+    }
+
+    /// Returns whether the extended key usage of the local certificate excludes clients, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn lacks_client_auth(&self) -> bool {
+        let loaded = self.inner.loaded_config();
+        let (Some(verifier), [certificate, intermediates @ ..]) =
+            (&loaded.client_verifier, &loaded.chain[..])
+        else {
+            return false;
+        };
+
+        matches!(
+            verifier.verify_client_cert(certificate, intermediates, UnixTime::now()),
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }
+            ))
+        )
     }
 
     /// Returns a transport with the same certificates for `rpcnet-http`. It also accepts clients without a certificate, such as
