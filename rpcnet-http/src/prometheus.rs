@@ -15,6 +15,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rpcnet::{
     Identity, KeyedCallMonitor, MethodLoad, ServerLoad,
     metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations, fallback_messages},
+    private::text::Printable,
     transport::tls::certificate_expiries,
 };
 use rpcnet_cluster::{
@@ -78,7 +79,20 @@ pub(crate) async fn render(process: &Process) -> String {
     if process.client.lock().is_some() {
         out.workers(process.workers());
     }
-    out.0
+    escape_control_characters(&out.0)
+}
+
+/// Labels contain text of other nodes, which must not control the terminal of a user with `curl`. The format has no escapes for
+/// these characters, so the label gets the text of one. This includes the labels from the recorder.
+fn escape_control_characters(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\n' | ' '..='~' => escaped.push(character),
+            _ => escaped += &Printable(character).to_string().replace('\\', r"\\"),
+        }
+    }
+    escaped
 }
 
 fn state_name(state: NodeState) -> String {

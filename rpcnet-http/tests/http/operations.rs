@@ -242,3 +242,13 @@ async fn the_label_of_an_ejected_worker_is_escaped_in_the_metrics() {
 
     get(&server.http, "/metrics").await.assert(200, r#"circuit_changes_total{worker="a\\\nb\\\"c\\\\d","#);
 }
+
+#[tokio::test]
+async fn the_metrics_escape_control_characters_in_labels() {
+    let server = Server::builder().register("a\x1b[2J\r\n\u{9b}\u{202e}", |bytes| async { Ok(bytes) });
+    let TestServer { http, .. } = &TestServer::start_with(HttpServer::builder(), server).await;
+
+    let metrics = get(http, "/metrics").await;
+    metrics.assert(200, r#"{rpc_method="a\\u{1b}[2J\\r\n\\u{9b}\\u{202e}"}"#);
+    assert!(!metrics.body.contains(|character: char| character.is_control() && character != '\n'));
+}
