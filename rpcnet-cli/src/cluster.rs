@@ -34,6 +34,7 @@ pub(crate) fn arguments() -> Vec<Arg> {
     let own = [
         arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas")
             .env("RPCNET_SEEDS")
+            .hide_env_values(true)
             .aliases(["seed", "address"]),
         arg!(--cluster <NAME> "The name of the cluster, if it is not `rpcnet`").env("RPCNET_CLUSTER"),
     ];
@@ -232,7 +233,7 @@ impl Cluster {
             Ok(View { seen_by, members }) => format!(
                 "{seen_by} knows no node `{name}`; it knows {}\n\
                  If that process runs, it has not joined: compare its seeds, cluster name and gossip key with those of {seen_by}.",
-                units::list(members.iter().map(Member::name))
+                units::list(members.iter().filter(|member| member.is_visible()).map(Member::name))
             ),
             Err(reason) => format!("cannot look up `{name}`: {reason}"),
         }

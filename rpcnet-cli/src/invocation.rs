@@ -7,10 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use clap::{Arg, ArgMatches, arg};
+use clap::{Arg, ArgAction, ArgMatches, arg};
 use futures_util::{StreamExt, stream};
 use rpcnet::{
-    Address, CallError, CallInvoker, CallOptions, Channel, Codec, Idempotency, Request, Response, Status,
+    Address, CallError, CallInvoker, CallOptions, Channel, Codec, Idempotency, InvalidMetadata, Request,
+    Response, Status,
     private::text,
     schema::{MethodSchema, Schema},
 };
@@ -31,7 +32,7 @@ pub(crate) const INPUT_BYTES_MAX: u64 = 64 << 20;
 /// The number of workers that are asked for a method's schema at once. Usually the first one has it.
 const CONCURRENT_SCHEMAS_MAX: usize = 3;
 
-pub(crate) fn arguments() -> [Arg; 6] {
+pub(crate) fn arguments() -> [Arg; 7] {
     [
         arg!(<METHOD> "The full name, such as Orders/place"),
         arg!([ARGUMENTS] "A JSON object with the arguments by name, @FILE, or - for standard input")
@@ -41,6 +42,8 @@ pub(crate) fn arguments() -> [Arg; 6] {
             .conflicts_with("worker"),
         arg!(--timeout <DURATION> "The timeout of a call, such as 500ms [default: that of the method]")
             .value_parser(parse_duration),
+        arg!(--metadata <PAIR> "Sends NAME=VALUE with the call; repeat it for several pairs")
+            .action(ArgAction::Append),
         arg!(--schema <FILE> "Reads the schema from this file, for workers that do not serve it"),
     ]
 }
@@ -92,7 +95,7 @@ impl Invocation {
         }
 
         let own_timeout = method.as_ref().and_then(|method| method.timeout_ms).map(Duration::from_millis);
-        let mut options = cluster.connector.options();
+        let mut options = with_metadata(cluster.connector.options(), arguments)?;
         if let Some(timeout) = arguments.get_one::<Duration>("timeout").copied().or(own_timeout) {
             options = options.timeout(timeout);
         }
@@ -177,6 +180,26 @@ pub(crate) fn error_text(response: &Response) -> String {
         Err(CallError::App(error)) => format!("{error:?}"),
         _ => to_json(&response.payload),
     }
+}
+
+/// Adds the pairs of `--metadata` to the token. No error quotes a pair, which can contain a secret.
+fn with_metadata(options: CallOptions, arguments: &ArgMatches) -> Result<CallOptions, String> {
+    let Some(pairs) = arguments.get_many::<String>("metadata") else { return Ok(options) };
+    let mut metadata = options.get_metadata().cloned().unwrap_or_default();
+
+    for (number, pair) in (1..).zip(pairs) {
+        let added =
+            pair.split_once('=').map(|(name, value)| metadata.insert(&name.to_ascii_lowercase(), value));
+        let problem = match added {
+            Some(Ok(())) => continue,
+            None | Some(Err(InvalidMetadata::Name { .. })) => {
+                "write it as NAME=VALUE, with only letters, digits, `-`, `_` and `.` in the name".to_owned()
+            }
+            Some(Err(error)) => error.to_string(),
+        };
+        return Err(format!("pair {number} of --metadata is invalid: {problem}"));
+    }
+    Ok(options.metadata(metadata))
 }
 
 fn read_arguments(argument: &str) -> Result<String, String> {

@@ -1,6 +1,7 @@
 //! The command `rpcnet members`.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     process::ExitCode,
     time::{Duration, SystemTime},
@@ -17,10 +18,14 @@ use crate::{
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The number of failed and left nodes in the table. A node remembers thousands.
+const DEPARTED_ROWS_MAX: usize = 5;
+
 pub(super) fn command() -> Command {
     Command::new("members")
         .about("Lists the nodes of a cluster with their state, services, version and tags")
         .arg(cluster::address_argument())
+        .arg(arg!(--all "Lists all nodes that have failed or left, instead of the first five"))
         .arg(arg!(-w --watch "Keeps running, and prints each change"))
         .args(cluster::arguments())
 }
@@ -32,7 +37,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     match (arguments.get_flag("json"), arguments.get_flag("watch")) {
         (true, true) => output::json::print_line(&view_json(view)),
         (true, false) => output::json::print(&view_json(view)),
-        (false, _) => print_view(view),
+        (false, _) => print_view(view, arguments.get_flag("all")),
     }
 
     if arguments.get_flag("watch") {
@@ -66,20 +71,35 @@ async fn watch(mut cluster: Cluster, is_json: bool) -> rpcnet::Result<()> {
     }
 }
 
-fn print_view(view: &View) {
-    let (cut_off, reachable): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| member.is_cut_off);
+fn print_view(view: &View, lists_all: bool) {
+    let (cut_off, own_side): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| member.is_cut_off);
+    let (mut reachable, mut departed): (Vec<_>, Vec<_>) =
+        own_side.into_iter().partition(|member| member.is_visible());
+    let running_count = reachable.len();
+
+    // A failed worker matters most, and then the node that has started last.
+    departed.sort_by_key(|member| (member.rpc_addr.is_none(), member.state, Reverse(member.generation)));
+    let omitted = if lists_all { 0 } else { departed.len().saturating_sub(DEPARTED_ROWS_MAX) };
+    reachable.extend(&departed[..departed.len() - omitted]);
 
     if cut_off.is_empty() {
         table(&reachable).print("");
     } else {
         output::line([Tone::Bad.text("The network is partitioned.")]);
-        for (title, side) in
-            [(format!("The side of {}", view.seen_by), &reachable), ("The other side".to_owned(), &cut_off)]
-        {
+        for (title, side, count) in [
+            (format!("The side of {}", view.seen_by), &reachable, running_count),
+            ("The other side".to_owned(), &cut_off, cut_off.len()),
+        ] {
             output::blank_line();
-            output::line([Tone::Strong.text(format_args!("{title}: {}", units::count(side.len(), "node")))]);
+            output::line([Tone::Strong.text(format_args!("{title}: {}", units::count(count, "node")))]);
             table(side).print("  ");
         }
+    }
+
+    if omitted > 0 {
+        output::line([
+            Tone::Faint.text(format_args!("and {omitted} more that have failed or left; --all lists them"))
+        ]);
     }
 
     let mut counts = BTreeMap::<_, usize>::new();

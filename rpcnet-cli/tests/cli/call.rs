@@ -44,7 +44,7 @@ fn the_exit_status_tells_whether_the_method_ran() {
     cluster
         .run(&["call", "Orders/double", r#"{"number": "1"}"#])
         .expect(2, &["number: u128", "rpcnet describe Orders/double"]);
-    cluster.run(&["call", "Orders/duble"]).expect(2, &["Orders has double, hang, place"]);
+    cluster.run(&["call", "Orders/duble"]).expect(2, &["Orders has double, hang, metadata"]);
     let failure = &cluster.run(&["call", "Orders/duble", "--json"]).json()["failure"];
     assert!(failure["message"].as_str().unwrap().contains("Orders has double"), "{failure}");
     cluster
@@ -151,4 +151,26 @@ fn calls_a_server_that_serves_neither_its_members_nor_its_schema() {
     let schema = cluster.secrets.path().join("schema.json");
     std::fs::write(&schema, rpcnet::schema::Schema::of::<crate::node::OrdersClient>().to_json()).unwrap();
     assert_eq!(run(&["call", "Orders/place", &order(1), "--schema", schema.to_str().unwrap()]).json(), 1);
+}
+
+#[test]
+fn sends_metadata_beside_the_token() {
+    let mut cluster = TestCluster::new();
+    let _worker = cluster.start("shop-1", "worker");
+    let token = cluster.secrets.path().join("token");
+    std::fs::write(&token, "secret\n").unwrap();
+
+    let session = r#"{"session": "0c9d1f0e-5b7a-4f7e-8f55-3a1b2c3d4e5f"}"#;
+    let call = |flags: &[&str]| cluster.run(&[&["call", "Orders/metadata", session], flags].concat());
+
+    let flags =
+        ["--metadata", "tenant=acme", "--metadata", "X-Query=a=b", "--token-file", token.to_str().unwrap()];
+    for route in [&[][..], &["--worker", "shop-1"]] {
+        let expected = json!(["authorization: Bearer secret", "tenant: acme", "x-query: a=b"]);
+        assert_eq!(call(&[&flags, route].concat()).json(), expected);
+    }
+
+    for invalid in ["authorization: Bearer hunter2", "authorization: Bearer hunter2=="] {
+        assert!(!call(&["--metadata", invalid]).expect(2, &["NAME=VALUE"]).stderr.contains("hunter2"));
+    }
 }

@@ -59,6 +59,34 @@ async fn members_reads_all_pages_of_a_large_cluster() {
     assert_eq!(labelled, Vec::from_iter((1..=41).map(|number| format!("\"node-{number}\""))));
 }
 
+#[tokio::test]
+async fn members_lists_the_running_nodes_first_and_only_a_few_departed_ones() {
+    let first = ClusterMembership::builder().label("shop").join().await.unwrap();
+    for number in 1..=8 {
+        let node = ClusterMembership::builder().label(format!("job-{number}")).seeds([first.local_addr()]);
+        let node = node.join().await.unwrap();
+        node.joined().await;
+        node.leave().await;
+    }
+
+    let mut events = first.subscribe();
+    while first.visible_nodes().len() > 1 {
+        events.recv().await;
+    }
+
+    let members = async |flags: &[&str]| {
+        let mut command = rpcnet(&[&["members", &*first.local_addr().to_string()], flags].concat());
+        tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap()
+    };
+    let output = members(&[]).await;
+    assert!(output.stdout.lines().nth(1).unwrap().starts_with("shop"), "{output:?}");
+    assert_eq!(output.expect(0, &["3 more", "--all"]).stdout.matches("job-").count(), 5);
+
+    for flag in ["--all", "--json"] {
+        assert_eq!(members(&[flag]).await.stdout.matches("job-").count(), 8);
+    }
+}
+
 #[test]
 fn watch_prints_changes_even_after_the_death_of_its_seed() {
     let mut cluster = TestCluster::new();
@@ -111,7 +139,7 @@ fn the_example_of_describe_works_in_a_shell() {
     let mut cluster = TestCluster::new();
     let _worker = cluster.start("shop-1", "worker");
 
-    for method in ["Orders/place", "Orders/worker", "Orders/scale", "Orders/sum"] {
+    for method in ["Orders/place", "Orders/worker", "Orders/metadata", "Orders/scale", "Orders/sum"] {
         let description = cluster.run(&["describe", method]);
         let example = description.stdout.lines().last().unwrap().replace("rpcnet call", "\"$0\" call");
 

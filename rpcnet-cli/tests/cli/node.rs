@@ -50,6 +50,9 @@ pub(crate) trait Orders {
 
     async fn hang(&self) -> rpcnet::Result<()>;
 
+    /// Returns the metadata of the call.
+    async fn metadata(&self, session: Uuid) -> rpcnet::Result<Vec<String>>;
+
     async fn scale(&self, factor: u64, numbers: Streaming<u64>) -> rpcnet::Result<Streaming<u64>>;
 
     async fn sum(&self, numbers: Streaming<u64>) -> rpcnet::Result<u64>;
@@ -89,6 +92,11 @@ impl Orders for Desk {
 
     async fn hang(&self) -> rpcnet::Result<()> {
         std::future::pending().await
+    }
+
+    async fn metadata(&self, _session: Uuid) -> rpcnet::Result<Vec<String>> {
+        let context = Context::current().unwrap();
+        Ok(context.metadata().iter().map(|(name, value)| format!("{name}: {value}")).collect())
     }
 
     async fn scale(&self, factor: u64, numbers: Streaming<u64>) -> rpcnet::Result<Streaming<u64>> {

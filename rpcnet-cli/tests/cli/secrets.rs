@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path, process::Command};
 
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
+use rpcnet_app::App;
 use rpcnet_cluster::Security;
 
 use crate::test_cluster::{Output, TestCluster, rpcnet};
@@ -53,6 +55,147 @@ fn never_overwrites_and_rejects_invalid_names() {
     assert_eq!(keys(), before);
 
     secrets(folder.path(), &["issue", "--worker", "worker", "--out", "renewed"]).expect(0, &["renewed"]);
+}
+
+/// Returns whether the certificate in a folder has a DNS name.
+fn has_name(folder: &Path, name: &str) -> bool {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(&fs::read(folder.join("tls.crt")).unwrap()).unwrap();
+    pem.contents.windows(name.len()).any(|part| part == name.as_bytes())
+}
+
+#[test]
+fn only_the_worker_gets_the_names_of_init() {
+    let folder = tempfile::tempdir().unwrap();
+    secrets(folder.path(), &["init", ".", "--dns", "shop.example"]).expect(0, &[]);
+
+    assert!(has_name(&folder.path().join("worker"), "shop.example"));
+    assert!(!has_name(&folder.path().join("client"), "shop.example"));
+}
+
+#[test]
+fn a_renewal_keeps_the_names_or_reports_those_that_it_drops() {
+    let folder = tempfile::tempdir().unwrap();
+    let issue = |arguments: &[&str]| secrets(folder.path(), &[&["issue"], arguments].concat());
+    let has_name = |out: &str, name| has_name(&folder.path().join(out), name);
+    secrets(folder.path(), &["init", "--dns", "shop.example", "--dns", "192.0.2.7"]).expect(0, &[]);
+
+    issue(&["--worker", "worker", "--out", "kept"]).expect(0, &["shop.example", "192.0.2.7"]);
+    assert!(has_name("kept", "shop.example"));
+
+    issue(&["--worker", "worker", "--out", "replaced", "--dns", "new.example"])
+        .expect(0, &["drops", "shop.example"]);
+    assert!(has_name("replaced", "new.example") && !has_name("replaced", "shop.example"));
+
+    // `init` of release 0.2.1 has given clients the names of the worker.
+    issue(&["--client", "ops", "--dns", "shop.example", "--dns", "ops.internal"]).expect(0, &[]);
+    issue(&["--client", "ops", "--out", "ops"]).expect(0, &["drops shop.example"]);
+    assert!(has_name("ops", "ops.internal") && !has_name("ops", "shop.example"));
+}
+
+#[test]
+fn no_error_contains_a_secret_that_is_in_the_wrong_place() {
+    let cluster = TestCluster::new();
+    let folder = cluster.secrets.path().join("client");
+    let read = |name| fs::read_to_string(folder.join(name)).unwrap();
+    let [key, token, pem, toml] = ["gossip.keys", "monitoring.token", "tls.key", "security.toml"].map(read);
+    let (key, token, pem_line) = (key.trim(), token.trim(), pem.lines().nth(2).unwrap());
+    let base64 = "q/Zk3vT+8LmWx0/Rb5NcYe7HsUa2/Gd9JfPo4Vi1KwE=";
+
+    let files = [
+        ("hex.toml", toml.replace("gossip.keys", key)),
+        ("base64.toml", toml.replace("gossip.keys", base64)),
+        ("unquoted.toml", toml.replace("\"gossip.keys\"", key)),
+        ("section.toml", format!("gossip = '{key}'")),
+        ("pem.toml", toml.replace("\"tls.key\"", &format!("\"\"\"{pem}\"\"\""))),
+        ("line.toml", toml.replace("tls.key", "line.key")),
+        ("line.key", format!("-----BEGIN PRIVATE KEY----- {pem_line}\n-----END PRIVATE KEY-----\n")),
+    ];
+    files.iter().for_each(|(name, text)| fs::write(folder.join(name), text).unwrap());
+
+    let mut mistakes = Vec::from_iter(files.iter().map(|(name, _)| ["--security", *name]));
+    mistakes.extend(["gossip.keys", "monitoring.token", "tls.key", key].map(|file| ["--security", file]));
+    mistakes.extend([["--token-file", token], ["--token-file", "hunter2"], ["--ca", base64]]);
+    mistakes.extend([["--seeds", key], ["--seeds", "redis://shop:hunter2@db:6379"]]);
+
+    let bytes = format!("{:?}", &pem_line.as_bytes()[..8]);
+    let parts =
+        [&key[..16], &token[..16], &pem_line[..16], &base64[20..], "hunter2", bytes.trim_matches(['[', ']'])];
+    let mut leaks = Vec::new();
+    for mistake in mistakes {
+        let mut command = cluster.command(&[&["members"], &mistake[..]].concat());
+        let output = Output::of(command.current_dir(&folder));
+
+        if parts.iter().any(|part| output.expect(2, &[]).stderr.contains(part)) {
+            leaks.push(output.stderr);
+        }
+    }
+    assert!(leaks.is_empty(), "{leaks:#?}");
+
+    let help =
+        Output::of(rpcnet(&["members", "--help"]).env("RPCNET_SECURITY", key).env("RPCNET_SEEDS", key));
+    assert!(!help.expect(0, &["RPCNET_SECURITY"]).stdout.contains(key));
+}
+
+#[tokio::test]
+async fn a_worker_whose_certificate_is_only_for_servers_does_not_start() {
+    let cluster = TestCluster::new();
+    let path = |name| cluster.secrets.path().join(name);
+    let read = |name| fs::read_to_string(path(name)).unwrap();
+    let key = |name| KeyPair::from_pem(&read(name)).unwrap();
+
+    let mut params = CertificateParams::default();
+    params.subject_alt_names = vec![SanType::URI("spiffe://prod/workers/worker".try_into().unwrap())];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let issuer = Issuer::from_ca_cert_pem(&read("ca.crt"), key("ca.key")).unwrap();
+    fs::write(path("worker/tls.crt"), params.signed_by(&key("worker/tls.key"), &issuer).unwrap().pem())
+        .unwrap();
+
+    let settings = App::from_vars([("RPCNET_SECURITY", cluster.security_file("worker"))]).unwrap();
+    let error = settings.bind().await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("RPCNET_SECURITY") && error.contains("`client auth`"), "{error}");
+}
+
+#[cfg(unix)]
+#[test]
+fn the_steps_in_the_book_lock_out_a_stolen_folder() {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../book/src/operations/stolen-secrets.md");
+    let page = fs::read_to_string(page).unwrap();
+    let scripts = page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    let [create, steps @ ..]: [&str; 4] = Vec::from_iter(scripts).try_into().unwrap();
+
+    let (mut cluster, home) = (TestCluster::new(), tempfile::tempdir().unwrap());
+    std::os::unix::fs::symlink(cluster.secrets.path(), home.path().join("secrets")).unwrap();
+    let shell = |script: &str| {
+        let script = format!("rpcnet() {{ \"$0\" \"$@\"; }}\n{}\n{script}", create.lines().last().unwrap());
+        let mut command = Command::new("sh");
+        command.args(["-ec", &script, env!("CARGO_BIN_EXE_rpcnet")]).current_dir(&home);
+        Output::of(&mut command).expect(0, &[]);
+    };
+
+    shell("cp -R secrets/client stolen");
+    let thief = |seed: &str| {
+        let arguments = ["call", "Orders/worker", "--security", "stolen/security.toml", "--seeds", seed];
+        Output::of(rpcnet(&arguments).current_dir(&home)).status
+    };
+    let mut worker = cluster.start("shop-0", "app");
+    cluster.wait_for(&["call", "Orders/worker"], &["shop-0"]);
+    assert_eq!([thief(&worker.gossip), thief(&worker.rpc)], [0, 0]);
+
+    shell(create);
+    for (number, step) in (1..).zip(steps) {
+        // A client and a new worker with the files of this step work with the worker of the previous one.
+        shell(step);
+        cluster.run(&["call", "Orders/worker", "--worker", &worker.rpc]).expect(0, &["shop-"]);
+
+        let label = format!("shop-{number}");
+        worker = cluster.restart(worker, &label, "app");
+        cluster.wait_for(&["call", "Orders/worker", "--worker", &label], &[&label]);
+    }
+    assert_eq!([thief(&worker.gossip), thief(&worker.rpc)], [2, 2]);
+
+    // A thief can also get the new root, which is public.
+    shell("cp secrets/ca.crt stolen");
+    assert_eq!([thief(&worker.gossip), thief(&worker.rpc)], [2, 2]);
 }
 
 #[test]

@@ -162,6 +162,15 @@ impl TestCluster {
         TestNode { gossip, rpc, _process: process }
     }
 
+    /// Starts the successor of a node, makes it the seed, and kills the node.
+    pub(crate) fn restart(&mut self, node: TestNode, label: &str, kind: &str) -> TestNode {
+        let successor = self.start(label, kind);
+        self.seed = Some(successor.gossip.clone());
+
+        drop(node);
+        successor
+    }
+
     /// Returns the command with the variables of a client.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = rpcnet(arguments);

@@ -8,14 +8,14 @@ use crate::output::json::to_text;
 const VALUES_MAX: usize = 256;
 
 /// A schema cannot tell a `Uuid` from a `String`, and both accept this text.
-const ID: &str = "\"6f1c2a9e-0b7d-4c55-9a3e-2d8f41b7c0aa\"";
+const TEXT: &str = "\"6f1c2a9e-0b7d-4c55-9a3e-2d8f41b7c0aa\"";
 
 pub(super) fn arguments(schema: &ServiceSchema, method: &MethodSchema) -> String {
     Example::new(schema).object(&method.arguments)
 }
 
 pub(super) fn value(schema: &ServiceSchema, value: &Type) -> String {
-    Example::new(schema).value(value, "")
+    Example::new(schema).value(value)
 }
 
 struct Example<'s> {
@@ -30,8 +30,7 @@ impl<'s> Example<'s> {
         Self { schema, path: Vec::new(), values_left: VALUES_MAX }
     }
 
-    /// `name` is that of the field or newtype which contains the value.
-    fn value(&mut self, value: &'s Type, name: &str) -> String {
+    fn value(&mut self, value: &'s Type) -> String {
         if self.values_left == 0 {
             return "null".to_owned();
         }
@@ -42,18 +41,16 @@ impl<'s> Example<'s> {
             Type::Unsigned(_) | Type::Signed(_) => "1".to_owned(),
             Type::Float(_) => "1.5".to_owned(),
             Type::Char => "\"a\"".to_owned(),
-            Type::Text if name == "id" || name.ends_with("_id") || name.ends_with("Id") => ID.to_owned(),
-            Type::Text => "\"text\"".to_owned(),
+            Type::Text => TEXT.to_owned(),
             Type::Binary => "\"aGVsbG8=\"".to_owned(),
-            Type::Optional(content) if !self.is_recursing(content) => self.value(content, name),
+            Type::Optional(content) if !self.is_recursing(content) => self.value(content),
             Type::List(element) if self.is_recursing(element) => "[]".to_owned(),
-            Type::List(element) => format!("[{}]", self.value(element, name.trim_end_matches('s'))),
-            Type::Tuple(elements) => format!(
-                "[{}]",
-                Vec::from_iter(elements.iter().map(|element| self.value(element, ""))).join(", ")
-            ),
+            Type::List(element) => format!("[{}]", self.value(element)),
+            Type::Tuple(elements) => {
+                format!("[{}]", Vec::from_iter(elements.iter().map(|element| self.value(element))).join(", "))
+            }
             Type::Map(key, value) if **key == Type::Text && !self.is_recursing(value) => {
-                format!("{{\"key\": {}}}", self.value(value, ""))
+                format!("{{{TEXT}: {}}}", self.value(value))
             }
             Type::Map(..) => "{}".to_owned(),
             Type::Named(name) => {
@@ -68,7 +65,7 @@ impl<'s> Example<'s> {
 
     fn named(&mut self, name: &str) -> String {
         match self.schema.types.get(name) {
-            Some(Definition::Newtype(content)) => self.value(content, name),
+            Some(Definition::Newtype(content)) => self.value(content),
             Some(Definition::Struct { fields, .. }) => self.object(fields),
             Some(Definition::Enum { variants, .. }) => {
                 // Each visit of a recursive enum takes the next variant, until one ends the recursion.
@@ -78,7 +75,7 @@ impl<'s> Example<'s> {
                 };
 
                 match &variant.content {
-                    Some(content) => format!("{{{}: {}}}", to_text(&variant.name), self.value(content, "")),
+                    Some(content) => format!("{{{}: {}}}", to_text(&variant.name), self.value(content)),
                     None => to_text(&variant.name),
                 }
             }
@@ -87,9 +84,8 @@ impl<'s> Example<'s> {
     }
 
     fn object(&mut self, fields: &'s [Field]) -> String {
-        let fields = fields
-            .iter()
-            .map(|field| format!("{}: {}", to_text(&field.name), self.value(&field.value, &field.name)));
+        let fields =
+            fields.iter().map(|field| format!("{}: {}", to_text(&field.name), self.value(&field.value)));
         format!("{{{}}}", Vec::from_iter(fields).join(", "))
     }
 

@@ -1,5 +1,7 @@
 //! The commands `rpcnet secrets init` and `rpcnet secrets issue`. They never replace a file.
 
+mod hosts;
+
 use std::{
     fs,
     io::{self, Write},
@@ -14,7 +16,9 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, SanType,
 };
 use serde_json::{Value, json};
+use x509_parser::pem::parse_x509_pem;
 
+use self::hosts::Hosts;
 use crate::{
     connection::{read_file, value},
     output::{self, Table, Tone, plain},
@@ -38,19 +42,21 @@ const SHARED_FILES: [&str; 3] = ["ca.crt", "gossip.keys", "monitoring.token"];
 pub(super) fn command() -> Command {
     let common = [
         arg!([FOLDER] "The folder of the authority").default_value("secrets"),
-        arg!(--dns <NAME> "A further host name or IP address, for HTTPS clients").action(ArgAction::Append),
         arg!(--days <DAYS> "The validity of certificates")
             .value_parser(value_parser!(u32).range(1..=AUTHORITY_DAYS.into()))
             .default_value("90"),
         arg!(--json "Prints JSON for scripts"),
     ];
+    let dns = arg!(--dns <NAME>).action(ArgAction::Append);
     let init = Command::new("init")
         .about("Creates a certificate authority, a gossip key, and the folders `worker` and `client` with a security file each")
         .args(common.clone())
+        .arg(dns.clone().help("A further host name or IP address of the worker, for HTTPS clients"))
         .arg(arg!(--domain <NAME> "The trust domain in spiffe://DOMAIN/workers/…").value_parser(parse_name).default_value(DOMAIN_DEFAULT));
     let issue = Command::new("issue")
         .about("Creates the folder of a further worker or client, with its certificate and security file")
         .args(common)
+        .arg(dns.help("A further host name or IP address, for HTTPS clients [default: those of the last certificate in FOLDER]"))
         .arg(
             arg!(--worker <NAME> "Issues spiffe://DOMAIN/workers/NAME, which can serve and make calls")
                 .value_parser(parse_name),
@@ -86,24 +92,26 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
 pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let (command, arguments) = arguments.subcommand().expect("clap requires a command");
     let folder = Path::new(value(arguments, "FOLDER").expect("it has a default"));
-    let settings = Settings::new(arguments)?;
+    let given = arguments.get_many::<String>("dns").into_iter().flatten();
+    let given = given.map(|host| hosts::parse(host)).collect::<Result<Hosts, _>>()?;
+    let expires_at = SystemTime::now() + DAY * *arguments.get_one::<u32>("days").expect("it has a default");
 
     let issued = if command == "init" {
         create_authority(folder, value(arguments, "domain").expect("it has a default"))?;
         let authority = Authority::load(folder)?;
         vec![
-            authority.issue("workers", "worker", &folder.join("worker"), &settings)?,
-            authority.issue("clients", "client", &folder.join("client"), &settings)?,
+            authority.issue("workers", "worker", &folder.join("worker"), given, expires_at)?,
+            authority.issue("clients", "client", &folder.join("client"), Hosts::new(), expires_at)?,
         ]
     } else {
         let (role, flag) =
             if arguments.contains_id("worker") { ("workers", "worker") } else { ("clients", "client") };
         let name = value(arguments, flag).expect("clap requires one of them");
         let out = value(arguments, "out").map_or_else(|| folder.join(name), PathBuf::from);
-        vec![Authority::load(folder)?.issue(role, name, &out, &settings)?]
+        vec![Authority::load(folder)?.issue(role, name, &out, given, expires_at)?]
     };
 
-    print_issued(&issued, &settings, arguments.get_flag("json"));
+    print_issued(&issued, expires_at, arguments.get_flag("json"));
     if command == "init" {
         output::note(format_args!(
             "give each process only its own folder; {} can issue any identity",
@@ -111,42 +119,6 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         ));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// The properties of new certificates.
-struct Settings {
-    hosts: Vec<SanType>,
-    expires_at: SystemTime,
-}
-
-impl Settings {
-    fn new(arguments: &ArgMatches) -> Result<Self, String> {
-        let further = arguments.get_many::<String>("dns").into_iter().flatten().map(String::as_str);
-        let hosts = ["localhost", "127.0.0.1"]
-            .into_iter()
-            .chain(further)
-            .map(parse_host)
-            .collect::<Result<_, _>>()?;
-        let days = *arguments.get_one::<u32>("days").expect("it has a default");
-
-        Ok(Self { hosts, expires_at: SystemTime::now() + DAY * days })
-    }
-}
-
-fn parse_host(host: &str) -> Result<SanType, String> {
-    if let Ok(ip) = host.parse() {
-        return Ok(SanType::IpAddress(ip));
-    }
-
-    let is_label = |label: &str| {
-        !label.is_empty()
-            && label.chars().all(|character| character.is_ascii_alphanumeric() || character == '-')
-    };
-    let is_valid = host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label);
-    let name = host.try_into().ok().filter(|_| is_valid);
-    name.map(SanType::DnsName).ok_or_else(|| {
-        format!("`{host}` is not a host name or IP address; pass each with its own --dns, without a port")
-    })
 }
 
 fn create_authority(folder: &Path, domain: &str) -> rpcnet::Result<()> {
@@ -170,13 +142,17 @@ fn create_authority(folder: &Path, domain: &str) -> rpcnet::Result<()> {
 }
 
 struct Authority {
+    folder: PathBuf,
     issuer: Issuer<'static, KeyPair>,
     domain: String,
     shared_files: Vec<(&'static str, String)>,
 }
 
-/// An identity, and the path of its security file.
-type Issued = (String, PathBuf);
+struct Issued {
+    identity: String,
+    security_file: PathBuf,
+    hosts: Hosts,
+}
 
 impl Authority {
     fn load(folder: &Path) -> rpcnet::Result<Self> {
@@ -207,15 +183,25 @@ impl Authority {
 
         let shared_files =
             SHARED_FILES.into_iter().map(|name| Ok((name, read(name)?))).collect::<Result<_, String>>()?;
-        Ok(Self { issuer, domain, shared_files })
+        Ok(Self { folder: folder.to_owned(), issuer, domain, shared_files })
     }
 
-    fn issue(&self, role: &str, name: &str, folder: &Path, settings: &Settings) -> rpcnet::Result<Issued> {
+    fn issue(
+        &self,
+        role: &str,
+        name: &str,
+        folder: &Path,
+        given: Hosts,
+        expires_at: SystemTime,
+    ) -> rpcnet::Result<Issued> {
         let identity = format!("spiffe://{}/{role}/{name}", self.domain);
+        let hosts = hosts::select(&self.folder, &identity, given);
 
-        let mut params = certificate_params(name, settings.expires_at);
-        params.subject_alt_names =
-            [SanType::URI(identity.as_str().try_into()?)].into_iter().chain(settings.hosts.clone()).collect();
+        let mut params = certificate_params(name, expires_at);
+        params.subject_alt_names = [SanType::URI(identity.as_str().try_into()?)]
+            .into_iter()
+            .chain(hosts::to_names(&hosts)?)
+            .collect();
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // A client needs `ServerAuth` for its HTTP port. The setting `servers` keeps it from acting as a worker.
@@ -230,20 +216,17 @@ impl Authority {
             ("security.toml", security_file(&self.domain)),
         ];
         create_folder(folder, self.shared_files.iter().cloned().chain(own_files))?;
-        Ok((identity, folder.join("security.toml")))
+        Ok(Issued { identity, security_file: folder.join("security.toml"), hosts })
     }
 }
 
 /// Returns whether the first certificate in a PEM text is that of `key`. rcgen would sign with any key.
 fn contains_public_key(pem: &str, key: &KeyPair) -> bool {
-    let is_marker = |line: &&str| line.contains("-----");
-    let base64: String =
-        pem.lines().skip_while(|line| !is_marker(line)).skip(1).take_while(|line| !is_marker(line)).collect();
-
-    let public_key = key.public_key_raw();
-    data_encoding::BASE64
-        .decode(base64.as_bytes())
-        .is_ok_and(|der| der.windows(public_key.len()).any(|part| part == public_key))
+    parse_x509_pem(pem.as_bytes()).is_ok_and(|(_, pem)| {
+        pem.parse_x509().is_ok_and(|certificate| {
+            *certificate.public_key().subject_public_key.data == *key.public_key_raw()
+        })
+    })
 }
 
 fn certificate_params(name: &str, expires_at: SystemTime) -> CertificateParams {
@@ -299,17 +282,24 @@ fn create_folder(
     Ok(())
 }
 
-fn print_issued(issued: &[Issued], settings: &Settings, is_json: bool) {
-    let expires_at = humantime::format_rfc3339_seconds(settings.expires_at).to_string();
+fn print_issued(issued: &[Issued], expires_at: SystemTime, is_json: bool) {
+    let expires_at = humantime::format_rfc3339_seconds(expires_at).to_string();
 
     if is_json {
-        let entry = |(identity, path): &Issued| json!({ "identity": identity, "security_file": path.to_string_lossy(), "expires_at": expires_at });
+        let entry = |Issued { identity, security_file, hosts }: &Issued| json!({ "identity": identity, "security_file": security_file.to_string_lossy(), "expires_at": expires_at, "names": hosts });
         return output::json::print(&json!({ "issued": Value::from_iter(issued.iter().map(entry)) }));
     }
 
-    let mut table = Table::new(&["IDENTITY", "SECURITY FILE", "EXPIRES"]);
-    for (identity, path) in issued {
-        table.add([Tone::Strong.text(identity), plain(path.display()), plain(&expires_at)]);
+    let mut table = Table::new(&["IDENTITY", "SECURITY FILE", "EXPIRES", "NAMES"]);
+    for Issued { identity, security_file, hosts } in issued {
+        let names =
+            Vec::from_iter(["localhost"].into_iter().chain(hosts.iter().map(String::as_str))).join(",");
+        table.add([
+            Tone::Strong.text(identity),
+            plain(security_file.display()),
+            plain(&expires_at),
+            plain(names),
+        ]);
     }
     table.print("");
 }
