@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use rpcnet::{CallOptions, Metadata};
 use rpcnet_cluster::{
-    Hedge, LoadBalancing, ResilientClient, health_dashboard,
+    Hedge, LoadBalancing, ResilientClient, WorkerRegistry, health_dashboard,
     testkit::{TestCluster, TestNode},
 };
 use tokio::{
@@ -16,8 +16,9 @@ use tokio::{
 use super::{
     earlier_release::CallerHost,
     history::{EndedCall, History},
-    plan::{Call, Cause, Plan},
+    plan::{Call, Cause, DISTANCE, Plan},
     services::{self, Handler, Run},
+    store::Store,
 };
 
 /// The time in which the first nodes start and find each other.
@@ -33,7 +34,9 @@ pub(super) async fn run_plan(seed: u64, plan: Plan) -> (Arc<Run>, History) {
     cluster.network().set_latency(plan.latency);
 
     let epoch = Instant::now() + START_TIME + plan.idle_time;
-    let run = Arc::new(Run { plan, epoch, history: Mutex::default(), worker_ips: Mutex::default() });
+    let shared_store = Arc::new(Store::shared());
+    let run =
+        Arc::new(Run { plan, epoch, history: Mutex::default(), shared_store, worker_ips: Mutex::default() });
 
     // The first two hosts are the gossip seeds, and client processes never stop.
     let mut processes = JoinSet::new();
@@ -58,7 +61,8 @@ async fn run_worker(cluster: TestCluster, run: Arc<Run>, worker: usize) {
     }
 
     let handler = Handler { run: Arc::clone(&run), worker };
-    let node = cluster.node(&format!("worker-{worker}")).tag("role", "worker");
+    let name = format!("worker-{worker}");
+    let node = cluster.node(&name).tag("role", "worker").tag("name", &name);
     let node = node.tag("pool", if worker == 0 { "hot" } else { "cold" });
     let node = Box::pin(node.serve(|server| handler.serve(server)).start()).await;
     run.worker_ips.lock().insert(worker, node.ip());
@@ -97,7 +101,14 @@ async fn run_process(cluster: TestCluster, run: Arc<Run>, process: usize) {
     let node = cluster.node(&format!("caller-{process}")).balancing(LoadBalancing::default());
     let node = node.call_transport(|host| CallerHost { host, run: Arc::clone(&run) });
     let node = Box::pin(node.start()).await;
-    let client = ResilientClient::new(node.registry());
+
+    let mut registry = node.registry();
+    if let Some((_, at)) = run.plan.frozen_view.filter(|(frozen, _)| *frozen == process) {
+        sleep_until(run.epoch + at).await;
+        let host = cluster.network().host(node.ip());
+        registry = WorkerRegistry::of_nodes(node.membership().visible_nodes(), Arc::new(host));
+    }
+    let client = ResilientClient::new(registry);
 
     let mut calls = JoinSet::new();
     for call in run.plan.calls.iter().filter(|call| call.process == process) {
@@ -111,6 +122,12 @@ async fn run_process(cluster: TestCluster, run: Arc<Run>, process: usize) {
         cluster.network().pause(ip);
         sleep_until(run.epoch + during.end).await;
         cluster.network().resume(ip);
+    }
+    if let Some(during) = run.plan.period(Cause::Distant).filter(|_| process == 0) {
+        sleep_until(run.epoch + during.start).await;
+        cluster.network().set_extra_latency(ip, DISTANCE);
+        sleep_until(run.epoch + during.end).await;
+        cluster.network().set_extra_latency(ip, Duration::ZERO);
     }
     for fault in run.plan.faults.iter().filter(|_| process == run.plan.processes.len() - 1) {
         let Cause::CutOff(count) = fault.cause else { continue };

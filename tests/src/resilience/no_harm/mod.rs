@@ -8,6 +8,7 @@ mod earlier_release;
 mod history;
 mod plan;
 mod services;
+mod store;
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use self::{
     checker::{HARMS, Violation},
     history::History,
-    plan::{Cause, Method, Plan},
+    plan::{Cause, Method, Plan, Records},
 };
 use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time};
 
@@ -84,12 +85,14 @@ pub fn run_seeds(seeds: Range<u64>) -> Report {
 
 fn run_seed(seed: u64) -> Outcome {
     let (run, history) = in_virtual_time(seed, driver::run_plan(seed, Plan::draw(seed)));
-    let Plan { workers, processes, faults, .. } = &run.plan;
+    let Plan { workers, processes, faults, records, .. } = &run.plan;
 
     Outcome {
         causes: count_causes(&run.plan, &history),
         violations: checker::check(&run.plan, &history),
-        setup: format!("workers: {workers:?}\n  starts of callers: {processes:?}\n  faults: {faults:?}"),
+        setup: format!(
+            "workers: {workers:?}, {records:?}\n  starts of callers: {processes:?}\n  faults: {faults:?}"
+        ),
     }
 }
 
@@ -122,6 +125,14 @@ fn count_causes(plan: &Plan, history: &History) -> Vec<Count> {
         ("missed", "workers that a process could not ask", missed.count()),
         ("paused", "workers that were paused", plan.period(Cause::Paused).into_iter().count()),
         ("earlier_release", "workers of an earlier release", plan.has_earlier_release.into()),
+        ("own_stores", "clusters with a store per worker", (plan.records == Records::InOwnStores).into()),
+        ("shared_store", "clusters with a shared store", (plan.records == Records::InSharedStore).into()),
+        ("frozen_views", "processes that did not learn of a new worker", plan.frozen_view.iter().count()),
+        (
+            "two_views",
+            "races of processes with different workers",
+            plan.period(Cause::Distant).into_iter().count(),
+        ),
         ("ejected_stalled", "ejections of stalled workers", ejections("NO_RESPONSE")),
         ("ejected_failing", "ejections of failing workers", ejections("APP_ERROR")),
         ("not_executed", "attempts that a handler refused", history.refusals),

@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     history::{Execution, History, REFUSAL, Response},
-    plan::{Authentication, Cause, Method, Outage, Plan, Task},
+    plan::{Authentication, Cause, Method, Outage, Plan, Records, Task},
+    store::Store,
 };
 
 #[rpc_trait]
@@ -88,6 +89,7 @@ pub(super) struct Run {
     /// The time 0 of the plan and of the history.
     pub(super) epoch: Instant,
     pub(super) history: Mutex<History>,
+    pub(super) shared_store: Arc<Store>,
     pub(super) worker_ips: Mutex<BTreeMap<usize, IpAddr>>,
 }
 
@@ -101,12 +103,19 @@ pub(super) struct Handler {
 impl Handler {
     pub(super) fn serve(self, server: ServerBuilder) -> ServerBuilder {
         let mut limits = CacheLimits::default();
-        if let Some(entries_max) = self.run.plan.entries_max {
-            (limits.entries_max, limits.caller_percent) = (entries_max, 100);
+        if let Some((workers, entries_max)) = &self.run.plan.entries_max
+            && workers.contains(&self.worker)
+        {
+            (limits.entries_max, limits.caller_percent) = (*entries_max, 100);
         }
 
+        let server = match self.run.plan.records {
+            Records::InMemory => server.cache_limits(limits),
+            Records::InOwnStores => server.store(Store::of_worker(self.worker)),
+            Records::InSharedStore => server.store(Arc::clone(&self.run.shared_store)),
+        };
+
         server
-            .cache_limits(limits)
             .service(PaymentsServer::new(self.clone()))
             .service(JobsServer::new(self.clone()))
             .service(OrdersServer::new(self.clone()))

@@ -13,7 +13,7 @@ use rpcnet_cluster::ClusterMembership;
 
 use super::{
     history::{EndedCall, Execution, History, REFUSAL},
-    plan::{Authentication, COLD_POOL, Cause, Fault, Method, Outage, Plan},
+    plan::{Authentication, COLD_POOL, Cause, Fault, Method, Outage, Plan, Records},
 };
 
 /// A kind of violation, with its counter in the report.
@@ -136,10 +136,14 @@ impl Checker<'_> {
             && executions.all(|execution| execution.ended_at <= at)
     }
 
+    fn has_lost_record(&self, execution: &Execution, at: Duration) -> bool {
+        self.plan.records != Records::InSharedStore && self.has_stopped(execution.worker, at)
+    }
+
     fn check_runs_once(&self, executions: &[&Execution]) -> Option<Harm> {
         let mut pairs = executions.iter().zip(executions.iter().skip(1));
         let (first, second) =
-            pairs.find(|(first, second)| !self.has_stopped(first.worker, second.started_at))?;
+            pairs.find(|(first, second)| !self.has_lost_record(first, second.started_at))?;
 
         let is_worker_broken = |fault: &Fault| {
             !matches!(
@@ -166,7 +170,9 @@ impl Checker<'_> {
 
     /// A keyed call gets the response of an execution, unless this is too slow or its record has ended with its worker.
     fn check_keyed_response(&self, ended: &EndedCall, executions: &[&Execution]) -> Option<Harm> {
-        let is_lost = |execution: &&Execution| self.has_stopped(execution.worker, ended.ended_at);
+        let is_lost = |execution: &&Execution| {
+            self.has_lost_record(execution, ended.ended_at) || self.is_on_unknown_worker(execution, ended)
+        };
 
         if executions.iter().any(|execution| execution.response == ended.response) {
             None
@@ -184,6 +190,15 @@ impl Checker<'_> {
         }
     }
 
+    /// Returns whether the caller cannot learn of the worker of this execution, and is told that the outcome is unknown.
+    fn is_on_unknown_worker(&self, execution: &Execution, ended: &EndedCall) -> bool {
+        let joins_at = self.plan.workers[execution.worker].joins_at;
+        let is_unknown = |(process, at)| process == ended.call.process && joins_at > Some(at);
+
+        self.plan.frozen_view.is_some_and(is_unknown)
+            && ended.response.as_ref().is_err_and(|error| error.starts_with("outcome unknown"))
+    }
+
     /// Returns whether a worker whose layer rejects payments must keep the request id, or the call may have no other worker.
     fn may_be_rejected(&self, ended: &EndedCall, executions: &[&Execution]) -> bool {
         let started = || self.plan.faults.iter().filter(|fault| fault.during.start <= ended.ended_at);
@@ -199,6 +214,9 @@ impl Checker<'_> {
         });
         let error = ended.response.as_ref().err().map_or("", String::as_str);
 
+        // With a shared store, a repeat is balanced like a new call.
+        let has_owner = self.plan.records != Records::InSharedStore
+            && executions.iter().any(|execution| execution.started_at <= ended.ended_at);
         // A client throttles its calls if the records of all workers are full.
         let is_table_full = error.contains("entries_max") || error.contains("throttled");
 
@@ -213,11 +231,9 @@ impl Checker<'_> {
                     || self.plan.authentication == Authentication::AfterShedding
                     || executions.iter().any(|execution| execution.worker == worker)
             }
-            Cause::Sheds(_) | Cause::Denies(_) => {
-                is_combined && executions.iter().all(|execution| execution.started_at > ended.ended_at)
-            }
+            Cause::Sheds(_) | Cause::Denies(_) => is_combined && !has_owner,
             _ => false,
-        }) || self.plan.entries_max.is_some() && is_table_full
+        }) || is_table_full && self.plan.entries_max.as_ref().is_some_and(|(workers, _)| workers.contains(&0))
     }
 
     /// Returns whether a worker has refused the call, and another one may be ejected or not ready.

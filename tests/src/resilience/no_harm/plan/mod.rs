@@ -1,9 +1,10 @@
 //! Draws the workers, the faults and the calls of a run from its seed.
 
+mod episodes;
+
 use std::{ops::Range, time::Duration};
 
 use fastrand::Rng;
-use rpcnet_cluster::ClusterMembership;
 use serde::{Deserialize, Serialize};
 
 /// Everything that happens in a run. Times count from the end of `idle_time`.
@@ -20,12 +21,24 @@ pub(super) struct Plan {
     pub(super) faults: Vec<Fault>,
     pub(super) calls: Vec<Call>,
     pub(super) authentication: Authentication,
-    /// Replaces the limit of records and notes.
-    pub(super) entries_max: Option<usize>,
+    pub(super) records: Records,
+    /// The workers with a lower limit of records and notes, and this limit.
+    pub(super) entries_max: Option<(Range<usize>, usize)>,
+    /// A process, and the time from which its list of workers stays the same, as if its gossip had failed.
+    pub(super) frozen_view: Option<(usize, Duration)>,
     /// From when the failed calls of one worker must have led to a probe of the other one, which has recovered.
     pub(super) probed_at: Option<Duration>,
     /// Whether worker 0 appears to be of a release without handovers.
     pub(super) has_earlier_release: bool,
+}
+
+/// Where the workers keep the records of keyed calls.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Records {
+    #[default]
+    InMemory,
+    InOwnStores,
+    InSharedStore,
 }
 
 /// The position of the layer that sets the identity of all callers.
@@ -75,7 +88,11 @@ pub(super) enum Cause {
     CutOff(usize),
     /// The process of worker 0 is stopped.
     Paused,
+    /// The packets of process 0 take [`DISTANCE`] longer.
+    Distant,
 }
+
+pub(super) const DISTANCE: Duration = Duration::from_millis(80);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outage {
@@ -200,7 +217,9 @@ impl Plan {
         if !is_long && plan.period(Cause::Offline).is_none() {
             match plan.workers[..] {
                 [_, _] => plan.draw_outdated_ejection(rng),
-                [_, _, Lifetime { drains_at: None, .. }] if plan.idle_time.is_zero() => plan.add_departure(),
+                [_, _, Lifetime { drains_at: None, .. }] if plan.idle_time.is_zero() => {
+                    if seed.is_multiple_of(3) { plan.add_race_of_two_views() } else { plan.add_departure() }
+                }
                 _ => {}
             }
         }
@@ -221,6 +240,18 @@ impl Plan {
                 1 => plan.draw_short_pause(rng),
                 _ => {}
             }
+        }
+
+        let ends_early = plan.calls.iter().all(|call| call.at < Duration::from_secs(40));
+        if !is_long && ends_early && rng.u8(..8) == 0 {
+            plan.add_unknown_worker();
+        }
+        if plan.entries_max.is_none() && !plan.has_earlier_release {
+            plan.records = match rng.u8(..8) {
+                0 => Records::InOwnStores,
+                1 => Records::InSharedStore,
+                _ => Records::InMemory,
+            };
         }
         plan
     }
@@ -321,6 +352,7 @@ impl Plan {
                 (_, Outage::Overload) => {}
                 (_, Outage::PoolOverload) => {
                     (call.method, call.selector) = (outage.method(), Some(COLD_POOL));
+                    call.task.panics = number % 8 == 2;
                 }
                 _ => (call.method, call.at) = (outage.method(), end + millis(rng, 1..2_000)),
             }
@@ -355,36 +387,6 @@ impl Plan {
         }
     }
 
-    /// Adds a worker that replaces a draining one. Payments start before it joins, and are repeated when the old server stops.
-    fn draw_replacement(&mut self, rng: &mut Rng) {
-        let Some(start) = self.workers.iter().find_map(|worker| worker.drains_at) else { return };
-        let stops_at = start + ClusterMembership::DRAIN_NOTICE;
-        self.workers.push(Lifetime { joins_at: Some(start + millis(rng, 900..1_200)), drains_at: None });
-
-        for _ in 0..30 {
-            let call = Call::new(Method::Pay, self.calls.len(), start + millis(rng, 400..800));
-            self.calls.push(call);
-            self.calls.push(Call {
-                process: 1,
-                at: stops_at + millis(rng, 0..40) - millis(rng, 0..25),
-                ..call
-            });
-        }
-    }
-
-    /// Adds a long write that cannot be cancelled and loses its connection, after all other calls have ended.
-    fn add_interrupted_write(&mut self) {
-        let start = Duration::from_secs(45);
-        let limits = rpcnet::Limits::default();
-        let lost_at = start + limits.keepalive_interval + limits.keepalive_timeout;
-        let during = start + Duration::from_secs(1)..lost_at + Duration::from_millis(400);
-        self.faults.push(Fault { cause: Cause::Offline, during });
-
-        let mut call = Call::new(Method::PutNoCancel, self.calls.len(), start);
-        (call.timeout, call.task.first) = (Duration::from_secs(60), Duration::from_secs(30));
-        self.calls.push(call);
-    }
-
     fn draw_rejections(&mut self, rng: &mut Rng) {
         let worker = rng.usize(..self.workers.iter().filter(|worker| worker.joins_at.is_none()).count());
         let start = millis(rng, 0..10_000);
@@ -397,103 +399,6 @@ impl Plan {
             // A worker that denies access is not reachable for the caller, so it must have no records yet.
             1 => self.faults.push(Fault { cause: Cause::Denies(worker), during: Duration::ZERO..end }),
             _ => {}
-        }
-    }
-
-    /// Adds payments of a new process that pass workers by, and their repeats from a process that has noticed nothing. The first
-    /// workers are no longer new by then, so that a call asks no other worker by itself.
-    fn draw_missed_workers(&mut self, rng: &mut Rng) {
-        let start = Duration::from_secs(90);
-        let end = start + Duration::from_secs(6);
-        let staying = self.workers.iter().take_while(|worker| worker.drains_at.is_none()).count();
-
-        let cause =
-            [Cause::CutOff(rng.usize(1..staying.min(4))), Cause::Denies(0), Cause::Sheds(0)][rng.usize(..3)];
-        self.faults.push(Fault { cause, during: start..end });
-        let process = self.processes.len();
-        self.processes.push(Some(start));
-
-        // The keyed calls after an outage of the store need room for their records.
-        let is_full = cause == Cause::Sheds(0) && self.period(Cause::Outage(Outage::Store)).is_none();
-        self.entries_max = is_full.then_some(120);
-
-        let repeated_at = end + Duration::from_secs(12);
-        for number in 0..if is_full { 400 } else { 30 } {
-            let call =
-                Call::new(Method::Pay, self.calls.len(), start + Duration::from_millis(1_500 + 5 * number));
-            self.calls.push(Call { process, ..call });
-            if number < 30 {
-                self.calls.push(Call { process: 1, at: repeated_at, ..call });
-            }
-        }
-        // The process ends with its last call.
-        self.calls.push(Call { process, ..Call::new(Method::Pay, self.calls.len(), repeated_at) });
-    }
-
-    /// Adds payments, and their repeats during a pause that is too short for gossip to report a failure.
-    fn draw_short_pause(&mut self, rng: &mut Rng) {
-        let start = Duration::from_secs(32);
-        let length = millis(rng, 1_500..2_600);
-        self.faults.push(Fault { cause: Cause::Paused, during: start..start + length });
-
-        for number in 0..30 {
-            let call = Call::new(Method::Pay, self.calls.len(), start - Duration::from_secs(1));
-            self.calls.extend([call, Call { process: 1, at: start + length / 30 * number, ..call }]);
-        }
-    }
-
-    /// Adds payments while gossip reports a worker as failed, and their repeats from a process that starts after its return.
-    fn add_long_pause(&mut self) {
-        let at = Duration::from_secs;
-        self.faults.push(Fault { cause: Cause::Paused, during: at(70)..at(95) });
-        let process = self.processes.len();
-        self.processes.push(Some(at(115)));
-
-        for _ in 0..30 {
-            let call = Call::new(Method::Pay, self.calls.len(), at(92));
-            self.calls.extend([call, Call { process, at: at(118), ..call }]);
-        }
-        // The process that reports the absence ends with its last call.
-        self.calls.push(Call::new(Method::Pay, self.calls.len(), at(118)));
-    }
-
-    /// Adds a short fault that ejects one of two workers. The other one then refuses payments, before the ejection would end by itself.
-    fn draw_outdated_ejection(&mut self, rng: &mut Rng) {
-        let at = |millis: u64| Duration::from_millis(45_000 + millis);
-        let (cause, refused_at) =
-            if rng.bool() { (Cause::Fails(1), 3_000) } else { (Cause::SlowProvider, 7_500) };
-
-        let is_in_the_way = |fault: &Fault| {
-            fault.cause == cause || matches!(fault.cause, Cause::Fails(_) | Cause::Refuses(_))
-        };
-        if self.faults.iter().any(is_in_the_way) {
-            return;
-        }
-        self.faults.push(Fault { cause, during: at(0)..at(1_000) });
-        self.faults.push(Fault { cause: Cause::Refuses(0), during: at(refused_at)..at(refused_at + 2_000) });
-        self.probed_at = Some(at(refused_at + 1_000));
-
-        // A stall counts only if a worker has responded shortly before it.
-        for start in (0..refused_at + 3_000).step_by(50) {
-            self.calls.push(Call::new(Method::Pay, self.calls.len(), at(start) - Duration::from_secs(1)));
-        }
-    }
-
-    /// Adds payments that all three workers refuse, and their repeats after a worker that their notes name has left.
-    fn add_departure(&mut self) {
-        if self.faults.iter().any(|fault| matches!(fault.cause, Cause::Refuses(_))) {
-            return;
-        }
-
-        let start = Duration::from_secs(45);
-        let during = start..start + Duration::from_secs(1);
-        self.workers[2].drains_at = Some(during.end);
-        self.faults
-            .extend((0..3).map(|worker| Fault { cause: Cause::Refuses(worker), during: during.clone() }));
-
-        for _ in 0..5 {
-            let call = Call::new(Method::Pay, self.calls.len(), start);
-            self.calls.extend([call, Call { process: 1, at: start + Duration::from_secs(10), ..call }]);
         }
     }
 
