@@ -15,6 +15,9 @@ mod node;
 #[cfg(target_os = "linux")]
 #[derive(clap::Parser)]
 struct Args {
+    /// Only build the nodes of the releases
+    #[arg(long)]
+    only_build: bool,
     /// Run as a node. It reads these values itself, because it is also built with the dependencies of a release
     #[arg(long, hide = true, num_args = 1..)]
     node: Option<Vec<String>>,
@@ -24,12 +27,16 @@ struct Args {
 fn main() -> rpcnet::Result<()> {
     use clap::Parser;
 
-    if Args::parse().node.is_some() {
+    let args = Args::parse();
+    if args.node.is_some() {
         return node::main();
     }
 
     for release in include_str!("../../../releases/releases.txt").split_whitespace() {
-        deployment::roll_forward_and_back(release, &build::build_node(release)?)?;
+        let node = build::build_node(release)?;
+        if !args.only_build {
+            deployment::roll_forward_and_back(release, &node)?;
+        }
     }
     Ok(())
 }
