@@ -110,9 +110,10 @@ impl AttemptRecorder {
         self.update_health(now, no_response, |health, ticket| health.sent(ticket));
     }
 
-    /// Records the response or the failure. If the method has returned a stream, the attempt continues.
+    /// Records the result of [`invoke_attempt`](rpcnet::Channel::invoke_attempt), and turns a replay into its response. If the
+    /// method has returned a stream, the attempt continues.
     #[inline]
-    pub(super) fn handle_result(&mut self, result: &Result<Response, Status>) {
+    pub(super) fn handle_result(&mut self, result: &mut Result<Response, Status>) {
         match result {
             Ok(response) if response.kind != ResponseKind::Ok => self.handle_error(response),
             Ok(Response { items: Some(_), .. }) => self.handle_responded(true),
@@ -122,8 +123,23 @@ impl AttemptRecorder {
                     self.handle_responded(false);
                 }
             }
-            Err(status) => self.handle_failed(status),
+            Err(status) => match Response::from_replay(status) {
+                Some(response) => {
+                    self.handle_replayed();
+                    *result = Ok(response);
+                }
+                None => self.handle_failed(status),
+            },
         }
+    }
+
+    /// Ends the attempt without a result for its worker: the method has run at another time, and perhaps on another worker.
+    #[cold]
+    fn handle_replayed(&mut self) {
+        let now = now();
+        self.update_health(now, no_response, |health, ticket| health.ended(*ticket, Ending::Unrelated));
+        self.update_load(now, now.saturating_duration_since(self.measured_from), AttemptOutcome::Ignored);
+        self.stage = Stage::Ended;
     }
 
     /// Records the failure of the call or of its response stream.

@@ -10,6 +10,7 @@ mod not_executed;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
 mod queue_terms;
+mod replayed;
 mod response_kind;
 mod status;
 pub mod text;
@@ -30,4 +31,7 @@ pub use self::{
     status::{Code, Executed, Reason, Status},
     trace_context::{InvalidTrace, TraceContext},
 };
-pub(crate) use self::{not_executed::NotExecutedError, queue_terms::QueueTerms, write_batch::WriteBatch};
+pub(crate) use self::{
+    not_executed::NotExecutedError, queue_terms::QueueTerms, replayed::ReplayedResponse,
+    write_batch::WriteBatch,
+};

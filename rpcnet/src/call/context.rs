@@ -80,6 +80,8 @@ struct Inner {
     original: Option<Arc<Inner>>,
     /// Whether the handler has marked its error as not executed. Only set in the original context.
     marked_not_executed: AtomicBool,
+    /// Whether the response is that of another call with the same request id. Only set in the original context.
+    is_replayed: AtomicBool,
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<dyn KeyedExecution>>,
     cancel_notify: Notify,
@@ -102,6 +104,7 @@ impl Inner {
             cancelled: AtomicBool::new(false),
             original,
             marked_not_executed: AtomicBool::new(false),
+            is_replayed: AtomicBool::new(false),
             running_request: OnceLock::new(),
             cancel_notify: Notify::new(),
         })
@@ -386,6 +389,14 @@ impl Context {
 
     pub(crate) fn is_marked_not_executed(&self) -> bool {
         self.original().marked_not_executed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn mark_replayed(&self) {
+        self.original().is_replayed.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_replayed(&self) -> bool {
+        self.original().is_replayed.load(Ordering::Acquire)
     }
 
     fn drain_notice(&self) -> Option<&DrainNotice> {

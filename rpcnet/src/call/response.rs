@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::{
-    base::{AppError, CallError, NotExecutedError, ResponseKind, Status},
+    base::{AppError, CallError, NotExecutedError, ReplayedResponse, ResponseKind, Status},
     codec::{Codec, named_to_json, plain_json::ErrorDetails},
     descriptor::MethodLayout,
     streaming::Streaming,
@@ -31,6 +31,12 @@ impl Response {
     #[doc(hidden)]
     pub fn from_not_executed(status: &Status) -> Option<Self> {
         NotExecutedError::of(status).map(|error| Self::new(error.kind, error.payload.clone()))
+    }
+
+    /// Returns the response of an attempt that the server has answered from a record. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn from_replay(status: &Status) -> Option<Self> {
+        ReplayedResponse::of(status).map(|response| Self::new(response.kind, response.payload.clone()))
     }
 
     /// Returns the error of the method as text, for the logs of `rpcnet-cluster`. `layout` is that of the request.

@@ -62,7 +62,7 @@ impl RequestDispatcher {
                     let claimed = claim.resolve_with(|| request.permits.server = None).await;
                     match claimed {
                         Ok(lease) => execute(claimed_route, request, admission, lease).await,
-                        Err(recorded) => replay(&recorded?, None),
+                        Err(recorded) => replay(&recorded?, &request.context, None),
                     }
                 })
             }
@@ -80,7 +80,9 @@ impl RequestDispatcher {
                 convert_with,
                 request.permits.memory,
             )),
-            KeyedCallAction::Return(recorded) => Box::pin(ready(replay(&recorded?, convert_with))),
+            KeyedCallAction::Return(recorded) => {
+                Box::pin(ready(replay(&recorded?, &request.context, convert_with)))
+            }
         };
 
         let Some(deadline) = deadline else { return Ok(response) };
@@ -307,15 +309,17 @@ async fn await_attached(
         context.set_not_executed(true);
         Ok::<_, Status>(StoredResponse::new(&error))
     })?;
-    replay(&recorded, convert_with)
+    replay(&recorded, &context, convert_with)
 }
 
 /// Returns a response that this server has recorded. `convert_with` has the codecs of the client: the first call can have come
 /// from a client of another version.
 fn replay(
     recorded: &StoredResponse,
+    context: &Context,
     convert_with: Option<(&MethodLayout, Codecs)>,
 ) -> Result<Response, Status> {
+    context.mark_replayed();
     let response = recorded.to_response();
     let Some((method, codecs)) = convert_with else { return Ok(response) };
     let layout = if response.kind == ResponseKind::Ok { &method.ok } else { &method.err };

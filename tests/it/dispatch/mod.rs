@@ -7,6 +7,7 @@ mod failure_reports;
 mod gateways;
 mod hedging;
 mod load_shedding;
+mod replays;
 mod retries;
 mod room;
 mod slow_workers;

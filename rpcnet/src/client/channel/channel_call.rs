@@ -59,7 +59,9 @@ enum KeyedConnectionUse {
 impl CallInvoker for Channel {
     #[inline]
     fn invoke(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
-        self.send(request, |status| Response::from_not_executed(&status).ok_or(status))
+        self.send(request, |status| {
+            Response::from_replay(&status).or_else(|| Response::from_not_executed(&status)).ok_or(status)
+        })
     }
 
     fn default_options(&self) -> CallOptions {
@@ -79,8 +81,8 @@ impl CallInvoker for Channel {
 }
 
 impl Channel {
-    /// Like `invoke`, but an error that the method has marked as not executed is a status, so that the caller can try another
-    /// server. `Response::from_not_executed` converts it back. For `rpcnet-cluster`.
+    /// Like `invoke`, but two kinds of response are a status: an error that the method has marked as not executed, and a replay.
+    /// `Response::from_not_executed` and `Response::from_replay` convert them back. For `rpcnet-cluster`.
     #[doc(hidden)]
     #[inline]
     pub fn invoke_attempt(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {

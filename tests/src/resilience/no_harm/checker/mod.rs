@@ -64,6 +64,8 @@ pub(super) struct Violation {
 
 /// More than the time that a response needs to reach its caller.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
+/// The time before its deadline at which a call stops waiting for the lease of another worker, so that it can name the cause.
+const LEASE_MARGIN: Duration = Duration::from_millis(250);
 /// Twice the time that a readiness report needs to reach all nodes.
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
 /// The time after a slow provider in which a healthy worker can be ejected: its overdue calls end, and two ejections pass.
@@ -185,7 +187,10 @@ impl Checker<'_> {
                 .then_some(KEYED_FAILED)
         } else {
             let mut started = executions.iter().filter(|execution| execution.started_at <= ended.ended_at);
-            let is_prevented = started.any(|execution| !is_in_time(execution, ended) || is_lost(execution));
+            let margin =
+                if self.plan.records == Records::InSharedStore { LEASE_MARGIN } else { Duration::ZERO };
+            let is_prevented =
+                started.any(|execution| !is_in_time(execution, margin, ended) || is_lost(execution));
             (!is_prevented).then_some(KEYED_FAILED)
         }
     }
@@ -322,7 +327,8 @@ impl Checker<'_> {
         let first = executions.first()?;
         let was_offline =
             self.plan.period(Cause::Offline).is_some_and(|during| during.start < ended.ended_at);
-        let would_succeed = first.response.is_ok() && is_in_time(first, ended) && !was_offline;
+        let would_succeed =
+            first.response.is_ok() && is_in_time(first, Duration::ZERO, ended) && !was_offline;
         // Its retry would succeed on any worker.
         let needs_retry = ended.call.task.panics && self.plan.faults.is_empty();
         let overlaps_on_one_worker = executions[1..]
@@ -398,7 +404,7 @@ impl Checker<'_> {
     }
 }
 
-/// Returns whether the response of the execution can reach the caller before its deadline.
-fn is_in_time(execution: &Execution, ended: &EndedCall) -> bool {
-    execution.due_at + RESPONSE_TIME <= ended.call.at + ended.call.timeout
+/// Returns whether the response of the execution can reach the caller `margin` before its deadline.
+fn is_in_time(execution: &Execution, margin: Duration, ended: &EndedCall) -> bool {
+    execution.due_at + RESPONSE_TIME + margin <= ended.call.at + ended.call.timeout
 }
