@@ -2,45 +2,52 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     fmt::Display,
-    sync::{
-        atomic::{AtomicUsize, Ordering::Relaxed},
-        mpsc::{self, Sender},
-    },
+    sync::mpsc::{self, Sender},
     thread,
 };
 
-/// An abandoned thread keeps its memory, so no trial starts after this many.
-const ABANDONED_MAX: usize = 8;
+use parking_lot::Mutex;
+use tracing::warn;
 
-static ABANDONED: AtomicUsize = AtomicUsize::new(0);
+/// The number of abandoned threads, by the name of the decoded type.
+static ABANDONED: Mutex<BTreeMap<&str, u32>> = Mutex::new(BTreeMap::new());
 
 thread_local! {
     /// Present on the thread of a trial.
-    static CALLER: Cell<Option<Sender<String>>> = const { Cell::new(None) };
+    static CALLER: Cell<Option<Sender<Result<bool, String>>>> = const { Cell::new(None) };
 }
 
-/// Waits until `work` has ended. The error is the reason for which it was abandoned, or `None` if it may not start.
-pub(crate) fn run(work: impl FnOnce() + Send + 'static) -> Result<(), Option<String>> {
-    if ABANDONED.load(Relaxed) >= ABANDONED_MAX {
-        return Err(None);
-    }
+/// Returns the number of trials for this type that were abandoned. Each keeps its thread and its memory.
+pub(crate) fn abandoned(type_name: &str) -> u32 {
+    ABANDONED.lock().get(type_name).copied().unwrap_or(0)
+}
 
-    // A lack of threads must not refuse a valid message. The sender is then dropped, as at the end of `work`.
+/// Returns the result of `work`, or false if no thread can start. The error is the reason for which it was abandoned.
+pub(crate) fn run(
+    type_name: &'static str,
+    work: impl FnOnce() -> bool + Send + 'static,
+) -> Result<bool, String> {
     let (sender, receiver) = mpsc::channel();
     let _ = thread::Builder::new().name("rpcnet-trial".to_owned()).spawn(move || {
-        CALLER.set(Some(sender));
-        work();
-        CALLER.set(None);
+        CALLER.set(Some(sender.clone()));
+        let _ = sender.send(Ok(work()));
     });
-    receiver.recv().map_or(Ok(()), |reason| Err(Some(reason)))
+
+    receiver.recv().unwrap_or(Ok(false)).inspect_err(|reason| {
+        let count = *ABANDONED.lock().entry(type_name).and_modify(|count| *count += 1).or_insert(1);
+        warn!(
+            r#type = type_name,
+            count, reason, "a message has blocked a thread for good; build with `panic = \"unwind\"`"
+        );
+    })
 }
 
 /// Stops this thread forever if it runs a trial.
 pub(crate) fn abandon(reason: &dyn Display) {
     let Some(caller) = CALLER.take() else { return };
-    ABANDONED.fetch_add(1, Relaxed);
-    let _ = caller.send(reason.to_string());
+    let _ = caller.send(Err(reason.to_string()));
 
     loop {
         thread::park();

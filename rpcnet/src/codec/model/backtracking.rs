@@ -13,6 +13,7 @@
 //! first decoded in a [`trial`], which can be abandoned.
 
 use std::{
+    any::type_name,
     cell::Cell,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     time::{Duration, Instant},
@@ -21,7 +22,7 @@ use std::{
 use super::arguments::Parameters;
 use crate::{
     base::{time::Clocks, trial},
-    codec::CodecError,
+    codec::{CodecError, NESTING_DEPTH_MAX},
 };
 
 /// An element of a list takes at least two bytes, so each element may fail to match 128 variants.
@@ -54,9 +55,12 @@ const SLOW_ATTEMPTS_MIN: u32 = 8;
 /// The nesting in a buffer that needs no trial. Two variants that contain their enum read its innermost values 64 times.
 const SHALLOW_LEVELS_MAX: usize = 6;
 
+/// The abandoned trials of a type after which each further one halves the nesting that gets a trial. This limits their memory.
+const ABANDONED_AT_ANY_DEPTH: u32 = 8;
+
 thread_local! {
-    /// Whether a deep buffer was rejected. `None` while deep buffers are accepted.
-    static NEEDS_TRIAL: Cell<Option<bool>> = const { Cell::new(None) };
+    /// The nesting that a buffer may have, and whether one has exceeded it. `None` without a limit.
+    static LEVELS_MAX: Cell<Option<(usize, bool)>> = const { Cell::new(None) };
     /// `None` outside of [`limit`].
     static ATTEMPTS: Cell<Option<Attempts>> = const { Cell::new(None) };
 }
@@ -106,7 +110,12 @@ impl Attempts {
 
         let duration_max = self.duration_max();
         self.duration += slice.min(duration_max / SLOW_ATTEMPTS_MIN);
-        if self.duration > duration_max { Err(self.limit_exceeded()) } else { Ok(()) }
+        match self.processor_time {
+            _ if self.duration <= duration_max => Ok(()),
+            Some(_) => Err(self.limit_exceeded()),
+            // The elapsed time includes the pauses of a busy machine.
+            None => Err(LimitExceeded(self.limit_exceeded().0.into_temporary())),
+        }
     }
 
     fn duration_max(&self) -> Duration {
@@ -174,31 +183,44 @@ pub(in crate::codec) fn decode_after_trial<T>(
     decode: Decode<Result<T, CodecError>>,
     discard: Decode<()>,
 ) -> Result<T, CodecError> {
-    let outer = NEEDS_TRIAL.replace(Some(false));
-    let mut result = decode(message, parameters);
-
-    if NEEDS_TRIAL.take() == Some(true) {
-        result = run_trial(message.to_vec(), parameters, discard).and_then(|()| decode(message, parameters));
-    }
-    NEEDS_TRIAL.set(outer);
-    result
+    within_levels(SHALLOW_LEVELS_MAX, || decode(message, parameters)).unwrap_or_else(|| {
+        run_trial(type_name::<T>(), message.to_vec(), parameters, discard)?;
+        decode(message, parameters)
+    })
 }
 
 fn run_trial(
+    type_name: &'static str,
     message: Vec<u8>,
     parameters: Option<Parameters<'_>>,
     discard: Decode<()>,
 ) -> Result<(), CodecError> {
-    let owned = parameters.map(|Parameters { names, aliases }| (names.to_vec(), aliases.to_vec()));
-    let work =
-        move || discard(&message, owned.as_ref().map(|(names, aliases)| Parameters { names, aliases }));
+    let halvings = trial::abandoned(type_name).saturating_sub(ABANDONED_AT_ANY_DEPTH);
+    let levels_max = (2 * NESTING_DEPTH_MAX).checked_shr(halvings).unwrap_or(0);
 
-    trial::run(work).map_err(|reason| {
-        CodecError::new(reason.unwrap_or(format!(
-            "nested deeper than {SHALLOW_LEVELS_MAX} levels inside `tag`, `untagged` or `flatten`, after too many messages have \
-             exceeded the limit of `untagged` enums; restart the process, and build it with `panic = \"unwind\"`"
-        )))
-    })
+    let owned = parameters.map(|Parameters { names, aliases }| (names.to_vec(), aliases.to_vec()));
+    let work = move || {
+        let parameters = owned.as_ref().map(|(names, aliases)| Parameters { names, aliases });
+        within_levels(levels_max, || discard(&message, parameters)).is_some()
+    };
+
+    match if levels_max > SHALLOW_LEVELS_MAX { trial::run(type_name, work) } else { Ok(false) } {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(CodecError::new(
+            "no thread is left for a value that is nested this deep inside `tag`, `untagged` or `flatten`; retry on another server, and \
+             build this one with `panic = \"unwind\"`",
+        )
+        .into_temporary()),
+        Err(reason) if (Clocks::SYSTEM.processor_time)().is_none() => Err(CodecError::new(reason).into_temporary()),
+        Err(reason) => Err(CodecError::new(reason)),
+    }
+}
+
+/// Returns `None` if `decode` has met a buffer with more levels.
+fn within_levels<T>(levels_max: usize, decode: impl FnOnce() -> T) -> Option<T> {
+    let outer = LEVELS_MAX.replace(Some((levels_max, false)));
+    let result = decode();
+    LEVELS_MAX.replace(outer).is_some_and(|(_, is_exceeded)| !is_exceeded).then_some(result)
 }
 
 /// Records that serde copies a value that is this many levels inside a buffer.
@@ -206,8 +228,10 @@ fn run_trial(
 pub(in crate::codec) fn enter_buffer(levels: usize) -> Result<(), CodecError> {
     if levels == 0 {
         start_buffer();
-    } else if levels > SHALLOW_LEVELS_MAX && NEEDS_TRIAL.get().is_some() {
-        NEEDS_TRIAL.set(Some(true));
+    } else if levels > SHALLOW_LEVELS_MAX
+        && let Some((levels_max, _)) = LEVELS_MAX.get().filter(|(levels_max, _)| levels > *levels_max)
+    {
+        LEVELS_MAX.set(Some((levels_max, true)));
         return Err(CodecError::too_deep());
     }
     Ok(())
@@ -279,6 +303,19 @@ mod tests {
         THROTTLING.set(1_000);
         assert_eq!(refused_after(1, std::iter::repeat_n(Duration::from_nanos(500), MIB)), None);
         assert!(refused_after(1, std::iter::repeat_n(Duration::from_millis(10), 1_000)).is_some());
+    }
+
+    #[test]
+    fn a_refusal_by_elapsed_time_is_temporary() {
+        let attempt = |_| {
+            NOW.set(NOW.get() + Duration::from_secs(1));
+            count_failure();
+        };
+        let result = limit(MIB, Clocks { now: || NOW.get(), processor_time: || None }, || {
+            (0..100).for_each(attempt);
+            Ok(())
+        });
+        assert!(result.unwrap_err().is_temporary());
     }
 
     #[test]

@@ -27,7 +27,15 @@ pub struct CodecError(Box<Details>);
 struct Details {
     message: String,
     field: Option<FieldError>,
-    is_syntax: bool,
+    cause: Cause,
+}
+
+/// The kinds of errors that get their own status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Value,
+    Syntax,
+    Receiver,
 }
 
 /// An error about a field, an element or a variant. A trace finds required fields and aliases through these errors.
@@ -63,13 +71,23 @@ impl CodecError {
 
     pub(in crate::codec) fn invalid_json(cause: impl Display) -> Self {
         let mut error = Self::new(format_args!("invalid JSON: {cause}"));
-        error.0.is_syntax = true;
+        error.0.cause = Cause::Syntax;
         error
     }
 
     /// Returns whether the message is not JSON, so that its types do not matter.
     pub(crate) fn is_syntax(&self) -> bool {
-        self.0.is_syntax
+        self.0.cause == Cause::Syntax
+    }
+
+    pub(in crate::codec) fn into_temporary(mut self) -> Self {
+        self.0.cause = Cause::Receiver;
+        self
+    }
+
+    /// Returns whether the state of this process can be the cause, so that another attempt can succeed.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.0.cause == Cause::Receiver
     }
 
     fn with_field(mut message: String, field: Option<FieldError>) -> Self {
@@ -79,7 +97,7 @@ impl CodecError {
         if field.is_some() {
             LAST_FIELD_ERROR.set(field);
         }
-        Self(Box::new(Details { message, field, is_syntax: false }))
+        Self(Box::new(Details { message, field, cause: Cause::Value }))
     }
 
     /// Creates an error of a `Deserialize`.

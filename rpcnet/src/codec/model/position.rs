@@ -71,5 +71,10 @@ pub(in crate::codec) fn locate_error(
     let innermost_type = positions.iter().rfind(|position| !position.type_name.is_empty());
     let in_type = innermost_type.map(|position| format!(" in `{}`", position.type_name));
     let at_path = (!path.is_empty()).then(|| format!(" at `{}`", path.trim_start_matches('.')));
-    CodecError::new(format_args!("{error}{}{}", in_type.unwrap_or_default(), at_path.unwrap_or_default()))
+    let located = CodecError::new(format_args!(
+        "{error}{}{}",
+        in_type.unwrap_or_default(),
+        at_path.unwrap_or_default()
+    ));
+    if error.is_temporary() { located.into_temporary() } else { located }
 }

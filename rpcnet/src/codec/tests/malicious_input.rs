@@ -206,19 +206,26 @@ fn an_untagged_enum_cannot_take_exponential_time() {
 
 #[test]
 fn the_attempts_are_also_limited_without_unwinding() {
-    let decode = |depth| {
-        let text = format!("{}0{}", r#"{"inner":"#.repeat(depth), r#","skip":1}"#.repeat(depth));
-        let discard = |text: &[u8], _: Option<Parameters<'_>>| drop(decode_json::<Filter>(text, None));
-        backtracking::decode_after_trial(text.as_bytes(), None, decode_json::<Filter>, discard)
-    };
-    let error = |depth| decode(depth).unwrap_err().to_string();
-
-    for _ in 0..8 {
-        assert!(decode(8).is_ok());
-        assert!(error(50).contains("attempts to match a variant"));
+    /// Each level has the member `variant`.
+    fn decode<T: DeserializeOwned>(depth: usize, variant: &str) -> Result<(), CodecError> {
+        let text =
+            format!("{}0{}", r#"{"inner":"#.repeat(depth), format!(r#","{variant}":1}}"#).repeat(depth));
+        let discard = |text: &[u8], _: Option<Parameters<'_>>| drop(decode_json::<T>(text, None));
+        backtracking::decode_after_trial(text.as_bytes(), None, decode_json::<T>, discard).map(drop)
     }
-    assert!(error(8).contains("restart the process"));
-    assert!(decode(6).is_ok());
+
+    let errors = Vec::from_iter((0..20).map(|_| decode::<Filter>(50, "skip").unwrap_err()));
+    let (abandoned, refused) = errors.split_at(11);
+    assert!(
+        abandoned
+            .iter()
+            .all(|error| error.to_string().contains("attempts to match") && !error.is_temporary())
+    );
+    assert!(refused.iter().all(CodecError::is_temporary));
+
+    assert_eq!(decode::<Filter>(32, "limit"), Ok(()));
+    assert_eq!(decode::<Box<Filter>>(50, "limit"), Ok(()));
+    assert!(decode::<Filter>(50, "limit").unwrap_err().is_temporary());
 }
 
 /// Without the limit on the time of the attempts, this takes hours.
