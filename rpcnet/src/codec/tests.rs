@@ -451,3 +451,33 @@ proptest! {
         assert_round_trip(&(Some(float).filter(|f| f.is_finite()), Some(small).filter(|f| f.is_finite()), wide, text));
     }
 }
+
+/// Puts a value into a buffer.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+pub(super) enum Tagged<T> {
+    Put { id: Option<u64>, value: T },
+}
+
+macro_rules! aliases {
+    ($($field:ident $alias:literal)*) => {
+        /// Has many fields with an alias, which are left out at `None`.
+        #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+        pub(super) struct Aliases {
+            $(#[serde(alias = $alias, skip_serializing_if = "Option::is_none")] $field: Option<u8>,)*
+        }
+    };
+}
+
+aliases! {
+    a "old_a" b "old_b" c "old_c" d "old_d" e "old_e" f "old_f" g "old_g" h "old_h" i "old_i" j "old_j" k "old_k" l "old_l"
+    m "old_m" n "old_n" o "old_o" p "old_p" q "old_q" r "old_r" s "old_s" t "old_t" u "old_u" v "old_v" w "old_w" x "old_x"
+}
+
+impl Aliases {
+    /// Returns an object in which the bits of `nulls` select the fields that are `null`, or left out.
+    pub(super) fn subset(prefix: &str, nulls: usize, leaves_out: bool) -> serde_json::Value {
+        let field = |(bit, name)| (format!("{prefix}{name}"), (nulls >> bit & 1 == 0).then_some(1));
+        ('a'..='x').enumerate().map(field).filter(|(_, value)| value.is_some() || !leaves_out).collect()
+    }
+}

@@ -102,6 +102,16 @@ impl Decoded {
         keys.map(|key| &self.names[self.parts[key].name_start..self.parts[key + 1].name_start])
     }
 
+    /// Identifies the type of an object and its written names, which show the variants of its flattened enums.
+    pub(in crate::codec) fn signature(&self, object: usize) -> u64 {
+        self.fields(object).fold(self.parts[object].identity, |signature, name| hash((signature, name)))
+    }
+
+    pub(in crate::codec) fn has_object(&self, signature: u64) -> bool {
+        (0..self.parts.len())
+            .any(|part| self.parts[part].kind.is_object() && self.signature(part) == signature)
+    }
+
     /// Returns the part for each element of an array. Returns `None` if `part` is not the list that was decoded from it.
     pub(in crate::codec) fn pair_elements(
         &self,

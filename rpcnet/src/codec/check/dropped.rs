@@ -3,26 +3,29 @@
 //! serde discards each error inside such an `Option`, and its members then look like the fields of another version. So the members that
 //! the decoded value lacks are replaced by invalid values. If that changes only the discarded errors, the `Option` has read them.
 //!
-//! An enum without a tag does not read an unknown variant, and nothing tells that from an unknown field. Both are refused.
+//! An enum without a tag does not read an unknown variant, which has the same bytes as an unknown field. Both are refused in an object
+//! whose flattened enum has found no variant.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
+    abridged::{Abridged, Edit},
     decoded::{Decoded, PartKind},
     received::{Kind, Received},
 };
 use crate::{
     base::time::Clocks,
     codec::{
-        Codec, CodecError,
-        json::{self, cursor::Cursor},
+        Codec, CodecError, json,
         model::{
             arguments::{Parameters, locate_in_message},
             backtracking,
+            budget::WorkBudget,
             erased::{ErasedDeserializer, ErasedSerialize, Event, Sink},
             failures::Failures,
+            hash::hash,
         },
         named,
     },
@@ -30,34 +33,42 @@ use crate::{
 
 type Result<T = ()> = std::result::Result<T, CodecError>;
 
-/// Decodes a value of the type, and returns its [structure](Decoded::structure).
-type ReadStructure = fn(&mut ErasedDeserializer<'_, '_>) -> Result<u64>;
+/// Decodes a value of the type.
+type Read = fn(&mut ErasedDeserializer<'_, '_>) -> Result<Decoded>;
 
-/// New fields need one probe together. Each alias among them needs up to two per halving.
-const PROBES_MAX: usize = 32;
+/// Two values that no usual type accepts.
+const INVALID_LIST: &str = r#"[{"$bytes":"/w=="},true],"#;
+const INVALID_BYTES: &str = r#"{"$bytes":"/w=="},"#;
+
+const DROPPED_VALUE: &str =
+    "a flattened `Option` cannot read its content, and would become `None` (upgrade the receiver first)";
+
+const UNKNOWN_VARIANT: &str = "unknown variant or field beside a flattened `Option` that would become `None` (upgrade the receiver \
+                               first, or give the enum a `tag`, so that a new field does not look like a new variant)";
 
 /// Decodes a message of the named codec or of JSON.
 pub(crate) fn decode<T: Serialize + DeserializeOwned>(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
 ) -> Result<T> {
-    let observer = Failures::observer();
-    let value: T = match Codec::of_message(message) {
-        Codec::Named => named::decode(message, parameters)?,
-        _ => json::decode(message, parameters)?,
-    };
+    let (value, failures) = Failures::observe(|| match Codec::of_message(message) {
+        Codec::Named => named::decode::<T>(message, parameters),
+        _ => json::decode(message, parameters),
+    });
 
-    if observer.finish().count > 0 {
-        check(message, parameters, &value, |source| Ok(Decoded::of(&T::deserialize(source)?).structure()))?;
+    if failures.count > 0
+        && let Ok(value) = &value
+    {
+        check(message, parameters, value, |source| Ok(Decoded::of(&T::deserialize(source)?)))?;
     }
-    Ok(value)
+    value
 }
 
 fn check(
     message: &[u8],
     parameters: Option<Parameters<'_>>,
     value: &dyn ErasedSerialize,
-    read: ReadStructure,
+    read: Read,
 ) -> Result {
     let mut flatten = HasFlatten(false);
     if value.write_to(&mut flatten).is_err() || !flatten.0 {
@@ -71,129 +82,228 @@ fn check(
     let mut space = Vec::new();
     let received = &Received::parse(text, &mut space)?;
 
-    let mut search = Search { text, received, read, lacking: BTreeMap::new() };
-    search.collect(&Decoded::of(value), Received::ROOT, 0);
-    if search.lacking.is_empty() {
+    let mut lacking = Lacking::default();
+    lacking.collect(received, &Decoded::of(value), Received::ROOT, 0);
+    if lacking.values.is_empty() {
         return Ok(());
     }
+    lacking.values.sort_unstable();
 
+    let work = WorkBudget::for_message_len(text.len());
+    let mut search = Search { text, received, read, work };
     backtracking::limit(text.len(), Clocks::SYSTEM, || {
-        let Some(node) = search.find_dropped()? else { return Ok(()) };
-        let error = CodecError::new(
-            "unknown variant, field or value, which a flattened `Option` would read as `None`,",
-        );
-        Err(locate_in_message(
-            parameters.map(|parameters| parameters.names),
-            &received.positions(node),
-            error,
-        ))
+        let Some((node, reason)) = search.find(&lacking)? else { return Ok(()) };
+        let names = parameters.map(|parameters| parameters.names);
+        Err(locate_in_message(names, &received.positions(node), CodecError::new(reason)))
     })
+}
+
+/// The members of a message that its flattened structs lack.
+#[derive(Default)]
+struct Lacking {
+    values: Vec<usize>,
+    /// The first object of each class. The objects of a class have the same type, and write and lack the same names.
+    objects: Vec<Object>,
+    classes: BTreeSet<u64>,
+}
+
+/// A flattened struct that lacks some members.
+struct Object {
+    node: usize,
+    signature: u64,
+    lacking: Vec<usize>,
+}
+
+impl Lacking {
+    fn collect(
+        &mut self,
+        received: &Received<'_>,
+        decoded: &Decoded,
+        node: usize,
+        part: usize,
+    ) -> Option<()> {
+        let written = decoded.parts.get(part)?;
+
+        if received.nodes[node].kind == Kind::Array {
+            for (element, part) in received.children(node).zip(decoded.pair_elements(received, node, part)?) {
+                part.and_then(|part| self.collect(received, decoded, element, part));
+            }
+        } else if received.nodes[node].kind == Kind::Object {
+            let members = members(received, node);
+            let (keys, _) = decoded.pair_members(received, members.iter().copied(), part)?;
+            let (mut lacking, mut names) = (Vec::new(), 0);
+
+            for ((key, value), written_key) in members.into_iter().zip(keys) {
+                if let Some(written_key) = written_key {
+                    self.collect(received, decoded, value, decoded.value_of(written_key));
+                } else if written.kind == PartKind::Flattened {
+                    lacking.push(value);
+                    names = hash((names, received.nodes[key].content));
+                }
+            }
+
+            self.values.extend(&lacking);
+            if !lacking.is_empty() && self.classes.insert(hash((decoded.signature(part), names))) {
+                self.objects.push(Object { node, signature: decoded.signature(part), lacking });
+            }
+        }
+        Some(())
+    }
+}
+
+/// Returns the keys and values of an object, or of the pairs in `{"$map":…}`.
+fn members(received: &Received<'_>, object: usize) -> Vec<(usize, usize)> {
+    let entry = |pair| received.children(pair).next().zip(received.children(pair).nth(1));
+
+    match received.members(object).next() {
+        Some((key, pairs)) if received.nodes[key].text == json::MAP_TAG.trim_matches('"') => {
+            received.children(pairs).filter_map(entry).collect()
+        }
+        _ => received.members(object).collect(),
+    }
 }
 
 struct Search<'s> {
     text: &'s str,
     received: &'s Received<'s>,
-    read: ReadStructure,
-    /// The values of the members that flattened structs lack, by the type of the struct, the number of fields that it has under
-    /// other names, and the name. A struct that has read an alias so differs from one that has dropped it.
-    lacking: BTreeMap<(u64, usize, &'s str), Vec<usize>>,
+    read: Read,
+    work: WorkBudget,
+}
+
+/// The whole or the abridged message, and its outcome without a change.
+struct Scope {
+    abridged: Abridged,
+    structure: Option<u64>,
+    failures: Failures,
 }
 
 impl Search<'_> {
-    fn collect(&mut self, decoded: &Decoded, node: usize, part: usize) -> Option<()> {
-        let received = self.received;
-        let written = decoded.parts.get(part)?;
+    /// Returns a value that is lost, and the reason.
+    fn find(&mut self, lacking: &Lacking) -> Result<Option<(usize, &'static str)>> {
+        let (whole, _) = self.read_scope(Abridged::default())?;
 
-        if received.nodes[node].kind == Kind::Array {
-            for (element, part) in received.children(node).zip(decoded.pair_elements(received, node, part)?) {
-                part.and_then(|part| self.collect(decoded, element, part));
-            }
-        } else if received.nodes[node].kind == Kind::Object {
-            let members = self.members(node);
-            let (keys, _) = decoded.pair_members(received, members.iter().copied(), part)?;
-            let unpaired = decoded.fields(part).count().saturating_sub(keys.iter().flatten().count());
+        // The fields of a newer version need only this one probe.
+        let are_ignored = self.invalidate(&whole, &lacking.values)? == (false, false);
+        if are_ignored && whole.failures.unmatched.is_empty() {
+            return Ok(None);
+        }
 
-            for ((key, value), written_key) in members.into_iter().zip(keys) {
-                if let Some(written_key) = written_key {
-                    self.collect(decoded, value, decoded.value_of(written_key));
-                } else if written.kind == PartKind::Flattened {
-                    let group = (written.identity, unpaired, received.nodes[key].text);
-                    self.lacking.entry(group).or_default().push(value);
+        for object in &lacking.objects {
+            let abridged = self.abridge(object)?;
+            let scope = abridged.as_ref().unwrap_or(&whole);
+
+            let mut pending = vec![&object.lacking[..]];
+            let mut unknown = None;
+            while let Some(values) = pending.pop() {
+                match if are_ignored { (false, false) } else { self.invalidate(scope, values)? } {
+                    (false, false) => unknown = unknown.or(Some(values[0])),
+                    (false, true) if values.len() == 1 => return Ok(Some((values[0], DROPPED_VALUE))),
+                    _ if values.len() == 1 => {}
+                    _ => pending.extend(values.chunks(values.len().div_ceil(2)).rev()),
                 }
             }
-        }
-        Some(())
-    }
 
-    /// Returns the keys and values of an object, or of the pairs in `{"$map":…}`.
-    fn members(&self, object: usize) -> Vec<(usize, usize)> {
-        let received = self.received;
-        let entry = |pair| received.children(pair).next().zip(received.children(pair).nth(1));
-
-        match received.members(object).next() {
-            Some((key, pairs)) if received.nodes[key].text == json::MAP_TAG.trim_matches('"') => {
-                received.children(pairs).filter_map(entry).collect()
+            if let Some(value) = unknown
+                && self.lacks_variant(scope, object.node)?
+            {
+                return Ok(Some((value, UNKNOWN_VARIANT)));
             }
-            _ => received.members(object).collect(),
         }
+        Ok(None)
     }
 
-    fn find_dropped(&self) -> Result<Option<usize>> {
-        let (structure, failures) = self.probe(&[])?;
-        let lacks_variant = |node: &usize| {
-            let mut around = self.received.ancestors(*node).skip(1);
-            around.any(|outer| failures.without_variant.contains(&self.received.nodes[outer].place()))
+    /// Returns a shorter message in which the same type reads `object`.
+    fn abridge(&mut self, object: &Object) -> Result<Option<Scope>> {
+        let Some(abridged) = Abridged::around(self.received, object.lacking[0], &|_| true) else {
+            return Ok(None);
         };
-
-        let groups = Vec::from_iter(self.lacking.values());
-        let mut pending = vec![&groups[..]];
-
-        for _ in 0..PROBES_MAX {
-            let Some(suspects) = pending.pop() else { break };
-            let mut nodes = Vec::from_iter(suspects.iter().copied().flatten().copied());
-            nodes.sort_unstable();
-
-            // Another result shows that the value contains one of them, under an alias or in a field that it does not write.
-            let (other_structure, other_failures) = self.probe(&nodes)?;
-            let is_kept = other_structure != structure;
-            let dropped = match other_failures.digest == failures.digest {
-                true => nodes.iter().copied().find(lacks_variant),
-                false => nodes.first().copied(),
-            };
-
-            if suspects.len() > 1 && (is_kept || dropped.is_some()) {
-                let (earlier, later) = suspects.split_at(suspects.len() / 2);
-                pending.extend([later, earlier]);
-            } else if !is_kept && dropped.is_some() {
-                return Ok(dropped);
-            }
-        }
-        Ok(pending.last().map(|unchecked| unchecked[0][0]))
+        let (scope, decoded) = self.read_scope(abridged)?;
+        Ok(decoded.is_some_and(|decoded| decoded.has_object(object.signature)).then_some(scope))
     }
 
-    /// Decodes the message with invalid values at these nodes. Returns no structure if that fails.
-    fn probe(&self, nodes: &[usize]) -> Result<(Option<u64>, Failures)> {
-        let mut text = String::with_capacity(self.text.len());
-        let mut rest = self.text;
+    fn read_scope(&mut self, abridged: Abridged) -> Result<(Scope, Option<Decoded>)> {
+        let (decoded, failures) = self.probe(&abridged, &[])?;
+        Ok((Scope { abridged, structure: decoded.as_ref().map(Decoded::structure), failures }, decoded))
+    }
 
-        for node in nodes.iter().map(|node| &self.received.nodes[*node]) {
-            let (before, value) = rest.split_at(rest.len() - node.place());
-            rest = &value[Cursor::new(value).take_value()?.len()..];
-
+    /// Replaces values by invalid ones. Returns whether that changes the result, and whether it changes the errors.
+    ///
+    /// Another result shows that it contains one of the values, under an alias or in a field that it does not write.
+    fn invalidate(&mut self, scope: &Scope, values: &[usize]) -> Result<(bool, bool)> {
+        let edits = values.iter().map(|value| &self.received.nodes[*value]).map(|value| {
             // The replacement has another type than the value, so that it cannot cause the same error.
-            let is_list = value.starts_with('[');
-            text.extend([
-                before,
-                if is_list { r#"{"$bytes":"/w=="}"# } else { r#"[{"$bytes":"/w=="},true]"# },
-            ]);
+            let is_list = matches!(value.kind, Kind::Array | Kind::Opaque);
+            let text = if is_list { INVALID_BYTES } else { INVALID_LIST };
+            Edit { from: value.place(), to: value.place_after(), text }
+        });
+
+        let (decoded, failures) = self.probe(&scope.abridged, &Vec::from_iter(edits))?;
+        Ok((
+            decoded.as_ref().map(Decoded::structure) != scope.structure,
+            failures.digest != scope.failures.digest,
+        ))
+    }
+
+    /// Returns whether a flattened enum of this object has found none of its variants.
+    ///
+    /// serde reads the flattened fields after the last member. So their errors are those between an invalid last key, and an invalid
+    /// value behind the object.
+    fn lacks_variant(&mut self, scope: &Scope, object: usize) -> Result<bool> {
+        if scope.failures.unmatched.is_empty() {
+            return Ok(false);
         }
-        text += rest;
+
+        let (received, nodes) = (self.received, &self.received.nodes);
+        let last = received.children(object).last().unwrap_or(object);
+        let invalid_key = Edit::insert(nodes[last].place_after(), ",[]:0");
+
+        // serde rejects a second member beside a variant before it reads the content. The value is then added further outside.
+        for outer in received.ancestors(object) {
+            let key = received.key_of(outer).map_or("", |key| {
+                &self.text[self.text.len() - nodes[key].place()..self.text.len() - nodes[key].place_after()]
+            });
+            let invalid_value = [",", key, INVALID_LIST].concat();
+            let end = Edit::insert(nodes[outer].place_after(), &invalid_value);
+
+            let (_, before) = self.probe(&scope.abridged, &[invalid_key, end])?;
+            let (_, after) = self.probe(&scope.abridged, &[end])?;
+            if before.digest == after.digest {
+                continue;
+            }
+
+            for (id, unmatched) in &after.unmatched {
+                if before.unmatched.get(id).is_some_and(|earlier| earlier.count >= unmatched.count) {
+                    continue;
+                }
+
+                // An `untagged` enum can also be the value of a flattened field. It then does not see a further member.
+                let member = format!("{:?}:{INVALID_LIST}", unmatched.missing.unwrap_or("?"));
+                let start = Edit::insert(nodes[object + 1].place(), &member);
+                if !unmatched.is_untagged
+                    || self.probe(&scope.abridged, &[start, end])?.1.digest != after.digest
+                {
+                    return Ok(true);
+                }
+            }
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Decodes the message with these edits. Returns no value if that fails.
+    fn probe(&mut self, abridged: &Abridged, edits: &[Edit<'_>]) -> Result<(Option<Decoded>, Failures)> {
+        let edits = edits.iter().map(|edit| Edit {
+            from: abridged.place_of(edit.from),
+            to: abridged.place_of(edit.to),
+            ..*edit
+        });
+        let text = Edit::apply(&abridged.text(self.text), edits);
+        self.work.spend(text.len() + WorkBudget::PER_PASS)?;
 
         let mut space = Vec::new();
         let mut source = json::source_with_space(&text, &mut space);
-        let observer = Failures::observer();
-        let structure = (self.read)(&mut ErasedDeserializer::new(&mut source, text.len()));
-        Ok((structure.ok(), observer.finish()))
+        let mut deserializer = ErasedDeserializer::new(&mut source, text.len().max(self.text.len()));
+        Ok(Failures::observe(|| (self.read)(&mut deserializer).ok()))
     }
 }
 
@@ -211,34 +321,4 @@ impl Sink for HasFlatten {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde::{Deserialize, Serialize};
-    use serde_json::json;
-
-    use super::*;
-
-    #[derive(Debug, Serialize, Deserialize)]
-    struct Item {
-        #[serde(flatten)]
-        limit: Option<Limit>,
-    }
-
-    #[derive(Debug, Serialize, Deserialize)]
-    struct Limit {
-        #[serde(alias = "limit")]
-        max: std::num::NonZeroU32,
-    }
-
-    #[test]
-    fn an_item_that_reads_an_alias_does_not_hide_one_that_drops_it() {
-        let read = |items: serde_json::Value| {
-            let mut message = bytes::BytesMut::new();
-            named::encode(&items, None, None, &mut message).unwrap();
-            decode::<Vec<Item>>(&message, None)
-        };
-
-        assert!(read(json!([{"limit": 5}, {"limit": 6}])).unwrap().iter().all(|item| item.limit.is_some()));
-        let error = read(json!([{"limit": 5}, {"limit": 0}])).unwrap_err().to_string();
-        assert!(error.contains("flattened `Option`"), "{error}");
-    }
-}
+mod tests;

@@ -26,6 +26,8 @@ pub(in crate::codec) struct Node<'t> {
     /// Equal to the content of the part that a type writes for this node, if the type has changed nothing.
     pub(in crate::codec) content: u64,
     place: u32,
+    /// The place of the next token.
+    place_after: u32,
     parent: u32,
     /// The index of an element in its array, or the node of a value's key.
     step: u32,
@@ -50,6 +52,10 @@ impl Node<'_> {
     /// Returns the [place](Cursor::place) of the node.
     pub(in crate::codec) fn place(&self) -> usize {
         self.place as usize
+    }
+
+    pub(in crate::codec) fn place_after(&self) -> usize {
+        self.place_after as usize
     }
 }
 
@@ -137,12 +143,22 @@ struct Parser<'t> {
 impl<'t> Parser<'t> {
     fn push(&mut self, cursor: &Cursor<'t>, parent: usize, step: usize) -> usize {
         let [place, parent, step] = [self.offset + cursor.place(), parent, step].map(|number| number as u32);
-        self.nodes.push(Node { kind: Kind::Null, text: "", content: 0, place, parent, step, end: 0 });
+        self.nodes.push(Node {
+            kind: Kind::Null,
+            text: "",
+            content: 0,
+            place,
+            place_after: 0,
+            parent,
+            step,
+            end: 0,
+        });
         self.nodes.len() - 1
     }
 
-    fn finish(&mut self, node: usize, kind: Kind, text: &'t str, content: u64) -> u64 {
-        self.nodes[node] = Node { kind, text, content, end: self.nodes.len() as u32, ..self.nodes[node] };
+    fn finish(&mut self, cursor: &Cursor<'t>, node: usize, kind: Kind, text: &'t str, content: u64) -> u64 {
+        let (end, place_after) = (self.nodes.len() as u32, (self.offset + cursor.place()) as u32);
+        self.nodes[node] = Node { kind, text, content, end, place_after, ..self.nodes[node] };
         content
     }
 
@@ -151,16 +167,18 @@ impl<'t> Parser<'t> {
         let node = self.push(cursor, parent, step);
         let (kind, text) = match cursor.peek() {
             _ if depth > DEPTH_MAX || is_long_integer_array(cursor.rest()) => {
-                return cursor.take_value().map(|_| self.finish(node, Kind::Opaque, "", 0));
+                return cursor.take_value().map(|_| self.finish(cursor, node, Kind::Opaque, "", 0));
             }
             Some(b'[') => return self.array(cursor, node, depth + 1),
             Some(b'{') => return self.object(cursor, node, depth + 1),
             Some(b'"') => (Kind::String, self.string(cursor)?),
-            Some(b'n') => return cursor.take_literal().map(|text| self.finish(node, Kind::Null, text, 0)),
+            Some(b'n') => {
+                return cursor.take_literal().map(|text| self.finish(cursor, node, Kind::Null, text, 0));
+            }
             Some(b't' | b'f') => (Kind::Bool, cursor.take_literal()?),
             _ => (Kind::Number, cursor.take_literal()?),
         };
-        Ok(self.finish(node, kind, text, content::text(text.as_bytes())))
+        Ok(self.finish(cursor, node, kind, text, content::text(text.as_bytes())))
     }
 
     /// A string with a lone surrogate counts as empty. Only a `RawValue` accepts it, or a key whose content is not read as JSON.
@@ -176,7 +194,7 @@ impl<'t> Parser<'t> {
             sum = sum.wrapping_add(self.value(cursor, node, index, depth)?);
             index += 1;
         }
-        Ok(self.finish(node, Kind::Array, "", hash(sum)))
+        Ok(self.finish(cursor, node, Kind::Array, "", hash(sum)))
     }
 
     fn object(&mut self, cursor: &mut Cursor<'t>, node: usize, depth: usize) -> Result<u64> {
@@ -187,7 +205,7 @@ impl<'t> Parser<'t> {
             let name = self.key(cursor, key, depth)?;
             sum = sum.wrapping_add(content::member(name, self.value(cursor, node, key, depth)?));
         }
-        Ok(self.finish(node, Kind::Object, "", hash(sum)))
+        Ok(self.finish(cursor, node, Kind::Object, "", hash(sum)))
     }
 
     fn key(&mut self, cursor: &mut Cursor<'t>, node: usize, depth: usize) -> Result<u64> {
@@ -201,7 +219,7 @@ impl<'t> Parser<'t> {
             self.value(&mut Cursor::new(text), node, 0, depth + 1)?;
             self.offset = outer;
         }
-        Ok(self.finish(node, Kind::Key, text, content::text(text.as_bytes())))
+        Ok(self.finish(cursor, node, Kind::Key, text, content::text(text.as_bytes())))
     }
 }
 

@@ -11,10 +11,7 @@ use super::{
 };
 use crate::codec::{
     CodecError,
-    model::{
-        erased::{Hint, Token},
-        failures::Failures,
-    },
+    model::erased::{Hint, Token},
     reader::{Item, Lexer, Next},
 };
 
@@ -25,14 +22,14 @@ pub(super) struct JsonLexer<'t> {
     pub(super) scratch: Scratch<'t>,
 }
 
-/// How a container is written, and its [place](Cursor::place).
+/// How a container is written.
 #[derive(Clone, Copy)]
 pub(super) enum Brackets {
-    Array(usize),
+    Array,
     /// Also `{"$some":…}`.
-    Object(usize),
+    Object,
     /// `{"$map":[[key,value],…]}`
-    Pairs(usize),
+    Pairs,
 }
 
 impl<'t> JsonLexer<'t> {
@@ -47,7 +44,6 @@ impl<'t> JsonLexer<'t> {
     }
 
     fn take_object(&mut self, hint: &Hint) -> Result<Item<'t, Brackets>> {
-        let place = self.cursor.place();
         if self.cursor.take_tag(BYTES_TAG) {
             let bytes = BASE64.decode(self.take_tagged_string()?.as_bytes());
             let bytes = bytes.map_err(|error| CodecError::new(format_args!("invalid base64: {error}")))?;
@@ -61,9 +57,9 @@ impl<'t> JsonLexer<'t> {
             };
             number::convert_float(float, hint).map(Item::Scalar)
         } else if self.cursor.take_tag(MAP_TAG) {
-            self.cursor.expect("[").map(|()| Item::Open(Token::Map, Brackets::Pairs(place)))
+            self.cursor.expect("[").map(|()| Item::Open(Token::Map, Brackets::Pairs))
         } else {
-            self.cursor.expect("{").map(|()| Item::Open(Token::Map, Brackets::Object(place)))
+            self.cursor.expect("{").map(|()| Item::Open(Token::Map, Brackets::Object))
         }
     }
 
@@ -87,16 +83,13 @@ impl<'t> Lexer<'t> for JsonLexer<'t> {
 
     #[inline(always)]
     fn take(&mut self, hint: &Hint, _: bool) -> Result<Item<'t, Brackets>> {
-        let place = self.cursor.place();
         Ok(match self.cursor.peek() {
             Some(b'n') if self.cursor.take("null") => Item::Scalar(Token::Unit),
-            Some(b'{') if self.cursor.take_tag(SOME_TAG) => {
-                Item::Open(Token::Wrapper, Brackets::Object(place))
-            }
+            Some(b'{') if self.cursor.take_tag(SOME_TAG) => Item::Open(Token::Wrapper, Brackets::Object),
             _ if matches!(hint, Hint::Option) => Item::Some,
             Some(b'"') => Item::String(self.scratch.take_string(&mut self.cursor)?),
             Some(b'{') => self.take_or_skip_object(hint)?,
-            Some(b'[') if self.cursor.take("[") => Item::Open(Token::List, Brackets::Array(place)),
+            Some(b'[') if self.cursor.take("[") => Item::Open(Token::List, Brackets::Array),
             Some(b't') if self.cursor.take("true") => Item::Scalar(Token::Bool(true)),
             Some(b'f') if self.cursor.take("false") => Item::Scalar(Token::Bool(false)),
             _ => Item::Scalar(number::parse(self.cursor.take_literal()?, hint)?),
@@ -109,15 +102,11 @@ impl<'t> Lexer<'t> for JsonLexer<'t> {
 
     #[inline]
     fn advance(&mut self, container: &mut Brackets, count: usize) -> Result<Next> {
-        let (next, place) = match *container {
-            Brackets::Array(place) => (if self.cursor.take("]") { Next::End } else { Next::Value }, place),
-            Brackets::Object(place) => (if self.cursor.take("}") { Next::End } else { Next::Key }, place),
-            Brackets::Pairs(place) => (self.advance_pairs(count)?, place),
-        };
-        if next == Next::End {
-            Failures::end_container(place);
+        match container {
+            Brackets::Array => Ok(if self.cursor.take("]") { Next::End } else { Next::Value }),
+            Brackets::Object => Ok(if self.cursor.take("}") { Next::End } else { Next::Key }),
+            Brackets::Pairs => self.advance_pairs(count),
         }
-        Ok(next)
     }
 
     #[inline]

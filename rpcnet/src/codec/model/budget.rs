@@ -1,4 +1,4 @@
-//! Limits the memory of a decoded value to a multiple of the length of its message.
+//! Limits the memory of a decoded value, and the work of its checks, to a multiple of the length of its message.
 //!
 //! The decoders count the size of all elements, and of values behind a pointer such as `Box`. Otherwise a list of large enums,
 //! each encoded in one byte, could take hundreds of times the memory of the message.
@@ -68,4 +68,29 @@ fn exceeded() -> CodecError {
         "the decoded value takes more than {MEMORY_PER_BYTE} times the memory of its message; put large fields that are often \
          empty into a `Box`, or send several messages"
     ))
+}
+
+/// The work that the passes over a message may still take, in bytes that are decoded.
+pub(in crate::codec) struct WorkBudget(usize);
+
+impl WorkBudget {
+    /// The work of a pass besides its bytes.
+    pub(in crate::codec) const PER_PASS: usize = 256;
+
+    pub(in crate::codec) fn for_message_len(message_len: usize) -> Self {
+        let work = |per_byte: usize, min: usize| message_len.saturating_mul(per_byte).saturating_add(min);
+
+        // The second limit applies from 341 KiB, so that a large request does not hold its thread for long.
+        Self(work(64, 1 << 20).min(work(16, 17 << 20)))
+    }
+
+    pub(in crate::codec) fn spend(&mut self, work: usize) -> Result<(), CodecError> {
+        self.0 = self.0.checked_sub(work).ok_or_else(|| {
+            CodecError::new(
+                "too many different values inside `tag`, `untagged` or `flatten` need a conversion or a check; send integers as \
+                 numbers, use the names that the type writes, or send several smaller requests",
+            )
+        })?;
+        Ok(())
+    }
 }

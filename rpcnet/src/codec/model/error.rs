@@ -1,12 +1,12 @@
 //! The error of encoding and decoding.
 
-use std::{cell::Cell, fmt::Display};
+use std::fmt::Display;
 
 use serde::{de, ser};
 
 use super::{
     backtracking,
-    failures::{Failure, Failures, Found},
+    failures::{Failure, Failures, FieldError, Found},
 };
 use crate::codec::NESTING_DEPTH_MAX;
 
@@ -36,27 +36,6 @@ enum Cause {
     Value,
     Syntax,
     Receiver,
-}
-
-/// An error about a field, an element or a variant. A trace finds required fields and aliases through these errors.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::codec) enum FieldError {
-    Missing(&'static str),
-    Duplicate(&'static str),
-    /// A tuple or list has too few or too many elements.
-    Length,
-    /// Contains the known variants.
-    UnknownVariant(&'static [&'static str]),
-}
-
-thread_local! {
-    static LAST_FIELD_ERROR: Cell<Option<FieldError>> = const { Cell::new(None) };
-}
-
-/// Also returns the last [`FieldError`] that `decode` has created. An `untagged` enum discards the errors of its variants.
-pub(in crate::codec) fn observe_field_error<T>(decode: impl FnOnce() -> T) -> (T, Option<FieldError>) {
-    LAST_FIELD_ERROR.set(None);
-    (decode(), LAST_FIELD_ERROR.get())
 }
 
 impl CodecError {
@@ -94,19 +73,16 @@ impl CodecError {
         if message.len() > Self::MESSAGE_BYTES_MAX {
             message = format!("{}…", &message[..message.floor_char_boundary(Self::MESSAGE_BYTES_MAX)]);
         }
-        if field.is_some() {
-            LAST_FIELD_ERROR.set(field);
-        }
         Self(Box::new(Details { message, field, cause: Cause::Value }))
     }
 
     /// Creates an error of a `Deserialize`.
     #[cold]
-    fn mismatch(message: impl Display, failure: Failure, field: Option<FieldError>) -> Self {
+    fn mismatch(message: impl Display, failure: Failure) -> Self {
         backtracking::count_failure();
         let message = message.to_string();
         Failures::record(failure, &message);
-        Self::with_field(message, field)
+        Self::with_field(message, failure.field_error())
     }
 
     pub(in crate::codec) fn trailing_bytes(bytes: usize) -> Self {
@@ -135,7 +111,7 @@ impl ser::Error for CodecError {
 
 impl de::Error for CodecError {
     fn custom<T: Display>(message: T) -> Self {
-        Self::mismatch(message, Failure::Custom, None)
+        Self::mismatch(message, Failure::Custom)
     }
 
     fn invalid_type(found: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
@@ -143,46 +119,32 @@ impl de::Error for CodecError {
         Self::mismatch(
             format_args!("invalid type: {shown}, expected {expected}"),
             Failure::Type(found.into()),
-            None,
         )
     }
 
     fn invalid_value(found: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
-        Self::mismatch(
-            format_args!("invalid value: {found}, expected {expected}"),
-            Failure::Value(found.into()),
-            None,
-        )
+        Self::mismatch(de::value::Error::invalid_value(found, expected), Failure::Value(found.into()))
     }
 
     fn invalid_length(len: usize, expected: &dyn de::Expected) -> Self {
-        let message = de::value::Error::invalid_length(len, expected);
-        Self::mismatch(message, Failure::Value(Found::List), Some(FieldError::Length))
+        Self::mismatch(de::value::Error::invalid_length(len, expected), Failure::Value(Found::List))
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self::mismatch(
-            format_args!("missing field `{field}`"),
-            Failure::Missing(field),
-            Some(FieldError::Missing(field)),
-        )
+        Self::mismatch(format_args!("missing field `{field}`"), Failure::Missing(field))
     }
 
     fn duplicate_field(field: &'static str) -> Self {
-        let message = format_args!("duplicate field `{field}`");
-        Self::mismatch(message, Failure::Duplicate(field), Some(FieldError::Duplicate(field)))
+        Self::mismatch(format_args!("duplicate field `{field}`"), Failure::Duplicate(field))
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
         let message = de::value::Error::unknown_field(field, expected);
-        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into()), None)
+        Self::mismatch(message, Failure::Value(de::Unexpected::Str(field).into()))
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
-        backtracking::count_failure();
-        Failures::record(Failure::UnknownVariant(de::Unexpected::Str(variant).into()), variant);
-
         let message = de::value::Error::unknown_variant(variant, expected);
-        Self::with_field(message.to_string(), Some(FieldError::UnknownVariant(expected)))
+        Self::mismatch(message, Failure::UnknownVariant(de::Unexpected::Str(variant).into(), expected))
     }
 }

@@ -4,8 +4,8 @@
 //! discards some of these errors. So they are the only view into this conversion.
 
 use std::{
-    cell::{Cell, RefCell},
-    collections::{BTreeSet, VecDeque},
+    cell::RefCell,
+    collections::{BTreeMap, VecDeque},
 };
 
 use serde::de::Unexpected;
@@ -16,9 +16,8 @@ use super::hash::hash;
 const RECENT_MAX: usize = 32;
 
 thread_local! {
-    /// `None` without an [`Observer`].
+    /// `None` outside of [`Failures::observe`].
     static FAILURES: RefCell<Option<Failures>> = const { RefCell::new(None) };
-    static LAST_CONTAINER: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The errors of one decoding.
@@ -29,8 +28,20 @@ pub(in crate::codec) struct Failures {
     pub(in crate::codec) recent: VecDeque<Failure>,
     /// A hash of all messages.
     pub(in crate::codec) digest: u64,
-    /// The places of the containers in which an enum without a tag has found none of its variants.
-    pub(in crate::codec) without_variant: BTreeSet<usize>,
+    /// The enums without a tag that have found none of their variants, by the hash of their message.
+    pub(in crate::codec) unmatched: BTreeMap<u64, Unmatched>,
+    /// The last missing field, unless a value was rejected since then.
+    missing: Option<&'static str>,
+}
+
+/// An enum that has found none of its variants.
+#[derive(Clone, Copy, Default)]
+pub(in crate::codec) struct Unmatched {
+    pub(in crate::codec) count: usize,
+    /// False for an enum whose variants are the names of members, and which is therefore flattened.
+    pub(in crate::codec) is_untagged: bool,
+    /// A field that a variant has missed the last time.
+    pub(in crate::codec) missing: Option<&'static str>,
 }
 
 /// The cause of an error.
@@ -40,13 +51,37 @@ pub(in crate::codec) enum Failure {
     Type(Found),
     /// The type needs another value of this kind.
     Value(Found),
-    UnknownVariant(Found),
+    /// Also contains the known variants.
+    UnknownVariant(Found, &'static [&'static str]),
     Missing(&'static str),
     Duplicate(&'static str),
     /// An error with only a message. An `untagged` enum creates one after those of its variants.
     Custom,
     /// An error of the codec itself.
     Unreadable,
+}
+
+/// An error about a field, an element or a variant. A trace finds required fields and aliases through these errors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FieldError {
+    Missing(&'static str),
+    Duplicate(&'static str),
+    /// A tuple or list has too few or too many elements.
+    Length,
+    /// Contains the known variants.
+    UnknownVariant(&'static [&'static str]),
+}
+
+impl Failure {
+    pub(in crate::codec) fn field_error(self) -> Option<FieldError> {
+        match self {
+            Self::Missing(field) => Some(FieldError::Missing(field)),
+            Self::Duplicate(field) => Some(FieldError::Duplicate(field)),
+            Self::Value(Found::List) => Some(FieldError::Length),
+            Self::UnknownVariant(_, known) => Some(FieldError::UnknownVariant(known)),
+            _ => None,
+        }
+    }
 }
 
 /// A value in an error.
@@ -83,35 +118,31 @@ impl From<Unexpected<'_>> for Found {
     }
 }
 
-/// Collects the errors that this thread creates. It restores an outer observer, because a `Deserialize` can decode another message.
-pub(in crate::codec) struct Observer {
-    outer: Option<Failures>,
-}
+/// Restores the failures of an outer decoding, because a `Deserialize` can decode another message.
+struct Outer(Option<Failures>);
 
-impl Observer {
-    pub(in crate::codec) fn finish(self) -> Failures {
-        FAILURES.take().unwrap_or_default()
-    }
-}
-
-impl Drop for Observer {
+impl Drop for Outer {
     fn drop(&mut self) {
-        FAILURES.set(self.outer.take());
+        FAILURES.set(self.0.take());
     }
 }
 
 impl Failures {
-    pub(in crate::codec) fn observer() -> Observer {
-        Observer { outer: FAILURES.replace(Some(Self::default())) }
-    }
-
-    /// Records the place of a container that has ended. serde converts the buffers with its content next.
+    /// Also returns the errors that `decode` creates.
     #[inline]
-    pub(in crate::codec) fn end_container(place: usize) {
-        LAST_CONTAINER.set(place);
+    pub(in crate::codec) fn observe<T>(decode: impl FnOnce() -> T) -> (T, Self) {
+        let _outer = Outer(FAILURES.replace(Some(Self::default())));
+        (decode(), FAILURES.take().unwrap_or_default())
     }
 
-    /// Records an error. `text` is the name of an unknown variant, or else the message.
+    pub(in crate::codec) fn last_field_error(&self) -> Option<FieldError> {
+        self.recent.iter().find_map(|failure| failure.field_error())
+    }
+
+    pub(in crate::codec) fn has_unknown_variant(&self) -> bool {
+        self.recent.iter().any(|failure| matches!(failure, Failure::UnknownVariant(..)))
+    }
+
     pub(super) fn record(failure: Failure, text: &str) {
         let _ = FAILURES.try_with(|failures| {
             if let Some(failures) = &mut *failures.borrow_mut() {
@@ -126,11 +157,15 @@ impl Failures {
         self.recent.push_front(failure);
         self.digest = hash((self.digest, text));
 
-        if failure == Failure::Custom
-            && (text.ends_with("found in flattened data")
-                || text.starts_with("data did not match any variant"))
-        {
-            self.without_variant.insert(LAST_CONTAINER.get());
+        let is_untagged = text.starts_with("data did not match any variant");
+        match failure {
+            Failure::Custom if is_untagged || text.ends_with("found in flattened data") => {
+                let unmatched = self.unmatched.entry(hash(text)).or_default();
+                *unmatched = Unmatched { count: unmatched.count + 1, is_untagged, missing: self.missing };
+            }
+            Failure::Missing(field) => self.missing = Some(field),
+            Failure::Type(Found::Map) | Failure::Custom => {}
+            _ => self.missing = None,
         }
     }
 }

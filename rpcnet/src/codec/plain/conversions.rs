@@ -14,6 +14,7 @@ use super::{
     Result,
     lexer::{Form, Mark, POISON},
     passes::{Pass, Passes},
+    probes::Probes,
     review::TAGGED_INTEGER,
     scalar,
 };
@@ -190,7 +191,7 @@ impl<'r> Conversions<'r> {
         let is_direct = recent.front() != Some(&Failure::Custom);
 
         for failure in recent.iter().take(if is_direct { 1 } else { recent.len() }) {
-            let (Failure::Type(rejected) | Failure::UnknownVariant(rejected)) = *failure else { continue };
+            let (Failure::Type(rejected) | Failure::UnknownVariant(rejected, _)) = *failure else { continue };
 
             if let Found::String { address } = rejected {
                 let node =
@@ -206,7 +207,7 @@ impl<'r> Conversions<'r> {
                 continue;
             }
 
-            passes.spend(self.candidates.len())?;
+            passes.work.spend(self.candidates.len())?;
             let is_rejected = |candidate: &Candidate, form: Form| {
                 passes.form(self.received.nodes[candidate.node].place()) == form
                     && self.is_hidden(pass, candidate.node)
@@ -278,7 +279,7 @@ impl<'r> Conversions<'r> {
         let mut options = Vec::new();
         for feature in [Feature::Field, Feature::Depth].into_iter().chain((0..LEVELS_MAX).map(Feature::Step))
         {
-            passes.spend((members.len() + suspects.len()) * WORK_PER_FEATURE)?;
+            passes.work.spend((members.len() + suspects.len()) * WORK_PER_FEATURE)?;
             let own = self.value_of(witness, feature);
             let Some(value) =
                 suspects.iter().map(|node| self.value_of(*node, feature)).find(|value| *value != own)
@@ -382,11 +383,10 @@ pub(super) fn find_discarded(passes: &mut Passes<'_>, received: &Received<'_>, p
     let rejected = Vec::from_iter(rejected.take(PROBES_MAX));
 
     let decoded = (!rejected.is_empty()).then(|| Decoded::of(passes.target.value(false)))?;
-    rejected.into_iter().find(|node| {
-        passes
-            .probe(POISON, [received.nodes[*node].place()])
-            .is_ok_and(|probe| !passes.has_changed(&probe, &decoded))
-    })
+    let mut probes = Probes::new(passes, pass, received, &decoded);
+    rejected
+        .into_iter()
+        .find(|node| probes.run(POISON, *node, None).is_ok_and(|effect| !effect.changes_value))
 }
 
 /// Returns a node as an error would show it. Returns `None` for a string, and if the node does not have this form.

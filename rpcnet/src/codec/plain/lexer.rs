@@ -35,6 +35,7 @@ pub(super) enum Probe {
 }
 
 pub(super) const POISON: Probe = Probe::Replace(Replacement::Poison);
+pub(super) const UNKNOWN_TAG: Probe = Probe::Replace(Replacement::Text(UNKNOWN_NAME));
 
 /// A value that is not in the message.
 #[derive(Clone, Copy)]
@@ -151,7 +152,7 @@ impl<'t> PlainLexer<'t> {
 
     /// Returns the place of the next value. Continues behind a key whose JSON has ended.
     #[inline]
-    fn next_place(&mut self) -> usize {
+    pub(super) fn next_place(&mut self) -> usize {
         if self.cursor.peek().is_none()
             && let Some(outer) = self.outer.pop()
         {

@@ -55,7 +55,7 @@ impl Search<'_, '_> {
         nodes.clone().find(|node| self.is_hidden(*node))?;
 
         match failure {
-            Failure::Type(rejected) | Failure::Value(rejected) | Failure::UnknownVariant(rejected) => {
+            Failure::Type(rejected) | Failure::Value(rejected) | Failure::UnknownVariant(rejected, _) => {
                 if let Found::String { address } = rejected {
                     return received.at_place(self.pass.observed.place_of_string(address)?);
                 }

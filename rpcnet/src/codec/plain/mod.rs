@@ -13,6 +13,7 @@ mod lexer;
 mod locate;
 mod output;
 mod passes;
+mod probes;
 mod review;
 mod scalar;
 #[cfg(test)]

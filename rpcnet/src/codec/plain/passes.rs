@@ -6,31 +6,19 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     Result,
-    lexer::{Form, Observations, PlainLexer, Probe, Replacement, UNKNOWN_NAME},
+    lexer::{Form, Observations, PlainLexer, Probe, UNKNOWN_TAG},
 };
 use crate::codec::{
     CodecError,
-    check::{decoded::Decoded, received::Received},
+    check::{abridged::Abridged, received::Received},
     model::{
         arguments::{locate_argument_error, locate_in_message},
+        budget::WorkBudget,
         erased::{ErasedDeserializer, ErasedSerialize},
-        failures::{Failure, Failures},
+        failures::Failures,
     },
     reader::Reader,
 };
-
-/// The work per byte of a message, in bytes that are decoded. The number of passes depends on the type, and is usually 1 or 2.
-const WORK_PER_BYTE: usize = 64;
-
-/// The same for a large message, and the work in addition to it. This applies from 341 KiB, and limits how long a request holds its thread.
-const LARGE_WORK_PER_BYTE: usize = 16;
-const LARGE_WORK_MIN: usize = 16 << 20;
-
-/// The work that any message may cause.
-const WORK_MIN: usize = 1 << 20;
-
-/// The work of a pass besides its bytes.
-const WORK_PER_PASS: usize = 256;
 
 /// The decoded values, for code that is not generic.
 pub(super) trait Target {
@@ -61,7 +49,7 @@ pub(super) struct Passes<'a> {
     names: &'a [&'static str],
     is_missing: &'a dyn Fn(usize) -> bool,
     forms: Vec<Form>,
-    work_left: usize,
+    pub(super) work: WorkBudget,
 }
 
 /// The outcome of one decoding.
@@ -85,10 +73,14 @@ impl<'a> Passes<'a> {
         names: &'a [&'static str],
         is_missing: &'a dyn Fn(usize) -> bool,
     ) -> Self {
-        let work = |per_byte: usize, min| text.len().saturating_mul(per_byte).saturating_add(min);
-        let work_left =
-            work(WORK_PER_BYTE, WORK_MIN).min(work(LARGE_WORK_PER_BYTE, WORK_MIN + LARGE_WORK_MIN));
-        Self { target, text, names, is_missing, forms: Vec::new(), work_left }
+        Self {
+            target,
+            text,
+            names,
+            is_missing,
+            forms: Vec::new(),
+            work: WorkBudget::for_message_len(text.len()),
+        }
     }
 
     pub(super) fn set_form(&mut self, place: usize, form: Form) {
@@ -102,34 +94,30 @@ impl<'a> Passes<'a> {
 
     /// Decodes the message. Returns an error only at the limit of work.
     pub(super) fn read(&mut self) -> Result<Pass> {
-        self.run(None)
+        self.run(None, None)
     }
 
     /// Decodes the message with a change at these places.
     pub(super) fn probe(&mut self, probe: Probe, places: impl IntoIterator<Item = usize>) -> Result<Pass> {
-        self.run(Some((probe, &places.into_iter().collect())))
+        self.run(None, Some((probe, &places.into_iter().collect())))
     }
 
-    /// Returns whether the last probe has failed, or its value has another structure than `decoded`.
-    pub(super) fn has_changed(&self, probe: &Pass, decoded: &Decoded) -> bool {
-        probe.error.is_some() || Decoded::of(self.target.value(true)).structure() != decoded.structure()
+    /// Decodes a shorter message, with a change at this place of the whole one.
+    pub(super) fn probe_abridged(
+        &mut self,
+        abridged: &Abridged,
+        probe: Probe,
+        place: Option<usize>,
+    ) -> Result<Pass> {
+        let places = place.map(|place| abridged.place_of(place)).into_iter().collect();
+        let forms = abridged.table(&self.forms, Form::AsWritten);
+        self.run(Some((&abridged.text(self.text), &forms)), Some((probe, &places)))
     }
 
     /// Returns whether a string selects a variant.
     pub(super) fn is_tag(&mut self, place: usize) -> Result<bool> {
-        let pass = self.probe(Probe::Replace(Replacement::Text(UNKNOWN_NAME)), [place])?;
-        Ok(pass.error.is_some()
-            && pass.failures.recent.iter().any(|failure| matches!(failure, Failure::UnknownVariant(_))))
-    }
-
-    pub(super) fn spend(&mut self, work: usize) -> Result {
-        self.work_left = self.work_left.checked_sub(work).ok_or_else(|| {
-            CodecError::new(
-                "too many different values inside `tag`, `untagged` or `flatten` need a conversion or a check; send integers as \
-                 numbers, use the names that the type writes, or send several smaller requests",
-            )
-        })?;
-        Ok(())
+        let pass = self.probe(UNKNOWN_TAG, [place])?;
+        Ok(pass.error.is_some() && pass.failures.has_unknown_variant())
     }
 
     /// Adds the path of a node to an error.
@@ -137,15 +125,22 @@ impl<'a> Passes<'a> {
         locate_in_message(Some(self.names), &received.positions(node), error)
     }
 
-    fn run(&mut self, probe: Option<(Probe, &BTreeSet<usize>)>) -> Result<Pass> {
-        self.spend(self.text.len() + WORK_PER_PASS)?;
+    fn run(
+        &mut self,
+        abridged: Option<(&str, &[Form])>,
+        probe: Option<(Probe, &BTreeSet<usize>)>,
+    ) -> Result<Pass> {
+        let (text, forms) = abridged.unwrap_or((self.text, &self.forms));
 
         let mut space = Vec::new();
-        let mut reader = Reader::new(PlainLexer::new(self.text, &mut space, &self.forms, probe));
-        let observer = Failures::observer();
-        let result =
-            self.target.read(&mut ErasedDeserializer::new(&mut reader, self.text.len()), probe.is_some());
-        let failures = observer.finish();
+        let mut reader = Reader::new(PlainLexer::new(text, &mut space, forms, probe));
+        let (result, failures) = Failures::observe(|| {
+            self.target.read(&mut ErasedDeserializer::new(&mut reader, self.text.len()), probe.is_some())
+        });
+
+        // A pass ends at its first error, but its tables cover the whole text.
+        let read = text.len().saturating_sub(reader.lexer.next_place());
+        self.work.spend(read.max(text.len() / 8) + WorkBudget::PER_PASS)?;
 
         let locate = |error| locate_argument_error(self.names, self.is_missing, &reader.positions(), error);
         let error = result.err().map(|error| [error.clone(), locate(error)]);

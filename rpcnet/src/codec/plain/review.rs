@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use super::{
     Result,
-    lexer::{Form, Mark, POISON, Probe, Replacement, UNKNOWN_NAME},
+    lexer::{Form, Mark, POISON, Probe, Replacement, UNKNOWN_NAME, UNKNOWN_TAG},
     passes::{Pass, Passes},
+    probes::Probes,
     scalar,
 };
 use crate::codec::{
@@ -18,7 +19,7 @@ use crate::codec::{
         decoded::{Decoded, PartKind},
         received::{Kind, Received},
     },
-    model::{arguments::unknown_name, failures::Failure, hash::hash},
+    model::{arguments::unknown_name, hash::hash},
 };
 
 /// The number of children up to which a container that is not written can be a struct or a tuple, without a probe.
@@ -62,21 +63,21 @@ enum Question {
 }
 
 pub(super) struct Review<'r, 'p> {
-    passes: &'r mut Passes<'p>,
+    probes: Probes<'r, 'p>,
     pass: &'r Pass,
     received: &'r Received<'r>,
     decoded: &'r Decoded,
     answers: &'r mut Answers,
     /// Whether each node or one of its descendants has to be visited.
     is_relevant: Vec<bool>,
-    purpose: Purpose,
+    purpose: Purpose<'r>,
 }
 
-enum Purpose {
+enum Purpose<'p> {
     /// Collects the site of each converted node.
-    Sites(Vec<u64>),
+    Sites(&'p mut [u64]),
     /// Rejects changed values, and collects the places of the strings that are base64.
-    Check(Vec<usize>),
+    Check(&'p mut Vec<usize>),
 }
 
 /// Returns the site of each converted node, and 0 for the others.
@@ -86,9 +87,8 @@ pub(super) fn sites(
     received: &Received<'_>,
     answers: &mut Answers,
 ) -> Result<Vec<u64>> {
-    let mut purpose = Purpose::Sites(vec![0; received.nodes.len()]);
-    purpose = Review::run(passes, pass, received, answers, purpose)?;
-    Ok(if let Purpose::Sites(sites) = purpose { sites } else { Vec::new() })
+    let mut sites = vec![0; received.nodes.len()];
+    Review::run(passes, pass, received, answers, Purpose::Sites(&mut sites)).map(|()| sites)
 }
 
 /// Returns an error for the first member that the types have ignored, or number that they have rounded. Otherwise returns the places of
@@ -99,8 +99,8 @@ pub(super) fn check(
     received: &Received<'_>,
     answers: &mut Answers,
 ) -> Result<Vec<usize>> {
-    let purpose = Review::run(passes, pass, received, answers, Purpose::Check(Vec::new()))?;
-    Ok(if let Purpose::Check(base64) = purpose { base64 } else { Vec::new() })
+    let mut base64 = Vec::new();
+    Review::run(passes, pass, received, answers, Purpose::Check(&mut base64)).map(|()| base64)
 }
 
 impl Review<'_, '_> {
@@ -109,8 +109,8 @@ impl Review<'_, '_> {
         pass: &Pass,
         received: &Received<'_>,
         answers: &mut Answers,
-        purpose: Purpose,
-    ) -> Result<Purpose> {
+        purpose: Purpose<'_>,
+    ) -> Result {
         let mut is_relevant = vec![false; received.nodes.len()];
         for node in (0..is_relevant.len()).rev() {
             let place = received.nodes[node].place();
@@ -126,9 +126,9 @@ impl Review<'_, '_> {
         }
 
         let decoded = &Decoded::of(passes.target.value(false));
-        let mut review = Review { passes, pass, received, decoded, answers, is_relevant, purpose };
-        review.visit(Received::ROOT, decoded.root(), Site::default())?;
-        Ok(review.purpose)
+        let probes = Probes::new(passes, pass, received, decoded);
+        let mut review = Review { probes, pass, received, decoded, answers, is_relevant, purpose };
+        review.visit(Received::ROOT, decoded.root(), Site::default())
     }
 
     fn mark(&self, node: usize) -> Mark {
@@ -180,7 +180,8 @@ impl Review<'_, '_> {
     fn visit(&mut self, node: usize, part: Option<usize>, site: Site) -> Result {
         let (kind, place) = (self.received.nodes[node].kind, self.received.nodes[node].place());
         let written = part.map(|part| self.decoded.parts[part].kind);
-        let is_converted = self.mark(node) == Mark::Hidden && self.passes.form(place) == Form::Converted;
+        let is_converted =
+            self.mark(node) == Mark::Hidden && self.probes.passes.form(place) == Form::Converted;
 
         if let Purpose::Sites(sites) = &mut self.purpose
             && is_converted
@@ -226,7 +227,7 @@ impl Review<'_, '_> {
     fn check_number(&mut self, node: usize, written: Option<PartKind>, site: Site) -> Result {
         let text = self.received.nodes[node].text;
         if written == Some(PartKind::Infinity) && text.parse().is_ok_and(f32::is_infinite) {
-            return Err(self.passes.error_at(self.received, node, scalar::too_large(text)));
+            return Err(self.probes.passes.error_at(self.received, node, scalar::too_large(text)));
         }
         if written.is_some_and(|kind| kind != PartKind::Text) || !scalar::is_rounded(text) {
             return Ok(());
@@ -240,7 +241,7 @@ impl Review<'_, '_> {
         if is_decimal {
             let error =
                 CodecError::new(format_args!("the number {text:.64} would be rounded (send it as a string)"));
-            return Err(self.passes.error_at(self.received, node, error));
+            return Err(self.probes.passes.error_at(self.received, node, error));
         }
         Ok(())
     }
@@ -291,12 +292,12 @@ impl Review<'_, '_> {
                 let field = self.check_member(key, site, Some(part))?.filter(|_| is_field);
                 written_key = field.and_then(|field| unpaired.take_field(field));
 
-                // Only the written names show the variant of a flattened enum. An empty value is not worth a probe per set of names,
-                // unless other objects have its field.
-                let can_be_lost = field.is_some() || !received.is_empty(value);
+                // Only the written names show the variant of a flattened enum. All objects have the same fields unless serde has
+                // discarded an error. Another empty value is not worth a probe per set of names.
+                let can_be_lost =
+                    if field.is_some() { self.pass.failures.count > 0 } else { !received.is_empty(value) };
                 if written_key.is_none() && written.kind == PartKind::Flattened && can_be_lost {
-                    let names =
-                        *written_names.get_or_insert_with(|| hash(Vec::from_iter(decoded.fields(part))));
+                    let names = *written_names.get_or_insert_with(|| decoded.signature(part));
                     self.check_member(key, hash((site, names)), Some(part))?;
                 }
             }
@@ -324,7 +325,7 @@ impl Review<'_, '_> {
 
         let is_map = members.clone().nth(FIELDS_MAX).is_some()
             && self.ask(Question::Map, site.id, |this| {
-                Ok(this.has_effect(Probe::Insert(UNKNOWN_NAME), object)?.0)
+                Ok(this.probes.run(Probe::Insert(UNKNOWN_NAME), object, None)?.changes_value)
             })?;
 
         // The tags select a variant, and so do the names in an `untagged` enum.
@@ -344,7 +345,7 @@ impl Review<'_, '_> {
 
             // The name of a field stays text, because a struct accepts no list as a key.
             let outer = (site, tags);
-            if is_map || self.passes.form(received.nodes[key].place()) == Form::Converted {
+            if is_map || self.probes.passes.form(received.nodes[key].place()) == Form::Converted {
                 self.visit_child(key, None, outer, Step::Key)?;
             } else if matches!(self.purpose, Purpose::Check(_)) {
                 self.check_string(key, None, Site { own: 0, id: hash((site.id, tags, Step::Key)) })?;
@@ -366,7 +367,7 @@ impl Review<'_, '_> {
             _ => match self.answers.get(&hash((Question::Read, site))) {
                 Some(answer) => *answer,
                 None => {
-                    let answer = self.is_read(key)?;
+                    let answer = self.is_read(key, part)?;
                     *self.answers.entry(hash((Question::Read, site))).or_insert(answer)
                 }
             },
@@ -377,26 +378,25 @@ impl Review<'_, '_> {
 
         // A flattened `Option` has read the member if the errors that it discards depend on it.
         let is_flattened = part.is_some_and(|part| self.decoded.parts[part].kind == PartKind::Flattened);
-        let place = self.received.nodes[value].place();
-        let error = if is_flattened
-            && (field.is_some()
-                || self.passes.probe(POISON, [place])?.failures.digest != self.pass.failures.digest)
-        {
-            CodecError::new("a field of the flattened value that contains this one is missing or invalid")
-        } else {
-            let known = part.into_iter().flat_map(|part| self.decoded.fields(part));
-            unknown_name("field", self.received.nodes[key].text, known)
-        };
-        Err(self.passes.error_at(self.received, key, error))
+        let error =
+            if is_flattened && (field.is_some() || self.probes.run(POISON, value, part)?.changes_failures) {
+                CodecError::new("a field of the flattened value that contains this one is missing or invalid")
+            } else {
+                let known = part.into_iter().flat_map(|part| self.decoded.fields(part));
+                unknown_name("field", self.received.nodes[key].text, known)
+            };
+        Err(self.probes.passes.error_at(self.received, key, error))
     }
 
     /// Returns whether the value contains a member, and the name of its field if an error shows it.
-    fn is_read(&mut self, key: usize) -> Result<(bool, Option<&'static str>)> {
-        match self.has_effect(Probe::Repeat, key)? {
-            // A flattened map can have read the copy, after a flattened `Option` has discarded the member.
-            (true, None) if self.pass.failures.count > 0 => self.has_effect(POISON, self.received.end(key)),
-            answer => Ok(answer),
+    fn is_read(&mut self, key: usize, part: Option<usize>) -> Result<(bool, Option<&'static str>)> {
+        let mut effect = self.probes.run(Probe::Repeat, key, part)?;
+
+        // A flattened map can have read the copy, after a flattened `Option` has discarded the member.
+        if effect.changes_value && effect.duplicate.is_none() && self.pass.failures.count > 0 {
+            effect = self.probes.run(POISON, self.received.end(key), part)?;
         }
+        Ok((effect.changes_value, effect.duplicate))
     }
 
     fn ask(
@@ -429,23 +429,10 @@ impl Review<'_, '_> {
     }
 
     fn is_tag(&mut self, node: usize, site: u64) -> Result<bool> {
-        self.ask(Question::Tag, site, |this| this.passes.is_tag(this.received.nodes[node].place()))
+        self.ask(Question::Tag, site, |this| Ok(this.probes.run(UNKNOWN_TAG, node, None)?.is_unknown_variant))
     }
 
-    /// Returns whether the type of a node accepts another value. Another number of failures shows that an `untagged` enum has changed its variant.
     fn accepts(&mut self, node: usize, replacement: Replacement) -> Result<bool> {
-        let pass = self.passes.probe(Probe::Replace(replacement), [self.received.nodes[node].place()])?;
-        Ok(pass.error.is_none() && pass.failures.count == self.pass.failures.count)
-    }
-
-    /// Returns whether a probe fails, or changes the structure of the value. Also returns the field that it has repeated, if an error names it.
-    fn has_effect(&mut self, probe: Probe, node: usize) -> Result<(bool, Option<&'static str>)> {
-        let pass = self.passes.probe(probe, [self.received.nodes[node].place()])?;
-        let field = pass.failures.recent.iter().find_map(|failure| match failure {
-            Failure::Duplicate(field) if !self.pass.failures.recent.contains(failure) => Some(*field),
-            _ => None,
-        });
-
-        Ok((self.passes.has_changed(&pass, self.decoded), field))
+        Ok(self.probes.run(Probe::Replace(replacement), node, None)?.is_accepted)
     }
 }

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::{Traceable, formats::FORMATS};
 use crate::codec::{
     json,
-    model::error::{FieldError, observe_field_error},
+    model::failures::{Failures, FieldError},
 };
 
 /// The error for a value that a type does not accept.
@@ -19,7 +19,8 @@ impl Traceable {
     pub(crate) fn test(self, text: &str) -> Result<(), Rejection> {
         let decode =
             || json::decode_with(text.as_bytes(), None, &mut |source| (self.deserialize)(source).map(drop));
-        match observe_field_error(|| catch_unwind(AssertUnwindSafe(decode))) {
+        let (result, failures) = Failures::observe(|| catch_unwind(AssertUnwindSafe(decode)));
+        match (result, failures.last_field_error()) {
             (Ok(Ok(())), _) => Ok(()),
             (_, Some(FieldError::UnknownVariant(variants))) => Err(Rejection { variants }),
             _ => Err(Rejection { variants: &[] }),

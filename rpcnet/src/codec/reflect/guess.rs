@@ -10,7 +10,7 @@ use crate::codec::{
     CodecError, json,
     model::{
         erased::{Hint, Source, Token},
-        error::FieldError,
+        failures::FieldError,
     },
 };
 

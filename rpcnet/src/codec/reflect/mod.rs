@@ -32,6 +32,7 @@ use self::{
     sampler::{Guesses, Probe, Run, Sampler},
     written::{Mismatch, Written},
 };
+pub(crate) use super::model::failures::FieldError;
 use super::{
     CodecError,
     bincode::{
@@ -42,7 +43,7 @@ use super::{
     json,
     model::{
         erased::{ErasedDeserializer, ErasedSerialize, Hint},
-        error::{FieldError, observe_field_error},
+        failures::Failures,
     },
 };
 
@@ -213,8 +214,9 @@ impl Trace {
 
     /// Tests whether `slot` accepts its value. The values after it do not matter.
     fn test_slot(&mut self, slot: SlotId) -> Result<(), Option<FieldError>> {
-        let ((_, run), error) = observe_field_error(|| self.run(slot, Probe::None));
-        if run.slots.contains(&slot) && !run.open_slots.contains(&slot) { Ok(()) } else { Err(error) }
+        let ((_, run), failures) = Failures::observe(|| self.run(slot, Probe::None));
+        let is_accepted = run.slots.contains(&slot) && !run.open_slots.contains(&slot);
+        if is_accepted { Ok(()) } else { Err(failures.last_field_error()) }
     }
 
     /// Creates and checks a sample that contains `target`.

@@ -7,6 +7,7 @@ use serde::Deserializer;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::codec::tests::{Aliases, Tagged};
 
 const LARGE: u64 = 9_007_199_254_740_993;
 
@@ -169,7 +170,7 @@ fn a_misspelled_field_is_refused_after_any_number_of_fields_that_are_left_out() 
     };
 
     let error = "unknown field `dryRun` (the nearest name is `dry_run`) at `root.dryRun`";
-    assert_eq!(passes_at_any_size(|size| assert_refused::<Command>(delete(size, "dryRun"), error)), 2);
+    assert_eq!(passes_at_any_size(|size| assert_refused::<Command>(delete(size, "dryRun"), error)), 3);
     assert_eq!(
         passes_at_any_size(|size| assert_eq!(echo::<Command>(delete(size, "dry_run"))["dry_run"], true)),
         1
@@ -285,7 +286,7 @@ fn a_set_of_any_size_is_checked_with_one_probe() {
         let ship = echo::<Command>(json!({"type": "Ship", "addresses": [], "items": items}));
         assert_eq!(ship["items"].as_array().unwrap().len(), size);
     });
-    assert_eq!(passes, 2);
+    assert_eq!(passes, 3);
 }
 
 #[test]
@@ -357,8 +358,9 @@ fn a_value_that_is_never_written_needs_no_probes_for_its_content() {
 #[test]
 fn a_message_that_needs_too_many_probes_is_refused() {
     // Each level of a recursive value that is never written has its own site.
-    let deep = (0..40).fold(json!({"type": "Label", "id": "x".repeat(50_000)}), |inner, _| batch([inner]));
-    assert_refused::<Command>(json!({"type": "Login", "hidden": [deep]}), "too many different values");
+    let deep = (0..40).fold(json!({"type": "Ping"}), |inner, _| batch([inner]));
+    let login = format!(r#"{{"type":"Login",{}"hidden":[{deep}]}}"#, " ".repeat(50_000));
+    assert_refused::<Command>(login, "too many different values");
     assert!(PASSES.get() < 128, "{}", PASSES.get());
 }
 
@@ -415,6 +417,21 @@ fn random_values_whose_strings_equal_their_numbers_arrive_unchanged() {
 }
 
 #[test]
+fn a_long_list_that_needs_all_conversions_is_read_a_few_times() {
+    let mut rng = Rng::with_seed(1);
+    let mut commands: Vec<_> = (0..1000).map(|_| random_command(&mut rng, 2)).collect();
+    commands.push(Command::Order { id: 7, name: Some("a".repeat(2 << 20)) });
+
+    let tagged = Codec::Json.encode(&commands).unwrap();
+    let plain =
+        Output::LargeIntegerStrings.convert(str::from_utf8(&tagged[Codec::JSON_PREFIX.len()..]).unwrap());
+    let decoded = read::<Vec<Counted<Command>>>(plain.unwrap()).unwrap();
+
+    assert!(decoded.iter().map(|command| &command.0).eq(&commands));
+    assert!(PASSES.get() <= 5 * commands.len(), "{}", PASSES.get());
+}
+
+#[test]
 fn a_random_default_does_not_hide_a_misspelled_field() {
     #[derive(Debug, Serialize, Deserialize)]
     #[serde(tag = "type")]
@@ -427,13 +444,6 @@ fn a_random_default_does_not_hide_a_misspelled_field() {
     }
 
     assert_refused::<Job>(json!({"type": "Delete", "dryRun": true}), "unknown field `dryRun`");
-}
-
-/// Puts a value into a buffer.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "type")]
-enum Tagged<T> {
-    Put { id: Option<u64>, value: T },
 }
 
 fn put(value: impl std::fmt::Display) -> String {
@@ -646,4 +656,74 @@ fn a_flattened_option_gets_its_conversions_or_is_refused() {
 
     check::<()>();
     check::<BTreeMap<String, Value>>();
+}
+
+/// Reads a value behind a long string and a list. Also returns the number of passes over the whole list.
+fn read_large<T: Serialize + DeserializeOwned>(value: &Value) -> std::result::Result<(T, usize), String> {
+    let (_, _, value) =
+        read::<(String, Vec<Counted<u8>>, T)>(json!(["a".repeat(1 << 20), vec![0; 100], value]))?;
+    Ok((value, PASSES.get() / 100))
+}
+
+#[test]
+fn any_number_of_aliases_is_accepted_in_a_large_message() {
+    let sent = json!({"type": "Put", "value": vec![Aliases::subset("old_", 0, true); 1000]});
+    let (Tagged::Put { value, .. }, passes) = read_large::<Tagged<Vec<Aliases>>>(&sent).unwrap();
+    assert_eq!((json!(value[999]), passes), (Aliases::subset("", 0, true), 1));
+}
+
+#[test]
+fn any_number_of_sets_of_names_is_accepted() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Item {
+        id: Lookup,
+        #[serde(flatten)]
+        fields: Aliases,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Secrets {
+        #[serde(default, skip_serializing)]
+        items: Vec<Aliases>,
+    }
+
+    // An `untagged` enum discards an error for the name, but not for the number.
+    for id in [json!(1), json!("a")] {
+        let mut items = Value::from_iter((0..128).map(|nulls| Aliases::subset("", nulls, false)));
+        items.as_array_mut().unwrap().iter_mut().for_each(|item| item["id"] = id.clone());
+        assert_eq!(read::<Vec<Item>>(&items).unwrap().len(), 128);
+        assert!(read::<Tagged<Vec<Item>>>(put(&items)).is_ok());
+
+        items[100]["y"] = json!(1);
+        assert_refused::<Vec<Item>>(&items, "at `root[100].y`");
+    }
+
+    let mut items = Value::from_iter((0..128).map(|nulls| Aliases::subset("", nulls, true)));
+    assert_eq!(read_tagged::<Secrets>(json!({"items": items})).items.len(), 128);
+
+    items[100]["y"] = json!(1);
+    assert_refused::<Tagged<Secrets>>(put(json!({"items": items})), "at `root.value.items[100].y`");
+}
+
+#[test]
+fn a_member_is_unknown_if_only_the_variant_for_a_shorter_list_reads_it() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Job {
+        id: u8,
+        #[serde(default, skip_serializing, rename = "force")]
+        _force: bool,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    struct LargeJob {
+        id: u32,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Jobs {
+        Small(Vec<Job>),
+        Large(Vec<LargeJob>),
+    }
+
+    let mut jobs = json!(vec![json!({"id": 1}); 100]);
+    (jobs[0]["force"], jobs[99]["id"]) = (json!(true), json!(1000));
+    assert_refused::<Jobs>(jobs, "at `root[0].force`");
 }
