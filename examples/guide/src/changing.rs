@@ -61,7 +61,7 @@ async fn a_new_server_accepts_old_clients() {
 // ANCHOR: file
 #[test]
 fn the_schema_file_is_current() -> std::io::Result<()> {
-    let schema = Schema::of::<OrdersClient>().to_json();
+    let schema = Schema::of::<OrdersClient>().to_detailed_json();
     if std::env::var_os("BLESS").is_some() {
         std::fs::write("schema.json", &schema)?;
     }

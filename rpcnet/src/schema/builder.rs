@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Definition, Field, MethodSchema, Presence, ServiceLayout, ServiceSchema, Type, Variant, plain::Place,
+    Definition, Field, MethodSchema, Presence, ServiceLayout, ServiceSchema, Type, Variant,
+    inferred::{self, Findings, Inferred},
+    plain::Place,
 };
 use crate::{
     codec::{
@@ -15,22 +17,20 @@ use crate::{
     descriptor::MethodLayout,
 };
 
-pub(super) fn build((service, methods): &ServiceLayout) -> ServiceSchema {
-    let schema = ServiceSchema { docs: service.docs.to_owned(), ..ServiceSchema::default() };
-    let mut builder =
-        Builder { schema, names: BTreeMap::new(), slot_formats: BTreeMap::new(), formats: Vec::new() };
-    for method in methods {
-        let schema = builder.describe_method(method);
-        builder.schema.methods.insert(method.descriptor.name.to_owned(), schema);
-    }
+pub(super) fn build(layout: &ServiceLayout) -> ServiceSchema {
+    let schema = Builder::run(layout, None);
 
     #[cfg(feature = "schemars")]
-    {
-        builder.schema.plain = super::plain::describe(&builder.schema, methods);
-    }
-    builder.schema
+    let schema = ServiceSchema { plain: super::plain::describe(&schema, &layout.1), ..schema };
+    schema
 }
 
+/// Infers the types that the trace does not show.
+pub(super) fn infer(layout: &ServiceLayout) -> Inferred {
+    Inferred::difference(&Builder::run(layout, None), Builder::run(layout, Some(Findings::default())))
+}
+
+#[derive(Default)]
 struct Builder {
     schema: ServiceSchema,
     /// The names of the types that are defined in the schema.
@@ -39,9 +39,22 @@ struct Builder {
     slot_formats: BTreeMap<SlotId, &'static str>,
     /// The formats in the current place so far.
     formats: Vec<Option<&'static str>>,
+    /// Present if hidden types are inferred.
+    findings: Option<Findings>,
 }
 
 impl Builder {
+    fn run((service, methods): &ServiceLayout, findings: Option<Findings>) -> ServiceSchema {
+        let mut builder = Self { findings, ..Self::default() };
+        builder.schema.docs = service.docs.to_owned();
+
+        for method in methods {
+            let schema = builder.describe_method(method);
+            builder.schema.methods.insert(method.descriptor.name.to_owned(), schema);
+        }
+        builder.schema
+    }
+
     /// Runs `describe`, and records the formats that it finds.
     fn in_place<T>(&mut self, place: Place, describe: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::take(&mut self.formats);
@@ -104,20 +117,26 @@ impl Builder {
         let traces = layout.message_type.parts.iter().map(|part| Trace::human_readable(*part));
         let describe = |trace: Trace| {
             self.slot_formats = trace.formats();
-            self.describe(&trace.graph, Graph::ROOT, "")
+            self.describe(&trace, Graph::ROOT, "")
         };
         traces.map(describe).collect()
     }
 
     /// Returns the type in a slot. `variant` is the name for the content of a struct variant.
-    fn describe(&mut self, graph: &Graph, slot: SlotId, variant: &str) -> Type {
-        let node = graph.node(slot);
+    fn describe(&mut self, trace: &Trace, slot: SlotId, variant: &str) -> Type {
+        let node = trace.graph.node(slot);
+        if let Some(findings) = &mut self.findings
+            && inferred::is_hidden(&trace.graph, slot)
+        {
+            return inferred::infer(trace, slot, findings, &mut self.schema.types);
+        }
+
         if node.is_none_or(|node| matches!(node.hint, Hint::Scalar(Scalar::String) | Hint::NoContent)) {
             self.formats.push(self.slot_formats.get(&slot).copied());
         }
 
         let Some(node) = node else { return Type::Any };
-        let Some(key) = node.hint.type_key() else { return self.describe_content(graph, node) };
+        let Some(key) = node.hint.type_key() else { return self.describe_content(trace, node) };
         if let Some(name) = self.names.get(&node.hint) {
             return Type::Named(name.clone());
         }
@@ -131,29 +150,29 @@ impl Builder {
         self.names.insert(node.hint, name.clone());
         self.schema.types.insert(name.clone(), Definition::Newtype(Type::Any));
         let definition =
-            self.in_place(Place::Definition(name.clone()), |builder| builder.define(graph, node, &name));
+            self.in_place(Place::Definition(name.clone()), |builder| builder.define(trace, node, &name));
         self.schema.types.insert(name.clone(), definition);
         Type::Named(name)
     }
 
-    fn define(&mut self, graph: &Graph, node: &Node, name: &str) -> Definition {
-        let (members, accepts_unknown) = (graph.members(node).into_iter(), node.accepts_unknown);
+    fn define(&mut self, trace: &Trace, node: &Node, name: &str) -> Definition {
+        let (members, accepts_unknown) = (trace.graph.members(node).into_iter(), node.accepts_unknown);
         match node.hint {
             Hint::Struct(..) => {
-                let fields = members.map(|field| self.describe_field(graph, field)).collect();
+                let fields = members.map(|field| self.describe_field(trace, field)).collect();
                 Definition::Struct { fields, rejects_unknown: !accepts_unknown }
             }
             Hint::Enum(..) => {
-                let variants = members.map(|variant| self.describe_variant(graph, variant, name)).collect();
+                let variants = members.map(|variant| self.describe_variant(trace, variant, name)).collect();
                 Definition::Enum { variants, accepts_unknown }
             }
-            _ => Definition::Newtype(self.describe_content(graph, node)),
+            _ => Definition::Newtype(self.describe_content(trace, node)),
         }
     }
 
-    fn describe_field(&mut self, graph: &Graph, Member { name, aliases, slot }: Member) -> Field {
-        let value = self.describe(graph, slot, "");
-        let presence = match (graph.slots[slot].is_required, &value) {
+    fn describe_field(&mut self, trace: &Trace, Member { name, aliases, slot }: Member) -> Field {
+        let value = self.describe(trace, slot, "");
+        let presence = match (trace.graph.slots[slot].is_required, &value) {
             (Some(true), _) => Presence::Required,
             (Some(false), _) | (None, Type::Optional(_)) => Presence::Optional,
             (None, _) => Presence::Unknown,
@@ -164,33 +183,25 @@ impl Builder {
             aliases,
             value,
             presence,
-            may_be_omitted: graph.slots[slot].is_omitted,
+            may_be_omitted: trace.graph.slots[slot].is_omitted,
         }
     }
 
     fn describe_variant(
         &mut self,
-        graph: &Graph,
+        trace: &Trace,
         Member { name, aliases, slot }: Member,
         enum_name: &str,
     ) -> Variant {
-        let has_content = graph.node(slot).is_none_or(|node| node.hint != Hint::NoContent);
-        let content = has_content.then(|| self.describe(graph, slot, &format!("{enum_name}.{name}")));
+        let has_content = trace.graph.node(slot).is_none_or(|node| node.hint != Hint::NoContent);
+        let content = has_content.then(|| self.describe(trace, slot, &format!("{enum_name}.{name}")));
         Variant { name: name.to_owned(), aliases: aliases.into_iter().map(str::to_owned).collect(), content }
     }
 
-    fn describe_content(&mut self, graph: &Graph, node: &Node) -> Type {
-        let mut child = |index| self.describe(graph, node.children.start + index, "");
+    fn describe_content(&mut self, trace: &Trace, node: &Node) -> Type {
+        let mut child = |index| self.describe(trace, node.children.start + index, "");
         match node.hint {
-            Hint::Scalar(Scalar::Unit) => Type::Unit,
-            Hint::Scalar(Scalar::Bool) => Type::Bool,
-            Hint::Scalar(Scalar::Unsigned { bits }) => Type::Unsigned(bits),
-            Hint::Scalar(Scalar::Signed { bits }) => Type::Signed(bits),
-            Hint::Scalar(Scalar::F32) => Type::Float(32),
-            Hint::Scalar(Scalar::F64) => Type::Float(64),
-            Hint::Scalar(Scalar::Char) => Type::Char,
-            Hint::Scalar(Scalar::String) => Type::Text,
-            Hint::Scalar(Scalar::Bytes) => Type::Binary,
+            Hint::Scalar(scalar) => Type::of_scalar(scalar),
             Hint::Newtype(_) => child(0),
             Hint::Option => Type::Optional(child(0).into()),
             Hint::List => Type::List(child(0).into()),

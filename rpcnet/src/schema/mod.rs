@@ -30,6 +30,7 @@
 mod builder;
 mod check;
 mod hidden;
+mod inferred;
 #[doc(hidden)]
 pub mod plain;
 mod report;
@@ -42,6 +43,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use self::inferred::Inferred;
 pub use self::{
     check::check,
     report::{Change, Effect, Report, Severity},
@@ -80,7 +82,12 @@ impl Schema {
 
     /// Describes the service of the generated client `C`.
     pub fn of<C: HasSchema>() -> Self {
-        Self::from_layouts(&[C::service_layout()])
+        let layout = C::service_layout();
+        let details = Unwritten(Some(Details::Program(C::service_layout)));
+        Self {
+            services: [(layout.0.name.to_owned(), ServiceSchema { details, ..builder::build(&layout) })]
+                .into(),
+        }
     }
 
     /// Adds the service of the generated client `C`.
@@ -99,12 +106,29 @@ impl Schema {
         }
     }
 
-    /// Returns the schema as indented JSON. The same services always have the same text.
+    /// Returns the schema as indented JSON. The same services have the same text in all releases, so it lacks the content of `tag`,
+    /// `untagged` and `flatten`. For a [`check`], prefer [`to_detailed_json`](Self::to_detailed_json).
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("all keys of a schema are strings") + "\n"
     }
 
-    /// Reads the output of [`to_json`](Self::to_json).
+    /// Like [`to_json`](Self::to_json), but adds the content of `tag`, `untagged` and `flatten`, which it finds by decoding sample
+    /// values. A [`check`] of two such files also reports a value that is lost in these types.
+    ///
+    /// A later release can find more, and then writes another text. Earlier releases ignore the addition.
+    pub fn to_detailed_json(&self) -> String {
+        #[derive(Serialize)]
+        struct File<'s> {
+            services: &'s BTreeMap<String, ServiceSchema>,
+            inferred: BTreeMap<&'s String, Inferred>,
+        }
+
+        let inferred = self.services.iter().filter_map(|(name, service)| Some((name, service.inferred()?)));
+        let file = File { services: &self.services, inferred: inferred.collect() };
+        serde_json::to_string_pretty(&file).expect("all keys of a schema are strings") + "\n"
+    }
+
+    /// Reads the output of [`to_json`](Self::to_json) or [`to_detailed_json`](Self::to_detailed_json).
     ///
     /// # Errors
     ///
@@ -114,6 +138,13 @@ impl Schema {
         #[derive(Deserialize)]
         struct Header {
             version: u64,
+        }
+
+        #[derive(Deserialize)]
+        struct File {
+            services: BTreeMap<String, ServiceSchema>,
+            #[serde(default)]
+            inferred: BTreeMap<String, Inferred>,
         }
 
         let text = crate::base::text::decode(text.as_bytes()).map_err(CodecError::new)?;
@@ -127,7 +158,12 @@ impl Schema {
                 Self::FORMAT_VERSION
             )));
         }
-        serde_json::from_str(text).map_err(CodecError::new)
+
+        let File { mut services, mut inferred } = serde_json::from_str(text).map_err(CodecError::new)?;
+        for (name, service) in &mut services {
+            service.details.0 = inferred.remove(name).map(Details::File);
+        }
+        Ok(Self { services })
     }
 }
 
@@ -144,7 +180,10 @@ pub struct ServiceSchema {
     pub types: BTreeMap<String, Definition>,
     /// Not written, because programs compare the text with their committed files.
     #[serde(skip)]
-    formats: plain::Formats,
+    formats: Unwritten<plain::Formats>,
+    /// Written only to a detailed file, for the same reason.
+    #[serde(skip)]
+    details: Unwritten<Option<Details>>,
     /// The types according to `#[rpc_trait(schemars)]`. Release `92f950c` ignores them.
     #[serde(default, skip_serializing_if = "is_default")]
     plain: Option<plain::StoredModel>,
@@ -177,6 +216,35 @@ pub struct MethodSchema {
     /// The type of `Err`.
     pub error: Type,
 }
+
+/// The source of the [`Inferred`] types of a service.
+#[derive(Debug, Clone)]
+enum Details {
+    File(Inferred),
+    /// They are inferred on demand, because that decodes many samples, and a program can build its schema at each start.
+    Program(fn() -> ServiceLayout),
+}
+
+impl ServiceSchema {
+    fn inferred(&self) -> Option<Inferred> {
+        Some(match self.details.0.as_ref()? {
+            Details::File(inferred) => inferred.clone(),
+            Details::Program(layout) => builder::infer(&layout()),
+        })
+    }
+}
+
+/// A part of a schema that its file can lack. It has no effect on equality, so that a schema equals the one that is read from its file.
+#[derive(Debug, Clone, Default)]
+struct Unwritten<T>(T);
+
+impl<T> PartialEq for Unwritten<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Unwritten<T> {}
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

@@ -8,7 +8,8 @@ use std::fmt;
 pub struct Report {
     /// The changes, ordered by method. A change of a type is listed for each method that uses the type.
     pub changes: Vec<Change>,
-    /// The locations that have the type [`Any`](super::Type::Any) in both schemas. Changes there are not detected.
+    /// The locations that have the type [`Any`](super::Type::Any) in both schemas. Changes there are detected only in part, and
+    /// only in [detailed](super::Schema::to_detailed_json) schemas.
     pub unchecked: Vec<String>,
 }
 
@@ -84,7 +85,7 @@ impl fmt::Display for Report {
         if !self.unchecked.is_empty() {
             writeln!(
                 f,
-                "    a value can be lost there without a report; `#[rpc_trait(schemars)]` shows `tag`, `untagged` and `flatten`"
+                "    to find a lost value there, write both files with `Schema::to_detailed_json`, or use `#[rpc_trait(schemars)]`"
             )?;
         }
 

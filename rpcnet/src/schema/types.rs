@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{ServiceSchema, is_default};
+use crate::codec::erased::Scalar;
 
 /// The form that a type has in JSON. A `Uuid`, for example, is [`Text`](Type::Text).
 // No variant has the name of a common type. Otherwise the compiler would write `std::string::String` in the errors of all users.
@@ -44,6 +45,22 @@ pub enum Type {
     Map(Box<Type>, Box<Type>),
     /// An entry of [`ServiceSchema::types`].
     Named(String),
+}
+
+impl Type {
+    pub(super) fn of_scalar(scalar: Scalar) -> Self {
+        match scalar {
+            Scalar::Unit => Type::Unit,
+            Scalar::Bool => Type::Bool,
+            Scalar::Unsigned { bits } => Type::Unsigned(bits),
+            Scalar::Signed { bits } => Type::Signed(bits),
+            Scalar::F32 => Type::Float(32),
+            Scalar::F64 => Type::Float(64),
+            Scalar::Char => Type::Char,
+            Scalar::String => Type::Text,
+            Scalar::Bytes => Type::Binary,
+        }
+    }
 }
 
 impl fmt::Display for Type {

@@ -8,7 +8,7 @@ use std::{
 use rpcnet::{
     InProcessChannel,
     prelude::*,
-    schema::{Change, Effect, Report, Schema, Severity, check},
+    schema::{Report, Schema, Severity, check},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -61,9 +61,14 @@ struct Version {
     template: &'static str,
 }
 
+/// Returns the schema as `rpcnet schema check` gets it.
+fn read_file(schema: &Schema) -> Schema {
+    Schema::from_json(&schema.to_detailed_json()).unwrap()
+}
+
 fn version<T: Message>(template: &'static str) -> Version {
     Version {
-        schema: Schema::of::<MirrorClient<T>>(),
+        schema: read_file(&Schema::of::<MirrorClient<T>>()),
         server: InProcessChannel::new(MirrorServer::<_, T>::new(Service)).unwrap(),
         call: |server, [own, other]| {
             Box::pin(async move {
@@ -122,6 +127,9 @@ messages! {
     struct Noted<D> { count: u32, note: Option<String>, #[serde(flatten)] discount: Option<D> }
     #[serde(tag = "kind")] enum Event<T> { Placed(T) }
     struct WithStatus { status: Option<String> }
+    struct FlattenedRenamed { #[serde(flatten)] order: Renamed }
+    #[serde(tag = "kind")] enum TaggedTolerant { Open, #[serde(other)] Unknown }
+    #[serde(tag = "kind")] enum TaggedRenamed { Pending, #[serde(other)] Unknown }
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -189,18 +197,18 @@ fn edits() -> Vec<[Version; 2]> {
             version::<Event<Order>>(PLACED),
             version::<Event<Renamed>>(r#"{"kind":"Placed","cost":$0,"count":$1}"#),
         ],
+        order(version::<FlattenedRenamed>(COST)),
+        [version::<Flattened>(ORDER), version::<FlattenedRenamed>(COST)],
+        [version::<TaggedTolerant>(r#"{"kind":"Open"}"#), version::<TaggedRenamed>(r#"{"kind":"Pending"}"#)],
     ]
 }
 
-/// Only `--strict` fails for a loss that the report shows as a warning about new clients, or in a type that it lists as not checked.
-fn is_reported(report: &Report, method: &str, is_old_client: bool) -> bool {
-    let changes = report.changes.iter().filter(|change| change.location.contains(method));
-    let is_announced = |change: &Change| {
-        !is_old_client && change.new_clients == Effect::Ignored && change.severity == Severity::Warning
-    };
-
-    changes.clone().any(|change| change.severity == Severity::Breaking)
-        || !report.is_clean() && (changes.clone().any(is_announced) || !report.unchecked.is_empty())
+/// Returns whether the report has a change of this method for which `rpcnet schema check` exits with 1.
+fn is_breaking(report: &Report, method: &str) -> bool {
+    report
+        .changes
+        .iter()
+        .any(|change| change.location.contains(method) && change.severity == Severity::Breaking)
 }
 
 #[tokio::test]
@@ -210,10 +218,8 @@ async fn no_edit_of_a_type_changes_a_value_without_a_report() {
 
     for [first, second] in &edits() {
         for (client, server) in [(first, second), (second, first)] {
-            let reports = [
-                (check(&client.schema, &server.schema), true),
-                (check(&server.schema, &client.schema), false),
-            ];
+            assert_eq!(check(&client.schema, &client.schema).changes, []);
+            let reports = [check(&client.schema, &server.schema), check(&server.schema, &client.schema)];
 
             for round in 0..8 {
                 let mut number = || rng.u32(..) >> rng.choice([0, 16, 24, 24]).unwrap();
@@ -231,9 +237,9 @@ async fn no_edit_of_a_type_changes_a_value_without_a_report() {
                     } else if arrived == expected {
                         unchanged += 1;
                     } else {
-                        for (report, is_old_client) in &reports {
+                        for report in &reports {
                             assert!(
-                                is_reported(report, method, *is_old_client),
+                                is_breaking(report, method),
                                 "{method} of {texts:?}: {arrived:?} has arrived\n{report}"
                             );
                         }
@@ -315,10 +321,27 @@ fn a_lost_value_is_breaking_in_errors_and_in_the_items_of_streams() {
         async fn download(&self) -> Result<Streaming<T>, ()>;
     }
 
-    let report = check(&Schema::of::<OrdersClient<Order>>(), &Schema::of::<OrdersClient<CamelCase>>());
-    let breaking = report.changes.iter().filter(|change| change.severity == Severity::Breaking);
-    let locations: Vec<_> = breaking.map(|change| change.location.as_str()).collect();
-    assert_eq!(locations, ["Orders/download result", "Orders/fail error", "Orders/upload request item"]);
+    let traced = [Schema::of::<OrdersClient<Order>>(), Schema::of::<OrdersClient<CamelCase>>()];
+    let tagged = [Schema::of::<OrdersClient<Event<Order>>>(), Schema::of::<OrdersClient<Event<CamelCase>>>()];
+
+    for ([old, new], path) in [(traced, ""), (tagged, ".kind=Placed")] {
+        let report = check(&read_file(&old), &read_file(&new));
+        let breaking = report.changes.iter().filter(|change| change.severity == Severity::Breaking);
+        let locations: Vec<_> = breaking.map(|change| change.location.as_str()).collect();
+
+        let messages = ["download result", "fail error", "upload request item"];
+        assert_eq!(locations, messages.map(|message| format!("Orders/{message}{path}")));
+    }
+}
+
+#[test]
+fn an_optional_field_can_be_renamed_in_two_steps() {
+    messages! { struct Prepared { #[serde(alias = "cost")] unit_price: Option<u32>, count: u32 } }
+
+    let (order, aliased) = (Schema::of::<MirrorClient<Order>>(), Schema::of::<MirrorClient<Aliased>>());
+    let prepared = Schema::of::<MirrorClient<Prepared>>();
+    assert!(check(&order, &prepared).is_clean() && check(&prepared, &aliased).is_clean());
+    assert!(check(&order, &aliased).to_string().contains("first deploy a version that has the old name"));
 }
 
 #[tokio::test]

@@ -178,7 +178,7 @@ impl Graph {
     }
 
     /// Returns the slots from the root to `slot`.
-    pub(super) fn path_to(&self, slot: SlotId) -> Vec<SlotId> {
+    pub(crate) fn path_to(&self, slot: SlotId) -> Vec<SlotId> {
         let mut path: Vec<_> = std::iter::successors(Some(slot), |slot| self.slots[*slot].parent).collect();
         path.reverse();
         path
@@ -215,7 +215,7 @@ impl Graph {
     }
 
     /// Returns all types that were requested in a slot.
-    pub(super) fn nodes_in(&self, slot: SlotId) -> impl Iterator<Item = &Node> {
+    pub(crate) fn nodes_in(&self, slot: SlotId) -> impl Iterator<Item = &Node> {
         self.slots[slot].nodes.iter().map(|node| &self.nodes[*node])
     }
 

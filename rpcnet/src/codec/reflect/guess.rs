@@ -27,7 +27,7 @@ const DEPTH_MAX: usize = 6;
 type Test<'t> = &'t mut dyn FnMut(&str) -> Result<(), Option<FieldError>>;
 
 /// Returns a JSON text that passes `test`.
-pub(super) fn find(test: Test<'_>) -> Option<String> {
+pub(crate) fn find(test: Test<'_>) -> Option<String> {
     Search { test, guesses_left: GUESSES_MAX }.complete(&Guess::default())
 }
 

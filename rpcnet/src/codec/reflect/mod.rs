@@ -12,7 +12,7 @@ mod ambiguity;
 mod examples;
 mod formats;
 mod graph;
-mod guess;
+pub(crate) mod guess;
 mod sampler;
 mod written;
 
@@ -42,7 +42,7 @@ use super::{
     check::outline::{Outline, Strictness},
     json,
     model::{
-        erased::{ErasedDeserializer, ErasedSerialize, Hint},
+        erased::{ErasedDeserializer, ErasedSerialize, Hint, Sink},
         failures::Failures,
     },
 };
@@ -217,6 +217,25 @@ impl Trace {
         let ((_, run), failures) = Failures::observe(|| self.run(slot, Probe::None));
         let is_accepted = run.slots.contains(&slot) && !run.open_slots.contains(&slot);
         if is_accepted { Ok(()) } else { Err(failures.last_field_error()) }
+    }
+
+    /// Writes a sample with this JSON in `slot` to `sink`, if the type accepts it. Returns its errors, starting with the last.
+    pub(crate) fn write_guess(
+        &mut self,
+        slot: SlotId,
+        text: String,
+        sink: &mut dyn Sink,
+    ) -> Vec<Option<FieldError>> {
+        let earlier = self.guesses.insert(slot, text);
+        let ((sample, _), failures) = Failures::observe(|| self.run(slot, Probe::None));
+        self.guesses.remove(&slot);
+        self.guesses.extend(earlier.map(|text| (slot, text)));
+
+        if let Ok(sample) = sample {
+            sink.start_value((*sample).value_type());
+            let _ = self.catch_panic(|_| <dyn ErasedSerialize>::write_with_types_to(&*sample, sink));
+        }
+        failures.recent.iter().map(|failure| failure.field_error()).collect()
     }
 
     /// Creates and checks a sample that contains `target`.

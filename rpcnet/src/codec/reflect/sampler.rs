@@ -307,6 +307,10 @@ impl<'s> Source<'s> for Sampler<'s> {
         Ok(())
     }
 
+    fn has_indices(&self) -> bool {
+        true
+    }
+
     fn is_human_readable(&self) -> bool {
         self.is_human_readable
     }

@@ -19,17 +19,7 @@ pub(in crate::schema) enum Place {
 }
 
 /// For each place, the format of each [`Type::Text`] and [`Type::Any`] in it, in order.
-#[derive(Debug, Clone, Default)]
-pub(in crate::schema) struct Formats(pub(in crate::schema) BTreeMap<Place, Vec<Option<&'static str>>>);
-
-/// A file has no formats, but a schema must equal the one that is read from its file.
-impl PartialEq for Formats {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Formats {}
+pub(in crate::schema) type Formats = BTreeMap<Place, Vec<Option<&'static str>>>;
 
 pub(super) fn convert(schema: &ServiceSchema) -> Draft {
     let mut converter = Converter { schema, draft: Draft::default(), formats: [].iter() };

@@ -47,6 +47,11 @@ pub(crate) trait Source<'de> {
         Ok(None)
     }
 
+    /// Returns whether a number can select a variant by its index. No error lists the variants of an enum with `other`.
+    fn has_indices(&self) -> bool {
+        false
+    }
+
     /// Moves to the next element or entry of the innermost container. Returns false at its end.
     fn advance(&mut self) -> Result<bool>;
 

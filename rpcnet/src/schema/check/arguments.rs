@@ -1,0 +1,83 @@
+//! Compares the arguments of two versions of a method. A server matches them by name, and with equal counts also by position.
+
+use std::collections::BTreeSet;
+
+use super::Comparison;
+use crate::schema::{
+    Effect::{Ignored, Unknown, Works},
+    Field, Presence, untraced,
+};
+
+impl<'s> Comparison<'s> {
+    pub(super) fn compare_arguments(&mut self, at: &str, old: &'s [Field], new: &'s [Field]) {
+        let (mut other_old, mut other_new) = (Vec::from_iter(old), Vec::from_iter(new));
+
+        for (before, after) in old.iter().zip(new).filter(|_| old.len() == new.len()) {
+            let is_renamed = before.name != after.name
+                && !has_other_partner(before, new, after)
+                && !has_other_partner(after, old, before);
+
+            if is_renamed {
+                self.compare_renamed_argument(at, before, after);
+                other_old.retain(|field| *field != before);
+                other_new.retain(|field| *field != after);
+            } else if is_taken_for((before, old), (after, new)) || is_taken_for((after, new), (before, old)) {
+                self.add_changed_value(at, format!(
+                    "argument `{}` is at the position of `{}`, and one can get the value of the other; keep the order until both \
+                     versions have the new names",
+                    after.name, before.name
+                ));
+            }
+        }
+
+        let unreached =
+            [untraced::unreached_arguments(self.old, old), untraced::unreached_arguments(self.new, new)];
+        for name in BTreeSet::from_iter(unreached.concat()) {
+            if [&other_old, &other_new].iter().all(|fields| fields.iter().any(|field| field.name == *name)) {
+                self.report.unchecked.push(format!("{at}.{name}"));
+                other_old.retain(|field| field.name != *name);
+                other_new.retain(|field| field.name != *name);
+            }
+        }
+
+        self.compare_fields(
+            at,
+            &|name| format!("argument `{name}`"),
+            (&other_old, Ignored),
+            (&other_new, Ignored),
+        );
+    }
+
+    fn compare_renamed_argument(&mut self, at: &str, before: &'s Field, after: &'s Field) {
+        let (old_name, name) = (&before.name, &after.name);
+        let is_read = [reads(after, before), reads(before, after)];
+
+        if is_read.contains(&true) {
+            // Without an alias, a server finds an optional argument by its position only if nothing else has changed.
+            let are_required = [before, after].iter().all(|field| field.presence == Presence::Required);
+            let [forward, backward] =
+                is_read.map(|is_read| if is_read || are_required { Works } else { Unknown });
+            self.add(at, format!("argument `{name}` renamed from `{old_name}`"), forward, backward);
+        } else {
+            self.add_changed_value(at, format!(
+                    "argument `{name}` is in place of `{old_name}`; if it was renamed, add `#[rpc(alias = \"{old_name}\")]` to it, and \
+                     otherwise keep `{old_name}` until no client sends it"
+                ));
+        }
+        self.compare_types(&format!("{at}.{}", after.name), &before.value, &after.value);
+    }
+}
+
+fn reads(receiver: &Field, sender: &Field) -> bool {
+    receiver.name == sender.name || receiver.aliases.contains(&sender.name)
+}
+
+fn has_other_partner(field: &Field, fields: &[Field], paired: &Field) -> bool {
+    fields.iter().any(|other| other != paired && (reads(field, other) || reads(other, field)))
+}
+
+/// A server takes an unknown argument for a missing one at its position, even if an alias in the client shows the right one.
+fn is_taken_for((sent, senders): (&Field, &[Field]), (read, receivers): (&Field, &[Field])) -> bool {
+    receivers.iter().all(|receiver| !reads(receiver, sent))
+        && senders.iter().all(|sender| !reads(read, sender))
+}

@@ -1,0 +1,235 @@
+//! Compares the fields of two versions of a struct, and the variants of an enum.
+
+use super::{
+    Comparison,
+    pairs::{Pair, pair_by_name, replacements},
+};
+use crate::{
+    codec::letters,
+    schema::{
+        Change, Definition,
+        Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
+        Field, Presence, ServiceSchema, Severity, Type, Variant, untraced,
+    },
+};
+
+impl<'s> Comparison<'s> {
+    /// Reports each field that has the names of several fields of the other version. serde rejects them as duplicates.
+    pub(super) fn compare_aliases(&mut self, at: &str, name: &str, old: &[&Field], new: &[&Field]) {
+        for (written, read, is_forward) in [(old, new, true), (new, old, false)] {
+            for field in read {
+                let is_read =
+                    |other: &&Field| other.name == field.name || field.aliases.contains(&other.name);
+                let sources = Vec::from_iter(written.iter().copied().filter(is_read));
+                let [first, second, ..] = sources[..] else { continue };
+                let always_written = sources.iter().filter(|source| !source.may_be_omitted).count();
+                let effect = if always_written > 1 { AllFail } else { SomeFail };
+                let (forward, backward) = if is_forward { (effect, Works) } else { (Works, effect) };
+                let description = format!(
+                    "fields `{}` and `{}` are both read as `{name}.{}` because of an `alias`",
+                    first.name, second.name, field.name
+                );
+                self.add(at, description, forward, backward);
+            }
+        }
+    }
+
+    /// Compares two lists of fields. Each comes with the effect of a field that its version does not know.
+    pub(super) fn compare_fields(
+        &mut self,
+        at: &str,
+        label: &dyn Fn(&str) -> String,
+        (old, old_unknown): (&[&'s Field], Effect),
+        (new, new_unknown): (&[&'s Field], Effect),
+    ) {
+        let describe = |field: &Field, verb| match field.presence {
+            Presence::Required => format!("required {} {verb}", label(&field.name)),
+            Presence::Optional => format!("optional {} {verb}", label(&field.name)),
+            Presence::Unknown => format!(
+                "{} {verb}, which may be required: an earlier field accepts no sample value; declare a field with a default before it",
+                label(&field.name)
+            ),
+        };
+        let pairs = pair_by_name(old, new, |field| (&field.name, &field.aliases));
+        for (old, new) in replacements(&pairs) {
+            if [old.presence, new.presence].contains(&Presence::Optional) && self.can_be_renamed(old, new) {
+                self.add_changed_value(at, format!(
+                    "{} can be `{}` with a new name, whose value would be lost; keep the name, or remove `{}` in a later version",
+                    label(&new.name), old.name, old.name
+                ));
+            }
+        }
+
+        for pair in pairs {
+            match pair {
+                Pair::Added(new) => {
+                    self.add_missing_field(at, describe(new, "added"), missing_effect(new), old_unknown);
+                }
+                Pair::Removed(old) => {
+                    self.add_missing_field(at, describe(old, "removed"), new_unknown, missing_effect(old));
+                }
+                Pair::Kept(old, new, [new_reads, old_reads]) => {
+                    let effect = |is_read, written, read, unknown| match is_read {
+                        true => omission_effect(written, read),
+                        false => missing_effect(read).max(unknown),
+                    };
+                    let effects =
+                        [effect(new_reads, old, new, new_unknown), effect(old_reads, new, old, old_unknown)];
+                    self.compare_kept_field(at, &label(&new.name), old, new, effects);
+                }
+            }
+        }
+    }
+
+    /// Compares a field that both versions have. The effects are those of its name and its presence.
+    fn compare_kept_field(
+        &mut self,
+        at: &str,
+        label: &str,
+        old: &'s Field,
+        new: &'s Field,
+        [forward, backward]: [Effect; 2],
+    ) {
+        if old.name != new.name {
+            let change =
+                self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
+            change.raise_for_lost_value();
+        } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
+            let description = format!("{label} can be omitted by one version, but the other requires it");
+            self.add(at, description, forward, backward);
+        }
+
+        self.compare_defaults(at, label, old, new);
+        self.compare_types(&format!("{at}.{}", new.name), &old.value, &new.value);
+    }
+
+    /// Returns whether a removed and an added field have similar names, or types that can hold the same values.
+    fn can_be_renamed(&self, old: &Field, new: &Field) -> bool {
+        let forms = json_form(self.old, &old.value).zip(json_form(self.new, &new.value));
+        letters(&old.name).eq(letters(&new.name)) || forms.is_none_or(|(before, after)| before == after)
+    }
+
+    /// Reports a field that a sender leaves out at its default, if only one of the two defaults is `None`.
+    fn compare_defaults(&mut self, at: &str, label: &str, old: &Field, new: &Field) {
+        let types = [self.old.resolve(&old.value), self.new.resolve(&new.value)];
+        let [was_option, is_option] = types.map(|value| matches!(value, Type::Optional(_)));
+        let gets_default = |sender: &Field, receiver: &Field| {
+            sender.may_be_omitted && receiver.presence == Presence::Optional
+        };
+
+        if was_option != is_option
+            && !types.contains(&&Type::Any)
+            && (gets_default(old, new) || gets_default(new, old))
+        {
+            self.add_changed_value(
+                at,
+                format!("{label} is left out at its default, but only one version has `None` as the default"),
+            );
+        }
+    }
+
+    fn has_other_presence(&self, old: &Field, new: &Field) -> bool {
+        // The trace sees that a field is left out only in a complete sample.
+        let is_traced = !untraced::can_stop_trace(self.old, &old.value);
+        old.presence != new.presence || is_traced && old.may_be_omitted != new.may_be_omitted
+    }
+
+    /// Compares two lists of variants. Each comes with whether its version accepts unknown variants.
+    pub(super) fn compare_variants(
+        &mut self,
+        at: &str,
+        name: &str,
+        (old, old_accepts): (&'s [Variant], bool),
+        (new, new_accepts): (&'s [Variant], bool),
+    ) {
+        let unknown = |variant: &Variant, accepts| {
+            if accepts && variant.content.is_none() { Ignored } else { SomeFail }
+        };
+        let describe = |variant: &Variant, verb: &str| format!("variant `{name}::{}` {verb}", variant.name);
+        let content = |variant: &'s Variant| variant.content.as_ref().unwrap_or(&Type::Unit);
+
+        let old_variants = untraced::variants_without_aliases(old, new);
+        let new_variants = untraced::variants_without_aliases(new, old);
+        let pairs = pair_by_name(&old_variants, &new_variants, |variant| (&variant.name, &variant.aliases));
+        for (old, new) in replacements(&pairs) {
+            // With `tag`, the variant with `other` accepts any content.
+            if (old_accepts || new_accepts)
+                && (self.is_hidden || old.content.is_none() && new.content.is_none())
+            {
+                let change = format!(
+                    "can be `{}` with a new name, which a variant with `other` would accept; keep the name",
+                    old.name
+                );
+                self.add_changed_value(at, describe(new, &change));
+            }
+        }
+
+        for pair in pairs {
+            match pair {
+                Pair::Added(new) => {
+                    self.add(at, describe(new, "added"), Works, unknown(new, old_accepts));
+                }
+                Pair::Removed(old) => {
+                    self.add(at, describe(old, "removed"), unknown(old, new_accepts), Works);
+                }
+                Pair::Kept(old, new, [new_reads, old_reads]) => {
+                    if old.name != new.name {
+                        let forward = if new_reads { Works } else { unknown(old, new_accepts) };
+                        let backward = if old_reads { Works } else { unknown(new, old_accepts) };
+                        let change = self.add(
+                            at,
+                            describe(new, &format!("renamed from `{}`", old.name)),
+                            forward,
+                            backward,
+                        );
+                        change.raise_for_lost_value();
+                    }
+                    self.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
+                }
+            }
+        }
+    }
+}
+
+impl Change {
+    /// Makes the renaming of a field or variant breaking if one version ignores the name of the other.
+    fn raise_for_lost_value(&mut self) {
+        if [self.old_clients, self.new_clients].contains(&Ignored) {
+            self.severity = Severity::Breaking;
+            self.description += ", which loses its value; first deploy a version that has the old name, and the new one as an `alias`";
+        }
+    }
+}
+
+/// Returns the kind of JSON value that a type has besides `null`, or `None` if it can have several.
+fn json_form(schema: &ServiceSchema, value: &Type) -> Option<&'static str> {
+    let value = match schema.resolve(value) {
+        Type::Optional(content) => schema.resolve(content),
+        value => value,
+    };
+
+    Some(match value {
+        Type::Any | Type::Optional(_) | Type::Binary => return None,
+        Type::Unit => "null",
+        Type::Bool => "boolean",
+        Type::Unsigned(_) | Type::Signed(_) | Type::Float(_) => "number",
+        Type::Char | Type::Text => "string",
+        Type::List(_) | Type::Tuple(_) => "array",
+        Type::Named(name) if matches!(schema.types.get(name), Some(Definition::Enum { .. })) => "string",
+        Type::Named(_) | Type::Map(..) => "object",
+    })
+}
+
+/// Returns the effect of a message without this field on a receiver that has it.
+fn missing_effect(field: &Field) -> Effect {
+    match field.presence {
+        Presence::Required => AllFail,
+        Presence::Optional => Works,
+        Presence::Unknown => Unknown,
+    }
+}
+
+/// Returns the effect of `skip_serializing_if` on a field that both versions have.
+fn omission_effect(written: &Field, read: &Field) -> Effect {
+    if written.may_be_omitted { missing_effect(read).min(SomeFail) } else { Works }
+}

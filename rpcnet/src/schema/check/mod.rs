@@ -1,0 +1,192 @@
+//! Compares two schemas.
+//!
+//! A change of a type has two effects. *Forward*, the old version writes a value and the new one reads it. *Backward*, the new
+//! version writes and the old one reads. For an old client, arguments travel forward and results backward.
+
+mod arguments;
+mod members;
+mod pairs;
+mod types;
+
+use std::collections::BTreeSet;
+
+use self::pairs::{Pair, pair_by_name};
+use super::{
+    Change,
+    Effect::{self, AllFail, Ignored, Unknown, Works},
+    MethodSchema, Report, Schema, ServiceSchema, Severity, Type, hidden,
+};
+use crate::descriptor::Idempotency;
+
+/// Lists the changes from `old` to `new` with their effects on calls between the two versions.
+///
+/// It does not list changes without an effect, such as renamed types or reordered fields. It does not detect a changed meaning
+/// or validation of a value: a `String` that becomes a `Uuid` is a string in both schemas. See the [module](super) for an example.
+pub fn check(old: &Schema, new: &Schema) -> Report {
+    let (mut report, empty) = (Report::default(), ServiceSchema::default());
+    for name in old.services.keys().chain(new.services.keys()).collect::<BTreeSet<_>>() {
+        let traced = [old, new].map(|schema| schema.services.get(name).unwrap_or(&empty));
+        let described = hidden::reveal(traced[0]).zip(hidden::reveal(traced[1]));
+        let mut found = compare(name, traced, described.as_ref().map_or(traced, |(old, new)| [old, new]));
+
+        if traced.iter().all(|service| service.details.0.is_some())
+            && let [Some(old), Some(new)] = traced.map(|service| Some(service.inferred()?.apply(service)))
+        {
+            add_inferred(&mut found, compare(name, traced, [&old, &new]), described.is_some());
+        }
+
+        report.changes.extend(found.changes);
+        report.unchecked.extend(found.unchecked);
+    }
+    report
+}
+
+fn compare(service: &str, traced: [&ServiceSchema; 2], [old, new]: [&ServiceSchema; 2]) -> Report {
+    let (report, visited) = (Report::default(), BTreeSet::new());
+    let mut comparison =
+        Comparison { old, new, traced, report, is_response: false, is_hidden: false, visited, depth: 0 };
+    comparison.compare_services(service);
+    comparison.report
+}
+
+/// Adds the changes that only the inferred types show. These can be incomplete, so only a lost value is breaking.
+fn add_inferred(report: &mut Report, inferred: Report, is_described: bool) {
+    for mut change in inferred.changes {
+        let is_inside = |outer: &String| {
+            change
+                .location
+                .strip_prefix(outer)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        };
+        let is_loss = change.severity == Severity::Breaking && change.old_clients <= Unknown;
+        let is_new = report.unchecked.iter().any(is_inside) || is_loss && !is_described;
+
+        if !is_loss {
+            change.severity = change.severity.min(Severity::Warning);
+        }
+        if is_new && !report.changes.contains(&change) {
+            let method = |change: &Change| change.location.split(' ').next().map(str::to_owned);
+            let last = report.changes.iter().rposition(|other| method(other) <= method(&change));
+            report.changes.insert(last.map_or(0, |last| last + 1), change);
+        }
+    }
+}
+
+struct Comparison<'s> {
+    old: &'s ServiceSchema,
+    new: &'s ServiceSchema,
+    /// The services without their [`hidden`] or inferred types.
+    traced: [&'s ServiceSchema; 2],
+    report: Report,
+    is_response: bool,
+    /// Whether the trace lacks the current type. Its aliases are then unknown, so calls that seem to fail can succeed.
+    is_hidden: bool,
+    /// The named types that were compared for the current request or response.
+    visited: BTreeSet<(&'s Type, &'s Type)>,
+    depth: usize,
+}
+
+impl<'s> Comparison<'s> {
+    fn add(&mut self, at: &str, description: String, forward: Effect, backward: Effect) -> &mut Change {
+        let (old_clients, new_clients) =
+            if self.is_response { (backward, forward) } else { (forward, backward) };
+        let severity = match (old_clients, forward, backward) {
+            (AllFail, ..) if !self.is_hidden => Severity::Breaking,
+            (_, Works, Works | Ignored) => Severity::Info,
+            _ => Severity::Warning,
+        };
+        self.report.changes.push_mut(Change {
+            location: at.to_owned(),
+            description,
+            old_clients,
+            new_clients,
+            severity,
+        })
+    }
+
+    /// Adds a change after which one version lacks a field. It counts as breaking if the field may be required.
+    fn add_missing_field(
+        &mut self,
+        at: &str,
+        description: String,
+        forward: Effect,
+        backward: Effect,
+    ) -> &mut Change {
+        let change = self.add(at, description, forward, backward);
+        if change.old_clients == Unknown {
+            change.severity = Severity::Breaking;
+        }
+        change
+    }
+
+    /// Adds a change with which calls can succeed with another value than the one that was sent.
+    fn add_changed_value(&mut self, at: &str, description: String) {
+        self.add(at, description, Unknown, Unknown).severity = Severity::Breaking;
+    }
+
+    fn start_message(&mut self, is_response: bool) {
+        self.is_response = is_response;
+        self.visited.clear();
+    }
+
+    fn compare_services(&mut self, service: &str) {
+        let [old, new] = [self.old, self.new].map(|service| Vec::from_iter(&service.methods));
+        for pair in pair_by_name(&old, &new, |(name, method)| (name, &method.aliases)) {
+            self.start_message(false);
+            match pair {
+                Pair::Removed((name, _)) => {
+                    self.add(&format!("{service}/{name}"), "method removed".into(), AllFail, Works);
+                }
+                Pair::Added((name, _)) => {
+                    self.add(&format!("{service}/{name}"), "method added".into(), Works, AllFail).severity =
+                        Severity::Info;
+                }
+                Pair::Kept((old_name, old), (new_name, new), is_read) => {
+                    let at = format!("{service}/{new_name}");
+                    if old_name != new_name {
+                        let [forward, backward] =
+                            is_read.map(|is_read| if is_read { Works } else { AllFail });
+                        self.add(&at, format!("method renamed from `{old_name}`"), forward, backward);
+                    }
+                    self.compare_record_names(&at, [(old_name, old), (new_name, new)]);
+                    self.compare_methods(&at, old, new);
+                }
+            }
+        }
+    }
+
+    /// Compares the names under which a store has the records of a keyed method.
+    fn compare_record_names(&mut self, at: &str, versions: [(&String, &MethodSchema); 2]) {
+        let [old, new] = versions.map(|(name, method)| method.aliases.first().unwrap_or(name));
+        if old != new && versions.iter().all(|(_, method)| method.idempotency == Idempotency::Keyed) {
+            let description = format!(
+                "records of keyed calls renamed from `{old}` to `{new}`, so a retry can run again; keep `{old}` as the first `alias`"
+            );
+            self.add(at, description, Works, Works).severity = Severity::Warning;
+        }
+    }
+
+    fn compare_methods(&mut self, at: &str, old: &'s MethodSchema, new: &'s MethodSchema) {
+        if old.kind != new.kind {
+            self.add(at, format!("kind changed from {:?} to {:?}", old.kind, new.kind), AllFail, AllFail);
+            return;
+        }
+        let (before, after) = (old.idempotency, new.idempotency);
+        if before != after && [before, after].contains(&Idempotency::Keyed) {
+            let verb = if after == Idempotency::Keyed { "added" } else { "removed" };
+            self.add(at, format!("parameter `request_id` {verb}"), AllFail, AllFail);
+        } else if before.is_idempotent() != after.is_idempotent() {
+            let description = format!(
+                "idempotency changed from {before:?} to {after:?}; clients retry according to their own version"
+            );
+            self.add(at, description, Works, Works).severity = Severity::Warning;
+        }
+        self.compare_arguments(&format!("{at} arguments"), &old.arguments, &new.arguments);
+        if let (Some(old), Some(new)) = (&old.request_item, &new.request_item) {
+            self.compare_types(&format!("{at} request item"), old, new);
+        }
+        self.start_message(true);
+        self.compare_types(&format!("{at} result"), &old.result, &new.result);
+        self.compare_types(&format!("{at} error"), &old.error, &new.error);
+    }
+}

@@ -1,0 +1,118 @@
+//! Compares two versions of a type.
+
+use super::Comparison;
+use crate::{
+    codec::NESTING_DEPTH_MAX,
+    schema::{
+        Definition,
+        Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
+        Type, untraced,
+    },
+};
+
+impl<'s> Comparison<'s> {
+    pub(super) fn compare_types(&mut self, at: &str, old: &'s Type, new: &'s Type) {
+        let is_named = matches!(old, Type::Named(_)) || matches!(new, Type::Named(_));
+        if self.depth == 2 * NESTING_DEPTH_MAX {
+            self.report.unchecked.push(at.to_owned());
+        } else if !is_named || self.visited.insert((old, new)) {
+            self.depth += 1;
+            let (old, new) = (self.old.resolve(old), self.new.resolve(new));
+            if let Some((forward, backward)) = self.compare_content(at, old, new) {
+                self.add(at, format!("type changed from `{old}` to `{new}`"), forward, backward);
+            }
+            self.depth -= 1;
+        }
+    }
+
+    /// Compares the parts of two types. Returns the effects if the types themselves differ.
+    fn compare_content(&mut self, at: &str, old: &'s Type, new: &'s Type) -> Option<(Effect, Effect)> {
+        const BYTE: &Type = &Type::Unsigned(8);
+        match (old, new) {
+            (Type::Any, Type::Any) => self.report.unchecked.push(at.to_owned()),
+            (Type::Any, _) | (_, Type::Any) => return Some((Unknown, Unknown)),
+            (Type::Optional(old), Type::Optional(new)) => self.compare_types(at, old, new),
+            (_, Type::Optional(new)) => {
+                self.compare_types(at, old, new);
+                return Some((Works, SomeFail));
+            }
+            (Type::Optional(old), _) => {
+                self.compare_types(at, old, new);
+                return Some((SomeFail, Works));
+            }
+            (Type::List(old), Type::List(new)) => self.compare_types(&format!("{at}[]"), old, new),
+            (Type::Binary, Type::List(new)) => self.compare_types(&format!("{at}[]"), BYTE, new),
+            (Type::List(old), Type::Binary) => self.compare_types(&format!("{at}[]"), old, BYTE),
+            (Type::Map(old_key, old), Type::Map(new_key, new)) => {
+                self.compare_types(&format!("{at}[key]"), old_key, new_key);
+                self.compare_types(&format!("{at}[]"), old, new);
+            }
+            (Type::Tuple(old), Type::Tuple(new)) if old.len() == new.len() => {
+                self.compare_elements(at, old, new);
+            }
+            (Type::Named(old), Type::Named(new)) => {
+                let is_traced =
+                    self.traced[0].types.contains_key(old) && self.traced[1].types.contains_key(new);
+                let outer = std::mem::replace(&mut self.is_hidden, !is_traced);
+                let effects = self.compare_definitions(at, old, new);
+                self.is_hidden = outer;
+                return effects;
+            }
+            _ if old == new => {}
+            _ => return Some((conversion_effect(old, new), conversion_effect(new, old))),
+        }
+        None
+    }
+
+    fn compare_elements(&mut self, at: &str, old: &'s [Type], new: &'s [Type]) {
+        for index in 0..old.len() {
+            let at = format!("{at}.{index}");
+            if untraced::is_unreached(self.old, old, index) || untraced::is_unreached(self.new, new, index) {
+                self.report.unchecked.push(at);
+            } else {
+                self.compare_types(&at, &old[index], &new[index]);
+            }
+        }
+    }
+
+    fn compare_definitions(&mut self, at: &str, old_name: &str, name: &str) -> Option<(Effect, Effect)> {
+        match (self.old.types.get(old_name)?, self.new.types.get(name)?) {
+            (
+                Definition::Struct { fields: old, rejects_unknown: old_rejects },
+                Definition::Struct { fields: new, rejects_unknown: new_rejects },
+            ) => {
+                let [old_unknown, new_unknown] =
+                    [old_rejects, new_rejects].map(|rejects| if *rejects { AllFail } else { Ignored });
+                let old_fields = untraced::fields_without_aliases(self.old, old, new);
+                let new_fields = untraced::fields_without_aliases(self.new, new, old);
+
+                self.compare_aliases(at, name, &old_fields, &new_fields);
+                self.compare_fields(
+                    at,
+                    &|field| format!("field `{name}.{field}`"),
+                    (&old_fields, old_unknown),
+                    (&new_fields, new_unknown),
+                );
+            }
+            (
+                Definition::Enum { variants: old, accepts_unknown: old_accepts },
+                Definition::Enum { variants: new, accepts_unknown: new_accepts },
+            ) => self.compare_variants(at, name, (old, *old_accepts), (new, *new_accepts)),
+            _ => return Some((AllFail, AllFail)),
+        }
+        None
+    }
+}
+
+/// Returns the effect of reading a value as another type. Conversions that are not listed count as failures.
+fn conversion_effect(written: &Type, read: &Type) -> Effect {
+    use Type::{Binary, Char, Float, Signed, Text, Unsigned};
+    let all_values_fit = match (written, read) {
+        (Unsigned(from), Unsigned(to)) | (Signed(from), Signed(to)) | (Float(from), Float(to)) => from <= to,
+        (Unsigned(from), Signed(to) | Float(to)) | (Signed(from), Float(to)) => from < to,
+        (Char, Text) | (Text, Binary) => true,
+        (Signed(_), Unsigned(_)) | (Text, Char) | (Binary, Text) => false,
+        _ => return AllFail,
+    };
+    if all_values_fit { Works } else { SomeFail }
+}
