@@ -36,7 +36,12 @@ impl ResilientCall<'_> {
     /// Returns the status of a worker for a keyed call, given its status for other calls.
     pub(super) fn keyed_status(&self, worker: &Worker, status: EndpointStatus) -> EndpointStatus {
         let ejected = self.can_move_keyed_call() && (status.ejected || !worker.is_ready());
-        EndpointStatus { ejected, ..status.for_keyed_call() }
+
+        // With a shared store, a new request id has no reason to stay with a worker that is suspected or paused.
+        let shares_records =
+            || worker.endpoint().channel().server_records().is_some_and(|records| records.is_shared);
+        let suspected = status.suspected && !self.is_bound() && shares_records();
+        EndpointStatus { ejected, suspected, ..status.for_keyed_call() }
     }
 
     /// Returns the process that may have run the call, if it is draining. It gets no new calls, but returns its earlier results.

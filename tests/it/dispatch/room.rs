@@ -115,8 +115,8 @@ async fn a_refusal_is_no_failure_of_its_worker() {
     assert!(fixture.handlers.iter().all(|handler| handler.running_calls_peak() == 1));
 }
 
-#[tokio::test(start_paused = true)]
-async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
+/// Starts three workers with a shared store, and a strategy that always picks the first of its candidates.
+async fn cluster_with_a_favourite() -> ComputeCluster {
     #[derive(Debug)]
     struct First;
 
@@ -132,10 +132,29 @@ async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
 
     let store = Arc::new(SharedStore::renewed());
     let balancer = rpcnet_cluster::Balancer::custom(|| First);
-    let fixture =
-        ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(Arc::clone(&store)))
-            .await;
+    ComputeCluster::with_settings(3, balancer, |node| node, |server| server.store(Arc::clone(&store))).await
+}
 
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_with_a_shared_store_leave_a_failing_worker_that_the_strategy_prefers() {
+    let fixture = cluster_with_a_favourite().await;
+    let compute = ComputeClient::new(fixture.client());
+    for id in 1..=30 {
+        compute.charge(Uuid::from_u128(id)).await.unwrap();
+    }
+
+    let favourite = fixture.handlers.iter().max_by_key(|handler| handler.started_calls()).unwrap();
+    favourite.set_behavior(HandlerBehavior::ReturnsError);
+    let mut failures = 0;
+    for id in 31..=90 {
+        failures += usize::from(compute.charge(Uuid::from_u128(id)).await.is_err());
+    }
+    assert!(failures <= 10, "{failures} of 60 calls failed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
+    let fixture = cluster_with_a_favourite().await;
     let compute = ComputeClient::new(fixture.client());
     for id in (1..=30).chain(1..=30) {
         compute.charge(Uuid::from_u128(id)).await.unwrap();
