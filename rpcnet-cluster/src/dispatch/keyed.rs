@@ -36,12 +36,17 @@ impl ResilientCall<'_> {
     /// Returns the status of a worker for a keyed call, given its status for other calls.
     pub(super) fn keyed_status(&self, worker: &Worker, status: EndpointStatus) -> EndpointStatus {
         let ejected = self.can_move_keyed_call() && (status.ejected || !worker.is_ready());
+        EndpointStatus { ejected, ..status }
+    }
 
-        // With a shared store, a new request id has no reason to stay with a worker that is suspected or paused.
-        let shares_records =
-            || worker.endpoint().channel().server_records().is_some_and(|records| records.is_shared);
-        let suspected = status.suspected && !self.is_bound() && shares_records();
-        EndpointStatus { ejected, suspected, ..status.for_keyed_call() }
+    /// Keeps a keyed call with a worker that is suspected, paused or reconnecting, unless it is new and all workers share a store.
+    pub(super) fn ignore_suspicion_if_keyed(&self, available: &mut AvailableWorkers<'_>) {
+        let applies = self.request.idempotency == Idempotency::Keyed
+            && available.statuses.iter().any(|status| *status != status.for_keyed_call());
+
+        if applies && (self.is_bound() || self.needs_handover(available)) {
+            available.statuses.iter_mut().for_each(|status| *status = status.for_keyed_call());
+        }
     }
 
     /// Returns the process that may have run the call, if it is draining. It gets no new calls, but returns its earlier results.

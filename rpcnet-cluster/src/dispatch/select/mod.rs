@@ -138,7 +138,9 @@ impl ResilientCall<'_> {
         }
 
         workers.extend(self.draining_owner(snapshot));
-        self.apply_load_max(with_statuses(workers, false))
+        let mut available = with_statuses(workers, false);
+        self.ignore_suspicion_if_keyed(&mut available);
+        self.apply_load_max(available)
     }
 
     /// Removes the workers that have reached `load_max`. Returns an error if at least one worker is not ejected and all such
