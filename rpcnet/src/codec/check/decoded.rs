@@ -1,6 +1,6 @@
 //! The structure of a decoded value, and the pairs of its parts with the nodes of the message.
 
-use std::{any::TypeId, collections::BTreeSet};
+use std::{any::TypeId, cell::OnceCell, collections::BTreeSet};
 
 use super::received::{Kind, Received, content};
 use crate::codec::model::{
@@ -20,6 +20,17 @@ pub(in crate::codec) struct Decoded {
     names: String,
     /// The contents of all tags.
     tags: BTreeSet<u64>,
+    /// The step that leads to each part. Few messages need them.
+    steps: OnceCell<Vec<Step>>,
+}
+
+/// The position of a part in its container.
+#[derive(Clone, Copy, Default)]
+struct Step {
+    container: usize,
+    index: usize,
+    /// The child before this one, which is the key of a value in an object.
+    previous: usize,
 }
 
 pub(in crate::codec) struct Part {
@@ -107,9 +118,44 @@ impl Decoded {
         self.fields(object).fold(self.parts[object].identity, |signature, name| hash((signature, name)))
     }
 
-    pub(in crate::codec) fn has_object(&self, signature: u64) -> bool {
-        (0..self.parts.len())
-            .any(|part| self.parts[part].kind.is_object() && self.signature(part) == signature)
+    /// Returns whether the value of an abridged message has an object with the same signature at the position of `object`.
+    pub(in crate::codec) fn has_same_object(&self, abridged: &Self, object: usize) -> bool {
+        let steps = self.steps.get_or_init(|| self.list_steps());
+        let parts = std::iter::successors(Some(object), |part| Some(steps[*part].container));
+        let path: Vec<_> = parts.take_while(|part| *part > 0).map(|part| steps[part]).collect();
+
+        let follow = |container: usize, step: &Step| {
+            let kind = Some(abridged.parts[container].kind)
+                .filter(|kind| *kind == self.parts[step.container].kind)?;
+            let mut children = abridged.children(container);
+
+            if kind.is_object() {
+                let is_same = |key: &usize| abridged.parts[*key].content == self.parts[step.previous].content;
+                let key = abridged.keys(container).find(is_same).filter(|_| step.index % 2 == 1)?;
+                Some(abridged.value_of(key))
+            } else if children.clone().nth(1).is_none() {
+                // A list that was cut has only the element with the object.
+                children.next()
+            } else {
+                children.nth(step.index).filter(|_| kind != PartKind::Set)
+            }
+        };
+
+        let found = abridged.root().and_then(|root| path.iter().rev().try_fold(root, follow));
+        found.is_some_and(|part| {
+            abridged.parts[part].kind.is_object() && abridged.signature(part) == self.signature(object)
+        })
+    }
+
+    fn list_steps(&self) -> Vec<Step> {
+        let mut steps = vec![Step::default(); self.parts.len()];
+        for container in 0..self.parts.len() {
+            let mut previous = container;
+            for (index, child) in self.children(container).enumerate() {
+                steps[child] = Step { container, index, previous: std::mem::replace(&mut previous, child) };
+            }
+        }
+        steps
     }
 
     /// Returns the part for each element of an array. Returns `None` if `part` is not the list that was decoded from it.

@@ -82,15 +82,15 @@ fn check(
     let mut space = Vec::new();
     let received = &Received::parse(text, &mut space)?;
 
-    let mut lacking = Lacking::default();
-    lacking.collect(received, &Decoded::of(value), Received::ROOT, 0);
+    let (decoded, mut lacking) = (&Decoded::of(value), Lacking::default());
+    lacking.collect(received, decoded, Received::ROOT, 0);
     if lacking.values.is_empty() {
         return Ok(());
     }
     lacking.values.sort_unstable();
 
     let work = WorkBudget::for_message_len(text.len());
-    let mut search = Search { text, received, read, work };
+    let mut search = Search { text, received, decoded, read, work };
     backtracking::limit(text.len(), Clocks::SYSTEM, || {
         let Some((node, reason)) = search.find(&lacking)? else { return Ok(()) };
         let names = parameters.map(|parameters| parameters.names);
@@ -110,7 +110,7 @@ struct Lacking {
 /// A flattened struct that lacks some members.
 struct Object {
     node: usize,
-    signature: u64,
+    part: usize,
     lacking: Vec<usize>,
 }
 
@@ -144,7 +144,7 @@ impl Lacking {
 
             self.values.extend(&lacking);
             if !lacking.is_empty() && self.classes.insert(hash((decoded.signature(part), names))) {
-                self.objects.push(Object { node, signature: decoded.signature(part), lacking });
+                self.objects.push(Object { node, part, lacking });
             }
         }
         Some(())
@@ -166,6 +166,7 @@ fn members(received: &Received<'_>, object: usize) -> Vec<(usize, usize)> {
 struct Search<'s> {
     text: &'s str,
     received: &'s Received<'s>,
+    decoded: &'s Decoded,
     read: Read,
     work: WorkBudget,
 }
@@ -214,11 +215,19 @@ impl Search<'_> {
 
     /// Returns a shorter message in which the same type reads `object`.
     fn abridge(&mut self, object: &Object) -> Result<Option<Scope>> {
-        let Some(abridged) = Abridged::around(self.received, object.lacking[0], &|_| true) else {
+        // All members must remain, also if they are the pairs of a `$map`.
+        let value = object.lacking[0];
+        let containers = self.received.ancestors(value).skip(1).take_while(|node| *node >= object.node);
+        let containers = Vec::from_iter(containers);
+        let Some(abridged) = Abridged::around(self.received, value, &|node| !containers.contains(&node))
+        else {
             return Ok(None);
         };
+
         let (scope, decoded) = self.read_scope(abridged)?;
-        Ok(decoded.is_some_and(|decoded| decoded.has_object(object.signature)).then_some(scope))
+        Ok(decoded
+            .is_some_and(|abridged| self.decoded.has_same_object(&abridged, object.part))
+            .then_some(scope))
     }
 
     fn read_scope(&mut self, abridged: Abridged) -> Result<(Scope, Option<Decoded>)> {

@@ -21,7 +21,10 @@ use std::{
 
 use super::arguments::Parameters;
 use crate::{
-    base::{time::Clocks, trial},
+    base::{
+        time::Clocks,
+        trial::{self, Abandoned},
+    },
     codec::{CodecError, NESTING_DEPTH_MAX},
 };
 
@@ -211,8 +214,8 @@ fn run_trial(
              build this one with `panic = \"unwind\"`",
         )
         .into_temporary()),
-        Err(reason) if (Clocks::SYSTEM.processor_time)().is_none() => Err(CodecError::new(reason).into_temporary()),
-        Err(reason) => Err(CodecError::new(reason)),
+        Err(Abandoned { reason, is_temporary: true }) => Err(CodecError::new(reason).into_temporary()),
+        Err(Abandoned { reason, .. }) => Err(CodecError::new(reason)),
     }
 }
 
@@ -253,7 +256,10 @@ pub(in crate::codec) fn count_failure() {
     ATTEMPTS.set(Some(attempts));
 
     if let Err(exceeded) = result {
-        trial::abandon(&exceeded.0);
+        trial::abandon(|| Abandoned {
+            reason: exceeded.0.to_string(),
+            is_temporary: exceeded.0.is_temporary(),
+        });
         if cfg!(panic = "unwind") {
             resume_unwind(Box::new(exceeded));
         }

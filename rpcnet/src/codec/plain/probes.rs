@@ -96,10 +96,11 @@ impl<'r, 'p> Probes<'r, 'p> {
                 .then(|| (abridged, pass.failures, Decoded::of(self.passes.target.value(true))));
         }
 
-        let signature = object.filter(|_| has_failures).map(|object| self.decoded.signature(object));
-        Ok(self
-            .last
-            .as_ref()
-            .is_some_and(|(.., decoded)| signature.is_none_or(|signature| decoded.has_object(signature))))
+        let is_same = |abridged| {
+            object
+                .filter(|_| has_failures)
+                .is_none_or(|object| self.decoded.has_same_object(abridged, object))
+        };
+        Ok(self.last.as_ref().is_some_and(|(.., abridged)| is_same(abridged)))
     }
 }

@@ -144,12 +144,21 @@ fn a_new_field_beside_a_flattened_none_has_the_bytes_of_a_new_variant() {
 
 #[test]
 fn any_number_of_aliases_is_accepted_in_a_large_message() {
-    type Message = (String, Vec<Flat<Aliases>>, Flat<Option<Keyed<u8>>>);
+    type Message = (String, Vec<Flat<Aliases>>, Flat<Option<Keyed<u8>>>, [u16; 32], [[u8; 4]; 4]);
 
     let message = |prefix| {
         let items = (0..100).map(|index| Aliases::subset(prefix, index, true));
-        json!(["a".repeat(1 << 18), Value::from_iter(items), {}])
+        json!(["a".repeat(1 << 18), Value::from_iter(items), {}, vec![1; 32], vec![[1; 4]; 4]])
     };
     let decoded = read::<Message>(&message("old_")).unwrap();
     assert!(decoded == read::<Message>(&message("")).unwrap());
+}
+
+#[test]
+fn a_dropped_value_is_found_in_a_long_list_of_pairs() {
+    let pairs = format!(r#"["key","a"],["b","{}"]{}"#, "x".repeat(1000), r#",["c",1],["d",1],["e",1]"#);
+    let message = [Codec::JSON_PREFIX, format!(r#"{{"$map":[{pairs}]}}"#).as_bytes()].concat();
+
+    let error = decode::<Flat<Option<Keyed<u8>>>>(&message, None).unwrap_err();
+    assert!(error.to_string().contains("flattened `Option`"), "{error}");
 }

@@ -725,5 +725,9 @@ fn a_member_is_unknown_if_only_the_variant_for_a_shorter_list_reads_it() {
 
     let mut jobs = json!(vec![json!({"id": 1}); 100]);
     (jobs[0]["force"], jobs[99]["id"]) = (json!(true), json!(1000));
-    assert_refused::<Jobs>(jobs, "at `root[0].force`");
+    assert_refused::<Jobs>(jobs.clone(), "at `root[0].force`");
+
+    // Another object of the type that the long list has does not show how the shorter one was read.
+    assert_refused::<(Jobs, LargeJob)>(json!([jobs, {"id": 1}]), "at `root[0][0].force`");
+    assert_refused::<Vec<Jobs>>(json!([[{"id": 1000}], jobs]), "at `root[1][0].force`");
 }
