@@ -177,12 +177,13 @@ impl<'s, 'de> ErasedDeserializer<'s, 'de> {
         Container { depth: self.depth, has_own_memory, deserializer: self }
     }
 
-    /// Returns the name of a field or variant, or else its index.
+    /// Visits the name of a field or variant, or else its index.
     #[cold]
-    fn read_identifier(&mut self) -> Result<std::result::Result<&'de str, u64>> {
+    #[inline(never)]
+    fn visit_identifier<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
         match self.read(&Hint::Identifier, 0)? {
-            Token::String(name) => Ok(Ok(name)),
-            Token::Unsigned(index) if self.source.has_indices() => Ok(Err(index as u64)),
+            Token::String(name) => visitor.visit_borrowed_str(self.check_string(name)?),
+            Token::Unsigned(index) if self.source.has_indices() => visitor.visit_u64(index as u64),
             token => Err(token.unexpected(&"the name of a field or variant")),
         }
     }
@@ -325,10 +326,11 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
         visitor.visit_unit()
     }
 
+    #[inline]
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.try_read_str(0).map_or_else(|| self.read_identifier(), |name| Ok(Ok(name)))? {
-            Ok(name) => visitor.visit_borrowed_str(self.check_string(name)?),
-            Err(index) => visitor.visit_u64(index),
+        match self.try_read_str(0) {
+            Some(name) => visitor.visit_borrowed_str(self.check_string(name)?),
+            None => self.visit_identifier(visitor),
         }
     }
 
