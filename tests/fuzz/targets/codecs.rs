@@ -43,7 +43,7 @@ enum OrderLine {
 struct Chain(Option<Box<Chain>>);
 
 fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
-    let value = check_cost(bytes.len(), || codec.decode::<T>(bytes));
+    let value = check_cost(bytes.len(), false, || codec.decode::<T>(bytes));
 
     // bincode returns an error for values that start like a JSON message.
     if let Ok(value) = value
@@ -64,7 +64,7 @@ fn check_decode<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
 
 /// For types with buffers, whose values serde can change on the way back.
 fn check_buffers<T: Serialize + DeserializeOwned>(codec: Codec, bytes: &[u8]) {
-    let _ = check_cost(bytes.len(), || match codec {
+    let _ = check_cost(bytes.len(), true, || match codec {
         Codec::Bincode => codec.decode::<T>(bytes),
         _ => rpcnet::fuzzing::decode_with_names(bytes),
     });

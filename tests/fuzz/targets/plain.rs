@@ -22,7 +22,7 @@ fn to_plain(value: &impl Serialize) -> Option<String> {
 }
 
 fn check<T: Serialize + DeserializeOwned>(json: &[u8]) {
-    let Ok(value) = check_cost(json.len(), || decode_plain::<T>(json)) else { return };
+    let Ok(value) = check_cost(json.len(), true, || decode_plain::<T>(json)) else { return };
 
     // A `Value` parses the string under this key as JSON, and so can become deeper than its request.
     let Some(response) = to_plain(&value).filter(|_| !json.contains(&b'$')) else { return };

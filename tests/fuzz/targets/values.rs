@@ -13,17 +13,26 @@ use serde_json::{Value, value::RawValue};
 /// that take no byte of input.
 const PEAK_BYTES_MAX: [u64; 2] = [256 * 3, 128 << 10];
 
+/// The further memory for a type with buffers: per byte of input, and at most.
+///
+/// serde copies the content of an `untagged` enum at each of up to 128 levels, with 32 bytes per value. The codec counts every eighth copy, and allows
+/// any message 1 MiB.
+const COPIED_BYTES_MAX: [u64; 2] = [32 * 128, 8 << 20];
+
 /// The work, counted as allocations and as the sum of their sizes. Each pass, each copy of a buffer and each error allocates.
 const ALLOCATIONS_MAX: [u64; 2] = [256, 20_000];
 const ALLOCATED_BYTES_MAX: [u64; 2] = [32 << 10, 4 << 20];
 
 /// Runs `decode`, and panics if it needs too much memory or work for an input of this length.
-pub fn check_cost<T>(len: usize, decode: impl FnOnce() -> T) -> T {
+pub fn check_cost<T>(len: usize, has_buffers: bool, decode: impl FnOnce() -> T) -> T {
+    let [per_byte, max] = COPIED_BYTES_MAX;
+    let copies = if has_buffers { (len as u64 * per_byte).min(max) } else { 0 };
+
     let mut result = None;
     let cost = allocation_counter::measure(|| result = Some(decode()));
 
     for (name, used, [per_byte, base]) in [
-        ("bytes at the peak", cost.bytes_max, PEAK_BYTES_MAX),
+        ("bytes at the peak, besides copies,", cost.bytes_max.saturating_sub(copies), PEAK_BYTES_MAX),
         ("allocations", cost.count_total, ALLOCATIONS_MAX),
         ("allocated bytes", cost.bytes_total, ALLOCATED_BYTES_MAX),
     ] {
