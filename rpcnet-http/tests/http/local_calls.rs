@@ -198,7 +198,7 @@ async fn the_end_of_the_grace_period_aborts_calls_and_streams() {
 
     let (failure, report) =
         tokio::join!(biased; server.failure("run", r#"[50,""]"#), server.handle.drain(SECOND));
-    assert_eq!((failure, report.calls_aborted), ((Reason::ConnectionLost, Executed::Unknown), 1));
+    assert_eq!((failure, report.calls_aborted), ((Reason::ConnectionLost, Executed::Unknown), 2));
     assert_eq!(end_of(stream).await, Reason::ConnectionLost);
 }
 

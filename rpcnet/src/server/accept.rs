@@ -217,7 +217,8 @@ impl AcceptLoop {
             tracing::debug!("drain finished");
             return DrainReport::default();
         }
-        let (connections, calls_aborted) = (self.tasks.len(), admission.in_flight());
+        let connections = self.tasks.len();
+        let calls_aborted = admission.in_flight() + self.dispatcher.router.open_streams();
         tracing::warn!(connections, calls_aborted, ?grace, "drain timed out: aborting the remaining calls");
         self.stop_listening();
         self.connections.values().for_each(ConnectionHandle::close);

@@ -182,7 +182,7 @@ pub struct ServerHandle {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DrainReport {
-    /// The number of calls that were still running or queued at the end of the grace period, as [`ServerLoad`] counts them.
+    /// The number of calls that were still running, queued or sending a stream at the end of the grace period.
     ///
     /// They were aborted. Their clients get [`Reason::ConnectionLost`](crate::Reason::ConnectionLost) and cannot tell whether
     /// the call ran.

@@ -5,7 +5,7 @@ use std::{
     future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Poll, ready},
 };
 
@@ -83,6 +83,7 @@ impl Future for Execution {
             && let Some(items) = response.items.take()
         {
             let (route, context) = (Arc::clone(&self.route), self.request.context.clone());
+            route.open_streams.fetch_add(1, Relaxed);
             let _memory = std::mem::take(&mut self.request.permits.memory);
             response.items =
                 Some(Streaming::from_source(ResponseItems { route, context, items, ended: false, _memory }));
@@ -153,6 +154,7 @@ impl ItemSource<Bytes> for ResponseItems {
 
 impl Drop for ResponseItems {
     fn drop(&mut self) {
+        self.route.open_streams.fetch_sub(1, Relaxed);
         if !self.ended {
             self.context.cancel();
         }
