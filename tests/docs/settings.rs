@@ -139,6 +139,7 @@ fn the_book_lists_the_defaults_that_are_constants() {
         ("ServerBuilder", "request_bytes_max", &Server::REQUEST_BYTES_MAX_DEFAULT),
         ("ServerBuilder", "shutdown_timeout", &Server::SHUTDOWN_TIMEOUT_DEFAULT),
         ("ChannelBuilder", "connect_timeout", &Channel::CONNECT_TIMEOUT_DEFAULT),
+        ("Balancer", "connect_timeout", &rpcnet_cluster::Balancer::CONNECT_TIMEOUT_DEFAULT),
         ("Leases", "duration", &rpcnet_cluster::lease::Leases::DURATION_DEFAULT),
         ("CallOptions", "timeout", &CallOptions::TIMEOUT_DEFAULT),
         ("ResilientClient", "ready_timeout", &ResilientClient::READY_TIMEOUT_DEFAULT),

@@ -43,9 +43,9 @@ use uuid::Uuid;
 
 use self::{missing_methods::MissingMethods, reachability::Reachability};
 use crate::{
-    balance::WorkerLoad,
+    balance::{Balancer, WorkerLoad},
     base::{CircuitState, Instance},
-    health::{Ejection, ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups},
+    health::{ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups},
     metrics,
 };
 
@@ -65,16 +65,25 @@ pub(crate) struct EndpointFactory {
     /// Shared by all channels, so that they detect a retry that goes to a worker with other records.
     request_ids: Arc<RequestIdTracker<Uuid>>,
     peer_groups: Arc<PeerGroups>,
+    connect_timeout: Duration,
     node_reports: mpsc::Sender<NodeReport>,
 }
 
 impl EndpointFactory {
     pub(crate) fn new(transport: Arc<dyn Transport>, node_reports: mpsc::Sender<NodeReport>) -> Self {
-        Self { transport, request_ids: Arc::default(), peer_groups: Arc::default(), node_reports }
+        let connect_timeout = Balancer::CONNECT_TIMEOUT_DEFAULT;
+        Self {
+            transport,
+            request_ids: Arc::default(),
+            peer_groups: Arc::default(),
+            connect_timeout,
+            node_reports,
+        }
     }
 
-    pub(crate) fn with_ejection(self, settings: Ejection) -> Self {
-        Self { peer_groups: Arc::new(PeerGroups::new(settings)), ..self }
+    pub(crate) fn with_settings(self, balancer: &Balancer) -> Self {
+        let peer_groups = Arc::new(PeerGroups::new(balancer.ejection));
+        Self { peer_groups, connect_timeout: balancer.connect_timeout, ..self }
     }
 
     /// Creates the endpoint of one process. Does not connect. If `identity` is set and the transport verifies identities, it
@@ -90,7 +99,7 @@ impl EndpointFactory {
             identity.and_then(|identity| self.transport.with_expected_server(Identity::new(identity)));
         let channel = Channel::builder(addr)
             .transport(restricted.unwrap_or_else(|| Arc::clone(&self.transport)))
-            .connect_timeout(Endpoint::CONNECT_TIMEOUT)
+            .connect_timeout(self.connect_timeout)
             .request_ids(Arc::clone(&self.request_ids))
             .connect_lazy();
         Arc::new(Endpoint {
@@ -99,6 +108,7 @@ impl EndpointFactory {
             addr,
             identity: identity.map(Into::into),
             channel,
+            connect_timeout: self.connect_timeout,
             load: WorkerLoad::new(now()),
             health: HealthTable::new(Arc::clone(&self.peer_groups)),
             is_reachable: AtomicBool::new(true),
@@ -118,6 +128,7 @@ pub(crate) struct Endpoint {
     /// The identity that the worker announced for its certificate.
     identity: Option<Box<str>>,
     channel: Channel,
+    connect_timeout: Duration,
     load: WorkerLoad,
     health: HealthTable,
     missing_methods: MissingMethods,
@@ -182,10 +193,6 @@ impl Drop for ConnectGuard {
 type ConnectResult = Result<(), ConnectError>;
 
 impl Endpoint {
-    /// The connect timeout. A handshake across the world with one lost packet takes half a second. One second is a tenth of
-    /// the default deadline, so that an unreachable host costs a call little of its time.
-    const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
     /// The minimum interval between reports of the same worker. Membership probes a reported worker immediately and has a
     /// result within this time.
     const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -311,7 +318,7 @@ impl Endpoint {
         if !self.is_reachable.load(Ordering::Relaxed) {
             let now = now.into_std();
             let pick = |reachability: &mut Reachability| {
-                reachability.handle_picked(now, now + Self::CONNECT_TIMEOUT);
+                reachability.handle_picked(now, now + self.connect_timeout);
             };
             self.update_reachability(&mut self.state.lock(), pick);
         }
