@@ -130,6 +130,9 @@ impl Investigation {
         let address = worker.channel.address();
         self.evidence.probe_identity = connector.identity().map(|identity| identity.to_string());
 
+        if worker.member.as_ref().is_some_and(|member| member.condition() == "starting") {
+            return self.record("connection", None, "not checked, because its server does not serve yet");
+        }
         if let Err(error) = worker.channel.ready().await {
             let port = if error.is_refused() { None } else { identify_port(address, connector).await };
             self.record("connection", Some(false), error.to_string());
@@ -221,7 +224,7 @@ fn select_clients<'c>(cluster: &'c Cluster, arguments: &ArgMatches) -> Result<Ve
 
 /// Asks the client's server, which also returns the texts of errors, or else its gossip port. A denial is final.
 async fn ask_client(client: &Member, worker: Uuid, connector: &Connector) -> Result<ClientView, CallError> {
-    if let Some(server) = Worker::of_member(client, connector) {
+    if let Some(server) = Worker::of_member(client, connector).filter(|_| client.condition() != "starting") {
         match read(&server.channel, CLIENT_METHOD, &worker).await {
             Err(error) if !is_denied(&error) => {}
             result => return result,

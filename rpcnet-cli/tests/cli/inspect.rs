@@ -61,9 +61,11 @@ async fn members_reads_all_pages_of_a_large_cluster() {
 
 #[tokio::test]
 async fn members_lists_the_running_nodes_first_and_only_a_few_departed_ones() {
-    let first = ClusterMembership::builder().label("shop").join().await.unwrap();
+    // The node of another test can get the port of a departed one.
+    let node = || ClusterMembership::builder().cluster_name("jobs");
+    let first = node().label("shop").join().await.unwrap();
     for number in 1..=8 {
-        let node = ClusterMembership::builder().label(format!("job-{number}")).seeds([first.local_addr()]);
+        let node = node().label(format!("job-{number}")).seeds([first.local_addr()]);
         let node = node.join().await.unwrap();
         node.joined().await;
         node.leave().await;
@@ -75,7 +77,8 @@ async fn members_lists_the_running_nodes_first_and_only_a_few_departed_ones() {
     }
 
     let members = async |flags: &[&str]| {
-        let mut command = rpcnet(&[&["members", &*first.local_addr().to_string()], flags].concat());
+        let mut command =
+            rpcnet(&[&["members", "--cluster", "jobs", &*first.local_addr().to_string()], flags].concat());
         tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap()
     };
     let output = members(&[]).await;

@@ -118,8 +118,8 @@ impl Orders for Desk {
 async fn run() {
     let Ok(kind) = env::var("TEST_NODE") else { return };
     let label = env::var("RPCNET_LABEL").unwrap();
-    if kind == "app" {
-        return Box::pin(run_app(label)).await;
+    if kind.ends_with("app") {
+        return Box::pin(run_app(label, kind == "starting app")).await;
     }
 
     let security = Security::from_file(env::var("RPCNET_SECURITY").unwrap()).unwrap();
@@ -157,9 +157,12 @@ async fn run() {
     wait_for_end_of_test().await;
 }
 
-async fn run_app(label: String) {
+async fn run_app(label: String, is_starting: bool) {
     let app = rpcnet_app::App::from_env().unwrap().bind().await.unwrap();
     println!("\nlistening {} {}", app.node().local_addr(), app.server().unwrap().local_addr());
+    if is_starting {
+        return wait_for_end_of_test().await;
+    }
 
     let app = app.service(OrdersServer::new(Desk { label, is_broken: false, orders: AtomicU64::new(0) }));
     app.allow("*", ["spiffe://prod/clients/*"]).run_until(wait_for_end_of_test()).await.unwrap();

@@ -28,6 +28,11 @@ fn finds_no_problem_with_a_healthy_worker() {
 }
 
 #[test]
+fn finds_that_a_worker_is_only_starting() {
+    assert_finds("starting app", "starting", &["is starting"]);
+}
+
+#[test]
 fn finds_a_missing_advertise() {
     assert_finds("no advertise", "no_rpc_address", &[".advertise(server.local_addr())"]);
 }

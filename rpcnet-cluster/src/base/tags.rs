@@ -19,6 +19,9 @@
 /// ```
 pub const DRAINING_TAG: &str = "rpcnet.draining";
 
+/// The value of [`DRAINING_TAG`] for an `App` that does not serve yet.
+pub(crate) const STARTING_VALUE: &str = "starting";
+
 /// The tag of a worker that reports itself as not ready. Its value is the reason.
 pub(crate) const NOT_READY_TAG: &str = "rpcnet.not_ready";
 

@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use rpcnet::{CallError, CallOptions, Executed};
+use rpcnet::{CallError, CallOptions, Executed, Reason, Status};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -67,8 +67,8 @@ impl ResilientClient {
     /// to the same server process count as one, and have one result.
     ///
     /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
-    /// draining ones are not. If no worker matches, the broadcast waits for up to [`ready_timeout`](Self::ready_timeout) and
-    /// then returns an empty list.
+    /// draining ones are not. The result for an `App` that is still starting is [`Reason::Draining`]. If no worker that serves
+    /// matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout).
     ///
     /// The calls have the client's [options](Self::with), such as its metadata. Dropping the future cancels them. A keyed
     /// method needs a different request id for each worker.
@@ -100,11 +100,17 @@ impl ResilientClient {
         let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
         let _ = timeout_at(loaded_by.min(deadline), self.registry().wait_until_loaded()).await;
         let mut snapshots = self.registry().watch();
-        match timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await
-        {
-            Ok(Ok(snapshot)) => snapshot.workers.iter().filter(|worker| matches(worker)).cloned().collect(),
-            Ok(Err(_)) | Err(_) => Vec::new(),
-        }
+        let _ =
+            timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await;
+
+        // A starting worker can already have loaded the state that the broadcast changes.
+        let own_selector = self.shared.selection.selector();
+        let is_starting = |worker: &Worker| {
+            worker.is_starting()
+                && own_selector.into_iter().chain([selector]).all(|each| each.matches(&worker.tags))
+        };
+        let snapshot = self.registry().snapshot();
+        snapshot.workers.iter().filter(|worker| matches(worker) || is_starting(worker)).cloned().collect()
     }
 }
 
@@ -194,6 +200,10 @@ impl<F> BroadcastRun<F> {
         F: FnMut(Worker) -> Fut,
         Fut: Future<Output = Result<T, CallError<E>>>,
     {
+        if worker.is_starting() {
+            let message = format!("{worker} is starting, and accepts no calls yet");
+            return Err(Status::new(Reason::Draining, Executed::No, message).into());
+        }
         if Instant::now() >= self.deadline.get() {
             return Err(self.deadline.error(worker.endpoint(), Executed::No).into());
         }

@@ -20,7 +20,7 @@ pub use self::{
 };
 use crate::base::{
     DRAINING_TAG, Generation, Incarnation, MemberView, NOT_READY_TAG, Node, NodeId, NodeState, SERVICES_TAG,
-    VERSION_TAG, split_services,
+    STARTING_VALUE, VERSION_TAG, split_services,
 };
 
 /// The method that returns a [`MemberPage`]. Its argument is the last id of the previous page, or `null`.
@@ -137,7 +137,7 @@ impl Member {
             MemberState::Left => "left",
             MemberState::Failed => "failed",
             MemberState::Suspect => "suspect",
-            MemberState::Alive if draining == Some("starting") => "starting",
+            MemberState::Alive if draining == Some(STARTING_VALUE) => "starting",
             MemberState::Alive if draining.is_some() => "draining",
             MemberState::Alive if self.tags.contains_key(NOT_READY_TAG) => "not ready",
             MemberState::Alive if self.degraded => "degraded",

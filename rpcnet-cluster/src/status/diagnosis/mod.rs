@@ -97,7 +97,7 @@ pub fn diagnose(evidence: &Evidence) -> Vec<Problem> {
 
     if let Some(member) = &evidence.member {
         problems.extend(state_problem(member));
-        if !member.is_visible() {
+        if !member.is_visible() || member.condition() == "starting" {
             // All other findings would be consequences.
             return problems;
         }
@@ -133,6 +133,11 @@ fn state_problem(member: &Member) -> Option<Problem> {
             "suspect",
             "is suspect: it has missed probes, so clients prefer other workers",
             "check its processor load, and that UDP reaches its gossip port",
+        ),
+        "starting" if member.tags.contains_key(NOT_READY_TAG) => Problem::warning(
+            "starting",
+            format!("is starting, and gets no calls until its check passes: {}", tag(NOT_READY_TAG)),
+            "if this lasts, remove this cause",
         ),
         "starting" => Problem::warning(
             "starting",
