@@ -258,7 +258,12 @@ impl ResilientCall<'_> {
             let has_refused = full.iter().any(|(instance, _)| *instance == worker.instance());
             !has_refused && !visited.contains(&worker.instance()) && worker.candidate(now).weight() > 0
         };
-        let untried: Vec<_> = best.iter().copied().filter(is_untried).collect();
+        // A worker that fails each call at once always has room, and long calls take long to show that the others are better.
+        let is_promising = |index: &usize| {
+            !available.workers[*index].endpoint().health().is_failing(self.health_key())
+                || wait >= self.schedule.deadline().saturating_duration_since(now)
+        };
+        let untried: Vec<_> = best.iter().copied().filter(is_untried).filter(is_promising).collect();
         if !untried.is_empty() || !are_most_out {
             return untried;
         }

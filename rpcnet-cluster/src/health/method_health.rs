@@ -145,6 +145,8 @@ impl MethodHealth {
     /// The number of results of the peers that a pause waits for, and the longest pause.
     const PAUSE_PEER_CALLS: u64 = 16;
     const PAUSE_MAX: Duration = Duration::from_secs(2);
+    /// The number of consecutive failures after which calls prefer the queue of another worker.
+    const FAILING_MIN: u32 = 2;
     /// The number of results of the peers between two probes. Probes are then at most 0.5 % of the calls.
     const EJECTION_PEER_CALLS: u64 = 200;
     /// The number of attempts between two probes if calls are rare, per ejected worker.
@@ -259,6 +261,10 @@ impl MethodHealth {
     /// Returns whether calls wait in the queue of the worker, as they would at the other workers.
     fn is_as_full_as_peers(&self, group: &PeerGroup) -> bool {
         self.shedding.is_full() && is_majority(group.shedding.full_count, group.worker_count)
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.consecutive_failures >= Self::FAILING_MIN
     }
 
     pub(super) fn is_probing(&self) -> bool {

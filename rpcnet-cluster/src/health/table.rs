@@ -171,6 +171,11 @@ impl HealthTable {
             && self.entries.lock().get(&key).is_some_and(diverts)
     }
 
+    /// Returns whether the last calls of a method have failed, which may not yet be enough for an ejection.
+    pub(crate) fn is_failing(&self, key: HealthKey) -> bool {
+        self.entries.lock().get(&key).is_some_and(|entry| entry.health.is_failing())
+    }
+
     /// Returns the ejected methods, each with whether a probe is running.
     pub(crate) fn ejected_methods(&self, now: Instant) -> Vec<(EjectedMethod, bool)> {
         let is_current =

@@ -115,6 +115,31 @@ async fn a_refusal_is_no_failure_of_its_worker() {
     assert!(fixture.handlers.iter().all(|handler| handler.running_calls_peak() == 1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn waiting_jobs_do_not_move_to_a_worker_that_has_room_because_it_fails() {
+    for is_keyed in [false, true] {
+        let fixture = job_cluster(3).await;
+        fixture
+            .handlers
+            .iter()
+            .for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(4_000))));
+        fixture.handlers[0].set_behavior(HandlerBehavior::ReturnsError);
+        let compute = ComputeClient::new(fixture.client().with(CallOptions::new().timeout(ms(120_000))));
+
+        let mut jobs = JoinSet::new();
+        for id in (1..=24).map(Uuid::from_u128) {
+            let compute = compute.clone();
+            jobs.spawn(
+                async move { if is_keyed { compute.charge(id).await } else { compute.launch().await } },
+            );
+            sleep(ms(100)).await;
+        }
+
+        let failures = jobs.join_all().await.iter().filter(|result| result.is_err()).count();
+        assert!(failures <= if is_keyed { 12 } else { 6 }, "{failures} of 24 jobs failed, keyed: {is_keyed}");
+    }
+}
+
 /// Starts three workers with a shared store, and a strategy that always picks the first of its candidates.
 async fn cluster_with_a_favourite() -> ComputeCluster {
     #[derive(Debug)]
