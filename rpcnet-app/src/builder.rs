@@ -2,12 +2,7 @@
 
 use std::{ffi::OsString, fmt};
 
-use rpcnet::{
-    Address, Server, ServerBuilder,
-    private::text::trim,
-    schema::Schema,
-    transport::{IdentityPattern, Transport},
-};
+use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, ResilientClient, Security,
     WorkerRegistry,
@@ -260,11 +255,7 @@ impl AppBuilder {
             server = store::add_store(server, url).await?;
         }
 
-        let mut server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
-        if let Some(security) = &self.security {
-            server.set_default_gateways(worker_identities(security));
-        }
-        Ok(server)
+        Ok(self.server_settings.drain(..).fold(server, |server, configure| configure(server)))
     }
 
     fn node_builder(&mut self) -> ClusterMembershipBuilder {
@@ -306,17 +297,6 @@ impl fmt::Debug for AppBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AppBuilder").field("security", &self.security).finish_non_exhaustive()
     }
-}
-
-/// Returns the patterns in `servers` that name workers. One for a whole domain, such as `spiffe://prod/*`, matches clients too.
-fn worker_identities(security: &Security) -> Vec<IdentityPattern> {
-    let is_specific = |pattern: &IdentityPattern| {
-        let text = pattern.to_string();
-        let path = text.split_once("://").and_then(|(_, rest)| rest.split_once('/'));
-        !text.starts_with('*') && path.is_none_or(|(_, path)| path != "*")
-    };
-
-    security.tls().server_identities().iter().filter(|pattern| is_specific(pattern)).cloned().collect()
 }
 
 /// Each worker is a client too: it passes keyed HTTP calls to the worker of their key.

@@ -22,16 +22,16 @@ impl TestCluster {
     async fn start(
         &mut self,
         security: &str,
-        trusted: Option<&'static [&str]>,
+        trusted: &'static [&str],
         add_services: fn(App) -> App,
     ) -> String {
         let seed = self.workers.first().map_or("", |worker| &worker.seed);
         let builder = app(&[("RPCNET_SEEDS", seed), ("RPCNET_SECURITY", security)]);
-        let builder = match trusted {
-            Some(trusted) => builder.with_server(|server| server.trust_gateways(trusted.iter().copied())),
-            None => builder,
-        };
-        let app = builder.bind().await.unwrap();
+        let app = builder
+            .with_server(|server| server.trust_gateways(trusted.iter().copied()))
+            .bind()
+            .await
+            .unwrap();
 
         self.clients.push(app.client());
         let worker = RunningApp::start(add_services(app)).await;
@@ -72,9 +72,9 @@ fn reservation(response: &str) -> &str {
 #[tokio::test]
 async fn workers_with_the_default_settings_run_a_key_once() {
     let mut cluster = TestCluster::default();
-    let first = cluster.start("", None, inventory).await;
-    let second = cluster.start("", None, inventory).await;
-    let other = cluster.start("", None, orders).await;
+    let first = cluster.start("", &[], inventory).await;
+    let second = cluster.start("", &[], inventory).await;
+    let other = cluster.start("", &[], orders).await;
 
     for number in 0..KEY_COUNT {
         let response = http_with(&first, RESERVE, &key(number)).await;
@@ -88,8 +88,8 @@ async fn workers_with_certificates_run_a_key_once_with_the_permissions_of_its_ca
     let secrets = Secrets::new();
     let security = secrets.file("workers");
     let mut cluster = TestCluster::default();
-    let first = cluster.start(&security, None, inventory_for_clients).await;
-    let second = cluster.start(&security, None, inventory_for_clients).await;
+    let first = cluster.start(&security, &[], inventory_for_clients).await;
+    let second = cluster.start(&security, &[], inventory_for_clients).await;
 
     for number in 0..KEY_COUNT {
         let reserve = async |address, group| secrets.https(address, Some(group), RESERVE, &key(number)).await;
@@ -102,24 +102,12 @@ async fn workers_with_certificates_run_a_key_once_with_the_permissions_of_its_ca
 }
 
 #[tokio::test]
-async fn workers_with_a_certificate_each_pass_keys_on_unless_the_trust_is_restricted() {
+async fn workers_with_different_identities_refuse_keys_unless_they_trust_each_other() {
     let secrets = Secrets::new();
-    let cases = [
-        ("workers/*", None, 2),
-        ("workers/*", Some(&[][..]), 0),
-        // This pattern matches the clients too.
-        ("*", None, 0),
-        ("*", Some(&["spiffe://test/workers/*"]), 2),
-    ];
+    let files = ["eu", "us"].map(|zone| secrets.file(&format!("workers/{zone}")));
 
     // The owner of the key is new, so it must ask the other worker too.
-    for (servers, trusted, successes) in cases {
-        let files = ["eu", "us"].map(|zone| secrets.file(&format!("workers/{zone}")));
-        for file in &files {
-            let text = std::fs::read_to_string(file).unwrap();
-            std::fs::write(file, text.replace("workers/*", servers)).unwrap();
-        }
-
+    for (trusted, successes) in [(&[][..], 0), (&["spiffe://test/workers/*"], 2)] {
         let mut cluster = TestCluster::default();
         let first = cluster.start(&files[0], trusted, inventory).await;
         let second = cluster.start(&files[1], trusted, inventory).await;

@@ -25,10 +25,7 @@ use crate::call::{BoxError, Response};
 use crate::{
     base::{AppError, Metadata},
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
-    transport::{
-        Address, Identity, IdentityPattern, InvalidIdentityPattern, Listener, Transport,
-        system::SystemTransport,
-    },
+    transport::{Address, Identity, InvalidIdentityPattern, Listener, Transport, system::SystemTransport},
     wire::Limits,
 };
 
@@ -353,16 +350,14 @@ impl ServerBuilder {
     /// same service. `nodes` are [identities](crate::Identity) or [patterns](crate::transport::IdentityPattern).
     ///
     /// The record of such a call belongs to the HTTP client that the node names. **A trusted node can therefore call keyed methods
-    /// in the name of any client.** The server always trusts nodes with its own identity. Without this setting, that of an `App`
-    /// also trusts the workers in `servers` of its security file. It rejects these calls of other authenticated nodes, because they
-    /// could run twice.
+    /// in the name of any client.** By default, the server trusts only nodes with its own identity. It rejects these calls of
+    /// other authenticated nodes, because they could run twice.
     ///
     /// [`bind`](Self::bind) fails if a pattern is invalid.
     pub fn trust_gateways<'a>(mut self, nodes: impl IntoIterator<Item = &'a str>) -> Self {
-        let patterns = self.settings.gateways.patterns.get_or_insert_default();
         for node in nodes {
             match node.parse() {
-                Ok(pattern) => patterns.push(pattern),
+                Ok(pattern) => self.settings.gateways.patterns.push(pattern),
                 Err(cause) => self.access_rules.push(("trust_gateways".to_owned(), Err(cause))),
             }
         }
@@ -556,12 +551,6 @@ impl ServerBuilder {
     #[doc(hidden)]
     pub fn requires_credentials(&self) -> bool {
         self.transport.requires_credentials()
-    }
-
-    /// Sets the nodes that the server trusts unless the program has called `trust_gateways`, for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn set_default_gateways(&mut self, nodes: Vec<IdentityPattern>) {
-        self.settings.gateways.patterns.get_or_insert(nodes);
     }
 
     /// Sets the function that finds the HTTP client of a token, for `rpcnet-http`.

@@ -22,8 +22,7 @@ pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + 
 pub(crate) struct TrustedGateways {
     /// The identity of this server, which its replicas have too.
     pub(super) own_identity: Option<Identity>,
-    /// `None` if the program has not set any.
-    pub(super) patterns: Option<Vec<IdentityPattern>>,
+    pub(super) patterns: Vec<IdentityPattern>,
     pub(super) token_check: Option<TokenCheck>,
 }
 
@@ -90,7 +89,7 @@ impl TrustedGateways {
     fn trusts(&self, node: Option<&Identity>) -> bool {
         node.is_some_and(|node| {
             self.own_identity.as_ref() == Some(node)
-                || self.patterns.iter().flatten().any(|pattern| pattern.matches(node))
+                || self.patterns.iter().any(|pattern| pattern.matches(node))
         })
     }
 }

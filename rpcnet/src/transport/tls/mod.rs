@@ -42,9 +42,7 @@ use self::{
     loaded_config::{LoadedConfig, PemContents, PemSources},
     stream::EncryptedStream,
 };
-use super::{
-    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, IdentityPattern, Listener, Transport,
-};
+use super::{AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Transport};
 
 /// TLS 1.3 over TCP, for servers and clients.
 ///
@@ -177,12 +175,6 @@ impl Tls {
     /// Returns the identity of the local certificate, or `None` without a certificate.
     pub fn identity(&self) -> Option<Identity> {
         self.inner.loaded_config().identity.clone()
-    }
-
-    /// Returns the patterns of [`TlsBuilder::server_identity`], for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn server_identities(&self) -> &[IdentityPattern] {
-        &self.inner.settings.server_identities
     }
 
     /// Returns whether the extended key usage of the local certificate excludes clients, for `rpcnet-app`.
