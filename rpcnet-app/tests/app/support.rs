@@ -2,6 +2,7 @@
 
 use std::{
     fs, io,
+    net::IpAddr,
     sync::{Arc, Once},
     time::Duration,
 };
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use rpcnet::{
     AnyChannel, DrainReport,
     prelude::*,
-    transport::{ByteStream, tls::development::CertificateAuthority},
+    transport::{ByteStream, memory::MemoryNetwork, tls::development::CertificateAuthority},
 };
 use rpcnet_app::{App, AppBuilder, StartError};
 use rpcnet_cluster::{ResilientClient, Security};
@@ -69,6 +70,34 @@ impl Orders for Desk {
 pub(crate) fn app(vars: &[(&str, &str)]) -> AppBuilder {
     discard_other_logs();
     App::from_vars(vars.iter().copied()).unwrap()
+}
+
+/// A network in memory, for tests in virtual time. The HTTP ports are real.
+pub(crate) struct TestNetwork(pub(crate) MemoryNetwork);
+
+impl TestNetwork {
+    pub(crate) fn new() -> Self {
+        Self(MemoryNetwork::new(1))
+    }
+
+    pub(crate) fn ip(number: u8) -> IpAddr {
+        [10, 0, 0, number].into()
+    }
+
+    /// Returns the settings of the app on a host. That of host 1 is the seed.
+    pub(crate) fn app(&self, number: u8, vars: &[(&str, &str)]) -> AppBuilder {
+        let (host, ip) = (self.0.host(Self::ip(number)), Self::ip(number));
+        let (gossip, rpc, node_host) = (format!("{ip}:7946"), format!("{ip}:7001"), host.clone());
+        let own = [
+            ("RPCNET_SEEDS", "10.0.0.1:7946"),
+            ("RPCNET_GOSSIP_ADDRESS", &gossip),
+            ("RPCNET_RPC_ADDRESS", &rpc),
+        ];
+
+        app(&[&own, vars].concat())
+            .with_server(|server| server.transport(host))
+            .with_node(|node| node.memory_host(node_host))
+    }
 }
 
 /// Returns a client whose calls wait for workers even on a busy machine.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use rpcnet::{AnyChannel, Reason, prelude::*};
 use rpcnet_app::App;
-use rpcnet_cluster::ClusterMembership;
+use rpcnet_cluster::{Balancer, ClusterMembership};
 
 use crate::support::*;
 
@@ -237,4 +237,40 @@ async fn the_store_from_the_environment_keeps_records_across_a_restart() {
     let second = RunningApp::start(second.unwrap().service(InventoryServer::new(Stock(1)))).await;
     let repeated = InventoryClient::connect(&second.rpc).await.unwrap().reserve(request_id).await.unwrap();
     assert_eq!(repeated, reservation);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_reports_a_worker_that_is_starting() {
+    let network = TestNetwork::new();
+    let running = network.app(1, &[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+    let client = running.client();
+    let _running = RunningApp::start(running).await;
+    let starting = network.app(2, &[("RPCNET_LABEL", "shop-2")]).bind().await.unwrap();
+    wait_until(async || client.registry().worker_count() == 2).await;
+
+    let count = |worker| async { InventoryClient::new(worker).count().await };
+    let results = client.broadcast("rpcnet.version", count).unwrap().await;
+    let (failed, counted): (Vec<_>, Vec<_>) = results.iter().partition(|(_, result)| result.is_err());
+
+    let [(worker, Err(error))] = failed[..] else { panic!("{results:?}") };
+    assert_eq!(
+        (worker.id, error.executed(), counted.len()),
+        (starting.node().local_node_id(), Executed::No, 1)
+    );
+    assert_contains(error, &["shop-2", "is starting"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_connect_timeout_is_a_setting() {
+    let network = TestNetwork::new();
+    let worker = network.app(1, &[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+    let _worker = RunningApp::start(worker).await;
+
+    let balancer = Balancer::default().connect_timeout(Duration::from_millis(70));
+    let client = network.app(2, &[]).balancing(balancer).join().await.unwrap().client();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    network.0.disconnect(TestNetwork::ip(1), TestNetwork::ip(2));
+    let error = InventoryClient::new(client.registry().workers().remove(0)).count().await.unwrap_err();
+    assert_contains(error, &["no response within 70ms (limit: connect_timeout)"]);
 }
