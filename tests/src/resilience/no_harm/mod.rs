@@ -125,8 +125,8 @@ fn count_causes(plan: &Plan, history: &History) -> Vec<Count> {
         ("missed", "workers that a process could not ask", missed.count()),
         ("paused", "workers that were paused", plan.period(Cause::Paused).into_iter().count()),
         ("earlier_release", "workers of an earlier release", plan.has_earlier_release.into()),
-        ("own_stores", "clusters with a store per worker", (plan.records == Records::InOwnStores).into()),
-        ("shared_store", "clusters with a shared store", (plan.records == Records::InSharedStore).into()),
+        ("own_stores", "clusters with a store per worker", (plan.records == Records::OwnStores).into()),
+        ("shared_store", "clusters with a shared store", (plan.records == Records::SharedStore).into()),
         ("frozen_views", "processes that did not learn of a new worker", plan.frozen_view.iter().count()),
         (
             "two_views",

@@ -110,9 +110,9 @@ impl Handler {
         }
 
         let server = match self.run.plan.records {
-            Records::InMemory => server.cache_limits(limits),
-            Records::InOwnStores => server.store(Store::of_worker(self.worker)),
-            Records::InSharedStore => server.store(Arc::clone(&self.run.shared_store)),
+            Records::Memory => server.cache_limits(limits),
+            Records::OwnStores => server.store(Store::of_worker(self.worker)),
+            Records::SharedStore => server.store(Arc::clone(&self.run.shared_store)),
         };
 
         server

@@ -139,7 +139,7 @@ impl Checker<'_> {
     }
 
     fn has_lost_record(&self, execution: &Execution, at: Duration) -> bool {
-        self.plan.records != Records::InSharedStore && self.has_stopped(execution.worker, at)
+        self.plan.records != Records::SharedStore && self.has_stopped(execution.worker, at)
     }
 
     fn check_runs_once(&self, executions: &[&Execution]) -> Option<Harm> {
@@ -188,7 +188,7 @@ impl Checker<'_> {
         } else {
             let mut started = executions.iter().filter(|execution| execution.started_at <= ended.ended_at);
             let margin =
-                if self.plan.records == Records::InSharedStore { LEASE_MARGIN } else { Duration::ZERO };
+                if self.plan.records == Records::SharedStore { LEASE_MARGIN } else { Duration::ZERO };
             let is_prevented =
                 started.any(|execution| !is_in_time(execution, margin, ended) || is_lost(execution));
             (!is_prevented).then_some(KEYED_FAILED)
@@ -220,7 +220,7 @@ impl Checker<'_> {
         let error = ended.response.as_ref().err().map_or("", String::as_str);
 
         // With a shared store, a repeat is balanced like a new call.
-        let has_owner = self.plan.records != Records::InSharedStore
+        let has_owner = self.plan.records != Records::SharedStore
             && executions.iter().any(|execution| execution.started_at <= ended.ended_at);
         // A client throttles its calls if the records of all workers are full.
         let is_table_full = error.contains("entries_max") || error.contains("throttled");

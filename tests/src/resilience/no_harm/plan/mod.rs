@@ -36,9 +36,9 @@ pub(super) struct Plan {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Records {
     #[default]
-    InMemory,
-    InOwnStores,
-    InSharedStore,
+    Memory,
+    OwnStores,
+    SharedStore,
 }
 
 /// The position of the layer that sets the identity of all callers.
@@ -248,9 +248,9 @@ impl Plan {
         }
         if plan.entries_max.is_none() && !plan.has_earlier_release {
             plan.records = match rng.u8(..8) {
-                0 => Records::InOwnStores,
-                1 => Records::InSharedStore,
-                _ => Records::InMemory,
+                0 => Records::OwnStores,
+                1 => Records::SharedStore,
+                _ => Records::Memory,
             };
         }
         plan
