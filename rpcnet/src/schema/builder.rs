@@ -108,7 +108,7 @@ impl Builder {
             };
             let aliases = layout.descriptor.argument_aliases.iter().filter(|(_, present)| *present == name);
             let aliases = aliases.map(|(alias, _)| (*alias).to_owned()).collect();
-            Field { name: name.to_owned(), aliases, value, presence, may_be_omitted: false }
+            Field { name: name.to_owned(), aliases, value, presence, may_be_omitted: false, role: None }
         };
         names.into_iter().zip(types).map(argument).collect()
     }
@@ -184,6 +184,7 @@ impl Builder {
             value,
             presence,
             may_be_omitted: trace.graph.slots[slot].is_omitted,
+            role: None,
         }
     }
 
@@ -195,7 +196,7 @@ impl Builder {
     ) -> Variant {
         let has_content = trace.graph.node(slot).is_none_or(|node| node.hint != Hint::NoContent);
         let content = has_content.then(|| self.describe(trace, slot, &format!("{enum_name}.{name}")));
-        Variant { name: name.to_owned(), aliases: aliases.into_iter().map(str::to_owned).collect(), content }
+        Variant { aliases: aliases.into_iter().map(str::to_owned).collect(), ..Variant::new(name, content) }
     }
 
     fn describe_content(&mut self, trace: &Trace, node: &Node) -> Type {

@@ -87,8 +87,6 @@ impl<'p> Revealer<'p> {
 
     /// Converts a type that the trace has not seen.
     fn define(&mut self, name: &str, form: &'p Form) -> Definition {
-        let variant = |name: &str, content| Variant { name: name.to_owned(), aliases: Vec::new(), content };
-
         let variants = match form {
             Form::Alias(shape) => return Definition::Newtype(self.convert(shape)),
             Form::Object { members, .. } => {
@@ -98,16 +96,18 @@ impl<'p> Revealer<'p> {
                     value: self.convert(&member.shape),
                     presence: if member.is_required { Presence::Required } else { Presence::Optional },
                     may_be_omitted: member.may_be_omitted,
+                    role: None,
                 });
                 return Definition::Struct { fields: fields.collect(), rejects_unknown: false };
             }
-            Form::Strings(strings) => strings.iter().map(|string| variant(string, None)).collect(),
+            Form::Strings(strings) => strings.iter().map(|string| Variant::new(string, None)).collect(),
             Form::Union { variants, .. } => Vec::from_iter(variants.iter().map(|shape| match shape {
-                Shape::Literal(text) => variant(text, None),
+                Shape::Literal(text) => Variant::new(text, None),
                 _ => {
                     let content = self.convert(shape);
                     let full_name = content.to_string();
-                    variant(full_name.strip_prefix(&format!("{name}.")).unwrap_or(&full_name), Some(content))
+                    let name = full_name.strip_prefix(&format!("{name}.")).unwrap_or(&full_name);
+                    Variant { is_untagged: !has_tag(self.plain, shape), ..Variant::new(name, Some(content)) }
                 }
             })),
         };
@@ -146,6 +146,12 @@ impl<'p> Revealer<'p> {
             }
         }
     }
+}
+
+fn has_tag(plain: &PlainService, variant: &Shape) -> bool {
+    let Shape::Named(name) = variant else { return false };
+    let Form::Object { members, .. } = &plain.types[name].form else { return false };
+    members.iter().any(|member| matches!(member.shape, Shape::Literal(_)))
 }
 
 /// Returns the only member of a variant: its content, or else its `tag`.

@@ -129,6 +129,19 @@ pub struct Field {
     /// Whether a sender is known to leave the field out for some values: `#[serde(skip_serializing_if)]`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub may_be_omitted: bool,
+    /// Only an inferred field has one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) role: Option<Role>,
+}
+
+/// The role of a field that its object does not require, although a part of the object does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Role {
+    /// A flattened `Option` with these fields requires it.
+    RequiredWith(Vec<String>),
+    /// Without it, a later variant of an `untagged` enum accepts the object.
+    SelectsVariant,
 }
 
 /// Whether a receiver requires a field.
@@ -157,6 +170,15 @@ pub struct Variant {
     /// The type of the content, or `None` for a unit variant.
     #[serde(default, skip_serializing_if = "is_default")]
     pub content: Option<Type>,
+    /// Whether only the content identifies the variant. A trace finds no such variants.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_untagged: bool,
+}
+
+impl Variant {
+    pub(super) fn new(name: &str, content: Option<Type>) -> Self {
+        Self { name: name.to_owned(), aliases: Vec::new(), content, is_untagged: false }
+    }
 }
 
 impl ServiceSchema {

@@ -65,6 +65,42 @@ fn a_renamed_variant_is_breaking_if_another_one_can_accept_it() {
 }
 
 #[test]
+fn a_value_that_another_variant_accepts_or_that_is_rounded_is_breaking() {
+    macro_rules! schema {
+        ($item:item) => {{
+            #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+            $item
+
+            #[rpc_trait(schemars)]
+            trait Orders {
+                async fn cancel(&self, target: Target) -> rpcnet::Result<()>;
+            }
+            Schema::from_json(&Schema::of::<OrdersClient>().to_json()).unwrap()
+        }};
+    }
+
+    #[rustfmt::skip]
+    let (old, extended, edits, numbers) = (
+        schema!(#[serde(untagged)] enum Target { Full { id: u8, force: bool }, Id { id: u8 } }),
+        schema!(#[serde(untagged)] enum Target { Full { id: u8, force: bool, note: Option<u8> }, Id { id: u8 } }),
+        [
+            schema!(#[serde(untagged)] enum Target { Full { id: u8, force: bool, reason: u8 }, Id { id: u8 } }),
+            schema!(#[serde(untagged)] enum Target { Id { id: u8 }, Full { id: u8, force: bool } }),
+            schema!(#[serde(untagged)] enum Target { Range { id: u8, to: u8 }, Full { id: u8, force: bool }, Id { id: u8 } }),
+        ],
+        [schema!(#[serde(tag = "kind")] enum Target { Id { id: u64 } }), schema!(#[serde(tag = "kind")] enum Target { Id { id: f64 } })],
+    );
+
+    for report in edits.iter().map(|new| check(&old, new)).chain([check(&numbers[0], &numbers[1])]) {
+        assert!(report.is_breaking(), "{report}");
+    }
+    #[rustfmt::skip]
+    let repeated = schema!(#[serde(untagged)] enum Target { Id(String), Number(Option<u8>), Name(String) });
+    assert_eq!(check(&repeated, &repeated).changes, []);
+    assert!(!check(&old, &extended).is_breaking(), "{}", check(&old, &extended));
+}
+
+#[test]
 fn a_new_variant_in_a_flattened_option_is_reported() {
     let report = added::changes_from_old();
     let descriptions: Vec<_> = report.changes.iter().map(|change| change.description.as_str()).collect();

@@ -130,6 +130,19 @@ messages! {
     struct FlattenedRenamed { #[serde(flatten)] order: Renamed }
     #[serde(tag = "kind")] enum TaggedTolerant { Open, #[serde(other)] Unknown }
     #[serde(tag = "kind")] enum TaggedRenamed { Pending, #[serde(other)] Unknown }
+
+    #[serde(untagged)] enum Target<T> { Full { id: u32, force: T }, Id { id: u32 } }
+    #[serde(untagged)] enum TargetWithReason { Full { id: u32, force: u32, reason: u32 }, Id { id: u32 } }
+    #[serde(untagged)] enum TargetReordered { Id { id: u32 }, Full { id: u32, force: u32 } }
+    #[serde(untagged)] enum Key { Id { id: u32 }, Name(String) }
+    #[serde(untagged)] enum KeyOrRange { Range { id: u32, to: u32 }, Id { id: u32 }, Name(String) }
+    #[serde(untagged)] enum Either<A, B> { First(A), Second(B) }
+    struct Price { unit_price: u32 }
+    struct ById { id: u32, count: Option<u32> }
+    struct ByCount { count: u32, price: Option<u32> }
+    struct Beside<T> { count: u32, #[serde(flatten)] rest: T }
+    struct Unflattened<D> { count: u32, discount: Option<D> }
+    #[serde(tag = "kind", content = "data")] enum AdjacentEvent<T> { Placed(T) }
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -203,6 +216,43 @@ fn edits() -> Vec<[Version; 2]> {
     ]
 }
 
+/// Returns further pairs, in which serde's buffer changes a value. An empty template stands for a value that the version lacks.
+fn edits_in_buffers() -> Vec<[Version; 2]> {
+    const FULL: &str = r#"{"id":$0,"force":$1}"#;
+    const BESIDE: &str = r#"{"count":1,"id":$0,"force":$1}"#;
+    const STATE: &str = r#"{"kind":"Placed","state":$0}"#;
+    const LARGE: &str = r#"{"kind":"Placed","state":9007199254740993}"#;
+    const BOTH: &str = r#"{"id":$0,"count":$1}"#;
+
+    vec![
+        [version::<Target<u32>>(FULL), version::<TargetWithReason>(r#"{"id":$0,"force":$1,"reason":0}"#)],
+        [version::<Target<u32>>(FULL), version::<TargetReordered>("")],
+        [version::<Target<u32>>(FULL), version::<Target<u8>>(FULL)],
+        [version::<Beside<Target<u32>>>(BESIDE), version::<Beside<TargetReordered>>("")],
+        [version::<Key>(""), version::<KeyOrRange>(r#"{"id":$0,"to":$1}"#)],
+        [version::<Either<u32, f32>>("$0"), version::<Either<f32, u32>>("$0")],
+        [version::<Either<ById, ByCount>>(BOTH), version::<Either<ByCount, ById>>("")],
+        [
+            version::<Discounted<WithState<u32>>>(r#"{"count":$0,"state":$1}"#),
+            version::<Unflattened<WithState<u32>>>(r#"{"count":$0,"discount":{"state":$1}}"#),
+        ],
+        [
+            version::<Discounted<Discount>>(r#"{"count":$0,"Percent":$1}"#),
+            version::<Unflattened<Discount>>(r#"{"count":$0,"discount":{"Percent":$1}}"#),
+        ],
+        [
+            version::<Order>(r#"{"count":$0,"unit_price":$1}"#),
+            version::<Unflattened<Price>>(r#"{"count":$0,"discount":{"unit_price":$1}}"#),
+        ],
+        [
+            version::<AdjacentEvent<WithState<Option<u32>>>>(r#"{"kind":"Placed","data":{"state":$0}}"#),
+            version::<Event<WithState<Option<u32>>>>(STATE),
+        ],
+        [version::<Event<WithState<u64>>>(LARGE), version::<Event<WithState<f64>>>("")],
+        [version::<Event<WithState<f64>>>(STATE), version::<Event<WithState<f32>>>(STATE)],
+    ]
+}
+
 /// Returns whether the report has a change of this method for which `rpcnet schema check` exits with 1.
 fn is_breaking(report: &Report, method: &str) -> bool {
     report
@@ -216,7 +266,7 @@ async fn no_edit_of_a_type_changes_a_value_without_a_report() {
     let mut rng = fastrand::Rng::with_seed(1);
     let (mut unchanged, mut refused, mut reported) = (0, 0, 0);
 
-    for [first, second] in &edits() {
+    for [first, second] in edits().iter().chain(&edits_in_buffers()) {
         for (client, server) in [(first, second), (second, first)] {
             assert_eq!(check(&client.schema, &client.schema).changes, []);
             let reports = [check(&client.schema, &server.schema), check(&server.schema, &client.schema)];
@@ -250,6 +300,15 @@ async fn no_edit_of_a_type_changes_a_value_without_a_report() {
         }
     }
     assert!(unchanged > 300 && refused > 100 && reported > 100, "{unchanged} {refused} {reported}");
+}
+
+#[test]
+fn each_edit_that_a_buffer_hides_is_breaking_in_both_directions() {
+    for (index, [first, second]) in edits_in_buffers().iter().enumerate() {
+        for report in [check(&first.schema, &second.schema), check(&second.schema, &first.schema)] {
+            assert!(is_breaking(&report, "/put") && is_breaking(&report, "/get"), "edit {index}: {report}");
+        }
+    }
 }
 
 /// Returns the values that an old server gets from a new client, and that an old client gets from a new server.

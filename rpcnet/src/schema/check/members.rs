@@ -1,7 +1,7 @@
 //! Compares the fields of two versions of a struct, and the variants of an enum.
 
 use super::{
-    Comparison,
+    Comparison, Reader,
     pairs::{Pair, pair_by_name, replacements},
 };
 use crate::{
@@ -9,7 +9,9 @@ use crate::{
     schema::{
         Change, Definition,
         Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
-        Field, Presence, ServiceSchema, Severity, Type, Variant, untraced,
+        Field, Presence, ServiceSchema, Severity, Type, Variant,
+        types::Role,
+        untraced,
     },
 };
 
@@ -34,6 +36,23 @@ impl<'s> Comparison<'s> {
         }
     }
 
+    /// Reports the fields that only a traced struct has. Its inferred version can have flattened them, where no sample reaches them.
+    pub(super) fn compare_flattening(&mut self, at: &str, old: (&str, &[Field]), new: (&str, &[Field])) {
+        let ((name, traced), (_, inferred)) = match [old.0, new.0].map(|name| name.contains('#')) {
+            [false, true] => (old, new),
+            [true, false] => (new, old),
+            _ => return,
+        };
+
+        for field in traced.iter().filter(|field| field.presence != Presence::Required) {
+            if inferred.iter().all(|other| other.name != field.name) {
+                self.add_changed_value(at, format!(
+                    "field `{name}.{}` can have `flatten` in the other version, which loses its value; add or remove the field in a later version", field.name
+                ));
+            }
+        }
+    }
+
     /// Compares two lists of fields. Each comes with the effect of a field that its version does not know.
     pub(super) fn compare_fields(
         &mut self,
@@ -43,6 +62,9 @@ impl<'s> Comparison<'s> {
         (new, new_unknown): (&[&'s Field], Effect),
     ) {
         let describe = |field: &Field, verb| match field.presence {
+            _ if field.role.is_some() => {
+                format!("{} {verb}, which a flattened `Option` requires", label(&field.name))
+            }
             Presence::Required => format!("required {} {verb}", label(&field.name)),
             Presence::Optional => format!("optional {} {verb}", label(&field.name)),
             Presence::Unknown => format!(
@@ -60,13 +82,33 @@ impl<'s> Comparison<'s> {
             }
         }
 
+        let selects = |field: &Field| field.role == Some(Role::SelectsVariant);
         for pair in pairs {
             match pair {
-                Pair::Added(new) => {
-                    self.add_missing_field(at, describe(new, "added"), missing_effect(new), old_unknown);
+                Pair::Added(field) if selects(field) => {
+                    self.add_other_variant(at, &format!("required {} added", label(&field.name)));
                 }
-                Pair::Removed(old) => {
-                    self.add_missing_field(at, describe(old, "removed"), new_unknown, missing_effect(old));
+                Pair::Removed(field) if selects(field) => {
+                    self.add_other_variant(
+                        at,
+                        &format!("required {} removed or no longer reached", label(&field.name)),
+                    );
+                }
+                Pair::Added(field) => {
+                    self.add_missing_field(
+                        at,
+                        describe(field, "added"),
+                        absence_effect(field, new, old),
+                        old_unknown,
+                    );
+                }
+                Pair::Removed(field) => {
+                    self.add_missing_field(
+                        at,
+                        describe(field, "removed"),
+                        new_unknown,
+                        absence_effect(field, old, new),
+                    );
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
                     let effect = |is_read, written, read, unknown| match is_read {
@@ -94,6 +136,8 @@ impl<'s> Comparison<'s> {
             let change =
                 self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
             change.raise_for_lost_value();
+        } else if [old, new].iter().filter(|field| field.role == Some(Role::SelectsVariant)).count() == 1 {
+            self.add_other_variant(at, &format!("{label} selects a variant in only one version"));
         } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
             let description = format!("{label} can be omitted by one version, but the other requires it");
             self.add(at, description, forward, backward);
@@ -104,7 +148,13 @@ impl<'s> Comparison<'s> {
     }
 
     /// Returns whether a removed and an added field have similar names, or types that can hold the same values.
+    ///
+    /// In a buffer, `flatten` and `content` also move values between the levels of an object, so each type can hold them.
     fn can_be_renamed(&self, old: &Field, new: &Field) -> bool {
+        if self.reader != Reader::Direct || contains(self.old, old, new) || contains(self.new, new, old) {
+            return true;
+        }
+
         let forms = json_form(self.old, &old.value).zip(json_form(self.new, &new.value));
         letters(&old.name).eq(letters(&new.name)) || forms.is_none_or(|(before, after)| before == after)
     }
@@ -164,19 +214,21 @@ impl<'s> Comparison<'s> {
             }
         }
 
+        self.compare_order(at, name, old, new);
         for pair in pairs {
-            match pair {
+            let reader = self.reader_of_variant(&pair, old, new);
+            self.with_reader(reader, |this| match pair {
                 Pair::Added(new) => {
-                    self.add(at, describe(new, "added"), Works, unknown(new, old_accepts));
+                    this.add(at, describe(new, "added"), Works, unknown(new, old_accepts));
                 }
                 Pair::Removed(old) => {
-                    self.add(at, describe(old, "removed"), unknown(old, new_accepts), Works);
+                    this.add(at, describe(old, "removed"), unknown(old, new_accepts), Works);
                 }
                 Pair::Kept(old, new, [new_reads, old_reads]) => {
                     if old.name != new.name {
                         let forward = if new_reads { Works } else { unknown(old, new_accepts) };
                         let backward = if old_reads { Works } else { unknown(new, old_accepts) };
-                        let change = self.add(
+                        let change = this.add(
                             at,
                             describe(new, &format!("renamed from `{}`", old.name)),
                             forward,
@@ -184,9 +236,9 @@ impl<'s> Comparison<'s> {
                         );
                         change.raise_for_lost_value();
                     }
-                    self.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
+                    this.compare_types(&format!("{at}.{}", new.name), content(old), content(new));
                 }
-            }
+            });
         }
     }
 }
@@ -218,6 +270,27 @@ fn json_form(schema: &ServiceSchema, value: &Type) -> Option<&'static str> {
         Type::Named(name) if matches!(schema.types.get(name), Some(Definition::Enum { .. })) => "string",
         Type::Named(_) | Type::Map(..) => "object",
     })
+}
+
+/// Returns whether the type of `outer` is a struct with a field that has the name of `inner`.
+fn contains(schema: &ServiceSchema, outer: &Field, inner: &Field) -> bool {
+    let value = match schema.resolve(&outer.value) {
+        Type::Optional(content) => schema.resolve(content),
+        value => value,
+    };
+
+    let Type::Named(name) = value else { return false };
+    let Some(Definition::Struct { fields, .. }) = schema.types.get(name) else { return false };
+    fields.iter().any(|field| field.name == inner.name)
+}
+
+/// Returns the effect of a field that only the receiver has. A flattened `Option` needs it only if the sender has the `Option` too.
+fn absence_effect(field: &Field, receiver: &[&Field], sender: &[&Field]) -> Effect {
+    let Some(Role::RequiredWith(names)) = &field.role else { return missing_effect(field) };
+    let has = |fields: &[&Field], name: &String| fields.iter().any(|field| field.name == *name);
+
+    // A name that is not a field is the tag of a variant that both versions have.
+    if names.iter().any(|name| has(sender, name) || !has(receiver, name)) { SomeFail } else { Works }
 }
 
 /// Returns the effect of a message without this field on a receiver that has it.

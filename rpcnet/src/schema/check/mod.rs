@@ -7,14 +7,16 @@ mod arguments;
 mod members;
 mod pairs;
 mod types;
+mod untagged;
 
 use std::collections::BTreeSet;
 
 use self::pairs::{Pair, pair_by_name};
 use super::{
     Change,
-    Effect::{self, AllFail, Ignored, Unknown, Works},
+    Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
     MethodSchema, Report, Schema, ServiceSchema, Severity, Type, hidden,
+    inferred::UNNAMED,
 };
 use crate::descriptor::Idempotency;
 
@@ -42,9 +44,17 @@ pub fn check(old: &Schema, new: &Schema) -> Report {
 }
 
 fn compare(service: &str, traced: [&ServiceSchema; 2], [old, new]: [&ServiceSchema; 2]) -> Report {
-    let (report, visited) = (Report::default(), BTreeSet::new());
-    let mut comparison =
-        Comparison { old, new, traced, report, is_response: false, is_hidden: false, visited, depth: 0 };
+    let mut comparison = Comparison {
+        old,
+        new,
+        traced,
+        report: Report::default(),
+        is_response: false,
+        is_hidden: false,
+        reader: Reader::Direct,
+        visited: BTreeSet::new(),
+        depth: 0,
+    };
     comparison.compare_services(service);
     comparison.report
 }
@@ -52,6 +62,11 @@ fn compare(service: &str, traced: [&ServiceSchema; 2], [old, new]: [&ServiceSche
 /// Adds the changes that only the inferred types show. These can be incomplete, so only a lost value is breaking.
 fn add_inferred(report: &mut Report, inferred: Report, is_described: bool) {
     for mut change in inferred.changes {
+        change.description = without_inferred_names(&change.description);
+        if [change.old_clients, change.new_clients] == [Unknown; 2] {
+            change.severity = Severity::Breaking;
+        }
+
         let is_inside = |outer: &String| {
             change
                 .location
@@ -72,6 +87,35 @@ fn add_inferred(report: &mut Report, inferred: Report, is_described: bool) {
     }
 }
 
+/// Removes the number from each name of an inferred type, and the name of a type that has none in the program.
+fn without_inferred_names(description: &str) -> String {
+    let mut parts = description.split('#');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+
+    for part in parts {
+        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        if rest.len() == part.len() {
+            text = format!("{text}#{part}");
+        } else if let Some(start) = text.strip_suffix(UNNAMED) {
+            let member = rest.strip_prefix('.').or(rest.strip_prefix("::"));
+            text = member.map_or(format!("{start}_{rest}"), |member| format!("{start}{member}"));
+        } else {
+            text += rest;
+        }
+    }
+    text
+}
+
+/// The way in which serde reads a value, from the most to the least predictable.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reader {
+    Direct,
+    /// Inside `tag`, `untagged` or `flatten`, serde converts values without the checks of the codec.
+    Buffered,
+    /// If a variant of an `untagged` enum rejects the value, another one can accept it.
+    Backtracking,
+}
+
 struct Comparison<'s> {
     old: &'s ServiceSchema,
     new: &'s ServiceSchema,
@@ -81,13 +125,18 @@ struct Comparison<'s> {
     is_response: bool,
     /// Whether the trace lacks the current type. Its aliases are then unknown, so calls that seem to fail can succeed.
     is_hidden: bool,
+    reader: Reader,
     /// The named types that were compared for the current request or response.
-    visited: BTreeSet<(&'s Type, &'s Type)>,
+    visited: BTreeSet<(&'s Type, &'s Type, Reader)>,
     depth: usize,
 }
 
 impl<'s> Comparison<'s> {
     fn add(&mut self, at: &str, description: String, forward: Effect, backward: Effect) -> &mut Change {
+        if self.reader == Reader::Backtracking && forward.max(backward) >= SomeFail {
+            return self.add_other_variant(at, &description);
+        }
+
         let (old_clients, new_clients) =
             if self.is_response { (backward, forward) } else { (forward, backward) };
         let severity = match (old_clients, forward, backward) {
@@ -120,8 +169,18 @@ impl<'s> Comparison<'s> {
     }
 
     /// Adds a change with which calls can succeed with another value than the one that was sent.
-    fn add_changed_value(&mut self, at: &str, description: String) {
-        self.add(at, description, Unknown, Unknown).severity = Severity::Breaking;
+    fn add_changed_value(&mut self, at: &str, description: String) -> &mut Change {
+        let change = self.add(at, description, Unknown, Unknown);
+        change.severity = Severity::Breaking;
+        change
+    }
+
+    /// Runs `compare` for a part that serde reads with `reader`, unless the current one is less predictable.
+    fn with_reader(&mut self, reader: Reader, compare: impl FnOnce(&mut Self)) {
+        let outer = self.reader;
+        self.reader = outer.max(reader);
+        compare(self);
+        self.reader = outer;
     }
 
     fn start_message(&mut self, is_response: bool) {

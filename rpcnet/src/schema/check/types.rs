@@ -1,28 +1,52 @@
 //! Compares two versions of a type.
 
-use super::Comparison;
+use super::{Comparison, Reader, untagged};
 use crate::{
     codec::NESTING_DEPTH_MAX,
     schema::{
         Definition,
         Effect::{self, AllFail, Ignored, SomeFail, Unknown, Works},
-        Type, untraced,
+        ServiceSchema, Type, untraced,
     },
 };
 
 impl<'s> Comparison<'s> {
     pub(super) fn compare_types(&mut self, at: &str, old: &'s Type, new: &'s Type) {
         let is_named = matches!(old, Type::Named(_)) || matches!(new, Type::Named(_));
-        if self.depth == 2 * NESTING_DEPTH_MAX {
-            self.report.unchecked.push(at.to_owned());
-        } else if !is_named || self.visited.insert((old, new)) {
-            self.depth += 1;
-            let (old, new) = (self.old.resolve(old), self.new.resolve(new));
-            if let Some((forward, backward)) = self.compare_content(at, old, new) {
-                self.add(at, format!("type changed from `{old}` to `{new}`"), forward, backward);
+        let is_hidden = |value: &Type, traced: &ServiceSchema| matches!(value, Type::Named(name) if !traced.types.contains_key(name));
+        let is_buffered = is_hidden(old, self.traced[0]) || is_hidden(new, self.traced[1]);
+
+        self.with_reader(if is_buffered { Reader::Buffered } else { Reader::Direct }, |this| {
+            if this.depth == 2 * NESTING_DEPTH_MAX {
+                this.report.unchecked.push(at.to_owned());
+            } else if !is_named || this.visited.insert((old, new, this.reader)) {
+                this.depth += 1;
+                this.compare_resolved(at, this.old.resolve(old), this.new.resolve(new));
+                this.depth -= 1;
             }
-            self.depth -= 1;
-        }
+        });
+    }
+
+    fn compare_resolved(&mut self, at: &str, old: &'s Type, new: &'s Type) {
+        let Some((forward, backward)) = self.compare_content(at, old, new) else { return };
+        let description = format!("type changed from `{old}` to `{new}`");
+        let rounds = |read: &Type, effect| matches!(read, Type::Float(_)) && effect == SomeFail;
+        let is_container =
+            |value: &Type| matches!(value, Type::Named(_) | Type::Map(..) | Type::List(_) | Type::Tuple(_));
+        let is_unproven =
+            forward == Unknown || forward == AllFail && (is_container(old) || is_container(new));
+
+        let consequence = match self.reader {
+            Reader::Direct => None,
+            _ if rounds(new, forward) || rounds(old, backward) => Some("rounds numbers"),
+            _ => is_unproven.then_some("can read a value as another one"),
+        };
+        match consequence {
+            Some(consequence) => self.add_changed_value(at, format!(
+                "{description}, and serde {consequence} inside `tag`, `untagged` and `flatten`; add a new field or method instead"
+            )),
+            None => self.add(at, description, forward, backward),
+        };
     }
 
     /// Compares the parts of two types. Returns the effects if the types themselves differ.
@@ -87,12 +111,15 @@ impl<'s> Comparison<'s> {
                 let new_fields = untraced::fields_without_aliases(self.new, new, old);
 
                 self.compare_aliases(at, name, &old_fields, &new_fields);
-                self.compare_fields(
-                    at,
-                    &|field| format!("field `{name}.{field}`"),
-                    (&old_fields, old_unknown),
-                    (&new_fields, new_unknown),
-                );
+                self.compare_flattening(at, (old_name, old), (name, new));
+                self.with_reader(untagged::reader_of_fields(old, new), |this| {
+                    this.compare_fields(
+                        at,
+                        &|field| format!("field `{name}.{field}`"),
+                        (&old_fields, old_unknown),
+                        (&new_fields, new_unknown),
+                    );
+                });
             }
             (
                 Definition::Enum { variants: old, accepts_unknown: old_accepts },

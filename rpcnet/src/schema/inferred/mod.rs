@@ -5,6 +5,7 @@
 //! enum without a tag, and the flattened fields that are left out at their default.
 
 mod examples;
+mod objects;
 #[cfg(test)]
 mod tests;
 mod written;
@@ -16,9 +17,9 @@ use serde_json::{Value, json};
 
 use self::{
     examples::{Example, Examples, Hole, Members, Wanted},
-    written::{Kind, Step, Written},
+    written::{Kind, Step},
 };
-use super::{Definition, Field, MethodSchema, Presence, ServiceSchema, Type, Variant, is_default};
+use super::{Definition, MethodSchema, ServiceSchema, Type, Variant, is_default};
 use crate::codec::{
     erased::Hint,
     reflect::{FieldError, Graph, SlotId, Trace},
@@ -29,6 +30,9 @@ const DEPTH_MAX: usize = 24;
 
 /// The number of indices that are tried in an enum with `#[serde(other)]`.
 const VARIANTS_MAX: usize = 256;
+
+/// The start of the name of a type that writes none.
+pub(super) const UNNAMED: &str = "?";
 
 /// The methods and types of a service that differ from the traced ones.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -127,7 +131,7 @@ impl Inference<'_> {
 
     /// Adds a definition, and returns its name. No traced type has a `#` in its name.
     fn add(&mut self, base: &str, definition: Definition) -> String {
-        let base = if base.is_empty() { "Value" } else { base };
+        let base = if base.is_empty() { UNNAMED } else { base };
         let mut names = (1..).map(|number| format!("{base}#{number}"));
         let name =
             names.find(|name| !self.types.contains_key(name)).expect("there are more numbers than types");
@@ -135,53 +139,79 @@ impl Inference<'_> {
         name
     }
 
-    fn variant(&mut self, name: String, base: &str, content: Definition) -> Variant {
-        Variant { name, aliases: Vec::new(), content: Some(Type::Named(self.add(base, content))) }
+    fn variant(&mut self, name: &str, base: &str, content: Definition) -> Variant {
+        Variant::new(name, Some(Type::Named(self.add(base, content))))
     }
 
     /// Finds the forms of JSON that a type accepts. Only an `untagged` enum has several, and they become its variants.
     fn define_forms(&mut self, hole: &Hole, first: Option<Example>) -> Definition {
-        let mut forms = self.define_collections(hole);
+        let mut forms = self.define_scalars(hole);
+        forms.extend(self.define_collections(hole));
 
-        let mut examples = Vec::from_iter(first);
-        if let (None, errors) = self.examples.read(hole, &json!({}))
-            && errors.first() == Some(&None)
-        {
-            for error in (0..errors.len()).filter(|index| errors[*index].is_some()) {
+        // The variants that are objects, in their order.
+        let mut examples = Vec::new();
+        let (empty, errors) = self.examples.read(hole, &json!({}));
+        if empty.map_or(errors.first() == Some(&None), |empty| empty.kind == Kind::Map) {
+            for error in (0..errors.len()).rev().filter(|index| errors[*index].is_some()) {
                 let wanted = Wanted { members: &Members::new(), error: Some(error), test: &|_| true };
                 examples.extend(self.examples.find(hole, Some(&wanted)));
             }
         }
 
-        for example in examples {
+        for example in examples.into_iter().chain(first) {
             // The required members identify a variant in another version.
-            let mut required = Vec::from_iter(
-                example.sent.as_object().into_iter().flat_map(|object| object.keys().cloned()),
-            );
-            required.sort_unstable();
+            let label = example.sent.as_object().map_or("value".to_owned(), |object| {
+                let mut required = Vec::from_iter(object.keys().map(String::as_str));
+                required.sort_unstable();
+                format!("{{{}}}", required.join(", "))
+            });
 
-            let label = format!("{{{}}}", required.join(", "));
-            if !forms.contains_key(&label) {
-                forms.extend(self.define(hole, example).map(|definition| (label, definition)));
+            if forms.iter().all(|(known, _)| *known != label)
+                && let Some(form) = self.define(hole, example)
+                && forms.iter().all(|(_, known)| *known != form)
+            {
+                forms.push((label, form));
             }
         }
 
         if forms.len() <= 1 {
-            return forms.into_values().next().unwrap_or(Definition::Newtype(Type::Any));
+            return forms.pop().map_or(Definition::Newtype(Type::Any), |(_, form)| form);
         }
-        let variants = forms.into_iter().map(|(label, form)| self.variant(label, "", form)).collect();
-        Definition::Enum { variants, accepts_unknown: false }
+        let untagged =
+            |(label, form): (String, _)| Variant { is_untagged: true, ..self.variant(&label, "", form) };
+        Definition::Enum { variants: forms.into_iter().map(untagged).collect(), accepts_unknown: false }
     }
 
-    fn define_collections(&mut self, hole: &Hole) -> BTreeMap<String, Definition> {
-        let mut forms = BTreeMap::new();
+    fn define_scalars(&mut self, hole: &Hole) -> Vec<(String, Definition)> {
+        let samples = [
+            ("boolean", json!(true)),
+            ("integer", json!(1)),
+            ("negative", json!(-1)),
+            ("large", json!(u64::MAX)),
+            ("float", json!(1.5)),
+            ("string", json!("1")),
+        ];
+
+        let mut forms: Vec<(String, Definition)> = Vec::new();
+        for (label, sent) in samples {
+            let Some(Kind::Scalar(scalar)) = self.examples.kind_of(hole, &sent) else { continue };
+            let form = Definition::Newtype(Type::of_scalar(scalar));
+            if forms.iter().all(|(_, known)| *known != form) {
+                forms.push((label.to_owned(), form));
+            }
+        }
+        forms
+    }
+
+    fn define_collections(&mut self, hole: &Hole) -> Vec<(String, Definition)> {
+        let mut forms = Vec::new();
 
         let element = hole.inner("[", "]", Step::Index(0));
         let empty = self.examples.kind_of(hole, &json!([]));
         if empty == Some(Kind::List)
             || empty == Some(Kind::Skipped) && self.examples.find(&element, None).is_some()
         {
-            forms.insert("list".to_owned(), Definition::Newtype(Type::List(self.describe(&element).into())));
+            forms.push(("list".to_owned(), Definition::Newtype(Type::List(self.describe(&element).into()))));
         }
 
         if matches!(self.examples.kind_of(hole, &json!({})), Some(Kind::Map | Kind::Skipped)) {
@@ -223,77 +253,7 @@ impl Inference<'_> {
             };
 
             if variants.iter().all(|variant| variant.name != name) {
-                variants.push(Variant {
-                    name,
-                    aliases: Vec::new(),
-                    content: has_content.then(|| self.describe(&content)),
-                });
-            } else if key.is_number() {
-                break;
-            }
-        }
-        Definition::Enum { variants, accepts_unknown: unknown.is_some() }
-    }
-
-    /// `tags` are the members that select the variants of this object.
-    fn define_object(&mut self, hole: &Hole, example: Example, tags: &Members) -> Definition {
-        let Example { sent, written } = self.add_flattened_options(hole, example);
-        let members = sent.as_object().cloned().unwrap_or_default();
-
-        let fields = || written.fields().filter(|field| !tags.contains_key(&field.name));
-        if let Some(tag) = fields().find(|field| matches!(field.kind, Kind::Tag(_))) {
-            return self.define_tagged(hole, members, &tag.name, tags);
-        }
-
-        let describe = |field: &Written| {
-            let mut others = members.clone();
-            let is_required =
-                others.remove(&field.name).is_some() && self.examples.kind_of(hole, &others.into()).is_none();
-            Field {
-                name: field.name.clone(),
-                aliases: Vec::new(),
-                value: self.describe(&hole.member(&members, &field.name)),
-                presence: if is_required { Presence::Required } else { Presence::Optional },
-                may_be_omitted: field.kind == Kind::Skipped,
-            }
-        };
-        Definition::Struct { fields: fields().map(describe).collect(), rejects_unknown: false }
-    }
-
-    /// A flattened `Option` writes its fields only if none of them is missing.
-    fn add_flattened_options(&mut self, hole: &Hole, mut example: Example) -> Example {
-        while self.examples.read(hole, &example.sent).1.iter().any(Option::is_some)
-            && let Some(members) = example.sent.as_object()
-        {
-            let count = example.written.children.len();
-            let wanted = Wanted { members, error: None, test: &|written| written.children.len() > count };
-            let Some(larger) = self.examples.find(hole, Some(&wanted)) else { break };
-            example = larger;
-        }
-        example
-    }
-
-    fn define_tagged(&mut self, hole: &Hole, mut members: Members, tag: &str, tags: &Members) -> Definition {
-        members.insert(tag.to_owned(), json!("?"));
-        let (unknown, errors) = self.examples.read(hole, &members.into());
-        let mut variants: Vec<Variant> = Vec::new();
-
-        for key in variant_keys(&errors) {
-            // With `content`, the tag is an enum itself.
-            let found = [json!({"$map": [[key, null]]}), key.clone()].into_iter().find_map(|value| {
-                let mut members = tags.clone();
-                members.insert(tag.to_owned(), value);
-                let wanted =
-                    Wanted { members: &members, error: None, test: &|written| written.tag(tag).is_some() };
-                let example = self.examples.find(hole, Some(&wanted))?;
-                Some((example.written.tag(tag)?.clone(), example, members))
-            });
-            let Some((variant, example, tags)) = found else { continue };
-
-            let name = format!("{tag}={variant}");
-            if variants.iter().all(|variant| variant.name != name) {
-                let content = self.define_object(hole, example, &tags);
-                variants.push(self.variant(name, &variant, content));
+                variants.push(Variant::new(&name, has_content.then(|| self.describe(&content))));
             } else if key.is_number() {
                 break;
             }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     Result, Streaming, rpc_trait,
-    schema::{Report, Schema, check},
+    schema::{Effect, Report, Schema, check},
 };
 
 macro_rules! messages {
@@ -74,8 +74,57 @@ fn a_new_variant_in_a_flattened_option_is_a_warning() {
 
     let report = compare::<Outer<Fewer>, Outer<Tagged<u8>>>();
     let descriptions = Vec::from_iter(report.changes.iter().map(|change| &change.description));
-    assert_eq!(descriptions, ["variant `Value#1::kind=Put` added"]);
+    assert_eq!(descriptions, ["variant `kind=Put` added"]);
     assert!(!report.is_breaking());
+}
+
+#[test]
+fn a_new_required_field_in_a_flattened_option_fails_only_if_the_sender_has_the_option() {
+    messages! {
+        struct Taxed { count: u32, unit_price: Option<u32>, tax: u32 }
+        struct Plain { number: u8 }
+        struct Note { note: String }
+        struct Noted { count: u32, unit_price: Option<u32>, #[serde(flatten)] note: Option<Note> }
+    }
+
+    let report = compare::<Flattened<Option<Order>>, Flattened<Option<Taxed>>>();
+    let changes =
+        Vec::from_iter(report.changes.iter().map(|change| (&*change.description, change.old_clients)));
+    assert_eq!(changes, [("field `tax` added, which a flattened `Option` requires", Effect::SomeFail)]);
+
+    for report in
+        [compare::<Plain, Flattened<Option<Taxed>>>(), compare::<Flattened<Order>, Flattened<Noted>>()]
+    {
+        assert!(!report.is_breaking(), "{report}");
+        assert!(report.changes.iter().all(|change| change.old_clients <= Effect::Unknown), "{report}");
+    }
+}
+
+#[test]
+fn a_change_that_no_other_variant_can_accept_is_not_breaking() {
+    messages! {
+        #[serde(untagged)] enum Key<T> { Number(u32), Object(T) }
+        #[serde(untagged)] enum Wider<T> { Object(T), Text(String), Number(u64) }
+        #[serde(untagged)] enum Two { Id { id: u8 }, Name { name: String } }
+        #[serde(untagged)] enum Three { Name { name: String }, Mail { mail: String }, Id { id: u8 } }
+        #[serde(untagged)] enum Nested<T> { Full { id: u8, order: T }, Id { id: u8 } }
+        #[serde(tag = "kind")] enum Fewer { Ping, Get { id: uuid::Uuid } }
+    }
+
+    for report in [
+        compare::<Key<Order>, Wider<Extended>>(),
+        compare::<Two, Three>(),
+        compare::<Nested<Order>, Nested<Extended>>(),
+        compare::<Key<Fewer>, Key<Tagged<u8>>>(),
+        compare::<Fewer, Tagged<f32>>(),
+        compare::<Tagged<u32>, Tagged<u64>>(),
+        compare::<Tagged<u32>, Tagged<Option<u32>>>(),
+    ] {
+        assert!(!report.is_breaking() && !report.changes.is_empty(), "{report}");
+    }
+    assert!(
+        !compare::<Order, Flattened<Order>>().changes.iter().any(|change| change.description.contains('#'))
+    );
 }
 
 #[test]

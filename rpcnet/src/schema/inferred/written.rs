@@ -13,6 +13,8 @@ pub(super) struct Written {
     /// The outermost Rust type. The content of a struct variant has none.
     pub(super) rust_type: Option<TypeId>,
     pub(super) type_name: &'static str,
+    /// Whether it is written as a map, as a struct with `flatten` is.
+    pub(super) is_map: bool,
     pub(super) children: Vec<Written>,
 }
 
@@ -52,6 +54,10 @@ impl Written {
 
     pub(super) fn fields(&self) -> impl Iterator<Item = &Self> {
         self.children.iter().filter(|child| !child.name.is_empty())
+    }
+
+    pub(super) fn has_field(&self, name: &str) -> bool {
+        self.fields().any(|field| field.name == name)
     }
 
     /// Returns the variant that this field selects, if it is a tag.
@@ -120,6 +126,7 @@ impl Recorder {
 
 impl Sink for Recorder {
     fn write(&mut self, event: Event<'_>) {
+        self.next.is_map = matches!(event, Event::Map { .. });
         match event {
             Event::TypeName(name) => self.next.type_name = name,
             Event::Field(name) => self.next.name = name.to_owned(),
