@@ -13,7 +13,7 @@ use rpcnet::{
     Address, CallError, CallInvoker, CallOptions, Channel, Codec, Idempotency, InvalidMetadata, Request,
     Response, Status,
     private::text,
-    schema::{MethodSchema, Schema},
+    schema::{MethodSchema, Schema, ServiceSchema},
 };
 use rpcnet_cluster::{ResilientClient, Selector, WorkerRegistry};
 use serde::de::IgnoredAny;
@@ -67,6 +67,8 @@ pub(crate) struct Invocation {
     pub(crate) name: String,
     /// `None` if no worker provides the schema. The method is then called as one without streams and retries.
     pub(crate) method: Option<MethodSchema>,
+    /// The service of `method`, with the types of its arguments.
+    pub(crate) service: Option<ServiceSchema>,
     pub(crate) workers: Vec<Worker>,
     /// Whether the user has selected the worker.
     is_direct: bool,
@@ -85,10 +87,11 @@ impl Invocation {
 
         let cluster = Cluster::connect(arguments).await?;
         let workers = select_workers(&cluster, arguments, &name)?;
-        let method = match value(arguments, "schema") {
+        let found = match value(arguments, "schema") {
             Some(path) => Some(method_from_file(path, &name)?),
             None => fetch_method(&workers, &name).await?,
         };
+        let (service, method) = found.unzip();
 
         if let Some(method) = &method {
             reject_unknown_arguments(&json, &name, method)?;
@@ -101,7 +104,7 @@ impl Invocation {
         }
 
         let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
-        Ok(Self { name, method, workers, is_direct, payload, options, cluster })
+        Ok(Self { name, method, service, workers, is_direct, payload, options, cluster })
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -281,19 +284,23 @@ fn find_worker(cluster: &Cluster, name: &str) -> Result<Worker, String> {
     }
 }
 
-fn method_in(schema: &Schema, name: &str) -> Option<MethodSchema> {
+fn method_in(schema: &Schema, name: &str) -> Option<(ServiceSchema, MethodSchema)> {
     let (service, method) = name.split_once('/')?;
-    Some(find_method(schema.services.get(service)?, method)?.1.clone())
+    let service = schema.services.get(service)?;
+    Some((service.clone(), find_method(service, method)?.1.clone()))
 }
 
-fn method_from_file(path: &str, name: &str) -> Result<MethodSchema, String> {
+fn method_from_file(path: &str, name: &str) -> Result<(ServiceSchema, MethodSchema), String> {
     let schema = Schema::from_json(&read_file(path)?)
         .map_err(|error| format!("cannot read the schema in {path}: {error}"))?;
     method_in(&schema, name).ok_or_else(|| format!("the schema in {path} has no method {name}"))
 }
 
 /// Returns an error if the schemas of all workers prove that the method does not exist.
-async fn fetch_method(workers: &[Worker], name: &str) -> Result<Option<MethodSchema>, String> {
+async fn fetch_method(
+    workers: &[Worker],
+    name: &str,
+) -> Result<Option<(ServiceSchema, MethodSchema)>, String> {
     if !name.contains('/') || name.starts_with("rpcnet/") {
         return Ok(None);
     }
