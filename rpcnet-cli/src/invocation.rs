@@ -13,7 +13,7 @@ use rpcnet::{
     Address, CallError, CallInvoker, CallOptions, Channel, Codec, Idempotency, InvalidMetadata, Request,
     Response, Status,
     private::text,
-    schema::{MethodSchema, Schema, ServiceSchema},
+    schema::{MethodSchema, Schema},
 };
 use rpcnet_cluster::{ResilientClient, Selector, WorkerRegistry};
 use serde::de::IgnoredAny;
@@ -67,8 +67,6 @@ pub(crate) struct Invocation {
     pub(crate) name: String,
     /// `None` if no worker provides the schema. The method is then called as one without streams and retries.
     pub(crate) method: Option<MethodSchema>,
-    /// The service of `method`, with the types of its arguments.
-    pub(crate) service: Option<ServiceSchema>,
     pub(crate) workers: Vec<Worker>,
     /// Whether the user has selected the worker.
     is_direct: bool,
@@ -87,11 +85,10 @@ impl Invocation {
 
         let cluster = Cluster::connect(arguments).await?;
         let workers = select_workers(&cluster, arguments, &name)?;
-        let found = match value(arguments, "schema") {
+        let method = match value(arguments, "schema") {
             Some(path) => Some(method_from_file(path, &name)?),
             None => fetch_method(&workers, &name).await?,
         };
-        let (service, method) = found.unzip();
 
         if let Some(method) = &method {
             reject_unknown_arguments(&json, &name, method)?;
@@ -104,7 +101,7 @@ impl Invocation {
         }
 
         let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
-        Ok(Self { name, method, service, workers, is_direct, payload, options, cluster })
+        Ok(Self { name, method, workers, is_direct, payload, options, cluster })
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -284,23 +281,19 @@ fn find_worker(cluster: &Cluster, name: &str) -> Result<Worker, String> {
     }
 }
 
-fn method_in(schema: &Schema, name: &str) -> Option<(ServiceSchema, MethodSchema)> {
+fn method_in(schema: &Schema, name: &str) -> Option<MethodSchema> {
     let (service, method) = name.split_once('/')?;
-    let service = schema.services.get(service)?;
-    Some((service.clone(), find_method(service, method)?.1.clone()))
+    Some(find_method(schema.services.get(service)?, method)?.1.clone())
 }
 
-fn method_from_file(path: &str, name: &str) -> Result<(ServiceSchema, MethodSchema), String> {
+fn method_from_file(path: &str, name: &str) -> Result<MethodSchema, String> {
     let schema = Schema::from_json(&read_file(path)?)
         .map_err(|error| format!("cannot read the schema in {path}: {error}"))?;
     method_in(&schema, name).ok_or_else(|| format!("the schema in {path} has no method {name}"))
 }
 
 /// Returns an error if the schemas of all workers prove that the method does not exist.
-async fn fetch_method(
-    workers: &[Worker],
-    name: &str,
-) -> Result<Option<(ServiceSchema, MethodSchema)>, String> {
+async fn fetch_method(workers: &[Worker], name: &str) -> Result<Option<MethodSchema>, String> {
     if !name.contains('/') || name.starts_with("rpcnet/") {
         return Ok(None);
     }

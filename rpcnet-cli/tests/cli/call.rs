@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::test_cluster::{Output, Running, TestCluster, rpcnet};
+use crate::test_cluster::{Output, Running, TestCluster};
 
 fn order(count: u32) -> String {
     let customer = "6f1c2a9e-0b7d-4c55-9a3e-2d8f41b7c0aa";
@@ -42,7 +42,7 @@ fn the_exit_status_tells_whether_the_method_ran() {
 
     cluster.run(&["call", "Orders/double", "{number: 1}"]).expect(2, &["not JSON", "column 2"]);
     cluster
-        .run(&["call", "Orders/double", r#"{"number": "one"}"#])
+        .run(&["call", "Orders/double", r#"{"number": "1"}"#])
         .expect(2, &["number: u128", "rpcnet describe Orders/double"]);
     cluster.run(&["call", "Orders/duble"]).expect(2, &["Orders has double, hang, metadata"]);
     let failure = &cluster.run(&["call", "Orders/duble", "--json"]).json()["failure"];
@@ -57,48 +57,6 @@ fn the_exit_status_tells_whether_the_method_ran() {
         .expect(2, &["no worker matches `role=bank`"]);
 
     cluster.run(&["call", "Orders/hang", "--timeout", "2s"]).expect(3, &["may have run"]);
-}
-
-#[test]
-fn a_misspelled_field_is_refused_as_under_api() {
-    let mut cluster = TestCluster::new();
-    let worker = cluster.start("shop-1", "worker");
-    let misspelled = order(1).replace(r#""count""#, r#""followup":null,"count""#);
-
-    for flags in [&[][..], &["--all"], &["--worker", "shop-1"], &["--seeds", &worker.rpc]] {
-        cluster
-            .run(&[&["call", "Orders/place", &misspelled], flags].concat())
-            .expect(2, &["followup", "follow_up"]);
-    }
-    assert_eq!(cluster.run(&["call", "Orders/place", &order(1)]).json(), 1);
-}
-
-#[tokio::test]
-async fn tags_and_strings_for_bytes_keep_their_meaning() {
-    #[rpcnet::rpc_trait]
-    trait Files {
-        async fn size(&self, parts: Vec<Option<bytes::Bytes>>) -> rpcnet::Result<usize> {
-            Ok(parts.iter().flatten().map(bytes::Bytes::len).sum())
-        }
-    }
-    impl Files for () {}
-
-    let server = rpcnet::Server::builder().service(FilesServer::new(())).bind("127.0.0.1:0").await.unwrap();
-    let address = server.local_addr().to_string();
-    tokio::spawn(server.serve());
-
-    let folder = tempfile::tempdir().unwrap();
-    let schema = folder.path().join("schema.json");
-    std::fs::write(&schema, rpcnet::schema::Schema::of::<FilesClient>().to_json()).unwrap();
-
-    for (part, size) in [(r#""abcd""#, 4), (r#"{"$bytes":"abcd"}"#, 3), ("[1,2]", 2)] {
-        let arguments = format!(r#"{{"parts":[{part}]}}"#);
-        let words =
-            ["call", "Files/size", &arguments, "--seeds", &address, "--schema", schema.to_str().unwrap()];
-        let mut command = rpcnet(&words);
-        let output = tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap();
-        assert_eq!(output.expect(0, &[]).stdout, format!("{size}\n"));
-    }
 }
 
 #[test]

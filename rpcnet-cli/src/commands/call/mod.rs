@@ -1,13 +1,12 @@
 //! The command `rpcnet call`.
 
 mod input;
-mod plain_json;
 
 use std::{process::ExitCode, time::Duration};
 
 use clap::{ArgMatches, Command, arg, value_parser};
 use futures_util::{StreamExt, stream};
-use rpcnet::{Executed, Reason, Request, Response, ResponseKind, Status, private::plain_json::ErrorDetails};
+use rpcnet::{Executed, Reason, Request, Response, ResponseKind, Status};
 use rpcnet_cluster::{AttemptEnd, CallReport};
 use serde_json::json;
 use tokio::time::Instant;
@@ -108,10 +107,7 @@ impl Call<'_> {
     }
 
     /// Prints the result. Returns `None` if the call is one of several, and its worker lacks the method.
-    async fn run(self, route: Route, mut request: Request) -> Option<Ending> {
-        let workers = self.worker.map_or(&self.invocation.workers[..], std::slice::from_ref);
-        request.payload = plain_json::select(self.invocation, workers, request.payload).await;
-
+    async fn run(self, route: Route, request: Request) -> Option<Ending> {
         let request_id = request.request_id;
         if let Some(id) = request_id.filter(|_| self.is_verbose) {
             output::remark([Tone::Faint.text(format_args!("request id {id}"))]);
@@ -150,9 +146,8 @@ impl Call<'_> {
         }
     }
 
-    async fn print_response(self, mut response: Response) -> Result<Ending, Status> {
+    async fn print_response(self, response: Response) -> Result<Ending, Status> {
         if response.kind != ResponseKind::Ok {
-            response.payload = response.payload.slice_ref(ErrorDetails::split(&response.payload).0);
             let text = format!("{} returned an error: {}", self.invocation.name, error_text(&response));
             self.print_error("error", &to_json(&response.payload), text);
             return Ok(Ending::MethodError);
