@@ -85,6 +85,7 @@ fn a_value_that_another_variant_accepts_or_that_is_rounded_is_breaking() {
         schema!(#[serde(untagged)] enum Target { Full { id: u8, force: bool, note: Option<u8> }, Id { id: u8 } }),
         [
             schema!(#[serde(untagged)] enum Target { Full { id: u8, force: bool, reason: u8 }, Id { id: u8 } }),
+            schema!(#[serde(untagged)] enum Target { Full { id: u8, #[serde(default)] force: bool }, Id { id: u8 } }),
             schema!(#[serde(untagged)] enum Target { Id { id: u8 }, Full { id: u8, force: bool } }),
             schema!(#[serde(untagged)] enum Target { Range { id: u8, to: u8 }, Full { id: u8, force: bool }, Id { id: u8 } }),
         ],

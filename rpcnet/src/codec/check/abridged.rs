@@ -148,5 +148,5 @@ fn is_long(received: &Received<'_>, container: usize) -> bool {
         Some(Kind::Array | Kind::Object) if container != Received::ROOT => CONTAINERS_MAX,
         _ => CHILDREN_MAX,
     };
-    children.nth(count_max).is_some()
+    children.nth(count_max - 1).is_some()
 }

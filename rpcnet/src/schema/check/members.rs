@@ -132,12 +132,16 @@ impl<'s> Comparison<'s> {
         new: &'s Field,
         [forward, backward]: [Effect; 2],
     ) {
+        let is_required = |field: &Field| field.presence == Presence::Required;
+
         if old.name != new.name {
             let change =
                 self.add_missing_field(at, format!("{label} renamed from `{}`", old.name), forward, backward);
             change.raise_for_lost_value();
         } else if [old, new].iter().filter(|field| field.role == Some(Role::SelectsVariant)).count() == 1 {
             self.add_other_variant(at, &format!("{label} selects a variant in only one version"));
+        } else if self.reader == Reader::Backtracking && is_required(old) != is_required(new) {
+            self.add_other_variant(at, &format!("{label} is required in only one version"));
         } else if self.has_other_presence(old, new) && forward.max(backward) > Unknown {
             let description = format!("{label} can be omitted by one version, but the other requires it");
             self.add(at, description, forward, backward);

@@ -30,7 +30,10 @@ impl<'s> Comparison<'s> {
     fn compare_resolved(&mut self, at: &str, old: &'s Type, new: &'s Type) {
         let Some((forward, backward)) = self.compare_content(at, old, new) else { return };
         let description = format!("type changed from `{old}` to `{new}`");
-        let rounds = |read: &Type, effect| matches!(read, Type::Float(_)) && effect == SomeFail;
+        // The content of an `Option` is compared separately.
+        let has_option = matches!(old, Type::Optional(_)) || matches!(new, Type::Optional(_));
+        let rounds =
+            |read: &Type, effect| matches!(read, Type::Float(_)) && effect == SomeFail && !has_option;
         let is_container =
             |value: &Type| matches!(value, Type::Named(_) | Type::Map(..) | Type::List(_) | Type::Tuple(_));
         let is_unproven =

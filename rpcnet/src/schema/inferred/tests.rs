@@ -119,6 +119,7 @@ fn a_change_that_no_other_variant_can_accept_is_not_breaking() {
         compare::<Fewer, Tagged<f32>>(),
         compare::<Tagged<u32>, Tagged<u64>>(),
         compare::<Tagged<u32>, Tagged<Option<u32>>>(),
+        compare::<Tagged<f64>, Tagged<Option<f64>>>(),
     ] {
         assert!(!report.is_breaking() && !report.changes.is_empty(), "{report}");
     }
