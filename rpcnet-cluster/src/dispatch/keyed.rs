@@ -39,7 +39,7 @@ impl ResilientCall<'_> {
         EndpointStatus { ejected, ..status }
     }
 
-    /// Keeps a keyed call with a worker that is suspected, paused or reconnecting, unless it is new and all workers share a store.
+    /// Keeps a keyed call with a worker that is suspected or paused, unless it is new and all workers are known to share a store.
     pub(super) fn ignore_suspicion_if_keyed(&self, available: &mut AvailableWorkers<'_>) {
         let applies = self.request.idempotency == Idempotency::Keyed
             && available.statuses.iter().any(|status| *status != status.for_keyed_call());

@@ -260,8 +260,8 @@ impl ResilientCall<'_> {
         };
         // A worker that fails each call at once always has room, and long calls take long to show that the others are better.
         let is_promising = |index: &usize| {
-            !available.workers[*index].endpoint().health().is_failing(self.health_key())
-                || wait >= self.schedule.deadline().saturating_duration_since(now)
+            !available.workers[*index].endpoint().health().is_failing(now, self.health_key())
+                || wait >= self.schedule.deadline().saturating_duration_since(now) / 2
         };
         let untried: Vec<_> = best.iter().copied().filter(is_untried).filter(is_promising).collect();
         if !untried.is_empty() || !are_most_out {

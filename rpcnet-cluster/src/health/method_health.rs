@@ -38,6 +38,7 @@ pub(super) struct MethodHealth {
     epoch: u64,
     results: Counts,
     consecutive_failures: u32,
+    last_failure_at: Option<Instant>,
     /// Two earlier values of the results of the peers. The recent results are those since the first.
     peer_checkpoints: [Counts; 2],
     /// The results of the peers at the start of the last ejection.
@@ -147,6 +148,8 @@ impl MethodHealth {
     const PAUSE_MAX: Duration = Duration::from_secs(2);
     /// The number of consecutive failures after which calls prefer the queue of another worker.
     const FAILING_MIN: u32 = 2;
+    /// How long they do so. Each of the next two failures doubles it.
+    const FAILING_DURATION: Duration = Duration::from_secs(2);
     /// The number of results of the peers between two probes. Probes are then at most 0.5 % of the calls.
     const EJECTION_PEER_CALLS: u64 = 200;
     /// The number of attempts between two probes if calls are rare, per ejected worker.
@@ -177,6 +180,7 @@ impl MethodHealth {
             epoch: 0,
             results: Counts::default(),
             consecutive_failures: 0,
+            last_failure_at: None,
             peer_checkpoints: [group.results; 2],
             peers_at_ejection: Counts::default(),
             streak: None,
@@ -263,8 +267,13 @@ impl MethodHealth {
         self.shedding.is_full() && is_majority(group.shedding.full_count, group.worker_count)
     }
 
-    pub(super) fn is_failing(&self) -> bool {
-        self.consecutive_failures >= Self::FAILING_MIN
+    /// The state ends after a time, because the cause can be the arguments, and only a further call can show that.
+    pub(super) fn is_failing(&self, now: Instant) -> bool {
+        let Some(further_failures) = self.consecutive_failures.checked_sub(Self::FAILING_MIN) else {
+            return false;
+        };
+        let duration = Self::FAILING_DURATION * 2_u32.pow(further_failures.min(2));
+        self.last_failure_at.is_some_and(|at| now < at + duration)
     }
 
     pub(super) fn is_probing(&self) -> bool {
@@ -460,6 +469,7 @@ impl MethodHealth {
         }
 
         if has_failed {
+            self.last_failure_at = Some(inputs.now);
             self.streak.get_or_insert_with(|| Box::new(Streak::new(peers)));
         }
         if self.streak.as_mut().is_none_or(|streak| streak.add(has_failed, preference.key)) {

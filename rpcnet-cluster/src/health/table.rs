@@ -172,8 +172,8 @@ impl HealthTable {
     }
 
     /// Returns whether the last calls of a method have failed, which may not yet be enough for an ejection.
-    pub(crate) fn is_failing(&self, key: HealthKey) -> bool {
-        self.entries.lock().get(&key).is_some_and(|entry| entry.health.is_failing())
+    pub(crate) fn is_failing(&self, now: Instant, key: HealthKey) -> bool {
+        self.entries.lock().get(&key).is_some_and(|entry| entry.health.is_failing(now))
     }
 
     /// Returns the ejected methods, each with whether a probe is running.

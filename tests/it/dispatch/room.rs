@@ -136,8 +136,29 @@ async fn waiting_jobs_do_not_move_to_a_worker_that_has_room_because_it_fails() {
         }
 
         let failures = jobs.join_all().await.iter().filter(|result| result.is_err()).count();
-        assert!(failures <= if is_keyed { 12 } else { 6 }, "{failures} of 24 jobs failed, keyed: {is_keyed}");
+        assert!(failures <= if is_keyed { 14 } else { 8 }, "{failures} of 24 jobs failed, keyed: {is_keyed}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_jobs_return_to_a_worker_after_its_errors() {
+    let fixture = job_cluster(2).await;
+    fixture.handlers[0].set_behavior(HandlerBehavior::ReturnsError);
+    fixture.handlers[1].set_behavior(HandlerBehavior::Responds(ms(4_000)));
+    let compute = ComputeClient::new(fixture.client().with(CallOptions::new().timeout(ms(600_000))));
+
+    let mut jobs = JoinSet::new();
+    for _ in 0..16 {
+        let compute = compute.clone();
+        jobs.spawn(async move { compute.launch().await });
+        sleep(ms(20)).await;
+    }
+
+    let failures = fixture.handlers[0].started_calls();
+    fixture.handlers[0].set_behavior(HandlerBehavior::Responds(ms(4_000)));
+    jobs.join_all().await;
+    let later_jobs = fixture.handlers[0].started_calls() - failures;
+    assert!(failures >= 2 && later_jobs >= 2, "{failures} failures, then {later_jobs} jobs");
 }
 
 /// Starts three workers with a shared store, and a strategy that always picks the first of its candidates.
