@@ -67,8 +67,8 @@ impl ResilientClient {
     /// to the same server process count as one, and have one result.
     ///
     /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
-    /// draining ones are not. The result for an `App` that is still starting is [`Reason::Draining`]. If no worker that serves
-    /// matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout).
+    /// draining ones are not. The result for an `App` that is still starting is [`Reason::Draining`]. If all matching workers
+    /// are starting, or none matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout).
     ///
     /// The calls have the client's [options](Self::with), such as its metadata. Dropping the future cancels them. A keyed
     /// method needs a different request id for each worker.

@@ -148,7 +148,7 @@ impl MethodHealth {
     const PAUSE_MAX: Duration = Duration::from_secs(2);
     /// The number of consecutive failures after which calls prefer the queue of another worker.
     const FAILING_MIN: u32 = 2;
-    /// How long they do so. Each of the next two failures doubles it.
+    /// The duration of this preference. Each of the next two failures doubles it.
     const FAILING_DURATION: Duration = Duration::from_secs(2);
     /// The number of results of the peers between two probes. Probes are then at most 0.5 % of the calls.
     const EJECTION_PEER_CALLS: u64 = 200;
@@ -267,7 +267,7 @@ impl MethodHealth {
         self.shedding.is_full() && is_majority(group.shedding.full_count, group.worker_count)
     }
 
-    /// The state ends after a time, because the cause can be the arguments, and only a further call can show that.
+    /// Returns whether the last calls have failed recently. Older failures do not count, because bad arguments can have caused them.
     pub(super) fn is_failing(&self, now: Instant) -> bool {
         let Some(further_failures) = self.consecutive_failures.checked_sub(Self::FAILING_MIN) else {
             return false;
