@@ -21,8 +21,21 @@ pub(crate) struct AccessPolicy {
     pub(crate) has_tls: bool,
     pub(crate) allow_anonymous: bool,
     pub(crate) callers: Option<Vec<IdentityPattern>>,
+    /// The clients that may read the metrics and the page, or `None` for all.
+    pub(crate) monitors: Option<Vec<IdentityPattern>>,
+    /// The name of a token that counts as one of the `monitors`.
+    pub(crate) monitoring_token: Option<&'static str>,
     /// The name of a token that allows no calls.
     pub(crate) read_only_token: Option<&'static str>,
+}
+
+/// What a client can read about the process and its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Insight {
+    None,
+    /// The metrics and the page, without the texts of errors. They can contain the data of other clients.
+    WithoutErrorTexts,
+    Full,
 }
 
 /// An accepted client.
@@ -31,6 +44,7 @@ pub(crate) struct Caller {
     pub(crate) peer: Peer,
     pub(crate) identity: Option<Identity>,
     pub(crate) may_call: bool,
+    pub(crate) insight: Insight,
     /// Whether the header `Authorization` contains a token of this port.
     pub(crate) has_token: bool,
     /// See [`Source::arrived_at`](crate::source::Source::arrived_at).
@@ -40,6 +54,19 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Checks that the client may read the metrics, the page and the reports of nodes.
+    pub(crate) fn check_monitoring(&self) -> Result<(), Status> {
+        if self.insight != Insight::None {
+            return Ok(());
+        }
+
+        let identity = self.identity.as_ref().map_or("none", Identity::as_str);
+        let message = format!(
+            "this client may not monitor: its identity ({identity}) is not in `HttpServerBuilder::allow_monitoring`"
+        );
+        Err(Status::new(Reason::PermissionDenied, Executed::No, message))
+    }
+
     /// Checks that the client may call a server that rejects RPC clients without credentials.
     pub(crate) fn check_secured_call(&self) -> Result<(), Status> {
         self.reject_if_unverified(
@@ -117,6 +144,7 @@ impl AccessPolicy {
             peer,
             identity: identity.cloned(),
             may_call,
+            insight: self.insight(identity, by_token.is_some()),
             has_token: by_token.is_some(),
             arrived_at: None,
             is_unverified: self.is_local_only(),
@@ -129,6 +157,20 @@ impl AccessPolicy {
         let identity = self.tokens.as_ref()?.caller(&token)?;
 
         self.may_call(Some(identity), true).then(|| identity.clone())
+    }
+
+    fn insight(&self, identity: Option<&Identity>, has_token: bool) -> Insight {
+        let is_monitor = identity.is_some_and(|identity| {
+            has_token && Some(identity.as_str()) == self.monitoring_token
+                || self.monitors.iter().flatten().any(|pattern| pattern.matches(identity))
+        });
+
+        match self.monitors {
+            _ if is_monitor => Insight::Full,
+            Some(_) => Insight::None,
+            None if self.is_local_only() => Insight::Full,
+            None => Insight::WithoutErrorTexts,
+        }
     }
 
     fn may_call(&self, identity: Option<&Identity>, has_token: bool) -> bool {

@@ -100,6 +100,29 @@ impl HttpServerBuilder {
         Ok(self)
     }
 
+    /// Restricts the metrics and the live page to these identities or [patterns](rpcnet::transport::IdentityPattern). Other accepted
+    /// clients can only call methods and read the OpenAPI document. The monitoring token of an `App` always counts as listed.
+    ///
+    /// By default, all accepted clients can read both. The errors of methods can contain the data of other clients, so the page shows
+    /// their texts only to the listed ones, and on a port that accepts only local programs.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a pattern is invalid.
+    pub fn allow_monitoring<'a>(
+        mut self,
+        clients: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Self, HttpError> {
+        self.access.monitors = Some(clients.into_iter().map(str::parse).collect::<Result<_, _>>()?);
+        Ok(self)
+    }
+
+    /// Allows monitoring with the token of this name, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn set_monitoring_token(&mut self, name: &'static str) {
+        self.access.monitoring_token = Some(name);
+    }
+
     /// Rejects the calls of the token with this name, for `rpcnet-app`.
     #[doc(hidden)]
     pub fn read_only_token(mut self, name: &'static str) -> Self {

@@ -5,6 +5,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
+    fmt::Display,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -25,6 +26,7 @@ use rpcnet_cluster::{
 use serde_json::{Value, json};
 
 use crate::{
+    access::{Caller, Insight},
     event_log::{LoggedEvent, display_name},
     problems::ProblemFinder,
     process::Process,
@@ -48,6 +50,7 @@ pub(crate) async fn html() -> impl IntoResponse {
 pub(crate) async fn events(
     State(process): State<Arc<Process>>,
     Extension(source): Extension<Source>,
+    Extension(Caller { insight, .. }): Extension<Caller>,
 ) -> impl IntoResponse {
     let ticks = stream::unfold(process.event_log.subscribe(), |mut events| async {
         let _ = tokio::time::timeout(UPDATE_INTERVAL - UPDATE_DELAY, events.changed()).await;
@@ -55,16 +58,20 @@ pub(crate) async fn events(
         Some(((), events))
     });
     let finder = Arc::<Mutex<ProblemFinder>>::default();
-    let updates =
-        stream::iter([()]).chain(ticks).then(move |()| snapshot(Arc::clone(&process), Arc::clone(&finder)));
+    let updates = stream::iter([()])
+        .chain(ticks)
+        .then(move |()| snapshot(Arc::clone(&process), Arc::clone(&finder), insight));
     let events = updates.map(|update| Ok::<_, Infallible>(Event::default().data(update.to_string())));
     // The header stops nginx from buffering the events.
     ([("x-accel-buffering", "no")], Sse::new(events.take_until(source.shutdown().clone().requested())))
 }
 
-async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> Value {
-    let Nodes { members, workers, replaced } = Nodes::read(&process).await;
-    let problems = finder.lock().find(&process, shown(&members), shown(&workers));
+async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insight: Insight) -> Value {
+    let Nodes { members, mut workers, replaced } = Nodes::read(&process).await;
+    if insight != Insight::Full {
+        workers.iter_mut().for_each(remove_error_texts);
+    }
+    let problems = finder.lock().find(&process, shown(&members), shown(&workers), insight);
 
     let server = process.server.get().map(|server| {
         let load = server.load();
@@ -73,8 +80,11 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> V
     let queues =
         Vec::from_iter(process.server.get().into_iter().flat_map(|server| QueueStatus::of(server.load())));
     let store = process.server.get().and_then(|server| server.keyed_gauge().store_health());
+    let describe = |error: &dyn Display| {
+        if insight == Insight::Full { error.to_string() } else { "see the log".to_owned() }
+    };
     let store = store
-        .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| error.to_string()) }));
+        .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| describe(&error)) }));
     let quorum = process.node.get().map(|node| {
         let quorum = *node.quorum().borrow();
         json!({ "held": node.require_quorum().is_ok(), "visible": quorum.visible, "needed": quorum.needed, "total": quorum.total })
@@ -98,6 +108,11 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>) -> V
         "bucketBoundsMicros": BUCKET_BOUNDS_MICROS,
         "calls": { "served": calls(Side::Server), "sent": calls(Side::Client) },
     })
+}
+
+fn remove_error_texts(worker: &mut WorkerHealth) {
+    worker.last_error = None;
+    worker.ejected_methods.iter_mut().for_each(|ejected| ejected.error = ejected.error_code.into());
 }
 
 /// The rows of the tables, the unhealthy ones first.

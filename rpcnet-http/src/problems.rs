@@ -11,7 +11,7 @@ use rpcnet_cluster::{
 };
 use serde_json::{Value, json};
 
-use crate::{event_log::display_name, process::Process};
+use crate::{access::Insight, event_log::display_name, process::Process};
 
 /// The number of updates over which the share of failed calls is computed: about five seconds.
 const WINDOW_UPDATES: usize = 5;
@@ -33,13 +33,14 @@ impl ProblemFinder {
         process: &Process,
         members: &[Member],
         workers: &[WorkerHealth],
+        insight: Insight,
     ) -> Vec<Value> {
         let mut subjects = BTreeMap::new();
         for member in members.iter().filter(|member| member.state != MemberState::Left) {
             let evidence = Evidence { member: Some(member.clone()), ..Evidence::default() };
             subjects.insert(Some(NodeId::new(member.id)), (member.name(), evidence));
         }
-        add_client_views(process, workers, &mut subjects);
+        add_client_views(process, workers, insight, &mut subjects);
 
         let own_id = process.node.get().map(|node| node.local_node_id());
         let (_, own) =
@@ -65,6 +66,7 @@ impl ProblemFinder {
 fn add_client_views(
     process: &Process,
     workers: &[WorkerHealth],
+    insight: Insight,
     subjects: &mut BTreeMap<Option<NodeId>, (String, Evidence)>,
 ) {
     let Some(client) = process.client.lock().clone() else { return };
@@ -79,7 +81,11 @@ fn add_client_views(
         };
         let (_, evidence) = subjects.entry(Some(worker.id)).or_insert_with(|| (name(), Evidence::default()));
 
-        evidence.clients.push(("this process".to_owned(), client.registry().client_view(worker.id)));
+        let mut view = client.registry().client_view(worker.id);
+        if insight != Insight::Full {
+            view.ejections.iter_mut().for_each(|ejection| ejection.error = None);
+        }
+        evidence.clients.push(("this process".to_owned(), view));
         evidence.has_failed = worker.health == Health::Failed;
     }
 }

@@ -7,7 +7,7 @@ use axum::{
     body::{Body, HttpBody},
     extract::{Request, State},
     http::{self, HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
-    middleware::{Next, from_fn_with_state},
+    middleware::{Next, from_fn, from_fn_with_state},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
@@ -160,6 +160,7 @@ fn router(process: &Arc<Process>, gateway: Arc<Gateway>) -> Router {
         .route("/", get(page::html))
         .route("/events", get(page::events))
         .route("/metrics", get(metrics))
+        .route_layer(from_fn(require_monitoring))
         .route("/openapi.json", document.clone())
         .route("/api/openapi.json", document)
         .route("/{service}/{method}", call.clone())
@@ -185,6 +186,13 @@ async fn authenticate(
             next.run(request).await
         }
         Err(status) => refusal(&access, request.uri(), status),
+    }
+}
+
+async fn require_monitoring(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
+    match caller.check_monitoring() {
+        Ok(()) => next.run(request).await,
+        Err(status) => Failure::from(status).into_response(Dialect::Connect),
     }
 }
 

@@ -87,6 +87,9 @@ impl Gateway {
             );
             return Err(Status::new(Reason::PermissionDenied, Executed::No, message).into());
         }
+        if name.starts_with("rpcnet/") {
+            caller.check_monitoring()?;
+        }
         if !headers::is_json(headers) {
             return Err(Failure::unsupported_content_type());
         }

@@ -10,7 +10,7 @@ use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry, membership:
 use rpcnet_http::{HttpExt, HttpServer};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::test_server::{ANY_PORT, TestServer, connect, get, send, with_tokens};
+use crate::test_server::{ANY_PORT, TestServer, connect, get, request, send, with_tokens};
 
 #[tokio::test]
 async fn a_server_is_ready_only_while_it_serves() {
@@ -121,14 +121,42 @@ async fn the_metrics_and_the_page_name_an_ejected_worker_with_its_method_and_err
     let labels = format!(r#"address="{}",method="thumbnail",error="APP_ERROR"}} 1"#, addresses[0]);
     get(http, "/metrics").await.assert(200, &labels).assert(200, "rpc_client_workers{health=\"degraded\"} 1");
 
-    let mut lines = BufReader::new(send(http, "GET /events", &[], b"").await).lines();
-    let update = loop {
+    let update = first_update(http, &[]).await;
+    assert!(update.contains(r#""lastError":"thumbnail: disk full""#), "{update}");
+
+    // The error of a method can contain the data of another client.
+    let for_clients = &with_tokens().bind(ANY_PORT).await.unwrap();
+    for_clients.set_client(&client);
+    let update = first_update(for_clients, &["Authorization: Bearer a"]).await;
+    assert!(update.contains("thumbnail: APP_ERROR") && !update.contains("disk full"), "{update}");
+
+    let for_operators = &with_tokens().allow_monitoring(["ann"]).unwrap().bind(ANY_PORT).await.unwrap();
+    for_operators.set_client(&client);
+    assert!(first_update(for_operators, &["Authorization: Bearer a"]).await.contains("disk full"));
+}
+
+#[tokio::test]
+async fn a_token_can_be_limited_to_calls() {
+    let settings = with_tokens().allow_monitoring(["ann"]).unwrap();
+    let TestServer { http, .. } = &TestServer::start_with(settings, Server::builder()).await;
+    let bob = ["Authorization: Bearer b", "Content-Type: application/json"];
+
+    for line in ["GET /", "GET /events", "GET /metrics", "POST /rpcnet/client", "POST /api/rpcnet/members"] {
+        request(http, line, &bob, b"").await.assert(403, "allow_monitoring");
+    }
+    request(http, "POST /api/Shop/price", &bob, b"[2]").await.assert(200, "6");
+    request(http, "GET /api/openapi.json", &bob, b"").await.assert(200, "Shop");
+    request(http, "GET /metrics", &["Authorization: Bearer a"], b"").await.assert(200, "rpc_ready");
+}
+
+async fn first_update(http: &HttpServer, headers: &[&str]) -> String {
+    let mut lines = BufReader::new(send(http, "GET /events", headers, b"").await).lines();
+    loop {
         let line = lines.next_line().await.unwrap().unwrap();
         if line.starts_with("data:") {
-            break line;
+            return line;
         }
-    };
-    assert!(update.contains(r#""lastError":"thumbnail: disk full""#), "{update}");
+    }
 }
 
 #[tokio::test]
