@@ -1,24 +1,26 @@
-//! An app whose ports are open: its services and access rules, its run, and its graceful shutdown.
+//! An app whose ports are open: its services, access rules and background work.
 
-use std::{fmt, time::Duration};
+use std::{convert::Infallible, fmt, io};
 
 use rpcnet::{AnyChannel, DrainReport, Server, Service, transport::BoxFuture};
-use rpcnet_cluster::{ClusterMembership, ResilientClient, membership::DRAINING_TAG};
+use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use rpcnet_http::HttpServer;
-use tokio::task::JoinSet;
-use tracing::{info, warn};
 
-use crate::{error::StartError, process};
-
-/// The time that the HTTP port has to send its last responses, after all calls have ended.
-const HTTP_GRACE: Duration = Duration::from_secs(2);
+use crate::{
+    error::StartError,
+    jobs::Job,
+    run::{Background, Parts},
+    signals::{self, Signals},
+    worker::Worker,
+};
 
 /// A process in a cluster: a node, a client for the workers, an HTTP port, and usually an RPC server.
 ///
 /// 1. [`from_env`](Self::from_env) reads the settings.
 /// 2. [`bind`](crate::AppBuilder::bind) opens the ports and joins the cluster. From now on, [`client`](Self::client) and
 ///    [`channel`](Self::channel) call other workers. A process without services uses [`join`](crate::AppBuilder::join) instead.
-/// 3. [`service`](Self::service) and [`allow`](Self::allow) add the services and their access rules.
+/// 3. [`service`](Self::service) and [`allow`](Self::allow) add the services and their access rules. [`job`](Self::job),
+///    [`task`](Self::task), [`serve`](Self::serve) and [`ready_when`](Self::ready_when) add other work.
 /// 4. [`run`](Self::run) checks them, announces the services, and serves until the process is asked to stop.
 ///
 /// The [crate documentation](crate) has an example. A worker that is dropped stops its server and leaves the cluster.
@@ -26,70 +28,30 @@ const HTTP_GRACE: Duration = Duration::from_secs(2);
 #[must_use = "a worker gets no calls before `run`"]
 pub struct App {
     worker: Option<Worker>,
-    node: ClusterMembership,
-    http: HttpServer,
-    client: ResilientClient,
+    parts: Parts,
     /// The methods and callers of each rule. They are added last, because a rule can come before its service.
     access_rules: Vec<(String, Vec<String>)>,
     /// The name, the count and the methods of each group of slots. They are added last too.
     slots: Vec<(String, usize, Vec<String>)>,
-    tasks: Vec<Task>,
+    background: Background,
+    /// `Some` if the app has handled signals since its start.
+    signals: Option<Signals>,
     /// The first error of `service`.
     error: Option<StartError>,
 }
 
-/// A background job. The wrapper implements `Debug`, which futures do not.
-struct Task(BoxFuture<'static, ()>);
-
-/// The parts that only an app with a server has.
-#[derive(Debug)]
-pub(crate) struct Worker {
-    server: Server,
-    clients: Clients,
-    drain_timeout: Duration,
-    _membership: LeaveOnDrop,
-}
-
-/// The identities that the ports of a worker give to their clients.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Clients {
-    /// The RPC port has TLS.
-    WithCertificates,
-    /// Only the HTTP port has tokens or TLS.
-    IdentifiedByHttp,
-    /// There are no identities, and only programs on this host can connect.
-    AnonymousOnThisHost,
-    Anonymous,
-}
-
-/// Ends a node with its server. The HTTP port would otherwise keep the node running, and clients would call a closed port.
-#[derive(Debug)]
-struct LeaveOnDrop(ClusterMembership);
-
 impl App {
-    pub(crate) fn new(
-        worker: Option<Worker>,
-        node: ClusterMembership,
-        http: HttpServer,
-        client: ResilientClient,
-    ) -> Self {
-        Self {
-            worker,
-            node,
-            http,
-            client,
-            access_rules: Vec::new(),
-            slots: Vec::new(),
-            tasks: Vec::new(),
-            error: None,
-        }
+    pub(crate) fn new(worker: Option<Worker>, parts: Parts, signals: Option<Signals>) -> Self {
+        let background = Background::default();
+        Self { worker, parts, access_rules: Vec::new(), slots: Vec::new(), background, signals, error: None }
     }
 
     /// Returns the client for the workers of the cluster, including this one. Each call goes to a worker with its service.
     ///
-    /// Its methods set selectors, retries and hedging.
+    /// Its methods set selectors, retries and hedging. During the shutdown, it calls the app's own server if no other worker has the
+    /// service, so that accepted calls can finish. Such a call has one attempt and no report.
     pub fn client(&self) -> ResilientClient {
-        self.client.clone()
+        self.parts.client.clone()
     }
 
     /// Returns [`client`](Self::client) as an [`AnyChannel`], for a field such as `InventoryClient<AnyChannel>` that holds a fake
@@ -100,12 +62,12 @@ impl App {
 
     /// Returns the cluster node: its address, the members and their events, and its [readiness](ClusterMembership::set_not_ready).
     pub fn node(&self) -> &ClusterMembership {
-        &self.node
+        &self.parts.node
     }
 
     /// Returns the HTTP port.
     pub fn http(&self) -> &HttpServer {
-        &self.http
+        &self.parts.http
     }
 
     /// Returns the RPC server, or `None` after [`join`](crate::AppBuilder::join).
@@ -115,7 +77,7 @@ impl App {
 
     /// Returns the name of this node, from `RPCNET_LABEL`.
     pub fn label(&self) -> String {
-        let node = self.node.visible_node(self.node.local_node_id());
+        let node = self.node().visible_node(self.node().local_node_id());
         node.map(|node| node.label.to_string()).unwrap_or_default()
     }
 
@@ -156,52 +118,127 @@ impl App {
         self
     }
 
-    /// Adds a background job, such as a periodic cleanup or a health check. [`run`](Self::run) spawns it, and cancels it when the
-    /// shutdown starts. The app continues if the job ends or panics.
+    /// Adds a background task that starts new work, such as a periodic cleanup. [`run`](Self::run) spawns it when the app serves, and
+    /// cancels it when the shutdown starts. The app continues if the task ends. If it panics, the app also logs an error.
+    ///
+    /// For work that handlers depend on, use [`job`](Self::job).
+    #[track_caller]
     pub fn task(mut self, job: impl Future<Output = ()> + Send + 'static) -> Self {
-        self.tasks.push(Task(Box::pin(job)));
+        self.background.tasks.push(Job::new("task", |_| async {
+            job.await;
+            Ok::<_, Infallible>(())
+        }));
+        self
+    }
+
+    /// Adds a job that handlers depend on, such as a batch writer. [`run`](Self::run) spawns it first, before the
+    /// [checks](Self::ready_when).
+    ///
+    /// `job` gets a future that completes after the last call. The job must then finish its work and return, at the latest
+    /// `RPCNET_DRAIN_SECONDS` plus 7 s after the start of the shutdown. It can also return earlier. **If it fails or panics, the app
+    /// shuts down**, and `run` returns the error.
+    ///
+    /// ```no_run
+    /// # async fn flush() -> std::io::Result<()> { Ok(()) }
+    /// # fn example(app: rpcnet_app::App) -> rpcnet_app::App {
+    /// app.job(|stop| async move {
+    ///     stop.await;
+    ///     Ok(flush().await?)
+    /// })
+    /// # }
+    /// ```
+    #[track_caller]
+    pub fn job<F>(mut self, job: impl FnOnce(BoxFuture<'static, ()>) -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = rpcnet::Result<()>> + Send + 'static,
+    {
+        self.background.jobs.push(Job::new("job", job));
+        self
+    }
+
+    /// Adds a server of your own, such as an axum router, with the same start and shutdown as the RPC server.
+    ///
+    /// `server` gets the future for its graceful shutdown. It completes 2 s after `/readyz` has started to fail, and the requests
+    /// then have `RPCNET_DRAIN_SECONDS` to finish. They can use the [`client`](Self::client) and the [jobs](Self::job) until then. **If
+    /// the server fails or panics, the app shuts down**, and [`run`](Self::run) returns the error.
+    ///
+    /// ```no_run
+    /// # fn example(app: rpcnet_app::App, listener: tokio::net::TcpListener, router: axum::Router) -> rpcnet_app::App {
+    /// app.serve(|stop| axum::serve(listener, router).with_graceful_shutdown(stop))
+    /// # }
+    /// ```
+    #[track_caller]
+    pub fn serve<F>(mut self, server: impl FnOnce(BoxFuture<'static, ()>) -> F + Send + 'static) -> Self
+    where
+        F: IntoFuture<Output = io::Result<()>, IntoFuture: Send + 'static>,
+    {
+        self.background.servers.push(Job::new("server", |stop| server(stop).into_future()));
+        self
+    }
+
+    /// Adds a readiness check. The app gets no calls, and starts no tasks and servers, until all its checks have passed.
+    ///
+    /// It then repeats them each second, and is [not ready](ClusterMembership::set_not_ready) while one fails, panics or takes longer
+    /// than 2 s. The reason consists of `name` and the error. **`/readyz` shows it without credentials**, and each new one is sent to
+    /// all nodes, so keep secrets, times and counters out of the error.
+    pub fn ready_when<F, E>(mut self, name: &str, check: impl FnMut() -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        self.background.checks.add(name, check);
         self
     }
 
     /// Announces the services, and serves until the process gets SIGTERM or Ctrl-C. Then [drains](ClusterMembership::drain) the
-    /// worker, leaves the cluster and closes the HTTP port. An app without a server only waits, and then leaves.
+    /// worker, leaves the cluster, closes the HTTP port and ends the jobs.
     ///
-    /// Let your process manager wait for `RPCNET_DRAIN_SECONDS` plus 10 s before it kills the process.
+    /// Let your process manager wait for `RPCNET_DRAIN_SECONDS` plus 10 s before it kills the process. **In two cases, the app ends the
+    /// process itself**: with status 130 after a second Ctrl-C, and with status 1 if a signal has stopped it, and aborted handlers
+    /// still block their threads 1 s after the end of `main`.
     ///
     /// # Errors
     ///
     /// Returns an error before it serves if the worker has no service, or if a service, an access rule or its slots are invalid.
-    pub async fn run(self) -> Result<DrainReport, StartError> {
-        let stop = process::stop_signal().map_err(StartError::Signal)?;
-        self.run_until(stop).await
+    /// Returns an error after the shutdown if a [job](Self::job) or a [server](Self::serve) has failed.
+    pub async fn run(mut self) -> Result<DrainReport, StartError> {
+        let signals = self.signals.take().map_or_else(|| Signals::install(self.node()), Ok);
+        let has_signal = self.signals.insert(signals.map_err(StartError::Signal)?).subscribe();
+
+        let load = self.server().map(Server::load);
+        let result = self.run_until(std::future::pending()).await;
+
+        if let Some(load) = load.filter(|_| *has_signal.borrow()) {
+            signals::exit_if_handlers_outlive_runtime(load);
+        }
+        result
     }
 
-    /// Like [`run`](Self::run), but starts the shutdown when `stop` completes, and handles no signals.
+    /// Like [`run`](Self::run), but starts the shutdown when `stop` completes. Without
+    /// [`handle_signals`](crate::AppBuilder::handle_signals), it handles no signals and never ends the process.
     ///
     /// # Errors
     ///
     /// See [`run`](Self::run).
     pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<DrainReport, StartError> {
-        let checked = self.complete_server();
+        if let Err(error) = self.complete_server() {
+            self.parts.close().await;
+            return Err(error);
+        }
 
+        // The receiver must outlive the shutdown. Otherwise a repeated signal would end the process.
+        let mut is_stopping = self.signals.as_ref().map(Signals::subscribe);
+        let signal =
+            async { is_stopping.as_mut()?.wait_for(|is_stopping| *is_stopping).await.ok().map(drop) };
         let stop = async {
-            let mut tasks: JoinSet<_> = self.tasks.into_iter().map(|task| task.0).collect();
-            stop.await;
-            tasks.shutdown().await;
-        };
-
-        let result = match (checked, self.worker) {
-            (Err(error), _) => Err(error),
-            (Ok(()), Some(worker)) => Ok(Box::pin(worker.serve(&self.node, &self.http, stop)).await),
-            (Ok(()), None) => {
-                stop.await;
-                Ok(DrainReport::default())
+            tokio::select! {
+                biased;
+                () = stop => {}
+                Some(()) = signal => {}
             }
         };
 
-        self.node.leave().await;
-        self.http.shutdown(HTTP_GRACE).await;
-        result
+        Box::pin(self.parts.run(self.worker, self.background, stop)).await
     }
 
     /// Checks the services, and adds the slots and the access rules.
@@ -215,102 +252,10 @@ impl App {
             None => Err(StartError::NoServer),
             Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
             Some(worker) => {
-                self.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
+                self.parts.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
                 worker.add_slots(&self.slots)?;
                 worker.add_access_rules(&self.access_rules)
             }
-        }
-    }
-}
-
-impl Worker {
-    pub(crate) fn new(
-        server: Server,
-        node: &ClusterMembership,
-        clients: Clients,
-        drain_timeout: Duration,
-    ) -> Self {
-        Self { server, clients, drain_timeout, _membership: LeaveOnDrop(node.clone()) }
-    }
-
-    fn add_slots(&mut self, slots: &[(String, usize, Vec<String>)]) -> Result<(), StartError> {
-        for (name, count, methods) in slots {
-            self.server
-                .slots(name, *count, methods.iter().map(String::as_str))
-                .map_err(StartError::Server)?;
-        }
-        Ok(())
-    }
-
-    fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {
-        for (methods, callers) in rules {
-            self.server.allow(methods, callers.iter().map(String::as_str)).map_err(StartError::Server)?;
-        }
-
-        match self.clients {
-            _ if rules.is_empty() => {}
-            Clients::WithCertificates => {}
-            Clients::IdentifiedByHttp => self.server.apply_rules_after_layers(false),
-            Clients::AnonymousOnThisHost => {
-                self.server.apply_rules_after_layers(true);
-                warn!(
-                    "the access rules are off for callers without an identity, so all programs on this host can call all \
-                     methods unless a layer rejects them; set RPCNET_SECURITY"
-                );
-            }
-            Clients::Anonymous => return Err(StartError::RulesWithoutTls),
-        }
-        Ok(())
-    }
-
-    async fn serve(
-        self,
-        node: &ClusterMembership,
-        http: &HttpServer,
-        stop: impl Future<Output = ()>,
-    ) -> DrainReport {
-        let Self { server, drain_timeout, _membership, .. } = self;
-
-        // In this order, no client sees a worker that accepts calls and has not announced its services.
-        node.announce_services(&server).await;
-        node.remove_tag(DRAINING_TAG).await;
-        info!(
-            services = ?server.service_names(),
-            rpc = %server.local_addr(),
-            gossip = %node.local_addr(),
-            http = %http.local_addr(),
-            "worker is ready"
-        );
-
-        let handle = server.handle();
-        let shut_down = async {
-            tokio::select! {
-                () = stop => {}
-                report = handle.stopped() => return report,
-            }
-
-            info!(timeout = ?drain_timeout, "worker is shutting down");
-            node.drain(&handle, drain_timeout).await
-        };
-
-        let ((), report) = tokio::join!(server.serve(), shut_down);
-        info!(calls_aborted = report.calls_aborted, "worker has stopped");
-        report
-    }
-}
-
-impl fmt::Debug for Task {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Task")
-    }
-}
-
-impl Drop for LeaveOnDrop {
-    fn drop(&mut self) {
-        // Without a runtime, the node has stopped too.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let node = self.0.clone();
-            runtime.spawn(async move { node.leave().await });
         }
     }
 }

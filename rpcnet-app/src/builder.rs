@@ -1,20 +1,28 @@
 //! The settings of an app, and the start of its parts.
 
-use std::{ffi::OsString, fmt};
+use std::{
+    ffi::OsString,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
 use rpcnet_cluster::{
-    Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, ResilientClient, Security,
+    Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, NodeId, ResilientClient, Security,
     WorkerRegistry,
     membership::{DRAINING_TAG, VERSION_TAG},
 };
 use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
 
 use crate::{
-    app::{App, Clients, Worker},
+    app::App,
     environment::Environment,
     error::StartError,
-    process, store,
+    process,
+    run::Parts,
+    signals::Signals,
+    store,
+    worker::{Clients, Worker},
 };
 
 /// The identity of HTTP clients with the token in `RPCNET_MONITORING_TOKEN`.
@@ -46,6 +54,11 @@ pub struct AppBuilder {
     server_settings: Vec<Configure<ServerBuilder>>,
     node_settings: Vec<Configure<ClusterMembershipBuilder>>,
     http_settings: Vec<Configure<HttpServerBuilder, Result<HttpServerBuilder, HttpError>>>,
+    has_quorum_gate: bool,
+    handles_signals: bool,
+    /// The node and the client, for the settings that need them. Set when the node has started.
+    node: Arc<OnceLock<ClusterMembership>>,
+    client: Arc<OnceLock<ResilientClient>>,
 }
 
 impl App {
@@ -61,6 +74,7 @@ impl App {
     /// | `RPCNET_HTTP_ADDRESS` | `127.0.0.1:0` | the address for health checks, metrics, the live page and calls with JSON |
     /// | `RPCNET_REACHABLE_AT` | none | the IP address that other nodes use. Required if gossip binds `0.0.0.0` |
     /// | `RPCNET_LABEL` | `HOSTNAME`, or the name of the program | the name of the node in logs and tables |
+    /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
     /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
     /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
@@ -102,6 +116,10 @@ impl App {
             server_settings: Vec::new(),
             node_settings: Vec::new(),
             http_settings: Vec::new(),
+            has_quorum_gate: false,
+            handles_signals: false,
+            node: Arc::default(),
+            client: Arc::default(),
         })
     }
 }
@@ -116,6 +134,49 @@ impl AppBuilder {
     /// Sets how [`App::client`] selects workers. Default: [`LoadBalancing::default`].
     pub fn balancing(mut self, balancing: impl Into<Balancer>) -> Self {
         self.balancer = balancing.into();
+        self
+    }
+
+    /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum, also in its first five seconds.
+    ///
+    /// It adds [`ClusterMembership::quorum_gate`] as the last layer of the server.
+    pub fn quorum_gate(mut self) -> Self {
+        self.has_quorum_gate = true;
+        self
+    }
+
+    /// Sets a hook that merges your data after a network partition. It gets [`App::client`], and the nodes that are back.
+    ///
+    /// See [`ClusterMembershipBuilder::reconcile`]. Give the hook a deadline.
+    pub fn reconcile<F>(
+        self,
+        hook: impl Fn(ResilientClient, Vec<NodeId>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let client = Arc::clone(&self.client);
+
+        self.with_node(|node| {
+            node.reconcile(move |back| {
+                // Before `bind` has returned, the program has no data to merge.
+                let merge = client.get().map(|client| hook(client.clone(), back));
+                async {
+                    if let Some(merge) = merge {
+                        merge.await;
+                    }
+                }
+            })
+        })
+    }
+
+    /// Handles SIGTERM and Ctrl-C as soon as the node has started, for a program that works between `bind` or `join` and
+    /// [`App::run`], or never calls it. While the app does not run, a signal makes the node leave, and **ends the process** with
+    /// status 143 or 130. Otherwise the other nodes would count it as a crash.
+    ///
+    /// It is off by default, because it would take the signals from a program that has its own handlers.
+    pub fn handle_signals(mut self) -> Self {
+        self.handles_signals = true;
         self
     }
 
@@ -160,14 +221,15 @@ impl AppBuilder {
     /// calls, and `/readyz` fails, until [`App::run`].
     ///
     /// If the program has no `tracing` subscriber, this installs one that prints to the standard error. `RUST_LOG` sets its
-    /// filter; the default is `info`. Install your own subscriber before this call.
+    /// filter; the default is `info`. With the feature `otel`, it also exports traces as the `OTEL_*` variables of the process set.
+    /// Install your own subscriber before this call.
     ///
     /// # Errors
     ///
     /// Returns an error if a port or the store cannot be opened, or if clients or other workers would reject the certificate.
     pub async fn bind(mut self) -> Result<App, StartError> {
         self.security.iter().try_for_each(check_client_auth)?;
-        self.start_logs();
+        self.start_logs()?;
         let http = self.bind_http().await?;
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
@@ -198,8 +260,8 @@ impl AppBuilder {
             Clients::Anonymous
         };
 
-        let worker = Worker::new(server, &node, clients, self.environment.drain_timeout);
-        Ok(self.into_app(Some(worker), node, http))
+        let worker = Worker::new(server, &node, clients);
+        self.into_app(Some(worker), node, http)
     }
 
     /// Starts a process that only calls workers: like [`bind`](Self::bind), but without an RPC server and a store.
@@ -210,16 +272,17 @@ impl AppBuilder {
     ///
     /// Returns an error if a port cannot be opened.
     pub async fn join(mut self) -> Result<App, StartError> {
-        self.start_logs();
+        self.start_logs()?;
         let http = self.bind_http().await?;
         let node = self.node_builder().http(&http).join().await?;
 
-        Ok(self.into_app(None, node, http))
+        self.into_app(None, node, http)
     }
 
-    fn start_logs(&self) {
-        process::install_default_logs();
+    fn start_logs(&self) -> Result<(), StartError> {
+        process::install_default_subscriber()?;
         self.environment.warn_about_unknown_names();
+        Ok(())
     }
 
     async fn bind_http(&mut self) -> Result<HttpServer, StartError> {
@@ -233,6 +296,7 @@ impl AppBuilder {
         }
 
         if let Some(token) = &self.environment.monitoring_token {
+            http.set_monitoring_token(MONITORING);
             http = http.bearer_tokens([(MONITORING, token.as_str())]).map_err(|error| {
                 StartError::Variable { name: "RPCNET_MONITORING_TOKEN", problem: error.to_string() }
             })?;
@@ -245,6 +309,11 @@ impl AppBuilder {
     async fn server_builder(&mut self) -> Result<ServerBuilder, StartError> {
         let mut server = Server::builder().serve_schema();
 
+        #[cfg(feature = "otel")]
+        if crate::traces::is_started() {
+            server = server.layer(rpcnet::layer::TraceLayer::new());
+        }
+
         if let Some(security) = &self.security {
             server = server.transport(security.tls());
         } else if self.environment.allow_plaintext {
@@ -255,7 +324,11 @@ impl AppBuilder {
             server = store::add_store(server, url).await?;
         }
 
-        Ok(self.server_settings.drain(..).fold(server, |server, configure| configure(server)))
+        let mut server = self.server_settings.drain(..).fold(server, |server, configure| configure(server));
+        if self.has_quorum_gate {
+            server = server.layer(ClusterMembership::quorum_gate_of(Arc::clone(&self.node)));
+        }
+        Ok(server)
     }
 
     fn node_builder(&mut self) -> ClusterMembershipBuilder {
@@ -275,6 +348,9 @@ impl AppBuilder {
         if let Some(ip) = environment.reachable_at {
             node = node.reachable_at(ip);
         }
+        if let Some(id) = environment.node_id {
+            node = node.node_id(id);
+        }
         if let Some(name) = &environment.cluster_name {
             node = node.cluster_name(name);
         }
@@ -285,11 +361,23 @@ impl AppBuilder {
         self.node_settings.drain(..).fold(node, |node, configure| configure(node))
     }
 
-    fn into_app(self, worker: Option<Worker>, node: ClusterMembership, http: HttpServer) -> App {
+    fn into_app(
+        self,
+        worker: Option<Worker>,
+        node: ClusterMembership,
+        http: HttpServer,
+    ) -> Result<App, StartError> {
         let client = ResilientClient::new(WorkerRegistry::new(&node, self.balancer));
         http.set_client(&client);
 
-        App::new(worker, node, http, client)
+        self.node.get_or_init(|| node.clone());
+        self.client.get_or_init(|| client.clone());
+
+        let signals = self.handles_signals.then(|| Signals::install(&node).map(Signals::detach));
+        let signals = signals.transpose().map_err(StartError::Signal)?;
+
+        let drain_timeout = self.environment.drain_timeout;
+        Ok(App::new(worker, Parts { node, http, client, drain_timeout }, signals))
     }
 }
 

@@ -3,6 +3,8 @@
 use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time::Duration};
 
 use rpcnet::private::text::{may_be_secret, redact, unquote};
+use rpcnet_cluster::NodeId;
+use uuid::Uuid;
 
 use crate::{error::StartError, process};
 
@@ -26,6 +28,7 @@ pub(crate) struct Environment {
     pub(crate) http_address: String,
     pub(crate) reachable_at: Option<IpAddr>,
     pub(crate) label: String,
+    pub(crate) node_id: Option<NodeId>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) store_url: Option<String>,
     pub(crate) monitoring_token: Option<String>,
@@ -60,6 +63,7 @@ impl Environment {
             label: vars
                 .text("RPCNET_LABEL")?
                 .unwrap_or_else(|| process::default_label(vars.host_name.take())),
+            node_id: vars.text("RPCNET_NODE_ID")?.as_deref().map(node_id),
             tags: vars.tags("RPCNET_TAGS")?,
             store_url: vars.text("RPCNET_STORE")?,
             monitoring_token: vars.text("RPCNET_MONITORING_TOKEN")?,
@@ -74,6 +78,11 @@ impl Environment {
             tracing::warn!(name, known = ?self.known_names, "unknown environment variable; check its spelling");
         }
     }
+}
+
+/// The hash must stay the same in all releases. Otherwise an upgrade would move the keys of each worker.
+fn node_id(text: &str) -> NodeId {
+    NodeId::new(text.parse().unwrap_or_else(|_| Uuid::new_v5(&Uuid::nil(), text.as_bytes())))
 }
 
 /// Kubernetes sets such variables for a service whose name starts with `rpcnet`.

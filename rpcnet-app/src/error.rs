@@ -6,7 +6,7 @@ use rpcnet::{BindError, store::StoreError};
 use rpcnet_cluster::{JoinError, SecurityError};
 use rpcnet_http::HttpError;
 
-/// The reason why an [`App`](crate::App) cannot start. Each message contains its cause.
+/// The reason why an [`App`](crate::App) cannot start or continue. Each message contains its cause.
 ///
 /// `Debug` prints the message too, so that `main` can return this error.
 #[derive(thiserror::Error)]
@@ -63,6 +63,13 @@ pub enum StartError {
     /// The handlers for SIGTERM and Ctrl-C cannot be installed.
     #[error("cannot install the signal handlers: {0}")]
     Signal(io::Error),
+    /// A [job](crate::App::job) or a [server](crate::App::serve) of the program has failed, and the app has shut down.
+    #[error("the app has stopped: {cause}")]
+    #[non_exhaustive]
+    Job {
+        /// The place at which the program has added it, and its error.
+        cause: String,
+    },
 }
 
 impl fmt::Debug for StartError {

@@ -48,6 +48,7 @@
 //!
 //! | feature | default | adds |
 //! |---|---|---|
+//! | `otel` | no | traces, if `OTEL_EXPORTER_OTLP_ENDPOINT` is set and the program has no `tracing` subscriber |
 //! | `postgres` | no | `RPCNET_STORE=postgres://…` |
 //! | `redis` | no | `RPCNET_STORE=redis://…` |
 //! | `redb` | no | `RPCNET_STORE=redb:PATH` |
@@ -56,8 +57,15 @@ mod app;
 mod builder;
 mod environment;
 mod error;
+mod jobs;
 mod process;
+mod readiness;
+mod run;
+mod signals;
 mod store;
+#[cfg(feature = "otel")]
+mod traces;
+mod worker;
 
 pub use app::App;
 pub use builder::AppBuilder;

@@ -1,8 +1,11 @@
-//! The parts of an app that belong to the whole process: its name, its logs and its signals.
+//! The parts of an app that belong to the whole process: its name and its logs.
 
 use std::io::{self, IsTerminal};
 
-use tracing_subscriber::{EnvFilter, filter::LevelFilter};
+use tracing::Subscriber;
+use tracing_subscriber::{EnvFilter, Layer, filter::LevelFilter, prelude::*, registry::LookupSpan};
+
+use crate::error::StartError;
 
 /// The maximum length of the label of a node.
 const LABEL_BYTES_MAX: usize = 64;
@@ -14,41 +17,29 @@ pub(crate) fn default_label(host_name: Option<String>) -> String {
     name[..name.floor_char_boundary(LABEL_BYTES_MAX)].to_owned()
 }
 
-/// Prints logs to the standard error, unless the program has a subscriber.
-pub(crate) fn install_default_logs() {
+/// Prints logs to the standard error and exports traces, unless the program has a subscriber.
+pub(crate) fn install_default_subscriber() -> Result<(), StartError> {
     if tracing::dispatcher::has_been_set() {
-        return;
+        return Ok(());
     }
 
-    let filter = EnvFilter::builder().with_default_directive(LevelFilter::INFO.into()).from_env_lossy();
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
+    let subscriber = tracing_subscriber::registry();
+    #[cfg(feature = "otel")]
+    if let Some(traces) = crate::traces::start()? {
+        // This fails only if another thread has just installed a subscriber.
+        let _ = subscriber.with(traces).with(logs().with_filter(log_filter())).try_init();
+        return Ok(());
+    }
 
-    // This fails only if another thread has just installed a subscriber.
-    let _ = logs.with_ansi(io::stderr().is_terminal()).try_init();
+    // A filter for the whole subscriber costs less than one for a layer.
+    let _ = subscriber.with(log_filter()).with(logs()).try_init();
+    Ok(())
 }
 
-/// Installs the handlers at once, and returns a future that completes after SIGTERM or Ctrl-C.
-#[cfg(unix)]
-pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
-    use tokio::signal::unix::{SignalKind, signal};
-
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    })
+fn logs<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
+    tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(io::stderr().is_terminal())
 }
 
-/// Installs the handler at once, and returns a future that completes after Ctrl-C.
-#[cfg(windows)]
-pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = tokio::signal::windows::ctrl_c()?;
-
-    Ok(async move {
-        interrupt.recv().await;
-    })
+fn log_filter() -> EnvFilter {
+    EnvFilter::builder().with_default_directive(LevelFilter::INFO.into()).from_env_lossy()
 }

@@ -13,6 +13,7 @@ mod discovery;
 pub mod expansion;
 mod failure;
 mod generated;
+mod jobs;
 mod keys;
 mod leases;
 mod limits;

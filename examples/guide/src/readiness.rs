@@ -2,9 +2,9 @@
 
 use std::{io, time::Duration};
 
-use rpcnet_cluster::ClusterMembership;
-use tokio::time::{sleep, timeout};
+use rpcnet_app::App;
 
+#[derive(Clone)]
 struct Database;
 
 impl Database {
@@ -13,24 +13,21 @@ impl Database {
     }
 }
 
-// ANCHOR: check
-async fn report_readiness(node: &ClusterMembership, database: &Database) {
-    loop {
-        match timeout(Duration::from_secs(2), database.ping()).await {
-            Ok(Ok(())) => node.set_ready(),
-            Ok(Err(error)) => node.set_not_ready(format!("database: {error}")),
-            Err(_) => node.set_not_ready("database: no response within 2 s"),
-        }
-        sleep(Duration::from_secs(1)).await;
-    }
+fn with_check(app: App, database: Database) -> App {
+    // ANCHOR: check
+    app.ready_when("database", move || {
+        let database = database.clone();
+        async move { database.ping().await }
+    })
+    // ANCHOR_END: check
 }
-// ANCHOR_END: check
 
-#[tokio::test]
-async fn a_failed_check_makes_the_node_not_ready() -> Result<(), Box<dyn std::error::Error>> {
-    let node = ClusterMembership::builder().join().await?;
+#[tokio::test(start_paused = true)]
+async fn a_failed_check_makes_the_node_not_ready() -> rpcnet::Result<()> {
+    let app = crate::jobs::settings().join().await?;
+    let node = app.node().clone();
 
-    let _ = timeout(Duration::ZERO, report_readiness(&node, &Database)).await;
+    with_check(app, Database).run_until(tokio::time::sleep(Duration::from_secs(1))).await?;
     assert_eq!(node.not_ready_reason().as_deref(), Some("database: connection refused"));
     Ok(())
 }

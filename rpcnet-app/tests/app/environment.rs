@@ -135,6 +135,17 @@ async fn the_default_label_is_the_name_of_the_host_or_the_program() {
     assert!(label(&[("HOSTNAME", "")]).await.starts_with("app-"), "the name of this test program");
 }
 
+/// The ids must stay the same in all releases. Otherwise an upgrade would move the keys of each worker.
+#[tokio::test]
+async fn the_node_id_is_a_uuid_or_the_hash_of_a_name() {
+    let id = async |text| {
+        app(&[("RPCNET_NODE_ID", text)]).join().await.unwrap().node().local_node_id().to_string()
+    };
+
+    assert_eq!(id("shop-1").await, "0b45e706-bc5a-524a-930d-dce9e594d447");
+    assert_eq!(id("0c9d1f0e-5b7a-4f7e-8f55-3a1b2c3d4e5f").await, "0c9d1f0e-5b7a-4f7e-8f55-3a1b2c3d4e5f");
+}
+
 #[tokio::test]
 async fn each_seed_of_a_list_is_used() {
     let (first, second) = (app(&[]).join().await.unwrap(), app(&[]).join().await.unwrap());

@@ -7,7 +7,12 @@ mod environment;
 mod gossip_keys;
 mod keys;
 mod mistakes;
+mod partitions;
+mod readiness;
 mod separate_builders;
+mod shutdown;
+#[cfg(unix)]
+mod signals;
 mod slots;
 #[cfg(unix)]
 mod stores;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use rpcnet::{AnyChannel, Reason, prelude::*};
 use rpcnet_app::App;
-use rpcnet_cluster::{Balancer, ClusterMembership};
+use rpcnet_cluster::{Balancer, ClusterMembership, LoadBalancing};
 
 use crate::support::*;
 
@@ -273,4 +273,35 @@ async fn the_connect_timeout_is_a_setting() {
     network.0.disconnect(TestNetwork::ip(1), TestNetwork::ip(2));
     let error = InventoryClient::new(client.registry().workers().remove(0)).count().await.unwrap_err();
     assert_contains(error, &["no response within 70ms (limit: connect_timeout)"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_with_a_node_id_keeps_its_keys_after_a_restart() {
+    let network = TestNetwork::new();
+    let caller = network.app(1, &[]).balancing(LoadBalancing::Consistent).join().await.unwrap();
+    let start = async |host, number: u32| {
+        let worker =
+            network.app(host, &[("RPCNET_NODE_ID", &format!("shop-{number}"))]).bind().await.unwrap();
+        RunningApp::start(worker.service(InventoryServer::new(Stock(number)))).await
+    };
+    let owners = async || {
+        wait_for_workers(&caller, 2).await;
+        // The keys return during the slow start.
+        tokio::time::sleep(Duration::from_secs(60)).await;
+
+        let mut owners = Vec::new();
+        for key in 0..32 {
+            owners
+                .push(InventoryClient::new(caller.client().affinity(key.to_string())).count().await.unwrap());
+        }
+        owners
+    };
+
+    let (_first, second) = (start(2, 1).await, start(3, 2).await);
+    let before = owners().await;
+    second.stop().await;
+    let _second = start(4, 2).await;
+
+    assert_eq!(owners().await, before);
+    assert!(before.contains(&1) && before.contains(&2));
 }

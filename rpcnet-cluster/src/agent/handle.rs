@@ -171,6 +171,12 @@ impl ClusterMembership {
         self.inner.counters.snapshot()
     }
 
+    /// Returns the identity with which this node calls workers, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn call_identity(&self) -> Option<rpcnet::Identity> {
+        self.inner.call_transport.identity()
+    }
+
     /// Returns the transport for calls to workers of this cluster.
     pub(crate) fn call_transport(&self) -> Arc<dyn Transport> {
         Arc::clone(&self.inner.call_transport)

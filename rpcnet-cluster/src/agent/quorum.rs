@@ -1,8 +1,8 @@
 //! The methods of [`ClusterMembership`] for network partitions: quorum, leader and reachability.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use rpcnet::layer::AuthorizeLayer;
+use rpcnet::layer::{AuthorizeLayer, ServerRequest};
 use rpcnet::{Code, Executed, Idempotency, Status};
 use tokio::sync::watch;
 
@@ -50,7 +50,8 @@ impl ClusterMembership {
 
     /// Creates a server layer that rejects calls while this node's side does not hold the quorum.
     ///
-    /// Calls to `#[rpc(read)]` methods are always allowed. Other calls fail with the error of
+    /// Calls to `#[rpc(read)]` methods and to RpcNet's own methods, which `rpcnet why` needs, are always allowed. Other
+    /// calls fail with the error of
     /// [`require_quorum`](Self::require_quorum), before their arguments are decoded. The layer does not keep the node
     /// running.
     ///
@@ -63,8 +64,16 @@ impl ClusterMembership {
     pub fn quorum_gate(&self) -> AuthorizeLayer {
         let publisher = Arc::clone(&self.inner.publisher);
         AuthorizeLayer::new(move |call| {
-            let is_read = call.descriptor().is_some_and(|method| method.idempotency == Idempotency::Read);
-            if is_read { Ok(()) } else { check_quorum(publisher.quorum_at(now())) }
+            if needs_quorum(call) { check_quorum(publisher.quorum_at(now())) } else { Ok(()) }
+        })
+    }
+
+    /// Creates the layer of [`quorum_gate`](Self::quorum_gate) for a node that starts before the server serves. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn quorum_gate_of(node: Arc<OnceLock<Self>>) -> AuthorizeLayer {
+        AuthorizeLayer::new(move |call| {
+            let node = node.get().expect("the node has started before the first call");
+            if needs_quorum(call) { node.require_quorum() } else { Ok(()) }
         })
     }
 
@@ -114,6 +123,11 @@ impl ClusterMembership {
         // Fails only if the node has left.
         let _ = self.inner.commands.send(Command::Resync).await;
     }
+}
+
+fn needs_quorum(call: &ServerRequest) -> bool {
+    let is_read = call.descriptor().is_some_and(|method| method.idempotency == Idempotency::Read);
+    !is_read && !call.method().starts_with("rpcnet/")
 }
 
 /// Checks a quorum, of which `is_valid` states whether it has not expired.

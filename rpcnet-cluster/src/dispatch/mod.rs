@@ -17,7 +17,8 @@
 //! attempts, and `attempt` sends one of them. `watch` pings its worker while it takes long, and `writes` keeps the attempts of a
 //! write from outlasting its call. `attempt_recorder` records the load and health of workers. `attempts` logs what happened, for
 //! `call_report` and `failed_attempts`, and `span` traces it. `broadcast` calls all workers. `handover` asks the other workers before an
-//! attempt of a keyed call, and `twins` orders the calls of one process that have the same request id.
+//! attempt of a keyed call, and `twins` orders the calls of one process that have the same request id. `own_server` takes the
+//! calls of the last worker during its drain.
 
 mod attempt;
 mod attempt_recorder;
@@ -31,6 +32,7 @@ mod keyed;
 mod latency_histogram;
 mod methods;
 mod overloaded;
+mod own_server;
 mod race;
 mod refusals;
 mod resilient_call;

@@ -1,6 +1,9 @@
 //! The client for calls to the workers of a registry.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use rpcnet::{
@@ -14,6 +17,7 @@ use super::{
     call_report::{CallReport, ReportCallback},
     hedge::Hedge,
     methods::Methods,
+    own_server::OwnServer,
     resilient_call::ResilientCall,
     select::WorkerSelection,
     settings::{CallPolicy, Resilience},
@@ -168,6 +172,7 @@ pub struct ResilientClient {
     pub(super) options: CallOptions,
     pub(super) policy: CallPolicy,
     report_callback: Option<ReportCallback>,
+    pub(super) own_server: Arc<OnceLock<OwnServer>>,
 }
 
 /// The state that clones of a client share.
@@ -193,7 +198,7 @@ impl ResilientClient {
     pub fn new(registry: WorkerRegistry) -> Self {
         let shared = ClientShared::new(registry, None, Arc::new(Methods::new(Resilience::default())));
         let (options, policy) = (CallOptions::new(), CallPolicy::default());
-        Self { shared: Arc::new(shared), options, policy, report_callback: None }
+        Self { shared: Arc::new(shared), options, policy, report_callback: None, own_server: Arc::default() }
     }
 
     /// Returns a client for the workers whose tags match `selector`, for example `role=worker,zone in (eu-1, eu-2)`. See
@@ -287,7 +292,8 @@ impl ResilientClient {
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_budgets(&self) -> Self {
-        self.resilience(self.shared.methods.settings)
+        // New HTTP calls must not reach a draining server.
+        Self { own_server: Arc::default(), ..self.resilience(self.shared.methods.settings) }
     }
 
     /// Returns whether the node is a worker of the registry, and matches the selector. For `rpcnet-http`.
@@ -429,6 +435,11 @@ impl CallInvoker for ResilientClient {
     #[inline]
     fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
         async move {
+            if let Some(server) = self.own_server.get()
+                && let Some(worker) = self.only_own_worker(server, &request)
+            {
+                return Box::pin(self.invoke_own(server, worker, request)).await;
+            }
             if let Some(callback) = &self.report_callback {
                 // Boxed, because most clients have no callback.
                 return Box::pin(self.run_and_report(callback, request)).await;

@@ -254,6 +254,18 @@ impl ServerHandle {
         calls.invoke(peer, identity, request, is_listening).await
     }
 
+    /// Calls the server for its own process, also during a drain, so that its accepted calls can finish. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub async fn invoke_own(
+        &self,
+        peer: Peer,
+        identity: Option<Identity>,
+        request: Request,
+    ) -> Result<Response, Status> {
+        let calls = self.channel.local_calls.get().ok_or_else(not_serving)?;
+        calls.invoke_own(peer, identity, request).await
+    }
+
     /// Returns whether an access rule rejects each call of `method` by this client. For `rpcnet-http`, which then reads no body.
     #[doc(hidden)]
     pub fn forbids(&self, method: &str, identity: Option<&Identity>) -> bool {

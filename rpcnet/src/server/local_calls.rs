@@ -1,4 +1,4 @@
-//! Accepts the calls that a gateway in this process makes on behalf of its clients.
+//! Accepts the calls that a gateway in this process makes on behalf of its clients, and those of a draining worker to itself.
 //!
 //! They have no connection, which would cost more than a short handler. This file applies the limits of one: it reserves memory,
 //! limits the size of messages, and delays the drain.
@@ -69,26 +69,54 @@ impl LocalCalls {
         request: Request,
         accepts_replays: impl FnOnce() -> bool,
     ) -> Result<Response, Status> {
-        let now = Instant::now();
-        let name = request.name.clone();
-
         // The call counts as running before the check, so that a drain which starts in between waits for it.
         let is_stopped = self.is_stopped.subscribe();
         let is_replay_only = self.drain_notice.is_draining();
         let is_accepted = !is_replay_only || request.request_id.is_some() && accepts_replays();
         let dispatcher = self.dispatcher.upgrade().filter(|_| is_accepted).ok_or_else(not_serving)?;
 
-        let peer = Arc::new(PeerInfo {
+        let peer = PeerInfo { is_replay_only, ..self.peer_info(peer, identity) };
+        self.run(dispatcher, peer, request, is_stopped).await
+    }
+
+    /// Runs a call of a client in this process, until the server has stopped.
+    pub(super) async fn invoke_own(
+        &self,
+        peer: Peer,
+        identity: Option<Identity>,
+        mut request: Request,
+    ) -> Result<Response, Status> {
+        let is_stopped = self.is_stopped.subscribe();
+        let dispatcher =
+            self.dispatcher.upgrade().filter(|_| !*is_stopped.borrow()).ok_or_else(not_serving)?;
+
+        request.adapt_to(&dispatcher.methods)?;
+        self.run(dispatcher, self.peer_info(peer, identity), request, is_stopped).await
+    }
+
+    fn peer_info(&self, peer: Peer, identity: Option<Identity>) -> PeerInfo {
+        PeerInfo {
             address: peer.socket_addr(),
             identity,
             subject: None,
-            accepted_at: Some(now.into_std()),
+            accepted_at: Some(Instant::now().into_std()),
             connection: 0,
             drain_notice: Some(self.drain_notice.clone()),
-            is_replay_only,
+            is_replay_only: false,
             http_caller: None,
-        });
-        let call = self.receive(&dispatcher, peer, request, now, is_stopped);
+        }
+    }
+
+    async fn run(
+        &self,
+        dispatcher: Arc<RequestDispatcher>,
+        peer: PeerInfo,
+        request: Request,
+        is_stopped: watch::Receiver<bool>,
+    ) -> Result<Response, Status> {
+        let now = peer.accepted_at.map_or_else(Instant::now, Instant::from_std);
+        let name = request.name.clone();
+        let call = self.receive(&dispatcher, Arc::new(peer), request, now, is_stopped);
         let call = call.map_err(|status| status.with_context(&name))?;
 
         let result = call.run(dispatcher, now).await.and_then(limit_response);

@@ -1,4 +1,4 @@
-//! Runs the example program with an OTLP receiver.
+//! Runs the example program and an `App` with an OTLP receiver.
 
 use std::sync::mpsc;
 
@@ -7,19 +7,27 @@ use opentelemetry_proto::tonic::{
     collector::trace::v1::ExportTraceServiceRequest, trace::v1::span::SpanKind,
 };
 use prost::Message;
+use rpcnet::prelude::*;
+use rpcnet_app::App;
 use tokio::{net::TcpListener, process::Command};
 
 use crate::{Value, attribute, text, tree};
 
-#[tokio::test]
-async fn a_call_over_three_hops_arrives_as_one_trace() {
+/// Starts a receiver, and returns its URL and its batches.
+async fn start_receiver() -> (String, mpsc::Receiver<ExportTraceServiceRequest>) {
     let (sender, batches) = mpsc::channel();
     let receive = move |body: Bytes| async move {
-        sender.send(ExportTraceServiceRequest::decode(body).unwrap()).unwrap();
+        sender.send(ExportTraceServiceRequest::decode(body).expect("it is OTLP")).expect("the test runs");
     };
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let endpoint = format!("http://{}", listener.local_addr().expect("it is bound"));
     tokio::spawn(axum::serve(listener, Router::new().route("/v1/traces", post(receive))).into_future());
+    (endpoint, batches)
+}
+
+#[tokio::test]
+async fn a_call_over_three_hops_arrives_as_one_trace() {
+    let (endpoint, batches) = start_receiver().await;
 
     // The environment of the test could select a proxy or a sampler.
     let mut program = Command::new(env!("CARGO_BIN_EXE_traced-shop"));
@@ -44,4 +52,65 @@ async fn a_call_over_three_hops_arrives_as_one_trace() {
             spans.iter().find(|span| span.events.iter().any(|event| event.name == message)).expect(message);
         assert_eq!((&*span.name, span.kind()), (method, SpanKind::Server));
     }
+}
+
+#[rpc_trait]
+trait Stock {
+    async fn count(&self) -> rpcnet::Result<u32> {
+        Ok(1)
+    }
+}
+
+impl Stock for () {}
+
+/// A worker that calls itself, and has no code for traces.
+#[tokio::test]
+#[ignore = "another test starts it as a process"]
+async fn app_program() -> rpcnet::Result<()> {
+    let app = App::from_env()?.bind().await?;
+    let (stock, server) = (StockClient::new(app.client()), app.server().ok_or("no server")?.handle());
+
+    // Stopping the server itself saves the time of the notice.
+    let call = async move {
+        stock.count().await.expect("the worker serves");
+        server.drain(std::time::Duration::ZERO).await;
+    };
+    app.service(StockServer::new(())).task(call).run_until(std::future::pending()).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_app_follows_the_standard_variables() {
+    let (endpoint, batches) = start_receiver().await;
+    let run = async |name, value| {
+        let mut program = Command::new(std::env::current_exe().unwrap());
+        program.args(["otlp::app_program", "--exact", "--ignored", "--nocapture"]).env_clear();
+        program.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).env(name, value).output().await.unwrap()
+    };
+
+    let output = run("OTEL_SERVICE_NAME", "stock").await;
+    let resources = Vec::from_iter(batches.try_iter().flat_map(|batch| batch.resource_spans));
+    assert!(
+        format!("{:?}", resources.first().map(|first| &first.resource)).contains("\"stock\""),
+        "{output:?}"
+    );
+
+    let scopes = resources.into_iter().flat_map(|resource| resource.scope_spans);
+    let spans = Vec::from_iter(scopes.flat_map(|scope| scope.spans));
+    assert_eq!(
+        tree(&spans, &[]),
+        ["Stock/count internal OK", "  Stock/count client OK", "    Stock/count server OK"]
+    );
+
+    for (name, value) in [
+        ("OTEL_SDK_DISABLED", "true"),
+        ("OTEL_TRACES_EXPORTER", "none"),
+        ("OTEL_TRACES_SAMPLER", "always_off"),
+    ] {
+        assert!(run(name, value).await.status.success());
+        assert_eq!(batches.try_iter().count(), 0, "{name}");
+    }
+
+    let output = run("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc").await;
+    assert!(String::from_utf8_lossy(&output.stderr).contains("only `http/protobuf`"), "{output:?}");
 }

@@ -1,0 +1,135 @@
+//! The futures of the program that run beside the app: tasks, jobs and servers.
+
+use std::{
+    fmt,
+    future::poll_fn,
+    panic::{AssertUnwindSafe, Location, catch_unwind},
+    pin::pin,
+    task::Poll,
+};
+
+use rpcnet::transport::BoxFuture;
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep_until, timeout_at},
+};
+use tracing::error;
+
+/// A future that completes when a job must end.
+pub(crate) type Stop = BoxFuture<'static, ()>;
+
+/// A future of the program, before its start.
+pub(crate) struct Job {
+    /// Names the job in logs and errors, by its kind and the place at which the program has added it.
+    name: String,
+    start: Box<dyn FnOnce(Stop) -> BoxFuture<'static, Result<(), String>> + Send>,
+}
+
+impl Job {
+    #[track_caller]
+    pub(crate) fn new<F, E>(kind: &str, start: impl FnOnce(Stop) -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        Self {
+            name: format!("the {kind} from {}", Location::caller()),
+            start: Box::new(|stop| Box::pin(async { start(stop).await.map_err(|error| error.to_string()) })),
+        }
+    }
+
+    /// Logs an error or a panic, and returns it.
+    async fn run(self, stop: Stop) -> Result<(), String> {
+        let cause = match catch_panic((self.start)(stop)).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => format!("{} has failed: {error}", self.name),
+            Err(panic) => format!("{} has panicked: {panic}", self.name),
+        };
+
+        error!("{cause}");
+        Err(cause)
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+/// Jobs that run, and stop together. Dropping this cancels them.
+pub(crate) struct RunningJobs {
+    tasks: JoinSet<()>,
+    /// The name of each job, and a handle that shows whether it has ended.
+    names: Vec<(String, tokio::task::AbortHandle)>,
+    stop_at: watch::Sender<Option<Instant>>,
+}
+
+impl RunningJobs {
+    /// Spawns the jobs. `on_failure` gets the cause for each one that fails or panics.
+    pub(crate) fn start(jobs: Vec<Job>, on_failure: impl Fn(String) + Clone + Send + 'static) -> Self {
+        let mut running =
+            Self { tasks: JoinSet::new(), names: Vec::new(), stop_at: watch::Sender::new(None) };
+
+        for job in jobs {
+            let (name, on_failure) = (job.name.clone(), on_failure.clone());
+            let run = job.run(Box::pin(wait_for_stop(running.stop_at.subscribe())));
+
+            let handle = running.tasks.spawn(async move { run.await.unwrap_or_else(on_failure) });
+            running.names.push((name, handle));
+        }
+        running
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// Completes the future `stop` of each job at this time.
+    pub(crate) fn stop_at(&self, time: Instant) {
+        self.stop_at.send_replace(Some(time));
+    }
+
+    /// Waits until the jobs have ended. At the deadline, cancels the remaining ones and returns an error that names them.
+    pub(crate) async fn join(mut self, deadline: Instant) -> Result<(), String> {
+        let _ = timeout_at(deadline, async { while self.tasks.join_next().await.is_some() {} }).await;
+
+        let remaining = self.names.iter().filter(|(_, handle)| !handle.is_finished());
+        let remaining = Vec::from_iter(remaining.map(|(name, _)| name.clone()));
+        if remaining.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "{} did not end in time after `stop` (limit: RPCNET_DRAIN_SECONDS)",
+            remaining.join(" and ")
+        ))
+    }
+
+    /// Cancels the jobs, and waits until their futures are dropped.
+    pub(crate) async fn cancel(mut self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+async fn wait_for_stop(mut stop_at: watch::Receiver<Option<Instant>>) {
+    let time = stop_at.wait_for(Option::is_some).await.ok().and_then(|time| *time);
+    if let Some(time) = time {
+        sleep_until(time).await;
+    }
+}
+
+/// Returns the message of a panic as an error.
+pub(crate) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, String> {
+    let mut future = pin!(future);
+
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+        Ok(poll) => poll.map(Ok),
+        Err(panic) => {
+            let text = panic.downcast_ref::<&str>().copied();
+            let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+            Poll::Ready(Err(text.unwrap_or("no message").to_owned()))
+        }
+    })
+    .await
+}

@@ -1,0 +1,174 @@
+//! The order in which the parts of an app start and stop.
+//!
+//! | start | stop |
+//! |---|---|
+//! | 1. the jobs | 1. the tasks |
+//! | 2. the readiness checks, until they pass | 2. the RPC server and the program's servers, after the notice |
+//! | 3. the RPC server | 3. the node, the HTTP port and the jobs |
+//! | 4. the program's servers and the tasks | |
+
+use std::{pin::pin, time::Duration};
+
+use rpcnet::{DrainReport, ServerHandle};
+use rpcnet_cluster::{ClusterMembership, ResilientClient, membership::DRAINING_TAG};
+use rpcnet_http::HttpServer;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
+use tracing::{info, warn};
+
+use crate::{
+    error::StartError,
+    jobs::{Job, RunningJobs},
+    readiness::Checks,
+    worker::Worker,
+};
+
+/// The time that the HTTP port has to send its last responses, after all calls have ended.
+const HTTP_GRACE: Duration = Duration::from_secs(2);
+
+/// The time that jobs have after the drain timeout. The node can need 3 s of it to leave.
+const JOB_GRACE: Duration = Duration::from_secs(5);
+
+/// The time that a node waits for the response of its seed before it leaves.
+const JOIN_GRACE: Duration = Duration::from_millis(500);
+
+/// The parts that each app has.
+#[derive(Debug)]
+pub(crate) struct Parts {
+    pub(crate) node: ClusterMembership,
+    pub(crate) http: HttpServer,
+    pub(crate) client: ResilientClient,
+    pub(crate) drain_timeout: Duration,
+}
+
+/// The work of the program besides its services.
+#[derive(Debug, Default)]
+pub(crate) struct Background {
+    pub(crate) tasks: Vec<Job>,
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) servers: Vec<Job>,
+    pub(crate) checks: Checks,
+}
+
+/// The first failure of a job or server.
+type Failure = watch::Sender<Option<String>>;
+
+impl Parts {
+    /// Serves until `stop` completes or a job fails, and shuts down.
+    pub(crate) async fn run(
+        &self,
+        worker: Option<Worker>,
+        mut background: Background,
+        stop: impl Future<Output = ()>,
+    ) -> Result<DrainReport, StartError> {
+        let failure = Failure::new(None);
+        let jobs = RunningJobs::start(std::mem::take(&mut background.jobs), recorder(&failure));
+
+        let mut failures = failure.subscribe();
+        let mut stop = pin!(async {
+            tokio::select! {
+                biased;
+                () = stop => {}
+                _ = failures.wait_for(Option::is_some) => {}
+            }
+        });
+
+        let is_ready = tokio::select! {
+            biased;
+            () = background.checks.wait_until_passed(&self.node) => true,
+            () = &mut stop => false,
+        };
+        let (report, deadline) = match worker {
+            _ if !is_ready => (DrainReport::default(), Instant::now() + self.drain_timeout),
+            Some(worker) => {
+                let serve = |server| self.serve(Some(server), background, stop, &failure);
+                Box::pin(worker.serve_during(&self.node, &self.http, serve)).await
+            }
+            None => Box::pin(self.serve(None, background, stop, &failure)).await,
+        };
+
+        jobs.stop_at(Instant::now());
+        let (joined, ()) = tokio::join!(jobs.join(deadline + JOB_GRACE), self.close());
+        joined.inspect_err(|cause| tracing::error!("{cause}")).unwrap_or_else(recorder(&failure));
+
+        #[cfg(feature = "otel")]
+        crate::traces::flush().await;
+
+        failure.send_replace(None).map_or(Ok(report), |cause| Err(StartError::Job { cause }))
+    }
+
+    /// Leaves the cluster, and closes the HTTP port.
+    pub(crate) async fn close(&self) {
+        leave(&self.node).await;
+        self.http.shutdown(HTTP_GRACE).await;
+    }
+
+    /// Runs the servers, tasks and checks of the program until `stop`, and drains. Also returns the deadline of the drain.
+    async fn serve(
+        &self,
+        server: Option<ServerHandle>,
+        Background { tasks, servers, mut checks, .. }: Background,
+        stop: impl Future<Output = ()>,
+        failure: &Failure,
+    ) -> (DrainReport, Instant) {
+        let servers = RunningJobs::start(servers, recorder(failure));
+        let tasks = RunningJobs::start(tasks, drop);
+
+        // The program can stop the server through its handle.
+        let stopped = async { Some(server.as_ref()?.stopped().await) };
+        let early_report = tokio::select! {
+            () = stop => None,
+            Some(report) = stopped => Some(report),
+            never = checks.repeat(&self.node) => match never {},
+        };
+        tasks.cancel().await;
+
+        let notice_end = Instant::now() + ClusterMembership::DRAIN_NOTICE;
+        let deadline = notice_end + self.drain_timeout;
+        servers.stop_at(notice_end);
+        let finish_servers = self.finish_servers(servers, notice_end, deadline);
+
+        let Some(server) = server.filter(|_| early_report.is_none()) else {
+            finish_servers.await;
+            return (early_report.unwrap_or_default(), deadline);
+        };
+
+        info!(timeout = ?self.drain_timeout, "worker is shutting down");
+        self.client.use_draining_server(server.clone(), self.node.call_identity());
+
+        // The last requests of the program's servers can still call the RPC server.
+        let finish_servers = server.clone().before_stop(finish_servers);
+        let (report, ()) = tokio::join!(self.node.drain(&server, self.drain_timeout), finish_servers);
+        (report, deadline)
+    }
+
+    async fn finish_servers(&self, servers: RunningJobs, notice_end: Instant, deadline: Instant) {
+        if servers.is_empty() {
+            return;
+        }
+
+        // Makes `/readyz` fail in an app without a drain, so that a load balancer stops sending requests.
+        let _ = self.node.set_tag(DRAINING_TAG, "yes").await;
+        sleep_until(notice_end).await;
+
+        // An open page of a mounted service would keep its server from ending.
+        let (joined, ()) = tokio::join!(servers.join(deadline), self.http.shutdown(HTTP_GRACE));
+        if let Err(cause) = joined {
+            warn!("{cause}");
+        }
+    }
+}
+
+/// Returns a function that records a failure, unless there was one before.
+fn recorder(failure: &Failure) -> impl Fn(String) + Clone + Send + use<> {
+    let failure = failure.clone();
+    move |cause| failure.send_modify(|first| _ = first.get_or_insert(cause))
+}
+
+/// A node that has no response from its seed yet could not notify it, and would count as failed.
+pub(crate) async fn leave(node: &ClusterMembership) {
+    let _ = timeout(JOIN_GRACE, node.joined()).await;
+    node.leave().await;
+}

@@ -1,0 +1,104 @@
+//! The RPC server of an app: its slots, its access rules and its announcement.
+
+use rpcnet::{DrainReport, Server, ServerHandle};
+use rpcnet_cluster::{ClusterMembership, membership::DRAINING_TAG};
+use rpcnet_http::HttpServer;
+use tracing::{info, warn};
+
+use crate::error::StartError;
+
+/// The parts that only an app with a server has.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    pub(crate) server: Server,
+    clients: Clients,
+    _membership: LeaveOnDrop,
+}
+
+/// The identities that the ports of a worker give to their clients.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Clients {
+    /// The RPC port has TLS.
+    WithCertificates,
+    /// Only the HTTP port has tokens or TLS.
+    IdentifiedByHttp,
+    /// There are no identities, and only programs on this host can connect.
+    AnonymousOnThisHost,
+    Anonymous,
+}
+
+/// Ends a node with its server. The HTTP port would otherwise keep the node running, and clients would call a closed port.
+#[derive(Debug)]
+struct LeaveOnDrop(ClusterMembership);
+
+impl Worker {
+    pub(crate) fn new(server: Server, node: &ClusterMembership, clients: Clients) -> Self {
+        Self { server, clients, _membership: LeaveOnDrop(node.clone()) }
+    }
+
+    pub(crate) fn add_slots(&mut self, slots: &[(String, usize, Vec<String>)]) -> Result<(), StartError> {
+        for (name, count, methods) in slots {
+            self.server
+                .slots(name, *count, methods.iter().map(String::as_str))
+                .map_err(StartError::Server)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {
+        for (methods, callers) in rules {
+            self.server.allow(methods, callers.iter().map(String::as_str)).map_err(StartError::Server)?;
+        }
+
+        match self.clients {
+            _ if rules.is_empty() => {}
+            Clients::WithCertificates => {}
+            Clients::IdentifiedByHttp => self.server.apply_rules_after_layers(false),
+            Clients::AnonymousOnThisHost => {
+                self.server.apply_rules_after_layers(true);
+                warn!(
+                    "the access rules are off for callers without an identity, so all programs on this host can call all \
+                     methods unless a layer rejects them; set RPCNET_SECURITY"
+                );
+            }
+            Clients::Anonymous => return Err(StartError::RulesWithoutTls),
+        }
+        Ok(())
+    }
+
+    /// Announces the services, and serves while `lifetime` runs. It must stop the server.
+    pub(crate) async fn serve_during<F: Future<Output = (DrainReport, T)>, T>(
+        self,
+        node: &ClusterMembership,
+        http: &HttpServer,
+        lifetime: impl FnOnce(ServerHandle) -> F,
+    ) -> (DrainReport, T) {
+        let Self { server, _membership, .. } = self;
+
+        // In this order, no client sees a worker that accepts calls and has not announced its services.
+        node.announce_services(&server).await;
+        node.remove_tag(DRAINING_TAG).await;
+        info!(
+            services = ?server.service_names(),
+            rpc = %server.local_addr(),
+            gossip = %node.local_addr(),
+            http = %http.local_addr(),
+            "worker is ready"
+        );
+
+        let lifetime = lifetime(server.handle());
+        let ((), output) = tokio::join!(server.serve(), lifetime);
+        info!(calls_aborted = output.0.calls_aborted, "worker has stopped");
+        output
+    }
+}
+
+impl Drop for LeaveOnDrop {
+    fn drop(&mut self) {
+        // Without a runtime, the node has stopped too.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let node = self.0.clone();
+            runtime.spawn(async move { node.leave().await });
+        }
+    }
+}

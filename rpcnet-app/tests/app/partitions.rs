@@ -1,0 +1,70 @@
+//! Apps in a slow or divided network.
+
+use std::time::Duration;
+
+use rpcnet::{prelude::*, schema::Schema};
+use rpcnet_cluster::{Balancer, reason::QUORUM_LOST};
+use tokio::{sync::mpsc, time::sleep};
+
+use crate::support::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[tokio::test(start_paused = true)]
+async fn the_minority_rejects_writes_until_it_has_reconciled_with_its_client() {
+    let (network, (merge, mut merged)) = (TestNetwork::new(), mpsc::unbounded_channel());
+    let mut workers = Vec::new();
+    for number in 1..=3 {
+        let merge = merge.clone();
+        let settings = network.app(number, &[]).quorum_gate().reconcile(move |client, back| {
+            let merge = merge.clone();
+            async move {
+                let mut counts = Vec::new();
+                for worker in
+                    client.registry().workers().into_iter().filter(|worker| back.contains(&worker.id))
+                {
+                    counts.push(InventoryClient::new(worker).count().await.unwrap());
+                }
+                counts.sort_unstable();
+                merge.send((number, counts)).unwrap();
+            }
+        });
+
+        let worker = settings.bind().await.unwrap().service(InventoryServer::new(Stock(number.into())));
+        workers.push(RunningApp::start(worker).await);
+    }
+
+    let channel =
+        Channel::builder(&workers[2].rpc).transport(network.0.host(TestNetwork::ip(9))).connect_lazy();
+    let third = InventoryClient::new(channel.clone());
+    sleep(MINUTE).await;
+    third.reserve(Uuid::new_v4()).await.unwrap();
+
+    network.0.partition(&[1, 2].map(TestNetwork::ip), &[TestNetwork::ip(3)]);
+    sleep(MINUTE).await;
+    assert_eq!(third.reserve(Uuid::new_v4()).await.unwrap_err().reason(), Some(QUORUM_LOST));
+    assert_eq!(third.count().await.unwrap(), 3);
+    channel.call(Schema::METHOD, "").await.expect("the command `rpcnet` can examine the worker");
+
+    network.0.heal();
+    sleep(MINUTE).await;
+    third.reserve(Uuid::new_v4()).await.unwrap();
+
+    let merges = Vec::from_iter(std::iter::from_fn(|| merged.try_recv().ok()));
+    assert!(merges.contains(&(3, vec![1, 2])), "{merges:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_connect_timeout_is_a_setting() {
+    let network = TestNetwork::new();
+    let worker = network.app(1, &[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+    let _worker = RunningApp::start(worker).await;
+
+    let balancer = Balancer::default().connect_timeout(Duration::from_millis(70));
+    let client = network.app(2, &[]).balancing(balancer).join().await.unwrap().client();
+    sleep(MINUTE).await;
+
+    network.0.disconnect(TestNetwork::ip(1), TestNetwork::ip(2));
+    let error = InventoryClient::new(client.registry().workers().remove(0)).count().await.unwrap_err();
+    assert_contains(error, &["no response within 70ms (limit: connect_timeout)"]);
+}

@@ -1,0 +1,75 @@
+//! Sends the calls of a draining worker to its own server if no other worker can take them.
+//!
+//! A draining worker gets no calls. But a handler that it has accepted can need another service of the same process, and the
+//! last worker of a cluster has no other place for this call.
+
+use rpcnet::{Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer};
+use tokio::time::Instant;
+
+use super::resilient_client::ResilientClient;
+use crate::registry::Worker;
+
+/// The server of this process, during its drain.
+#[derive(Debug)]
+pub(super) struct OwnServer {
+    handle: ServerHandle,
+    /// The identity that the server would see on a connection from this process.
+    identity: Option<Identity>,
+}
+
+impl ResilientClient {
+    /// Lets this client, and those that are derived from it, call the server of this process during its drain. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn use_draining_server(&self, handle: ServerHandle, identity: Option<Identity>) {
+        self.own_server.get_or_init(|| OwnServer { handle, identity });
+    }
+
+    /// Returns the entry of this process if it is the only worker that can take the call.
+    pub(super) fn only_own_worker(&self, server: &OwnServer, request: &Request) -> Option<Worker> {
+        let own_id = self.registry().balancer().own_node?;
+        let (snapshot, selector) = (self.registry().snapshot(), self.shared.selection.selector());
+
+        let has_method = |worker: &&Worker| {
+            worker.may_serve(&request.name)
+                && !worker.endpoint().lacks_method(request.method)
+                && selector.is_none_or(|selector| selector.matches(&worker.tags))
+        };
+        let (mut own, others): (Vec<_>, Vec<_>) =
+            snapshot.workers.iter().filter(has_method).partition(|worker| worker.id == own_id);
+
+        // Another draining worker can have the record of a keyed call.
+        let needs_handover = request.request_id.is_some() && server.handle.keyed_gauge().has_own_records();
+        let is_alone =
+            others.iter().all(|other| other.is_starting() || other.is_draining() && !needs_handover);
+        own.pop().filter(|_| is_alone).cloned()
+    }
+
+    /// Makes one attempt, without a connection.
+    pub(super) async fn invoke_own(
+        &self,
+        server: &OwnServer,
+        worker: Worker,
+        mut request: Request,
+    ) -> Result<Response, Status> {
+        let (now, request_ids) = (Instant::now(), &self.shared.request_ids);
+        request.options = std::mem::take(&mut request.options).or(&self.options);
+
+        // The server rejects a request id that has gone to another worker before.
+        let id = request.tracking_id();
+        let first_sent_at = request.options.get_first_sent_at();
+        let prior = id
+            .and_then(|id| request_ids.record_attempt(now.into_std(), id, worker.instance(), first_sent_at));
+        request.prior_attempt = prior;
+
+        let mut timer = CallTimer::start(&mut request, now);
+        let result = server.handle.invoke_own(worker.addr.into(), server.identity.clone(), request).await;
+        timer.finish(result.as_ref());
+
+        if let (Some(id), None, Err(status)) = (id, prior, &result)
+            && status.executed() == Executed::No
+        {
+            request_ids.forget(id);
+        }
+        result
+    }
+}
