@@ -74,7 +74,7 @@ class Encoding(unittest.TestCase):
             return [re.sub("[ `]", "", line).strip("|").upper().split("|") for line in lines]
 
         # The reasons of the cluster crate and the unused number 20 are not in the protocol's table.
-        reasons = [reason for reason in Reason if reason.value not in (15, 16, 20, 23)]
+        reasons = [reason for reason in Reason if reason.value not in (15, 16, 20, 23, 27)]
         enums = {"kinds": Kind, "flags": Flag, "codes": Code, "reasons": reasons, "executed": Executed}
         for table, numbers in enums.items():
             with self.subTest(table):

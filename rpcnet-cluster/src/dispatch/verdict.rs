@@ -131,6 +131,8 @@ impl Verdict {
             }
             (Reason::TooManyCalls | Reason::Overloaded | QUORUM_LOST, true) => Self::UNKNOWN,
             (Reason::Panicked, _) => Self::CRASHED,
+            // A retry on each other worker would multiply the quota.
+            (Reason::QuotaExceeded, _) => Self { health: Ending::Unrelated, ..Self::FINAL },
 
             // These describe the record of a request id. A new worker rejects many retries, because it has no records.
             (
@@ -233,6 +235,7 @@ mod tests {
         StoreUnavailable        n    Always        Budget      Failed          ---  -
         StoreUnavailable        uy   IfSafe        Budget      Failed          ---  Error
         StoreUnavailable+delay  nuy  Elsewhere     Budget      Failed          ---  Error
+        QuotaExceeded           nuy  Never         Budget      Unrelated       ---  -
         NoWorkers               nuy  Never         Budget      Failed          ---  -
         QuorumLost              n    Always        Budget      Failed          ---  -
         QuorumLost              uy   IfSafe        Budget      Failed          ---  Error
@@ -277,6 +280,7 @@ mod tests {
             OutcomeUnknown,
             DedupWindowExceeded,
             StoreUnavailable,
+            QuotaExceeded,
         ];
         let status = |reason| Status::new(reason, executed, "");
         let with_delay = |reason| status(reason).with_retry_after(Duration::from_millis(100));

@@ -308,6 +308,11 @@ pub enum Reason {
     ///
     /// This attempt did not run, but an earlier one may have. Retry later with the same request id, and check the server's store.
     StoreUnavailable,
+    /// The caller has used up its quota, such as a rate limit. Only layers of the program return it.
+    ///
+    /// The method did not run. Unlike after `Overloaded`, clients neither retry the call nor avoid the server. Make fewer calls, or
+    /// wait for [`Status::retry_after`].
+    QuotaExceeded,
     /// A reason that this crate does not define, with its number on the wire. It comes from another crate, such as
     /// `rpcnet_cluster::reason::QUORUM_LOST`, or from a later version.
     Other(u8),
@@ -315,7 +320,7 @@ pub enum Reason {
 
 impl Reason {
     /// The numbers on the wire. They are part of the protocol: new ones can be added, but existing ones must not change.
-    const WIRE: [(Reason, u8); 23] = [
+    const WIRE: [(Reason, u8); 24] = [
         (Reason::Unspecified, 0),
         (Reason::ConnectFailed, 1),
         (Reason::ConnectionLost, 2),
@@ -339,6 +344,7 @@ impl Reason {
         (Reason::OutcomeUnknown, 24),
         (Reason::DedupWindowExceeded, 25),
         (Reason::StoreUnavailable, 26),
+        (Reason::QuotaExceeded, 28),
     ];
 
     pub(crate) fn to_wire(self) -> u8 {
@@ -366,7 +372,9 @@ impl Reason {
                 Code::InvalidArgument
             }
             Reason::UndecodableResponse | Reason::UndecodableItem | Reason::Panicked => Code::Internal,
-            Reason::MessageTooLarge | Reason::TooManyCalls | Reason::Overloaded => Code::ResourceExhausted,
+            Reason::MessageTooLarge | Reason::TooManyCalls | Reason::Overloaded | Reason::QuotaExceeded => {
+                Code::ResourceExhausted
+            }
             Reason::DeadlineExceeded => Code::DeadlineExceeded,
             Reason::AlreadyCompleted => Code::AlreadyExists,
             Reason::Unauthenticated => Code::Unauthenticated,

@@ -168,7 +168,8 @@ class Rules(Scenario):
         self.check([node], KEYED, {"error": "RpcError", "executed": "no", "reason": "Overloaded", "status": 429})
 
     def test_does_not_retry_a_lasting_failure(self):
-        for status, reason, executed in [(401, "Unauthenticated", "no"), (422, "RequestIdReused", "no"), (500, "Panicked", "yes")]:
+        rejections = [(401, "Unauthenticated", "no"), (422, "RequestIdReused", "no"), (429, "QuotaExceeded", "no")]
+        for status, reason, executed in [*rejections, (500, "Panicked", "yes")]:
             nodes = [self.node(fail(status, reason, executed)), self.node(ok(7))]
             self.check(nodes, KEYED, {"error": "RpcError", "reason": reason, "executed": executed})
 

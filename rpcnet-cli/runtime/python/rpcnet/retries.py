@@ -14,7 +14,7 @@ _PAUSE_MAX = 1.0
 
 def is_transient(error: RpcError) -> bool:
     has_run = isinstance(error, MethodError) and error.executed == "yes"
-    return error.status in _TRANSIENT_STATUSES and not has_run
+    return error.status in _TRANSIENT_STATUSES and not has_run and error.reason != "QuotaExceeded"
 
 
 @dataclass

@@ -9,7 +9,7 @@ const PAUSE_MAX = 1000;
 
 export function isTransient(error: RpcError): boolean {
   const hasRun = error instanceof MethodError && error.executed === "yes";
-  return TRANSIENT_STATUSES.includes(error.status) && !hasRun;
+  return TRANSIENT_STATUSES.includes(error.status) && !hasRun && error.reason !== "QuotaExceeded";
 }
 
 export interface Node {
