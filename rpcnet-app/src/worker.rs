@@ -32,7 +32,12 @@ pub(crate) enum Clients {
 struct LeaveOnDrop(ClusterMembership);
 
 impl Worker {
-    pub(crate) fn new(server: Server, node: &ClusterMembership, clients: Clients) -> Self {
+    pub(crate) fn new(mut server: Server, node: &ClusterMembership, clients: Clients) -> Self {
+        // Each program on this host can call all methods anyway.
+        if matches!(clients, Clients::AnonymousOnThisHost) {
+            server.trust_anonymous_on_behalf();
+        }
+
         Self { server, clients, _membership: LeaveOnDrop(node.clone()) }
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct AccessPolicy {
     pub(crate) monitors: Option<Vec<IdentityPattern>>,
     /// The name of a token that counts as one of the `monitors`.
     pub(crate) monitoring_token: Option<&'static str>,
+    /// Whether calls are forwarded on behalf of their clients.
+    pub(crate) forwards_identities: bool,
     /// The name of a token that allows no calls.
     pub(crate) read_only_token: Option<&'static str>,
 }
@@ -65,6 +67,15 @@ impl Caller {
             "this client may not monitor: its identity ({identity}) is not in `HttpServerBuilder::allow_monitoring`"
         );
         Err(Status::new(Reason::PermissionDenied, Executed::No, message))
+    }
+
+    /// Returns the identity on whose behalf a call is forwarded. Without one, the call would have the permissions of this node.
+    pub(crate) fn forwarded_identity(&self) -> Result<&Identity, Status> {
+        self.identity.as_ref().ok_or_else(|| {
+            let message = "anonymous call rejected: this node forwards calls on behalf of their clients \
+                           (`HttpServerBuilder::forward_identities`); send a token or a client certificate";
+            Status::new(Reason::Unauthenticated, Executed::No, message)
+        })
     }
 
     /// Checks that the client may call a server that rejects RPC clients without credentials.

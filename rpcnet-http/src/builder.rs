@@ -90,7 +90,8 @@ impl HttpServerBuilder {
     /// Restricts calls of methods to these identities or [patterns](rpcnet::transport::IdentityPattern). Other accepted clients
     /// can only read the metrics, the page and the OpenAPI document. An empty list disables calls. Default: all accepted clients.
     ///
-    /// **Workers see a forwarded call as a call of this node**, with all its permissions.
+    /// **Workers see a forwarded call as a call of this node**, with all its permissions, unless you set
+    /// [`forward_identities`](Self::forward_identities).
     ///
     /// # Errors
     ///
@@ -153,6 +154,15 @@ impl HttpServerBuilder {
     /// `Schema::default()` disables forwarding. A worker still routes keyed calls of its own methods to the worker of their key.
     pub fn forwarded_services(mut self, schema: Schema) -> Self {
         self.forwarded.get_or_insert_default().services.extend(schema.services);
+        self
+    }
+
+    /// Forwards each call [on behalf of](rpcnet::CallOptions::on_behalf_of) its HTTP client, and rejects those of anonymous ones. The
+    /// access rules and the handlers of the workers then see the client instead of this node. Default: off.
+    ///
+    /// The workers must list this node in [`allow_on_behalf`](rpcnet::ServerBuilder::allow_on_behalf).
+    pub fn forward_identities(mut self) -> Self {
+        self.access.forwards_identities = true;
         self
     }
 

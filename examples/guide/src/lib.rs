@@ -29,6 +29,7 @@ mod readme;
 mod recipes;
 mod return_types;
 mod streams;
+mod tenants;
 mod testing;
 mod tls;
 mod transports;

@@ -17,4 +17,5 @@ mod slots;
 #[cfg(unix)]
 mod stores;
 mod support;
+mod tenants;
 mod workers;

@@ -105,6 +105,7 @@ async fn invoke_here(process: &Process, caller: Caller, mut request: Request) ->
 /// Forwards a call with a key. Without a schema, only the worker can tell whether the method is keyed. If it is not, the worker
 /// rejects each attempt, and the call is sent once more without its key.
 pub(super) async fn forward(
+    process: &Process,
     client: &ResilientClient,
     caller: &Caller,
     mut request: Request,
@@ -112,7 +113,14 @@ pub(super) async fn forward(
     caller_timeout: Option<Duration>,
 ) -> Result<Response, Status> {
     let started_at = Instant::now();
-    let route = if forward::has_token(client) { KeyRoute::GatewayWithToken } else { KeyRoute::Gateway };
+    let route = if process.access.forwards_identities {
+        // The call has the permissions of its HTTP client, like one that a worker routes.
+        KeyRoute::Worker
+    } else if forward::has_token(client) {
+        KeyRoute::GatewayWithToken
+    } else {
+        KeyRoute::Gateway
+    };
 
     let mut keyed = request.clone_without_items();
     add_caller(&mut keyed, caller, route)?;

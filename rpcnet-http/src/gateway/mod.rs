@@ -186,6 +186,9 @@ impl Gateway {
         if process.forwarded.is_none() && forward::has_credentials(&client) {
             caller.check_secured_forwarding()?;
         }
+        if process.access.forwards_identities {
+            request.options = request.options.on_behalf_of(caller.forwarded_identity()?);
+        }
 
         let method = process.forwarded.as_ref().and_then(|schema| find_method(schema, name));
         apply_method(&mut request, method, headers)?;
@@ -194,7 +197,7 @@ impl Gateway {
         // Each name that a client invents would otherwise add a histogram.
         let label = if method.is_some() { name } else { OTHER_METHOD };
         if routes_keys && request.request_id.is_some() {
-            return Box::pin(keyed::forward(&client, &caller, request, label, caller_timeout)).await;
+            return Box::pin(keyed::forward(process, &client, &caller, request, label, caller_timeout)).await;
         }
         Box::pin(forward::invoke(&client, &caller, request, label, caller_timeout)).await
     }

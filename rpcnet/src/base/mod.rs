@@ -7,6 +7,7 @@ pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;
 mod not_executed;
+mod on_behalf;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
 mod queue_terms;
@@ -20,6 +21,7 @@ pub(crate) mod trace_state;
 pub(crate) mod trial;
 mod write_batch;
 
+pub(crate) use self::on_behalf::OnBehalfOf;
 pub use self::{
     error::{AppError, CallError, Cause, Result},
     handover::{Handover, HandoverNote, HandoverStep, HandoverTerms, ServerRecords},

@@ -46,16 +46,16 @@ use crate::{
 ///
 /// impl Orders for OrderService {
 ///     async fn latest(&self, ctx: Context) -> rpcnet::Result<String> {
-///         let tenant = ctx.metadata().get("tenant").ok_or_else(|| AppError::msg("metadata `tenant` is missing"))?;
+///         let language = ctx.metadata().get("language").unwrap_or("en");
 ///         assert!(ctx.time_remaining().is_some(), "a call without streams has a deadline");
-///         Ok(format!("latest order of {tenant}"))
+///         Ok(format!("latest order in {language}"))
 ///     }
 /// }
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let orders = OrdersClient::in_process(OrderService); // over a network: `connect`
-/// let options = CallOptions::new().metadata(Metadata::new().with("tenant", "acme")?);
-/// assert_eq!(orders.with(options).latest().await?, "latest order of acme");
+/// let options = CallOptions::new().metadata(Metadata::new().with("language", "de")?);
+/// assert_eq!(orders.with(options).latest().await?, "latest order in de");
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
@@ -242,7 +242,8 @@ impl Context {
     }
 
     /// Returns the identity of the client: the one that a layer of the server has authenticated, such as
-    /// `AuthorizeLayer::bearer`, or else the one in the client's certificate.
+    /// `AuthorizeLayer::bearer`, or else the caller [for which](crate::CallOptions::on_behalf_of) a trusted client makes the call, or
+    /// else the one in the client's certificate.
     ///
     /// It is `None` for a client without a certificate, unless a layer has set one.
     pub fn identity(&self) -> Option<&Identity> {

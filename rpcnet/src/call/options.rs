@@ -10,12 +10,13 @@ use std::{
 use super::{Context, DeadlineOrigin, context::origin_of};
 use crate::{
     base::{
-        Handover, Metadata, Priority, QueueTerms, Status, TraceContext, WaitLimit,
+        Handover, Metadata, OnBehalfOf, Priority, QueueTerms, Status, TraceContext, WaitLimit,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
     codec::Codecs,
     descriptor::Idempotency,
+    transport::Identity,
 };
 
 /// Options of a call. An option that is not set is taken from the client, then from the defaults.
@@ -56,6 +57,7 @@ struct ExtraOptions {
     first_sent_at: Option<Instant>,
     handover: Option<Handover>,
     origin: Option<NonZeroU32>,
+    on_behalf_of: Option<OnBehalfOf>,
 }
 
 impl ExtraOptions {
@@ -77,6 +79,7 @@ impl ExtraOptions {
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
             handover: self.handover.or(base.handover),
             origin: self.origin.or(base.origin),
+            on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
         }
     }
 }
@@ -134,6 +137,48 @@ impl CallOptions {
     pub fn metadata(mut self, metadata: Metadata) -> Self {
         self.extra_mut().metadata = Some(Arc::new(metadata));
         self
+    }
+
+    /// Makes the call for `caller`, whom this program has authenticated. The server then treats it as a call of `caller`: in
+    /// [`Context::identity`], in its access rules, for request ids and in its queue. The calls of a handler never inherit this.
+    ///
+    /// The call fails without running unless the server lists this client in
+    /// [`allow_on_behalf`](crate::ServerBuilder::allow_on_behalf), and the name has 1 to 2048 bytes without control characters. A
+    /// service in the same process accepts each name.
+    ///
+    /// ```
+    /// use rpcnet::{Identity, prelude::*};
+    ///
+    /// #[rpc_trait]
+    /// trait Videos {
+    ///     async fn owner(&self, ctx: Context) -> rpcnet::Result<String>;
+    /// }
+    ///
+    /// struct Library;
+    ///
+    /// impl Videos for Library {
+    ///     async fn owner(&self, ctx: Context) -> rpcnet::Result<String> {
+    ///         Ok(ctx.identity().ok_or("no tenant")?.to_string())
+    ///     }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let for_acme = CallOptions::new().on_behalf_of(&Identity::new("acme"));
+    /// assert_eq!(VideosClient::in_process(Library).with(for_acme).owner().await?, "acme");
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn on_behalf_of(mut self, caller: &Identity) -> Self {
+        let extra = self.extra_mut();
+        extra.on_behalf_of = Some(OnBehalfOf::new(caller.as_str()));
+        // A cluster client throttles each origin separately.
+        extra.origin = Some(origin_of(caller));
+        self
+    }
+
+    #[inline]
+    pub(crate) fn get_on_behalf_of(&self) -> Option<&OnBehalfOf> {
+        self.extra.as_ref()?.on_behalf_of.as_ref()
     }
 
     /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    base::{Executed, MethodId, Priority, Reason, Status},
+    base::{Executed, MethodId, OnBehalfOf, Priority, Reason, Status},
     codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
@@ -105,13 +105,14 @@ impl Request {
         }
     }
 
-    /// Returns the id of a keyed call for a [`RequestIdTracker`](crate::RequestIdTracker). It includes the method and the HTTP
-    /// client, because the same request id with another one is another request.
+    /// Returns the id of a keyed call for a [`RequestIdTracker`](crate::RequestIdTracker). It includes the method and the named
+    /// caller, because the same request id with another one is another request.
     pub fn tracking_id(&self) -> Option<Uuid> {
         let id = self.request_id?.as_u128();
 
         let metadata = self.options.get_metadata().filter(|_| self.options.names_http_caller());
         let caller = metadata.and_then(|metadata| metadata.get(super::HttpCaller::METADATA_NAME));
+        let caller = caller.or(self.options.get_on_behalf_of().map(OnBehalfOf::name));
         let caller = caller.map_or(0, |caller| MethodId::from_name(caller).to_bits());
         Some(Uuid::from_u128(id ^ u128::from(self.method.to_bits()) << 64 ^ u128::from(caller)))
     }
@@ -169,6 +170,9 @@ impl Request {
             let message =
                 "the server runs a release of RpcNet that cannot hand a request id over; upgrade it";
             return Err(Status::new(Reason::Unspecified, Executed::No, message));
+        }
+        if let Some(caller) = self.options.get_on_behalf_of() {
+            check_on_behalf(caller, server)?;
         }
         if !server.accepts_named {
             self.adapt_to_old_release()?;
@@ -263,6 +267,7 @@ impl Request {
             names_http_caller: self.options.names_http_caller(),
             handover: self.request_id.and_then(|_| self.options.get_handover()).map(Box::new),
             queue: self.options.queue_terms(self.method_priority()),
+            on_behalf_of: self.options.get_on_behalf_of().cloned(),
         }
     }
 
@@ -283,6 +288,22 @@ impl Request {
     pub fn deadline_with_origin(&self, now: Instant) -> (Option<Instant>, DeadlineOrigin) {
         select_deadline(now, &self.options, self.streaming)
     }
+}
+
+/// A server that does not read the name would run the call with the permissions and the data of this client.
+fn check_on_behalf(caller: &OnBehalfOf, server: &MethodVersions) -> Result<(), Status> {
+    if !caller.is_valid() {
+        let max = OnBehalfOf::BYTES_MAX;
+        let message =
+            format!("the name in `on_behalf_of` must have 1 to {max} bytes, and no control characters");
+        return Err(Status::new(Reason::Unencodable, Executed::No, message));
+    }
+    if !server.accepts_on_behalf {
+        let message =
+            "the server accepts no calls on behalf of others; set its `ServerBuilder::allow_on_behalf`";
+        return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+    }
+    Ok(())
 }
 
 /// The full name of a method.

@@ -196,6 +196,12 @@ impl Server {
         SlotGroup::new(name, count, methods).add_to(&mut self.router)
     }
 
+    /// Counts clients without an identity as listed if the program has set `allow_on_behalf`, for `rpcnet-app` in development.
+    #[doc(hidden)]
+    pub fn trust_anonymous_on_behalf(&mut self) {
+        self.settings.gateways.trusts_anonymous = true;
+    }
+
     /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
     /// that also gets none from the layers runs only with `accepts_anonymous`.
     #[doc(hidden)]
@@ -355,13 +361,38 @@ impl ServerBuilder {
     ///
     /// [`bind`](Self::bind) fails if a pattern is invalid.
     pub fn trust_gateways<'a>(mut self, nodes: impl IntoIterator<Item = &'a str>) -> Self {
-        for node in nodes {
-            match node.parse() {
-                Ok(pattern) => self.settings.gateways.patterns.push(pattern),
-                Err(cause) => self.access_rules.push(("trust_gateways".to_owned(), Err(cause))),
+        let patterns = self.parse_patterns("trust_gateways", nodes);
+        self.settings.gateways.patterns.extend(patterns);
+        self
+    }
+
+    /// Lets these clients make calls [on behalf of](crate::CallOptions::on_behalf_of) others: gateways, and workers that pass their
+    /// caller on. `clients` are [identities](crate::Identity) in certificates, or [patterns](crate::transport::IdentityPattern).
+    ///
+    /// The server treats such a call as one of the named caller, and applies the access rules only to that caller. **A listed client
+    /// can therefore call each method in the name of anyone.** Default: none.
+    ///
+    /// [`bind`](Self::bind) fails if a pattern is invalid.
+    pub fn allow_on_behalf<'a>(mut self, clients: impl IntoIterator<Item = &'a str>) -> Self {
+        let patterns = self.parse_patterns("allow_on_behalf", clients);
+        self.settings.gateways.on_behalf.get_or_insert_default().extend(patterns);
+        self
+    }
+
+    /// Returns the valid patterns, and keeps the errors for `bind`.
+    fn parse_patterns<'a>(
+        &mut self,
+        setting: &str,
+        texts: impl IntoIterator<Item = &'a str>,
+    ) -> Vec<IdentityPattern> {
+        let mut patterns = Vec::new();
+        for text in texts {
+            match text.parse() {
+                Ok(pattern) => patterns.push(pattern),
+                Err(cause) => self.access_rules.push((setting.to_owned(), Err(cause))),
             }
         }
-        self
+        patterns
     }
 
     /// Sets the transport. The default is TCP on the loopback interface, and Unix domain sockets for addresses of the form

@@ -68,7 +68,7 @@ impl RequestDispatcher {
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
         settings.keyed_gauge.set_cache(&cache);
         Arc::new(Self {
-            methods: router.method_versions(),
+            methods: router.method_versions().with_on_behalf(true),
             router,
             cache,
             limits: settings.limits,
@@ -93,7 +93,8 @@ impl RequestDispatcher {
     /// Returns the methods for the hello of a new connection.
     pub(crate) fn methods_for_hello(&self) -> MethodVersions {
         let terms = self.cache.handover_terms(Instant::now().into_std());
-        self.methods.clone().with_handover(terms).with_shared_records(self.cache.is_shared())
+        let methods = self.methods.clone().with_on_behalf(self.gateways.on_behalf.is_some());
+        methods.with_handover(terms).with_shared_records(self.cache.is_shared())
     }
 
     /// Checks the health of the store while the future is polled.

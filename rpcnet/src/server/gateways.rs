@@ -1,4 +1,4 @@
-//! Verifies the HTTP client that another node names in a keyed call.
+//! Verifies the caller that another node names: that of a call on behalf of it, and the HTTP client of a keyed call.
 //!
 //! One idempotency key can reach a worker through the HTTP ports of many nodes. Its record must therefore belong to the HTTP
 //! client, and not to the node that has sent the call. A node that can name any client can also read its responses, so the
@@ -17,19 +17,60 @@ use crate::{
 /// Returns the caller whose token is in the metadata, if the HTTP port of this server accepts its calls.
 pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + Sync>;
 
-/// The nodes that may send keyed calls for HTTP clients.
+/// The nodes that may name other callers.
 #[derive(Default)]
 pub(crate) struct TrustedGateways {
     /// The identity of this server, which its replicas have too.
     pub(super) own_identity: Option<Identity>,
     pub(super) patterns: Vec<IdentityPattern>,
+    /// The clients that may call all methods on behalf of others, or `None` if the program has not set any.
+    pub(super) on_behalf: Option<Vec<IdentityPattern>>,
+    /// Whether clients without an identity count as listed in `on_behalf`.
+    pub(super) trusts_anonymous: bool,
     pub(super) token_check: Option<TokenCheck>,
 }
 
 impl TrustedGateways {
+    /// Returns the peer of a call that names another caller than the client of its connection.
+    #[inline]
+    pub(super) fn take_caller(
+        &self,
+        head: &mut CallHead,
+        peer: &PeerInfo,
+        router: &Router,
+    ) -> Result<Option<Arc<PeerInfo>>, Status> {
+        // The error for an unknown method sends the node to the next worker.
+        let Some(caller) = head.on_behalf_of.take().filter(|_| router.find(head.method).is_some()) else {
+            return self.take_http_caller(head, peer, router);
+        };
+        self.check_on_behalf(peer.identity.as_ref())?;
+
+        let peer = PeerInfo { identity: Some(Identity::new(caller.name())), subject: None, ..peer.clone() };
+        Ok(Some(self.take_http_caller(head, &peer, router)?.unwrap_or_else(|| Arc::new(peer))))
+    }
+
+    fn check_on_behalf(&self, client: Option<&Identity>) -> Result<(), Status> {
+        let is_trusted = self.on_behalf.as_ref().is_some_and(|patterns| {
+            client.map_or(self.trusts_anonymous, |client| {
+                patterns.iter().any(|pattern| pattern.matches(client))
+            })
+        });
+        if is_trusted {
+            return Ok(());
+        }
+
+        let message = match client {
+            Some(client) => format!(
+                "{client} may not call on behalf of others: allow it on the server with `ServerBuilder::allow_on_behalf`"
+            ),
+            None => "a call on behalf of another caller requires a client certificate".to_owned(),
+        };
+        Err(Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message))
+    }
+
     /// Removes the HTTP client from the metadata of a call, and returns the peer of a keyed call that has one.
     #[inline]
-    pub(super) fn take_http_caller(
+    fn take_http_caller(
         &self,
         head: &mut CallHead,
         peer: &PeerInfo,

@@ -10,11 +10,12 @@ use super::{
 };
 use crate::{
     base::{Executed, Status},
-    call::{Request, RequestIdTracker, Response},
+    call::{PeerInfo, Request, RequestIdTracker, Response},
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
     telemetry::metrics::CallTimer,
+    transport::Identity,
     wire::{CallHead, Reservation, RetryHead},
 };
 
@@ -74,10 +75,11 @@ impl InProcessChannel {
     async fn run(&self, mut request: Request, now: Instant) -> Result<Response, Status> {
         request.adapt_to(&self.dispatcher.methods)?;
 
+        let identity = request.options.get_on_behalf_of().map(|caller| Identity::new(caller.name()));
         let call = LocalCall {
             head: CallHead { retry: self.record_attempt(&request), ..request.head(None) },
             request,
-            peer: Arc::default(),
+            peer: Arc::new(PeerInfo { identity, ..PeerInfo::default() }),
             memory: Reservation::default(),
             runtime: Handle::current(),
             is_stopped: None,

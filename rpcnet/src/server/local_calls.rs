@@ -141,12 +141,12 @@ impl LocalCalls {
 
         check_arguments_len(request.payload.len(), &dispatcher.limits)?;
         let memory = self.memory.reserve_call(&head, head.encoded_len(), request.payload.len(), true)?;
-        let http_peer = dispatcher.gateways.take_http_caller(&mut head, &peer, &dispatcher.router)?;
+        let named_peer = dispatcher.gateways.take_caller(&mut head, &peer, &dispatcher.router)?;
 
         Ok(LocalCall {
             request,
             head,
-            peer: http_peer.unwrap_or(peer),
+            peer: named_peer.unwrap_or(peer),
             memory,
             runtime: self.runtime.clone(),
             is_stopped: Some(is_stopped),

@@ -54,6 +54,9 @@ const LZ4: u8 = 4;
 /// The flag of an acceptor whose records of keyed calls are in a store for several processes.
 const SHARED_RECORDS: u8 = 8;
 
+/// The flag of an acceptor that lets some clients call on behalf of others. Any other one could ignore the name of the caller.
+const ON_BEHALF: u8 = 16;
+
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
@@ -109,6 +112,8 @@ pub(crate) struct MethodVersions {
     pub(crate) accepts_named: bool,
     /// The flag [`SHARED_RECORDS`].
     pub(crate) shares_records: bool,
+    /// The flag [`ON_BEHALF`].
+    pub(crate) accepts_on_behalf: bool,
     /// Present if the keyed methods take part in handovers.
     pub(crate) handover: Option<HandoverTerms>,
 }
@@ -139,6 +144,10 @@ impl MethodVersions {
 
     pub(crate) fn with_shared_records(self, shares_records: bool) -> Self {
         Self { shares_records, ..self }
+    }
+
+    pub(crate) fn with_on_behalf(self, accepts_on_behalf: bool) -> Self {
+        Self { accepts_on_behalf, ..self }
     }
 
     pub(crate) fn with_handover(self, terms: HandoverTerms) -> Self {
@@ -211,6 +220,7 @@ impl Hello {
         let flags = if self.offers_compression { flags | LZ4 } else { flags };
         let flags = if methods.accepts_named { flags | NAMED } else { flags };
         let flags = if methods.shares_records { flags | SHARED_RECORDS } else { flags };
+        let flags = if methods.accepts_on_behalf { flags | ON_BEHALF } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
@@ -258,6 +268,7 @@ impl Hello {
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
         let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
         let methods = methods.with_named(flags & NAMED != 0).with_shared_records(flags & SHARED_RECORDS != 0);
+        let methods = methods.with_on_behalf(flags & ON_BEHALF != 0);
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),
