@@ -162,6 +162,30 @@ impl AccessPolicy {
         })
     }
 
+    /// Accepts a request with the identity that the application has authenticated.
+    pub(crate) fn accept_authenticated(
+        &self,
+        peer: Peer,
+        identity: Option<&Identity>,
+    ) -> Result<Caller, Status> {
+        let Some(identity) = identity else {
+            let message = "the application has not authenticated this request; its layer must insert an `rpcnet::Identity` \
+                           into the extensions";
+            return Err(Status::new(Reason::Unauthenticated, Executed::No, message));
+        };
+
+        let is_monitor = self.monitors.iter().flatten().any(|pattern| pattern.matches(identity));
+        Ok(Caller {
+            peer,
+            identity: Some(identity.clone()),
+            may_call: self.may_call(Some(identity), false),
+            insight: if is_monitor { Insight::Full } else { Insight::None },
+            has_token: false,
+            arrived_at: None,
+            is_unverified: false,
+        })
+    }
+
     /// Returns the caller whose token is in a call that another worker has routed here, if it may call methods.
     pub(crate) fn routed_caller(&self, metadata: &Metadata) -> Option<Identity> {
         let token = parse_token(metadata.get(header::AUTHORIZATION.as_str())?)?;

@@ -203,7 +203,12 @@ async fn admit(
     uri: &Uri,
     headers: &HeaderMap,
 ) -> Result<Caller, Status> {
-    let mut caller = access.authenticate(source.peer(), source.identity(), headers)?;
+    let mut caller = match source {
+        Source::Application { peer, identity: Some(identity), .. } => {
+            access.accept_authenticated(*peer, identity.as_ref())?
+        }
+        _ => access.authenticate(source.peer(), source.identity(), headers)?,
+    };
     caller.arrived_at = source.arrived_at();
 
     // The metrics are needed most during an overload.

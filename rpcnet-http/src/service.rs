@@ -16,7 +16,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use rpcnet::transport::BoxFuture;
+use rpcnet::{Identity, transport::BoxFuture};
 use tokio::sync::watch;
 use tower::Service;
 
@@ -46,11 +46,22 @@ use crate::{access::UNKNOWN_PEER, connection::ShutdownSignal, routes::Routes, so
 pub struct HttpService {
     routes: Arc<Routes>,
     shutdown: watch::Sender<Option<Duration>>,
+    is_authenticated: bool,
 }
 
 impl HttpService {
     pub(crate) fn new(routes: Arc<Routes>, shutdown: watch::Sender<Option<Duration>>) -> Self {
-        Self { routes, shutdown }
+        Self { routes, shutdown, is_authenticated: false }
+    }
+
+    /// Leaves the authentication to the application, whose layer must insert an [`Identity`] into the extensions of each request.
+    ///
+    /// Without one, only the health checks work. Tokens and `allow_anonymous` then apply only to the port of the HTTP server, and
+    /// these clients can read the metrics and the page only if
+    /// [`allow_monitoring`](crate::HttpServerBuilder::allow_monitoring) lists them.
+    #[must_use]
+    pub fn authenticated(self) -> Self {
+        Self { is_authenticated: true, ..self }
     }
 }
 
@@ -70,6 +81,7 @@ where
         let mut request = request.map(Body::new);
         let address = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let peer = address.map_or(UNKNOWN_PEER, |address| address.0.into());
+        let identity = self.is_authenticated.then(|| request.extensions().get::<Identity>().cloned());
 
         // The parameters of a prefix such as `/tenants/{id}` would be mixed with those of the paths.
         request.extensions_mut().clear();
@@ -77,7 +89,7 @@ where
         let routes = Arc::clone(&self.routes);
         let shutdown = ShutdownSignal(self.shutdown.subscribe());
         Box::pin(async move {
-            let source = Source::Application { peer, shutdown: shutdown.clone() };
+            let source = Source::Application { peer, identity, shutdown: shutdown.clone() };
             let response = routes.respond(request, source).await;
 
             // A shutdown waits for this.

@@ -13,7 +13,12 @@ pub(crate) enum Source {
     /// A connection of the port.
     Port(Arc<Exchange>),
     /// An application that mounts the paths.
-    Application { peer: Peer, shutdown: ShutdownSignal },
+    Application {
+        peer: Peer,
+        /// `Some` if the application authenticates its clients.
+        identity: Option<Option<Identity>>,
+        shutdown: ShutdownSignal,
+    },
 }
 
 impl Source {

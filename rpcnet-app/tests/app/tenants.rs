@@ -228,3 +228,35 @@ async fn an_exceeded_quota_is_not_retried_and_affects_no_other_call() {
     }
     assert_eq!(sum, 10 * (1 + 2 + 3), "each worker gets its share");
 }
+
+#[tokio::test]
+async fn an_application_authenticates_its_tenants_without_opening_the_port() {
+    let secrets = Secrets::new();
+    let worker = app(&[("RPCNET_SECURITY", &secrets.file("workers")), ("RPCNET_MONITORING_TOKEN", "m")]);
+    let worker = worker.bind().await.unwrap().service(VideosServer::new(())).allow("*", ["tenants/*"]);
+
+    let service = worker.http().service();
+    let as_user = |name: &str| axum::Extension(Identity::new(name));
+    let router = axum::Router::new()
+        .nest_service("/acme", tower::Layer::layer(&as_user("tenants/acme"), service.clone().authenticated()))
+        .nest_service("/trial", tower::Layer::layer(&as_user("trial"), service.clone().authenticated()))
+        .nest_service("/plain", tower::Layer::layer(&as_user("tenants/acme"), service.clone()))
+        .nest_service("/open", service.authenticated());
+    let listener = tokio::net::TcpListener::bind(ANY_PORT).await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(axum::serve(listener, router).into_future());
+    let worker = RunningApp::start(worker).await;
+
+    let response = http_with(&address, "POST /acme/api/Videos/owner", &bearer("of the application")).await;
+    assert_eq!(body(&response), "\"tenants/acme\"");
+    for (request, status) in [
+        ("GET /acme/metrics", "403"),
+        ("POST /trial/api/Videos/owner", "403"),
+        ("POST /plain/api/Videos/owner", "401"),
+        ("POST /open/api/Videos/owner", "401"),
+        ("GET /open/livez", "200"),
+    ] {
+        assert_eq!(&http(&address, request).await[..3], status, "{request}");
+    }
+    assert_contains(secrets.https(&worker.http, None, OWNER, "").await, &["401"]);
+}
