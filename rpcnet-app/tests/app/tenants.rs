@@ -144,6 +144,25 @@ async fn a_request_id_belongs_to_the_named_caller() {
 }
 
 #[tokio::test]
+async fn a_request_id_does_not_pass_a_worker_that_accepts_no_named_caller() {
+    let cluster = TestCluster::start(&[GATEWAY]).await;
+    let other = cluster.node("workers").bind().await.unwrap().service(InventoryServer::new(Stock(2)));
+    let _other = RunningApp::start(other).await;
+
+    let client = patient(&cluster.node("gateways").join().await.unwrap().client());
+    let serving = || client.registry().workers().iter().filter(|worker| !worker.is_draining()).count();
+    wait_until(async || serving() == 2).await;
+
+    // Both workers are new, so each of them can have the record.
+    let inventory = InventoryClient::new(client.with(on_behalf_of("tenants/acme")));
+    for _ in 0..24 {
+        let error = inventory.reserve(Uuid::new_v4()).await.unwrap_err();
+        assert_eq!(error.executed(), Executed::No);
+        assert_contains(error, &["allow_on_behalf"]);
+    }
+}
+
+#[tokio::test]
 async fn a_nested_call_keeps_the_tenant_only_if_both_ends_allow_it() {
     for (trusted, expected) in [
         (&[GATEWAY, "spiffe://test/workers/*"][..], r#"["spiffe://test/workers/1","tenants/acme"]"#),

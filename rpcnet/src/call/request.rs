@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    base::{Executed, MethodId, OnBehalfOf, Priority, Reason, Status},
+    base::{Code, Executed, MethodId, OnBehalfOf, Priority, Reason, Status},
     codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
@@ -164,15 +164,14 @@ impl Request {
     /// Converts the messages that the server cannot read.
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
-        if server.handover.is_none()
-            && self.options.get_handover().is_some_and(|handover| handover.is_query())
-        {
+        let is_query = || self.options.get_handover().is_some_and(|handover| handover.is_query());
+        if server.handover.is_none() && is_query() {
             let message =
                 "the server runs a release of RpcNet that cannot hand a request id over; upgrade it";
             return Err(Status::new(Reason::Unspecified, Executed::No, message));
         }
         if let Some(caller) = self.options.get_on_behalf_of() {
-            check_on_behalf(caller, server)?;
+            check_on_behalf(caller, server, is_query())?;
         }
         if !server.accepts_named {
             self.adapt_to_old_release()?;
@@ -291,7 +290,7 @@ impl Request {
 }
 
 /// A server that does not read the name would run the call with the permissions and the data of this client.
-fn check_on_behalf(caller: &OnBehalfOf, server: &MethodVersions) -> Result<(), Status> {
+fn check_on_behalf(caller: &OnBehalfOf, server: &MethodVersions, is_query: bool) -> Result<(), Status> {
     if !caller.is_valid() {
         let max = OnBehalfOf::BYTES_MAX;
         let message =
@@ -301,7 +300,13 @@ fn check_on_behalf(caller: &OnBehalfOf, server: &MethodVersions) -> Result<(), S
     if !server.accepts_on_behalf {
         let message =
             "the server accepts no calls on behalf of others; set its `ServerBuilder::allow_on_behalf`";
-        return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+
+        // The server can have the caller's record from its own ports, so the handover must not continue without it.
+        return Err(if is_query {
+            Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message)
+        } else {
+            Status::new(Reason::IncompatibleMethod, Executed::No, message)
+        });
     }
     Ok(())
 }
