@@ -32,7 +32,7 @@ pub(crate) struct AccessPolicy {
 }
 
 /// What a client can read about the process and its cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Insight {
     None,
     /// The metrics and the page, without the texts of errors. They can contain the data of other clients.
@@ -57,8 +57,8 @@ pub(crate) struct Caller {
 
 impl Caller {
     /// Checks that the client may read the metrics, the page and the reports of nodes.
-    pub(crate) fn check_monitoring(&self) -> Result<(), Status> {
-        if self.insight != Insight::None {
+    pub(crate) fn check_insight(&self, needed: Insight) -> Result<(), Status> {
+        if self.insight >= needed {
             return Ok(());
         }
 

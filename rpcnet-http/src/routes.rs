@@ -25,7 +25,7 @@ use tower_http::{
 };
 
 use crate::{
-    access::{AccessPolicy, Caller},
+    access::{AccessPolicy, Caller, Insight},
     cors,
     dialect::Dialect,
     failure::Failure,
@@ -190,7 +190,7 @@ async fn authenticate(
 }
 
 async fn require_monitoring(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
-    match caller.check_monitoring() {
+    match caller.check_insight(Insight::WithoutErrorTexts) {
         Ok(()) => next.run(request).await,
         Err(status) => Failure::from(status).into_response(Dialect::Connect),
     }

@@ -22,9 +22,16 @@ use rpcnet::{
     metrics::OTHER_METHOD,
     schema::{MethodSchema, Schema},
 };
+use rpcnet_cluster::status::{CLIENT_METHOD, MEMBERS_METHOD, STATUS_METHOD};
 
 use self::body::Bodies;
-use crate::{access::Caller, dialect::Dialect, failure::Failure, limits::HttpLimits, process::Process};
+use crate::{
+    access::{Caller, Insight},
+    dialect::Dialect,
+    failure::Failure,
+    limits::HttpLimits,
+    process::Process,
+};
 
 /// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
 const NAME_BYTES_MAX: usize = 256;
@@ -87,9 +94,7 @@ impl Gateway {
             );
             return Err(Status::new(Reason::PermissionDenied, Executed::No, message).into());
         }
-        if name.starts_with("rpcnet/") {
-            caller.check_monitoring()?;
-        }
+        check_own_method(&caller, name)?;
         if !headers::is_json(headers) {
             return Err(Failure::unsupported_content_type());
         }
@@ -211,6 +216,21 @@ impl Gateway {
         name.len() <= NAME_BYTES_MAX
             && !name.contains(char::is_control)
             && !has_method_id(&self.process.server_schema(), MethodId::from_name(name))
+    }
+}
+
+/// Returns an error if the call reads a report of a node that the client may not read. Another name can have the id of its method.
+fn check_own_method(caller: &Caller, name: &str) -> Result<(), Status> {
+    let id = MethodId::from_name(name);
+
+    if id == const { MethodId::from_name(CLIENT_METHOD) } {
+        caller.check_insight(Insight::Full)
+    } else if const { [MethodId::from_name(MEMBERS_METHOD), MethodId::from_name(STATUS_METHOD)] }
+        .contains(&id)
+    {
+        caller.check_insight(Insight::WithoutErrorTexts)
+    } else {
+        Ok(())
     }
 }
 

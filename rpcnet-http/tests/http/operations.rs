@@ -129,6 +129,8 @@ async fn the_metrics_and_the_page_name_an_ejected_worker_with_its_method_and_err
     for_clients.set_client(&client);
     let update = first_update(for_clients, &["Authorization: Bearer a"]).await;
     assert!(update.contains("thumbnail: APP_ERROR") && !update.contains("disk full"), "{update}");
+    let ann = ["Authorization: Bearer a", "Content-Type: application/json"];
+    request(for_clients, "POST /rpcnet/client", &ann, b"").await.assert(403, "allow_monitoring");
 
     let for_operators = &with_tokens().allow_monitoring(["ann"]).unwrap().bind(ANY_PORT).await.unwrap();
     for_operators.set_client(&client);
