@@ -317,6 +317,7 @@ impl AppBuilder {
 
         if let Some(security) = &self.security {
             server = server.transport(security.tls());
+            server.set_workers(security.tls().worker_identities());
         } else if self.environment.allow_plaintext {
             server = server.allow_plaintext();
         }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use rpcnet::{Executed, Idempotency, PriorAttempt, Request};
+use rpcnet::{Executed, Idempotency, PriorAttempt, Request, private::runs_at_port};
 
 use super::{resilient_call::ResilientCall, resilient_client::ClientShared, select::AvailableWorkers};
 use crate::{
@@ -53,6 +53,15 @@ impl ResilientCall<'_> {
     pub(super) fn draining_owner<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
         let pinned = self.schedule.pinned_to()?;
         snapshot.workers.iter().find(|worker| worker.instance() == pinned && worker.is_draining())
+    }
+
+    /// Returns the worker of this process if another one has left the call to it. It accepts calls in the notice of its drain too.
+    pub(super) fn worker_of_port<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
+        self.request.request_id?;
+        self.log.failures().find(|(_, status)| runs_at_port(status))?;
+
+        let own_id = self.shared.registry.balancer().own_node?;
+        snapshot.workers.iter().find(|worker| worker.id == own_id)
     }
 
     /// Returns whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.

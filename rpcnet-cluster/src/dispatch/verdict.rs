@@ -5,7 +5,7 @@
 
 use rpcnet::{
     Code, Executed, Reason, Response, Status,
-    private::{FULL, HandoverNote},
+    private::{FULL, HandoverNote, runs_at_port},
 };
 
 use crate::{
@@ -90,7 +90,7 @@ impl Verdict {
 
         match (status.reason(), may_have_run) {
             _ if Response::from_not_executed(status).is_some() => Self::REFUSED,
-            _ if HandoverNote::of(status).is_some() => Self::UNSENT,
+            _ if HandoverNote::of(status).is_some() || runs_at_port(status) => Self::UNSENT,
             (FULL, false) => Self { health: Ending::Full, ..Self::UNSENT },
 
             (Reason::ConnectFailed, _) => unanswered,

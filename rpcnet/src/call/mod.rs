@@ -29,7 +29,7 @@ pub use self::{
     response::Response,
 };
 pub(crate) use self::{
-    context::{KeyedExecution, PeerInfo},
+    context::{KeyedExecution, PeerInfo, Unverified},
     drain_notice::DrainNotice,
     retry_history::RetryHistory,
 };

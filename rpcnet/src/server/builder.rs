@@ -25,7 +25,10 @@ use crate::call::{BoxError, Response};
 use crate::{
     base::{AppError, Metadata},
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
-    transport::{Address, Identity, InvalidIdentityPattern, Listener, Transport, system::SystemTransport},
+    transport::{
+        Address, Identity, IdentityPattern, InvalidIdentityPattern, Listener, Transport,
+        system::SystemTransport,
+    },
     wire::Limits,
 };
 
@@ -357,7 +360,8 @@ impl ServerBuilder {
     ///
     /// The record of such a call belongs to the HTTP client that the node names. **A trusted node can therefore call keyed methods
     /// in the name of any client.** By default, the server trusts only nodes with its own identity. It rejects these calls of
-    /// other authenticated nodes, because they could run twice.
+    /// other authenticated nodes, because they could run twice. The workers of an `App` need no trust in each other: each then runs
+    /// the calls of its own HTTP port.
     ///
     /// [`bind`](Self::bind) fails if a pattern is invalid.
     pub fn trust_gateways<'a>(mut self, nodes: impl IntoIterator<Item = &'a str>) -> Self {
@@ -582,6 +586,12 @@ impl ServerBuilder {
     #[doc(hidden)]
     pub fn requires_credentials(&self) -> bool {
         self.transport.requires_credentials()
+    }
+
+    /// Sets the other workers, which may look for the records of their HTTP clients. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn set_workers(&mut self, workers: Vec<IdentityPattern>) {
+        self.settings.gateways.workers = workers;
     }
 
     /// Sets the function that finds the HTTP client of a token, for `rpcnet-http`.

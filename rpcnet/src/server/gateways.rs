@@ -3,16 +3,22 @@
 //! One idempotency key can reach a worker through the HTTP ports of many nodes. Its record must therefore belong to the HTTP
 //! client, and not to the node that has sent the call. A node that can name any client can also read its responses, so the
 //! server needs a reason to believe it. Without one it rejects the call: a second record would run the request twice.
+//!
+//! Another worker of the cluster needs no such trust. It runs the call itself, for the client that it has authenticated, and uses
+//! this server only to find the record. See [`Unverified`].
 
 use std::{fmt, sync::Arc};
 
 use super::router::Router;
 use crate::{
     base::{Code, Executed, Metadata, Reason, Status},
-    call::{Context, HttpCaller, KeyRoute, PeerInfo},
+    call::{Context, HttpCaller, KeyRoute, PeerInfo, Unverified},
     transport::{Identity, IdentityPattern},
     wire::CallHead,
 };
+
+/// The part of a message that sends a call back to the worker of its HTTP port. Earlier releases return the error to the client.
+const RUNS_AT_PORT: &str = "only the worker that has authenticated it can run the call";
 
 /// Returns the caller whose token is in the metadata, if the HTTP port of this server accepts its calls.
 pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + Sync>;
@@ -23,6 +29,8 @@ pub(crate) struct TrustedGateways {
     /// The identity of this server, which its replicas have too.
     pub(super) own_identity: Option<Identity>,
     pub(super) patterns: Vec<IdentityPattern>,
+    /// The other workers of the cluster.
+    pub(super) workers: Vec<IdentityPattern>,
     /// The clients that may call all methods on behalf of others, or `None` if the program has not set any.
     pub(super) on_behalf: Option<Vec<IdentityPattern>>,
     /// Whether clients without an identity count as listed in `on_behalf`.
@@ -81,14 +89,20 @@ impl TrustedGateways {
         };
 
         // The error for an unknown method sends the node to the next worker.
-        if head.request_id.is_none() || router.find(head.method).is_none() {
+        let Some(route) = router.find(head.method).filter(|_| head.request_id.is_some()) else {
             return Ok(None);
-        }
+        };
 
         let mut peer = peer.clone();
         if caller.route == KeyRoute::Worker {
             if !self.may_act_as(caller.identity.as_ref(), &peer, metadata) {
-                return Err(untrusted_error(peer.identity.as_ref()));
+                let node = peer.identity.as_ref();
+                if !node.is_some_and(|node| self.workers.iter().any(|pattern| pattern.matches(node))) {
+                    return Err(untrusted_error(node));
+                }
+
+                let may_call = route.check_access(node).is_ok();
+                peer.unverified = Some(if may_call { Unverified::Replay } else { Unverified::Lookup });
             }
             peer.identity.clone_from(&caller.identity);
             peer.subject = None;
@@ -133,6 +147,29 @@ impl TrustedGateways {
                 || self.patterns.iter().any(|pattern| pattern.matches(node))
         })
     }
+}
+
+/// Returns the error for a call of an [`Unverified`] client that has no record here.
+pub(super) fn runs_at_port_error() -> Status {
+    let message = format!(
+        "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RUNS_AT_PORT}; upgrade that worker, \
+         or add it to `ServerBuilder::trust_gateways`"
+    );
+    Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message)
+}
+
+/// Returns whether a server has no record of a keyed HTTP call, and leaves the call to the worker that has sent it.
+pub fn runs_at_port(status: &Status) -> bool {
+    status.reason() == Reason::PermissionDenied
+        && status.executed() == Executed::No
+        && status.message().contains(RUNS_AT_PORT)
+}
+
+/// Returns the error for a call with [`Unverified::Lookup`] that has a record here.
+pub(super) fn hidden_record_error() -> Status {
+    let message = "another worker has the result of this idempotency key, and its access rules do not let this one read it; repeat \
+                   the request at the port of its first attempt, or add the workers to the access rule of the method";
+    Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
 }
 
 fn untrusted_error(node: Option<&Identity>) -> Status {

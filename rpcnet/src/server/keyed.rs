@@ -11,13 +11,14 @@ use super::{
     admission::{Admission, RunPermit},
     dispatcher::{RequestDispatcher, remove_deadline},
     execution::Execution,
+    gateways::{hidden_record_error, runs_at_port_error},
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
     scheduling::requeue,
 };
 use crate::{
     base::{Executed, FULL, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Status},
-    call::{Context, Response},
+    call::{Context, Response, Unverified},
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
@@ -38,6 +39,9 @@ impl RequestDispatcher {
         let request_id = require_request_id(context)?;
         let owner = self.gateways.record_owner(context)?;
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
+        if context.unverified() == Some(Unverified::Lookup) {
+            return Ok(self.dispatch_lookup(key));
+        }
 
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
@@ -96,6 +100,24 @@ impl RequestDispatcher {
         }))
     }
 
+    /// Rejects a call with an error that shows only whether its request has a record.
+    #[cold]
+    fn dispatch_lookup(&self, key: RequestKey<'_>) -> HandlerFuture {
+        let query = HandoverQuery {
+            key,
+            turn: Handover::LOOKUP.turn,
+            target: 0,
+            is_note_optional: true,
+            is_unverified: false,
+            timeout: Duration::ZERO,
+        };
+        let note = self.cache.handle_query(Instant::now().into_std(), query);
+
+        Box::pin(async move {
+            Err(if note.await?.has_record { hidden_record_error() } else { runs_at_port_error() })
+        })
+    }
+
     /// Waits until a keyed call may run, unless it has a record. Returns its permit, or the refusal for which it must not run.
     pub(super) async fn admit_keyed(
         &self,
@@ -116,7 +138,7 @@ impl RequestDispatcher {
 
         // A call that does not wait here finds a shared record at the next server.
         let reads_store = !self.cache.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
-        if context.is_replay_only() || has_answer(reads_store).await {
+        if context.is_replay_only() || context.unverified().is_some() || has_answer(reads_store).await {
             return Ok((None, None));
         }
 
@@ -227,6 +249,9 @@ async fn confirm_admission(
     admission: &Arc<Admission>,
 ) -> Result<(), Status> {
     let ReceivedRequest { context, permits, .. } = request;
+    if context.unverified().is_some() {
+        return Err(runs_at_port_error());
+    }
     if context.is_replay_only() {
         let message = "the server is draining and accepts no new calls: it has no result for this request id";
         return Err(Status::new(Reason::Draining, Executed::No, message));

@@ -13,7 +13,7 @@ mod connection_table;
 pub(crate) mod dispatcher;
 pub(crate) mod drain;
 pub(crate) mod execution;
-mod gateways;
+pub(crate) mod gateways;
 pub(crate) mod handler;
 pub(crate) mod in_process;
 pub(crate) mod keyed;

@@ -121,6 +121,9 @@ impl ResilientCall<'_> {
             AvailableWorkers { workers, statuses, is_subset }
         };
 
+        if let Some(worker) = self.worker_of_port(snapshot) {
+            return Ok(with_statuses(vec![worker], false));
+        }
         if self.scope() != PickScope::All
             && let Some(subset) = selection.subset_indexes(now, snapshot, is_suitable)
         {

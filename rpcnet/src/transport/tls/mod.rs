@@ -42,7 +42,9 @@ use self::{
     loaded_config::{LoadedConfig, PemContents, PemSources},
     stream::EncryptedStream,
 };
-use super::{AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, Transport};
+use super::{
+    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, IdentityPattern, Listener, Transport,
+};
 
 /// TLS 1.3 over TCP, for servers and clients.
 ///
@@ -175,6 +177,19 @@ impl Tls {
     /// Returns the identity of the local certificate, or `None` without a certificate.
     pub fn identity(&self) -> Option<Identity> {
         self.inner.loaded_config().identity.clone()
+    }
+
+    /// Returns the patterns of [`TlsBuilder::server_identity`], except those for a whole domain, which match clients too. For
+    /// `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn worker_identities(&self) -> Vec<IdentityPattern> {
+        let is_specific = |pattern: &&IdentityPattern| {
+            let text = pattern.to_string();
+            let path = text.split_once("://").and_then(|(_, rest)| rest.split_once('/'));
+            !text.starts_with('*') && path.is_none_or(|(_, path)| path != "*")
+        };
+
+        self.inner.settings.server_identities.iter().filter(is_specific).cloned().collect()
     }
 
     /// Returns whether the extended key usage of the local certificate excludes clients, for `rpcnet-app`.
