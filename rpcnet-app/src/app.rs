@@ -186,6 +186,7 @@ impl App {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: fmt::Display,
     {
+        self.parts.http.set_starting(true);
         self.background.checks.add(name, check);
         self
     }
@@ -194,8 +195,9 @@ impl App {
     /// worker, leaves the cluster, closes the HTTP port and ends the jobs.
     ///
     /// Let your process manager wait for `RPCNET_DRAIN_SECONDS` plus 10 s before it kills the process. **In two cases, the app ends the
-    /// process itself**: with status 130 after a second Ctrl-C, and with status 1 if a signal has stopped it, and aborted handlers
-    /// still block their threads 1 s after the end of `main`.
+    /// process itself**: with status 130 after a second Ctrl-C, and with status 1 if aborted handlers still block their threads
+    /// `RPCNET_DRAIN_SECONDS` plus 9 s after a signal, and the runtime has begun to shut down. To prevent both, use
+    /// [`run_until`](Self::run_until).
     ///
     /// # Errors
     ///
@@ -203,13 +205,13 @@ impl App {
     /// Returns an error after the shutdown if a [job](Self::job) or a [server](Self::serve) has failed.
     pub async fn run(mut self) -> Result<DrainReport, StartError> {
         let signals = self.signals.take().map_or_else(|| Signals::install(self.node()), Ok);
-        let has_signal = self.signals.insert(signals.map_err(StartError::Signal)?).subscribe();
+        let signal_at = self.signals.insert(signals.map_err(StartError::Signal)?).subscribe();
 
-        let load = self.server().map(Server::load);
+        let (load, drain_timeout) = (self.server().map(Server::load), self.parts.drain_timeout);
         let result = self.run_until(std::future::pending()).await;
 
-        if let Some(load) = load.filter(|_| *has_signal.borrow()) {
-            signals::exit_if_handlers_outlive_runtime(load);
+        if let Some((load, signal_at)) = load.zip(*signal_at.borrow()) {
+            signals::exit_if_handlers_outlive_runtime(load, signal_at + drain_timeout);
         }
         result
     }
@@ -227,9 +229,8 @@ impl App {
         }
 
         // The receiver must outlive the shutdown. Otherwise a repeated signal would end the process.
-        let mut is_stopping = self.signals.as_ref().map(Signals::subscribe);
-        let signal =
-            async { is_stopping.as_mut()?.wait_for(|is_stopping| *is_stopping).await.ok().map(drop) };
+        let mut signal_at = self.signals.as_ref().map(Signals::subscribe);
+        let signal = async { signal_at.as_mut()?.wait_for(Option::is_some).await.ok().map(drop) };
         let stop = async {
             tokio::select! {
                 biased;

@@ -18,7 +18,7 @@ use crate::{
     app::App,
     environment::Environment,
     error::StartError,
-    process,
+    process, readiness,
     run::Parts,
     signals::Signals,
     store,
@@ -262,7 +262,13 @@ impl AppBuilder {
         };
 
         let worker = Worker::new(server, &node, clients);
-        self.into_app(Some(worker), node, http)
+        let has_fixed_id = self.environment.node_id.is_some();
+
+        let mut app = self.into_app(Some(worker), node.clone(), http)?;
+        if has_fixed_id {
+            app = app.ready_when("RPCNET_NODE_ID", move || readiness::check_node_id(node.clone()));
+        }
+        Ok(app)
     }
 
     /// Starts a process that only calls workers: like [`bind`](Self::bind), but without an RPC server and a store.

@@ -5,6 +5,7 @@ use std::{
     future::poll_fn,
     panic::{AssertUnwindSafe, Location, catch_unwind},
     pin::pin,
+    sync::{Arc, Weak},
     task::Poll,
 };
 
@@ -64,19 +65,25 @@ pub(crate) struct RunningJobs {
     /// The name of each job, and a handle that shows whether it has ended.
     names: Vec<(String, tokio::task::AbortHandle)>,
     stop_at: watch::Sender<Option<Instant>>,
+    running: Weak<()>,
 }
 
 impl RunningJobs {
     /// Spawns the jobs. `on_failure` gets the cause for each one that fails or panics.
     pub(crate) fn start(jobs: Vec<Job>, on_failure: impl Fn(String) + Clone + Send + 'static) -> Self {
+        let (token, stop_at) = (Arc::new(()), watch::Sender::new(None));
         let mut running =
-            Self { tasks: JoinSet::new(), names: Vec::new(), stop_at: watch::Sender::new(None) };
+            Self { tasks: JoinSet::new(), names: Vec::new(), stop_at, running: Arc::downgrade(&token) };
 
         for job in jobs {
             let (name, on_failure) = (job.name.clone(), on_failure.clone());
+            let token = Arc::clone(&token);
             let run = job.run(Box::pin(wait_for_stop(running.stop_at.subscribe())));
 
-            let handle = running.tasks.spawn(async move { run.await.unwrap_or_else(on_failure) });
+            let handle = running.tasks.spawn(async move {
+                run.await.unwrap_or_else(on_failure);
+                drop(token);
+            });
             running.names.push((name, handle));
         }
         running
@@ -84,6 +91,11 @@ impl RunningJobs {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.names.is_empty()
+    }
+
+    /// Returns a reference that has one owner per running job.
+    pub(crate) fn running(&self) -> Weak<()> {
+        Weak::clone(&self.running)
     }
 
     /// Completes the future `stop` of each job at this time.

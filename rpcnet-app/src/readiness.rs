@@ -16,13 +16,16 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(250);
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The time that a node with a fixed id waits for its seeds. The first node of a cluster gets no response.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 type CheckFn = Box<dyn FnMut() -> BoxFuture<'static, Result<(), String>> + Send>;
 
 #[derive(Default)]
 pub(crate) struct Checks {
     checks: Vec<(String, CheckFn)>,
-    /// Whether the last round has failed. Otherwise a success must not replace a report of the program.
-    has_failed: bool,
+    /// The reason that the last round has set. Any other one is a report of the program, which the checks must not replace.
+    reported: Option<String>,
 }
 
 impl Checks {
@@ -58,13 +61,16 @@ impl Checks {
     /// Returns whether all checks have passed.
     async fn run_and_report(&mut self, node: &ClusterMembership) -> bool {
         let result = self.run().await;
-        match &result {
-            Err(reason) => node.set_not_ready(reason),
-            Ok(()) if self.has_failed => node.set_ready(),
-            Ok(()) => {}
-        }
 
-        self.has_failed = result.is_err();
+        let current = node.not_ready_reason();
+        if current.is_none() || current == self.reported {
+            match &result {
+                Err(reason) => node.set_not_ready(reason),
+                Ok(()) if current.is_some() => node.set_ready(),
+                Ok(()) => {}
+            }
+            self.reported = node.not_ready_reason().filter(|_| result.is_err());
+        }
         result.is_ok()
     }
 
@@ -85,6 +91,16 @@ impl Checks {
         }
         Ok(())
     }
+}
+
+/// Fails while the cluster rejects the node for its id. The worker would be alone, and take itself for the owner of all keys.
+pub(crate) async fn check_node_id(node: ClusterMembership) -> Result<(), &'static str> {
+    let has_joined = timeout(JOIN_TIMEOUT, node.joined()).await.is_ok();
+
+    if !has_joined && node.is_id_in_use() {
+        return Err("the cluster has another node with this id");
+    }
+    Ok(())
 }
 
 impl fmt::Debug for Checks {

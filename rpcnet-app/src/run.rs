@@ -80,6 +80,8 @@ impl Parts {
             () = background.checks.wait_until_passed(&self.node) => true,
             () = &mut stop => false,
         };
+        self.http.set_starting(!is_ready);
+
         let (report, deadline) = match worker {
             _ if !is_ready => (DrainReport::default(), Instant::now() + self.drain_timeout),
             Some(worker) => {
@@ -128,6 +130,7 @@ impl Parts {
         let notice_end = Instant::now() + ClusterMembership::DRAIN_NOTICE;
         let deadline = notice_end + self.drain_timeout;
         servers.stop_at(notice_end);
+        let running_servers = servers.running();
         let finish_servers = self.finish_servers(servers, notice_end, deadline);
 
         let Some(server) = server.filter(|_| early_report.is_none()) else {
@@ -136,7 +139,7 @@ impl Parts {
         };
 
         info!(timeout = ?self.drain_timeout, "worker is shutting down");
-        self.client.use_draining_server(server.clone(), self.node.call_identity());
+        self.client.use_draining_server(server.clone(), self.node.call_identity(), running_servers);
 
         // The last requests of the program's servers can still call the RPC server.
         let finish_servers = server.clone().before_stop(finish_servers);
@@ -144,8 +147,9 @@ impl Parts {
         (report, deadline)
     }
 
+    /// Waits for the requests of the program's servers, and for the calls that the HTTP port forwards.
     async fn finish_servers(&self, servers: RunningJobs, notice_end: Instant, deadline: Instant) {
-        if servers.is_empty() {
+        if servers.is_empty() && !self.http.forwards_calls() {
             return;
         }
 
@@ -154,7 +158,8 @@ impl Parts {
         sleep_until(notice_end).await;
 
         // An open page of a mounted service would keep its server from ending.
-        let (joined, ()) = tokio::join!(servers.join(deadline), self.http.shutdown(HTTP_GRACE));
+        let grace = deadline.saturating_duration_since(Instant::now()).max(HTTP_GRACE);
+        let (joined, ()) = tokio::join!(servers.join(deadline), self.http.shutdown(grace));
         if let Err(cause) = joined {
             warn!("{cause}");
         }

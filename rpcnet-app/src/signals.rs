@@ -20,22 +20,25 @@ const REPEAT_DELAY_MIN: Duration = Duration::from_millis(200);
 /// The time that the node has to leave before a signal ends the process.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time that aborted handlers can delay the end of the runtime.
-const EXIT_DELAY: Duration = Duration::from_secs(1);
+/// The time beyond the drain timeout for which aborted handlers can keep the process. A platform kills it 1 s later.
+const EXIT_DELAY: Duration = Duration::from_secs(9);
+
+/// The time that the runtime has to stop, if `main` ends later.
+const EXIT_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// The task that handles the signals. Dropping this cancels it.
 #[derive(Debug)]
 pub(crate) struct Signals {
-    /// True after the first signal. It has a receiver while the app runs.
-    is_stopping: watch::Sender<bool>,
+    /// The time of the first signal. It has a receiver while the app runs.
+    first_at: watch::Sender<Option<Instant>>,
     task: JoinSet<()>,
 }
 
 impl Signals {
     pub(crate) fn install(node: &ClusterMembership) -> io::Result<Self> {
-        let mut signals = Self { is_stopping: watch::Sender::new(false), task: JoinSet::new() };
+        let mut signals = Self { first_at: watch::Sender::new(None), task: JoinSet::new() };
 
-        signals.task.spawn(handle(Listener::new()?, signals.is_stopping.clone(), node.clone()));
+        signals.task.spawn(handle(Listener::new()?, signals.first_at.clone(), node.clone()));
         Ok(signals)
     }
 
@@ -46,20 +49,19 @@ impl Signals {
     }
 
     /// While the receiver exists, a signal sets its value instead of ending the process.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
-        self.is_stopping.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Instant>> {
+        self.first_at.subscribe()
     }
 }
 
-async fn handle(mut listener: Listener, is_stopping: watch::Sender<bool>, node: ClusterMembership) {
-    let mut first_at = None;
-
+async fn handle(mut listener: Listener, first_at: watch::Sender<Option<Instant>>, node: ClusterMembership) {
     let status = loop {
         let status = listener.recv().await;
-        let since_first = first_at.get_or_insert_with(Instant::now).elapsed();
+        let first = first_at.borrow().unwrap_or_else(Instant::now);
 
         // A process manager repeats SIGTERM without meaning more by it. It has SIGKILL for that.
-        if is_stopping.send(true).is_err() || status == INTERRUPTED && since_first >= REPEAT_DELAY_MIN {
+        if first_at.send(Some(first)).is_err() || status == INTERRUPTED && first.elapsed() >= REPEAT_DELAY_MIN
+        {
             break status;
         }
     };
@@ -70,10 +72,12 @@ async fn handle(mut listener: Listener, is_stopping: watch::Sender<bool>, node: 
 }
 
 /// Ends the process if handlers that the drain has aborted keep its runtime from stopping. A blocking one cannot be cancelled, and
-/// the runtime would wait for it at the end of `main`. The work of the program before that is never cut short.
-pub(crate) fn exit_if_handlers_outlive_runtime(load: ServerLoad) {
+/// the runtime would wait for it at the end of `main`.
+///
+/// Blocking work of the program can keep the runtime too, or follow it. So this waits for the whole time that a shutdown may take.
+pub(crate) fn exit_if_handlers_outlive_runtime(load: ServerLoad, drain_end: Instant) {
     if load.running() > 0 {
-        let handlers = AbortedHandlers(load);
+        let handlers = AbortedHandlers { load, exit_at: (drain_end + EXIT_DELAY).into_std() };
         tokio::spawn(async move {
             let _dropped_by_the_runtime = handlers;
             std::future::pending::<()>().await;
@@ -81,14 +85,18 @@ pub(crate) fn exit_if_handlers_outlive_runtime(load: ServerLoad) {
     }
 }
 
-struct AbortedHandlers(ServerLoad);
+struct AbortedHandlers {
+    load: ServerLoad,
+    exit_at: std::time::Instant,
+}
 
 impl Drop for AbortedHandlers {
     fn drop(&mut self) {
-        let load = self.0.clone();
+        let load = self.load.clone();
+        let delay = self.exit_at.saturating_duration_since(std::time::Instant::now());
 
         thread::spawn(move || {
-            thread::sleep(EXIT_DELAY);
+            thread::sleep(delay.max(EXIT_DELAY_MIN));
             if load.running() > 0 {
                 warn!(
                     handlers = load.running(),

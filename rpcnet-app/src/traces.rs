@@ -68,6 +68,12 @@ fn is_requested(variable: impl Fn(&str) -> Option<String>) -> Result<bool, Start
         return Ok(false);
     }
 
+    if let Some((name, _)) = endpoint.filter(|(_, url)| !url.starts_with("http://")) {
+        let problem =
+            "only a URL with `http://` is supported; send the spans to a collector nearby".to_owned();
+        return Err(StartError::Variable { name, problem });
+    }
+
     let protocol =
         value("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL").or_else(|| value("OTEL_EXPORTER_OTLP_PROTOCOL"));
     for (setting, supported) in [(exporter, "otlp"), (protocol, "http/protobuf")] {

@@ -2,7 +2,10 @@
 
 use std::{
     borrow::Cow,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -30,6 +33,8 @@ pub(crate) struct Process {
     pub(crate) node: OnceLock<ClusterMembership>,
     /// Why the process is not ready, as long as it has no node. A node has its own report.
     not_ready_reason: Mutex<Option<String>>,
+    /// Whether an app waits for the first success of its readiness checks.
+    pub(crate) is_starting: AtomicBool,
     pub(crate) rejections: Rejections,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
@@ -130,8 +135,16 @@ impl Process {
         let own_reason = self.not_ready_reason.lock().clone();
         match own_reason.or_else(|| self.node.get()?.not_ready_reason()) {
             Some(reason) => Err(format!("not ready: {reason}")),
-            None => Ok(()),
+            None => Ok(self.check_started()?),
         }
+    }
+
+    /// Returns an error until the readiness checks of an app have passed for the first time.
+    pub(crate) fn check_started(&self) -> Result<(), &'static str> {
+        if self.is_starting.load(Ordering::Relaxed) {
+            return Err("the process is starting: its readiness checks have not passed yet");
+        }
+        Ok(())
     }
 
     /// Returns an error if the process is starting or shutting down.

@@ -1,6 +1,10 @@
 //! The handle of a running HTTP server.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use rpcnet::{
     Address,
@@ -86,6 +90,18 @@ impl HttpServer {
     #[doc(hidden)]
     pub fn has_identities_besides(&self, name: &str) -> bool {
         self.process.access.has_identities_besides(name)
+    }
+
+    /// Returns whether the port forwards any service, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn forwards_calls(&self) -> bool {
+        self.process.forwarded.as_ref().is_none_or(|schema| !schema.services.is_empty())
+    }
+
+    /// Sets whether `/readyz` fails and forwarded calls are rejected, for the readiness checks of `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn set_starting(&self, is_starting: bool) {
+        self.process.is_starting.store(is_starting, Ordering::Relaxed);
     }
 
     /// Sets the client that forwards calls, and whose workers the page and the metrics show.

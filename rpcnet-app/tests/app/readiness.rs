@@ -2,6 +2,7 @@
 
 use std::{future::pending, time::Duration};
 
+use rpcnet::schema::Schema;
 use tokio::{sync::watch, time::sleep};
 
 use crate::support::*;
@@ -25,8 +26,53 @@ async fn a_worker_gets_no_call_before_its_check_has_passed_and_then_follows_it()
     }
 
     node.set_not_ready("maintenance");
-    sleep(Duration::from_secs(2)).await;
-    assert_eq!(node.not_ready_reason().as_deref(), Some("maintenance"));
+    for result in [Ok(()), Err("lost"), Ok(())] {
+        database.send(result).unwrap();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(node.not_ready_reason().as_deref(), Some("maintenance"));
+    }
+}
+
+#[tokio::test]
+async fn a_gateway_forwards_no_call_before_its_check_has_passed() {
+    let worker =
+        RunningApp::start(app(&[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)))).await;
+    let gateway = app(&[("RPCNET_SEEDS", &worker.seed)]);
+    let gateway = gateway.with_http(|http| Ok(http.forwarded_services(Schema::of::<InventoryClient>())));
+    let gateway = gateway.join().await.unwrap();
+    gateway.http().set_client(&patient(&gateway.client()));
+
+    let address = gateway.http().local_addr().to_string();
+    let gateway = gateway.ready_when("keys", || async { Ok::<_, String>(()) });
+    for request in ["GET /readyz", "POST /api/Inventory/count"] {
+        assert_contains(http(&address, request).await, &["503", "readiness checks"]);
+    }
+
+    tokio::spawn(gateway.run_until(pending()));
+    wait_until(async || http(&address, "GET /readyz").await.starts_with("200")).await;
+    assert_contains(http(&address, "POST /api/Inventory/count").await, &["200 OK"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_worker_with_the_same_node_id_serves_only_after_the_first_has_left() {
+    let network = TestNetwork::new();
+    let _seed = network.app(1, &[]).join().await.unwrap();
+    let bind = async |host| {
+        let worker = network.app(host, &[("RPCNET_NODE_ID", "shop-1")]).bind().await.unwrap();
+        worker.service(InventoryServer::new(Stock(1)))
+    };
+    let first = RunningApp::start(bind(2).await).await;
+
+    let second = bind(3).await;
+    let (server, node) = (second.server().unwrap().handle(), second.node().clone());
+    tokio::spawn(second.run_until(pending()));
+    sleep(Duration::from_secs(60)).await;
+    assert!(!server.is_serving());
+    assert_contains(node.not_ready_reason().unwrap(), &["RPCNET_NODE_ID", "another node"]);
+
+    first.stop().await;
+    wait_until(async || server.is_serving()).await;
+    assert_eq!(node.not_ready_reason(), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{Router, routing::get};
-use rpcnet::prelude::*;
+use rpcnet::{prelude::*, schema::Schema};
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
 use tokio::{
@@ -32,7 +32,8 @@ impl Checkout for Till {
 
         self.started.notify_one();
         Context::current().unwrap().draining().await;
-        inventory.reserve(Uuid::new_v4()).await?;
+        let in_task = inventory.clone();
+        tokio::spawn(async move { in_task.reserve(Uuid::new_v4()).await }).await??;
         Ok((inventory.count().await?, inventory.reserve(id).await? == reservation))
     }
 }
@@ -76,6 +77,61 @@ async fn a_draining_worker_prefers_other_workers_to_its_own_server() {
     for _ in 0..10 {
         assert_eq!(inventory.count().await.unwrap(), 2);
     }
+}
+
+#[rpc_trait]
+trait Encoder {
+    #[rpc(timeout = "1h")]
+    async fn encode(&self) -> rpcnet::Result<()>;
+}
+
+/// Notifies the test of each call, and then takes this time.
+struct SlowEncoder(Arc<Notify>, Duration);
+
+impl Encoder for SlowEncoder {
+    async fn encode(&self) -> rpcnet::Result<()> {
+        self.0.notify_one();
+        tokio::time::sleep(self.1).await;
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn background_calls_do_not_keep_the_last_worker_draining() {
+    let worker = TestNetwork::new().app(1, &[]).bind().await.unwrap();
+    let encoder = EncoderClient::new(worker.client());
+    let service = EncoderServer::new(SlowEncoder(Arc::default(), Duration::from_millis(200)));
+    let worker = RunningApp::start(worker.service(service)).await;
+
+    for _ in 0..2 {
+        let encoder = encoder.clone();
+        tokio::spawn(async move { while encoder.encode().await.is_ok() {} });
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    let started_at = Instant::now();
+    assert_eq!((worker.stop().await.calls_aborted, started_at.elapsed().as_secs()), (0, 2));
+}
+
+/// The call lasts longer than the notice and the time for the last responses of the port.
+#[tokio::test]
+async fn a_gateway_gives_notice_and_finishes_its_forwarded_calls() {
+    let started = Arc::new(Notify::new());
+    let service = EncoderServer::new(SlowEncoder(Arc::clone(&started), Duration::from_millis(4_300)));
+    let worker = RunningApp::start(app(&[]).bind().await.unwrap().service(service)).await;
+
+    let gateway = app(&[("RPCNET_SEEDS", &worker.seed)]);
+    let gateway = gateway.with_http(|http| Ok(http.forwarded_services(Schema::of::<EncoderClient>())));
+    let gateway = gateway.join().await.unwrap();
+    gateway.http().set_client(&patient(&gateway.client()));
+
+    let address = gateway.http().local_addr().to_string();
+    let (response, result, ()) = tokio::join!(
+        http(&address, "POST /api/Encoder/encode"),
+        gateway.run_until(started.notified()),
+        wait_until(async || http(&address, "GET /readyz").await.contains("draining")),
+    );
+    assert!(response.starts_with("200") && result.is_ok(), "{response}");
 }
 
 #[tokio::test]

@@ -43,8 +43,14 @@ async fn program() {
     }
     app.service(ReportsServer::new(Renderer)).task(async { println!("\nstarted") }).run().await.unwrap();
 
-    tokio::time::sleep(Duration::from_millis(1_200)).await;
-    println!("cleaned up");
+    // The runtime waits for this after the end of the function.
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        started.send(()).unwrap();
+        std::thread::sleep(Duration::from_secs(2));
+        println!("cleaned up");
+    });
+    has_started.await.unwrap();
 }
 
 /// A process that ends with the test, and a node that observes it.
@@ -111,7 +117,7 @@ async fn a_second_ctrl_c_ends_the_drain() {
 
 /// The repeated SIGTERM must not end the drain, which would have the status 143.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_blocking_method_does_not_keep_the_process_after_the_drain() {
+async fn a_blocking_method_keeps_the_process_only_for_the_documented_time() {
     let mut process = TestProcess::start_rendering("0").await;
     assert_eq!(process.stop(Signal::TERM).await, (Some(1), NodeState::Left));
     process.wait_for_line("cleaned up");

@@ -133,6 +133,7 @@ impl Driver {
                 counters: Arc::clone(&counters),
                 joined: join_progress.watch_joined(),
                 is_loading: join_progress.watch_loading(),
+                id_rejected_by: join_progress.watch_id_rejection(),
                 not_ready_reason,
                 call_transport: parts.call_transport,
                 clients: Default::default(),
@@ -375,6 +376,7 @@ impl Driver {
                     &self.gossip_transport.rejection_log,
                 );
 
+                self.join_progress.handle_seed_failure(seed, failure);
                 self.seeds.handle_unreachable(seed);
             }
             MembershipOutput::SeedIsSelf { seed } => {

@@ -52,6 +52,7 @@ pub(super) struct Inner {
     pub(super) counters: Arc<AtomicCounters>,
     pub(super) joined: watch::Receiver<bool>,
     pub(super) is_loading: watch::Receiver<bool>,
+    pub(super) id_rejected_by: watch::Receiver<Option<SocketAddr>>,
     pub(super) not_ready_reason: watch::Sender<Option<String>>,
     pub(super) call_transport: Arc<dyn Transport>,
     /// The registries that were created from this node.
@@ -147,6 +148,12 @@ impl ClusterMembership {
         let mut joined = self.inner.joined.clone();
         // Fails only if the driver has ended.
         let _ = joined.wait_for(|joined| *joined).await;
+    }
+
+    /// Returns whether this node cannot join because another one has its id, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn is_id_in_use(&self) -> bool {
+        !*self.inner.joined.borrow() && self.inner.id_rejected_by.borrow().is_some()
     }
 
     /// Returns a receiver for the state that [`joined`](Self::joined) waits for.

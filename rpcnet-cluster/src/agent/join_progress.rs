@@ -1,19 +1,21 @@
 //! Publishes whether a new node has found its cluster, and whether it has its first list of members.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 
-use crate::membership::STREAM_SYNC_TIMEOUT;
+use crate::membership::{STREAM_SYNC_TIMEOUT, StreamFailure};
 
 /// The time for which a new node expects its first list of members: the timeout of a join request. The first node of a
 /// cluster never gets one, and its calls must not keep waiting.
 const LOADING_TIMEOUT: Duration = STREAM_SYNC_TIMEOUT;
 
-/// The progress of a node's start. Each of its two values changes at most once.
+/// The progress of a node's start. `joined` and `is_loading` change at most once.
 pub(super) struct JoinProgress {
     joined: watch::Sender<bool>,
     is_loading: watch::Sender<bool>,
+    /// A seed whose last response was that another node has this node's id.
+    id_rejected_by: watch::Sender<Option<SocketAddr>>,
     started_at: Instant,
     /// Another node was found, and `joined` has not been updated yet.
     peer_found: bool,
@@ -25,6 +27,7 @@ impl JoinProgress {
         Self {
             joined: watch::Sender::new(!has_seeds),
             is_loading: watch::Sender::new(true),
+            id_rejected_by: watch::Sender::new(None),
             started_at: Instant::now(),
             peer_found: false,
         }
@@ -36,6 +39,17 @@ impl JoinProgress {
 
     pub(super) fn watch_loading(&self) -> watch::Receiver<bool> {
         self.is_loading.subscribe()
+    }
+
+    pub(super) fn watch_id_rejection(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.id_rejected_by.subscribe()
+    }
+
+    pub(super) fn handle_seed_failure(&self, seed: SocketAddr, failure: StreamFailure) {
+        self.id_rejected_by.send_modify(|rejected_by| match failure {
+            StreamFailure::IdInUse { .. } => *rejected_by = Some(seed),
+            _ => *rejected_by = rejected_by.filter(|other| *other != seed),
+        });
     }
 
     /// Marks the first node of a cluster as joined.

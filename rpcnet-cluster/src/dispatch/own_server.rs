@@ -3,7 +3,9 @@
 //! A draining worker gets no calls. But a handler that it has accepted can need another service of the same process, and the
 //! last worker of a cluster has no other place for this call.
 
-use rpcnet::{Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer};
+use std::sync::{Arc, Weak};
+
+use rpcnet::{Context, Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer};
 use tokio::time::Instant;
 
 use super::resilient_client::ResilientClient;
@@ -15,13 +17,38 @@ pub(super) struct OwnServer {
     handle: ServerHandle,
     /// The identity that the server would see on a connection from this process.
     identity: Option<Identity>,
+    /// Has one owner per running server of the program, whose requests the drain waits for too.
+    other_servers: Weak<()>,
+    /// Has one further owner per running call of this client.
+    own_calls: Arc<()>,
+}
+
+impl OwnServer {
+    /// Returns whether a new call can belong to accepted work, which includes the tasks of a handler. Otherwise a background loop
+    /// could keep the drain from ending.
+    fn accepts_call(&self) -> bool {
+        self.handle.is_serving()
+            || Context::current().is_some()
+            || self.other_servers.strong_count() > 0
+            || self.handle.load().running() >= Arc::strong_count(&self.own_calls)
+    }
 }
 
 impl ResilientClient {
     /// Lets this client, and those that are derived from it, call the server of this process during its drain. For `rpcnet-app`.
     #[doc(hidden)]
-    pub fn use_draining_server(&self, handle: ServerHandle, identity: Option<Identity>) {
-        self.own_server.get_or_init(|| OwnServer { handle, identity });
+    pub fn use_draining_server(
+        &self,
+        handle: ServerHandle,
+        identity: Option<Identity>,
+        other_servers: Weak<()>,
+    ) {
+        self.own_server.get_or_init(|| OwnServer {
+            handle,
+            identity,
+            other_servers,
+            own_calls: Arc::default(),
+        });
     }
 
     /// Returns the entry of this process if it is the only worker that can take the call.
@@ -41,7 +68,7 @@ impl ResilientClient {
         let needs_handover = request.request_id.is_some() && server.handle.keyed_gauge().has_own_records();
         let is_alone =
             others.iter().all(|other| other.is_starting() || other.is_draining() && !needs_handover);
-        own.pop().filter(|_| is_alone).cloned()
+        own.pop().filter(|_| is_alone && server.accepts_call()).cloned()
     }
 
     /// Makes one attempt, without a connection.
@@ -51,6 +78,7 @@ impl ResilientClient {
         worker: Worker,
         mut request: Request,
     ) -> Result<Response, Status> {
+        let _running = Arc::clone(&server.own_calls);
         let (now, request_ids) = (Instant::now(), &self.shared.request_ids);
         request.options = std::mem::take(&mut request.options).or(&self.options);
 

@@ -191,6 +191,7 @@ impl Gateway {
         if process.forwarded.is_none() && forward::has_credentials(&client) {
             caller.check_secured_forwarding()?;
         }
+        process.check_started().map_err(|message| Status::new(Reason::Draining, Executed::No, message))?;
         if process.access.forwards_identities {
             request.options = request.options.on_behalf_of(caller.forwarded_identity()?);
         }

@@ -82,7 +82,7 @@ async fn app_program() -> rpcnet::Result<()> {
 #[tokio::test]
 async fn an_app_follows_the_standard_variables() {
     let (endpoint, batches) = start_receiver().await;
-    let run = async |name, value| {
+    let run = async |name: &str, value: &str| {
         let mut program = Command::new(std::env::current_exe().unwrap());
         program.args(["otlp::app_program", "--exact", "--ignored", "--nocapture"]).env_clear();
         program.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).env(name, value).output().await.unwrap()
@@ -113,4 +113,7 @@ async fn an_app_follows_the_standard_variables() {
 
     let output = run("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc").await;
     assert!(String::from_utf8_lossy(&output.stderr).contains("only `http/protobuf`"), "{output:?}");
+
+    let output = run("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint.replace("http", "https")).await;
+    assert!(String::from_utf8_lossy(&output.stderr).contains("only a URL with `http://`"), "{output:?}");
 }
