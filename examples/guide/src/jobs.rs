@@ -41,9 +41,13 @@ fn with_router(app: App, listener: TcpListener, router: Router) -> App {
     // ANCHOR_END: serve
 }
 
+pub(crate) fn discard_logs() {
+    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
+}
+
 /// Returns the default settings of an app that prints no logs.
 pub(crate) fn settings() -> AppBuilder {
-    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
+    discard_logs();
     App::from_vars([("RPCNET_LABEL", "shop")]).expect("the label is valid")
 }
 

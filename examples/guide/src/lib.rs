@@ -14,6 +14,7 @@ pub mod expansion;
 mod failure;
 mod generated;
 mod jobs;
+mod jwt;
 mod keys;
 mod leases;
 mod limits;

@@ -1,18 +1,21 @@
 //! The example code of the chapter on tenants.
 
-use std::{collections::HashMap, future::pending, net::SocketAddr, sync::Mutex, time::Duration};
+use std::{collections::HashMap, fs, future::pending, net::SocketAddr, sync::Mutex, time::Duration};
 
+use axum::Router;
 use rpcnet::{
     AnyChannel, Identity, Reason, Server, Status, layer::AuthorizeLayer, prelude::*, schema::Schema,
+    transport::tls::development::CertificateAuthority,
 };
 use rpcnet_app::{App, AppBuilder};
+use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
+    net::{TcpListener, TcpStream},
     time::Instant,
 };
 
-use crate::jobs::settings;
+use crate::jobs::discard_logs;
 
 #[rpc_trait]
 trait Videos {
@@ -97,11 +100,64 @@ fn rate_limit() -> AuthorizeLayer {
 }
 // ANCHOR_END: limit
 
+/// The worker of this chapter, with TLS.
+pub(crate) struct TestCluster {
+    folder: TempDir,
+    authority: CertificateAuthority,
+    seed: String,
+}
+
+impl TestCluster {
+    pub(crate) async fn start() -> rpcnet::Result<Self> {
+        let (folder, authority) = (tempfile::tempdir()?, CertificateAuthority::new()?);
+        let mut cluster = Self { folder, authority, seed: String::new() };
+
+        let worker = start_worker(cluster.settings("workers/videos")?).await?;
+        cluster.seed = worker.node().local_addr().to_string();
+        tokio::spawn(worker.run_until(pending()));
+        Ok(cluster)
+    }
+
+    /// Starts a gateway with the certificate of `name`, and the tokens `a` and `g`.
+    pub(crate) async fn start_gateway(&self, name: &str) -> rpcnet::Result<App> {
+        let gateway = start_gateway(self.settings(name)?, ["a", "g"]).await?;
+        gateway.http().set_client(&gateway.client().ready_timeout(Duration::from_secs(60)));
+        Ok(gateway)
+    }
+
+    fn settings(&self, name: &str) -> rpcnet::Result<AppBuilder> {
+        let issued = self.authority.issue([format!("spiffe://prod/{name}").as_str()])?;
+        let folder = self.folder.path().join(name);
+        fs::create_dir_all(&folder)?;
+
+        for (file, pem) in
+            [("tls.crt", issued.chain), ("tls.key", issued.key), ("ca.crt", self.authority.roots())]
+        {
+            fs::write(folder.join(file), pem.to_vec()?)?;
+        }
+        fs::write(folder.join("gossip.keys"), "5a1e".repeat(16))?;
+        fs::write(folder.join("security.toml"), include_str!("../security.toml"))?;
+
+        discard_logs();
+        let security = folder.join("security.toml").display().to_string();
+        Ok(App::from_vars([("RPCNET_SECURITY", &security), ("RPCNET_SEEDS", &self.seed)])?)
+    }
+}
+
+/// Serves a router without TLS.
+pub(crate) async fn serve(router: Router) -> rpcnet::Result<SocketAddr> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+
+    tokio::spawn(axum::serve(listener, router).into_future());
+    Ok(address)
+}
+
 /// Calls `Videos/folder`, and returns the response with its head.
-async fn post(address: SocketAddr, prefix: &str, token: &str) -> rpcnet::Result<String> {
+pub(crate) async fn post(address: SocketAddr, token: &str) -> rpcnet::Result<String> {
     let headers =
         format!("Authorization: Bearer {token}\r\nContent-Type: application/json\r\nContent-Length: 2");
-    let request = format!("POST {prefix}/api/Videos/folder HTTP/1.0\r\n{headers}\r\n\r\n{{}}");
+    let request = format!("POST /api/Videos/folder HTTP/1.0\r\n{headers}\r\n\r\n{{}}");
 
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(request.as_bytes()).await?;
@@ -111,18 +167,19 @@ async fn post(address: SocketAddr, prefix: &str, token: &str) -> rpcnet::Result<
 }
 
 #[tokio::test]
-async fn the_tenant_of_a_token_reaches_the_second_service() -> rpcnet::Result<()> {
-    let worker = start_worker(settings()).await?;
-    let seed = worker.node().local_addr();
-    tokio::spawn(worker.run_until(pending()));
+async fn the_tenant_of_a_listed_gateway_reaches_the_second_service() -> rpcnet::Result<()> {
+    let cluster = TestCluster::start().await?;
 
-    let gateway = start_gateway(settings().with_node(move |node| node.seeds([seed])), ["a", "g"]).await?;
-    gateway.http().set_client(&gateway.client().ready_timeout(Duration::from_secs(60)));
-    let address = gateway.http().local_addr().socket_addr().ok_or("no TCP port")?;
+    for (name, token, expected) in [
+        ("clients/gateway", "a", "\"folder of tenants/acme\""),
+        ("clients/gateway", "g", "\"folder of tenants/globex\""),
+        ("clients/reports", "a", "may not call on behalf of others"),
+    ] {
+        let gateway = cluster.start_gateway(name).await?;
+        let address = serve(Router::new().fallback_service(gateway.http().service())).await?;
 
-    for (token, folder) in [("a", "\"folder of tenants/acme\""), ("g", "\"folder of tenants/globex\"")] {
-        let response = post(address, "", token).await?;
-        assert!(response.ends_with(folder), "{response}");
+        let response = post(address, token).await?;
+        assert!(response.contains(expected), "{response}");
     }
     Ok(())
 }
