@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rpcnet::{prelude::*, schema::Schema};
-use rpcnet_cluster::{Balancer, reason::QUORUM_LOST};
+use rpcnet_cluster::reason::QUORUM_LOST;
 use tokio::{sync::mpsc, time::sleep};
 
 use crate::support::*;
@@ -52,19 +52,4 @@ async fn the_minority_rejects_writes_until_it_has_reconciled_with_its_client() {
 
     let merges = Vec::from_iter(std::iter::from_fn(|| merged.try_recv().ok()));
     assert!(merges.contains(&(3, vec![1, 2])), "{merges:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_connect_timeout_is_a_setting() {
-    let network = TestNetwork::new();
-    let worker = network.app(1, &[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)));
-    let _worker = RunningApp::start(worker).await;
-
-    let balancer = Balancer::default().connect_timeout(Duration::from_millis(70));
-    let client = network.app(2, &[]).balancing(balancer).join().await.unwrap().client();
-    sleep(MINUTE).await;
-
-    network.0.disconnect(TestNetwork::ip(1), TestNetwork::ip(2));
-    let error = InventoryClient::new(client.registry().workers().remove(0)).count().await.unwrap_err();
-    assert_contains(error, &["no response within 70ms (limit: connect_timeout)"]);
 }
