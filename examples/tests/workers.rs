@@ -1,18 +1,30 @@
-//! Runs the workers `greeter` and `compute` as processes, with their settings in the environment.
+//! Runs the workers `greeter`, `compute` and `tenants` as processes, with their settings in the environment.
 
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic reports its location")]
 
-use std::{fs, path::Path, process::Stdio, time::Duration};
+use std::{fs, path::Path, process::Stdio, sync::Arc, time::Duration};
 
-use rpcnet::{prelude::*, transport::tls::development::CertificateAuthority};
+use rpcnet::{
+    Identity, Reason,
+    prelude::*,
+    private::{HttpCaller, KeyRoute},
+    transport::{ByteStream, tls::development::CertificateAuthority},
+};
 use rpcnet_app::App;
+use rpcnet_cluster::Security;
 use rustix::process::{Pid, Signal, kill_process};
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
     process::{Child, Command},
 };
+use tokio_rustls::TlsConnector;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -58,11 +70,14 @@ struct Worker {
 
 impl Worker {
     async fn start(program: &str, vars: &[(&str, &str)]) -> Self {
-        let mut command = Command::new(program);
+        Self::start_command(&mut Command::new(program), vars, "worker is ready").await
+    }
+
+    async fn start_command(command: &mut Command, vars: &[(&str, &str)], ready_text: &str) -> Self {
         command.env_clear().envs(vars.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
 
         let mut process = command.kill_on_drop(true).spawn().unwrap();
-        let ready_line = find_line(process.stderr.take().unwrap(), "worker is ready").await;
+        let ready_line = find_line(process.stderr.take().unwrap(), ready_text).await;
         Self { process, ready_line }
     }
 
@@ -72,16 +87,8 @@ impl Worker {
 
     /// Sends a request with the token `secret`, and returns the response.
     async fn http(&self, request: &str, body: &str) -> String {
-        let headers =
-            "Authorization: Bearer secret\r\nContent-Type: application/json\r\nIdempotency-Key: job-1";
-        let request =
-            format!("{request} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-
-        let (mut stream, mut response) =
-            (TcpStream::connect(self.address("http")).await.unwrap(), String::new());
-        stream.write_all(request.as_bytes()).await.unwrap();
-        stream.read_to_string(&mut response).await.unwrap();
-        response
+        let stream = TcpStream::connect(self.address("http")).await.unwrap();
+        exchange(stream, request, "Authorization: Bearer secret\r\n", body).await
     }
 
     /// Returns the body of the first successful response that contains `text`.
@@ -105,19 +112,51 @@ impl Worker {
     }
 }
 
-/// Writes the security files of a worker and a client, and returns their paths.
-fn write_secrets(folder: &Path) -> [String; 2] {
+/// Sends a request that always has the same idempotency key, and returns the response.
+async fn exchange(mut stream: impl ByteStream, request: &str, headers: &str, body: &str) -> String {
+    let headers = format!("{headers}Content-Type: application/json\r\nIdempotency-Key: job-1");
+    let request = format!("{request} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.unwrap();
+
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+/// Connects to an HTTPS port, with the certificate of a security file or without one.
+async fn connect_tls(folder: &Path, file: Option<&str>, address: &str) -> impl ByteStream + use<> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(folder.join("ca.crt")).unwrap()).unwrap();
+
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+    let config = match file {
+        None => config.with_no_client_auth(),
+        Some(file) => {
+            let chain = vec![CertificateDer::from_pem_file(format!("{file}.crt")).unwrap()];
+            let key = PrivateKeyDer::from_pem_file(format!("{file}.key")).unwrap();
+            config.with_client_auth_cert(chain, key).unwrap()
+        }
+    };
+
+    let stream = TcpStream::connect(address).await.unwrap();
+    TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await.unwrap()
+}
+
+/// Writes a security file for each name, such as `workers/1`, and returns their paths.
+fn write_secrets<const N: usize>(folder: &Path, names: [&str; N]) -> [String; N] {
     let authority = CertificateAuthority::new().unwrap();
     fs::write(folder.join("ca.crt"), authority.roots().to_vec().unwrap()).unwrap();
     fs::write(folder.join("gossip.keys"), "5a1e".repeat(16)).unwrap();
 
-    ["workers", "clients"].map(|group| {
-        let path = folder.join(group);
-        let issued = authority.issue([format!("spiffe://prod/{group}/1").as_str()]).unwrap();
+    names.map(|name| {
+        let file = name.replace('/', "-");
+        let path = folder.join(&file);
+        let issued = authority.issue([&format!("spiffe://prod/{name}"), "localhost"]).unwrap();
         fs::write(path.with_extension("crt"), issued.chain.to_vec().unwrap()).unwrap();
         fs::write(path.with_extension("key"), issued.key.to_vec().unwrap()).unwrap();
 
-        let tls = format!("certificate = '{group}.crt'\nkey = '{group}.key'\nroots = 'ca.crt'");
+        let tls = format!("certificate = '{file}.crt'\nkey = '{file}.key'\nroots = 'ca.crt'");
         let text =
             format!("[tls]\n{tls}\nservers = ['spiffe://prod/workers/*']\n[gossip]\nkeys = 'gossip.keys'");
         fs::write(&path, text).unwrap();
@@ -135,7 +174,7 @@ fn the_main_of_greeter_has_at_most_15_lines() {
 async fn greeter_runs_with_mutual_tls_a_gossip_key_and_a_shared_store_until_sigterm() {
     let folder = tempfile::tempdir().unwrap();
     let Some((_redis, store)) = start_redis(folder.path()).await else { return };
-    let [worker_file, client_file] = write_secrets(folder.path());
+    let [worker_file, client_file] = write_secrets(folder.path(), ["workers/1", "clients/1"]);
 
     let vars = [("RPCNET_SECURITY", &*worker_file), ("RPCNET_STORE", &store)];
     let worker = Worker::start(env!("CARGO_BIN_EXE_greeter"), &vars).await;
@@ -170,4 +209,98 @@ async fn two_workers_of_compute_share_a_store_and_accept_the_earlier_names_of_th
 
     let job = first.wait_for("POST /Compute/create_job", "{}", "").await;
     assert_eq!(second.wait_for("POST /Compute/create_job", "{}", "").await, job);
+}
+
+#[test]
+fn tenants_has_at_most_60_lines_of_plumbing() {
+    let lines = include_str!("../src/bin/tenants/main.rs").lines().map(str::trim);
+    assert!(lines.filter(|line| !line.is_empty() && !line.starts_with("//")).count() <= 60);
+}
+
+#[rpc_trait]
+trait Videos {
+    async fn encode(&self, request_id: Uuid, title: String) -> rpcnet::Result<String>;
+}
+
+/// The tenant `acme` has its token, and even a certificate of the cluster's authority.
+#[tokio::test]
+async fn no_tenant_acts_as_another_one_at_any_port() {
+    const ENCODE: &str = "POST /api/Videos/encode";
+    const AS_GLOBEX: &str = "Tenant: tenants/globex\r\nProxy-Rpcnet-Caller: worker tenants/globex\r\n";
+
+    let folder = tempfile::tempdir().unwrap();
+    let names = ["workers/1", "clients/gateway", "clients/billing", "clients/acme"];
+    let [worker_file, gateway_file, billing_file, acme_file] = write_secrets(folder.path(), names);
+    let ledger = folder.path().join("ledger").display().to_string();
+    let tenants = |role| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tenants"));
+        command.arg(role);
+        command
+    };
+
+    let vars = [("RPCNET_SECURITY", &*worker_file), ("LEDGER", &ledger)];
+    let worker = Worker::start_command(&mut tenants("worker"), &vars, "worker is ready").await;
+    let vars = [
+        ("RPCNET_SECURITY", &*gateway_file),
+        ("RPCNET_SEEDS", worker.address("gossip")),
+        ("ACME_TOKEN", "a"),
+        ("GLOBEX_TOKEN", "g"),
+    ];
+    let gateway = Worker::start_command(&mut tenants("gateway"), &vars, "serving HTTP").await;
+    let [gateway_port, worker_port] = [gateway.address("address"), worker.address("http")];
+
+    // A request without a token has the certificate.
+    let send = async |address: &str, request: &str, token: Option<&str>| {
+        let stream = connect_tls(folder.path(), token.is_none().then_some(&*acme_file), address).await;
+        let bearer = token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
+        let body = if request.starts_with("POST") { r#"{"title":"intro"}"# } else { "" };
+        exchange(stream, request, &(bearer + AS_GLOBEX), body).await
+    };
+
+    let first_video = async {
+        while !send(gateway_port, ENCODE, Some("g")).await.ends_with("\"tenants/globex/intro.mp4\"") {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, first_video).await.unwrap();
+
+    for (address, request, token, expected) in [
+        (gateway_port, ENCODE, Some("a"), "\"tenants/acme/intro.mp4\""),
+        (gateway_port, ENCODE, Some("a"), "\"tenants/acme/intro.mp4\""),
+        (gateway_port, ENCODE, None, "clients/acme may not call"),
+        (gateway_port, "POST /api/Billing/usage", Some("a"), "unknown method"),
+        (gateway_port, "GET /events", Some("a"), "HTTP/1.0 403"),
+        (worker_port, ENCODE, Some("a"), "HTTP/1.0 401"),
+        (worker_port, ENCODE, None, "clients/acme may not call"),
+        (worker_port, "POST /api/Billing/usage", None, "clients/acme may not call"),
+        (worker_port, "GET /events", None, "HTTP/1.0 403"),
+    ] {
+        let response = send(address, request, token).await;
+        assert!(response.contains(expected), "{request} with {token:?}: {response}");
+    }
+
+    let tls = Security::from_file(&acme_file).unwrap().tls();
+    let videos = VideosClient::new(Channel::builder(worker.address("rpc")).transport(tls).connect_lazy());
+    let globex = Identity::new("tenants/globex");
+    let as_http_client = HttpCaller { identity: Some(globex.clone()), route: KeyRoute::Worker };
+
+    let plain = CallOptions::new().timeout(TIMEOUT);
+    for options in [plain.clone().on_behalf_of(&globex), as_http_client.add_to(plain.clone()).unwrap(), plain]
+    {
+        let error = videos.with(options).encode(Uuid::new_v4(), "intro".into()).await.unwrap_err();
+        assert_eq!((error.reason(), error.executed()), (Some(Reason::PermissionDenied), Executed::No));
+    }
+
+    let mut billing = tenants("billing");
+    billing
+        .env_clear()
+        .envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_SEEDS", worker.address("gossip"))]);
+    let billed = async {
+        // The job writes the ledger in the background.
+        while billing.output().await.unwrap().stdout != b"{\"tenants/acme\": 1, \"tenants/globex\": 1}\n" {}
+    };
+    tokio::time::timeout(TIMEOUT, billed).await.unwrap();
+
+    tokio::join!(gateway.terminate(), worker.terminate());
+    assert_eq!(fs::read_to_string(ledger).unwrap(), "tenants/globex\ntenants/acme\n");
 }
