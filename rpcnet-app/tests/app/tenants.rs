@@ -210,6 +210,32 @@ async fn a_call_does_not_run_as_the_client_if_the_server_cannot_verify_the_name(
     }
 }
 
+#[rpc_trait]
+trait Encoder {
+    async fn encode(&self) -> rpcnet::Result<()> {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Ok(())
+    }
+}
+
+impl Encoder for () {}
+
+#[tokio::test(start_paused = true)]
+async fn the_tenants_of_one_client_take_turns_in_the_queue() {
+    let server = Server::builder().service(EncoderServer::new(())).slots("encoders", 1, ["Encoder/encode"]);
+    let encoder = EncoderClient::new(server.in_process().unwrap());
+
+    for _ in 0..10 {
+        let acme = encoder.with(on_behalf_of("tenants/acme"));
+        tokio::spawn(async move { acme.encode().await });
+    }
+    tokio::time::sleep(Duration::from_millis(50)).await;
+
+    let started_at = tokio::time::Instant::now();
+    encoder.with(on_behalf_of("tenants/globex")).encode().await.unwrap();
+    assert!((150..=250).contains(&started_at.elapsed().as_millis()), "{:?}", started_at.elapsed());
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_exceeded_quota_is_not_retried_and_affects_no_other_call() {
     let (network, rejections) = (TestNetwork::new(), Arc::new(AtomicU32::new(0)));
