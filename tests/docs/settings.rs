@@ -29,7 +29,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("Ejection", &[]),
     ("TlsBuilder", &["development"]),
     ("QuicBuilder", &[]),
-    ("ClusterMembershipBuilder", &[]),
+    ("ClusterMembershipBuilder", &["without_gossip"]),
     ("MembershipConfig", &["new"]),
     ("Leases", &["new"]),
     ("HttpServerBuilder", &["read_only_token"]),

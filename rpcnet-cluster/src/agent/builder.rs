@@ -2,13 +2,16 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use rpcnet::private::text::{split_list, warn_if_padded};
-use rpcnet::transport::{Address, Transport, memory::MemoryHost};
+use rpcnet::transport::{
+    Address, Transport,
+    memory::{MemoryHost, MemoryNetwork},
+};
 
 use super::{
     ClusterMembership, JoinError,
@@ -66,6 +69,9 @@ pub struct ClusterMembershipBuilder {
     rpc_addr: Option<Address>,
     config: MembershipConfig,
     keyring: Option<Keyring>,
+    /// Whether the keyring is from a security file without gossip keys.
+    lacks_gossip_key: bool,
+    has_gossip: bool,
     /// The transport for calls to workers. `None` for the default transport of the network.
     call_transport: Option<Arc<dyn Transport>>,
     allow_plaintext: bool,
@@ -98,6 +104,8 @@ impl ClusterMembershipBuilder {
             rpc_addr: None,
             config: MembershipConfig::new("rpcnet"),
             keyring: None,
+            lacks_gossip_key: false,
+            has_gossip: true,
             call_transport: None,
             allow_plaintext: false,
             memory_host: None,
@@ -203,6 +211,33 @@ impl ClusterMembershipBuilder {
         self.config.cluster_name()
     }
 
+    /// Returns the transport for calls to workers, for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn configured_transport(&self) -> Arc<dyn Transport> {
+        self.call_transport.clone().unwrap_or_else(|| self.network().call_transport())
+    }
+
+    /// Creates a node that opens no port and never holds the quorum, but has tags and readiness. For `rpcnet-app`, as the last
+    /// setting.
+    #[doc(hidden)]
+    pub fn without_gossip(self) -> Self {
+        let ip = self.reachable_at.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        // A node that is alone would be its own majority.
+        let no_node = QuorumRule::Tagged { key: "rpcnet.gossip".to_owned(), value: "yes".to_owned() };
+
+        Self {
+            call_transport: Some(self.configured_transport()),
+            memory_host: Some(MemoryNetwork::new(0).host(ip)),
+            bind_addr: SocketAddr::new(ip, 0).to_string(),
+            seeds: Vec::new(),
+            keyring: None,
+            lacks_gossip_key: false,
+            has_gossip: false,
+            ..self
+        }
+        .quorum(no_node)
+    }
+
     /// Sets all settings of the membership protocol. This replaces an earlier [`cluster_name`](Self::cluster_name) and
     /// [`quorum`](Self::quorum).
     pub fn config(mut self, config: MembershipConfig) -> Self {
@@ -216,6 +251,7 @@ impl ClusterMembershipBuilder {
     /// The keyring does not encrypt calls between nodes; see [`transport`](Self::transport).
     pub fn keyring(mut self, keyring: impl Into<Keyring>) -> Self {
         self.keyring = Some(keyring.into());
+        self.lacks_gossip_key = false;
         self
     }
 
@@ -224,7 +260,8 @@ impl ClusterMembershipBuilder {
     /// Servers of this process are configured separately: pass [`Security::tls`](super::Security::tls) to their builder.
     #[cfg(feature = "tls")]
     pub fn security(self, security: &super::Security) -> Self {
-        self.keyring(security.keyring()).transport(security.tls())
+        let builder = self.keyring(security.keyring()).transport(security.tls());
+        Self { lacks_gossip_key: !security.has_gossip_key(), ..builder }
     }
 
     /// Sets the transport for calls to workers, such as [`Tls`](rpcnet::transport::tls::Tls).
@@ -306,16 +343,17 @@ impl ClusterMembershipBuilder {
     /// Panics if it is called outside of a tokio runtime.
     pub async fn join(self) -> Result<ClusterMembership, JoinError> {
         metrics::describe();
+        if self.lacks_gossip_key {
+            return Err(JoinError::NoGossipKey);
+        }
         for seed in &self.seeds {
             let invalid = |cause| JoinError::InvalidSeed { seed: seed.clone(), cause };
             Address::from(seed).check_connectable().map_err(invalid)?;
         }
         let rpc_addr = self.rpc_addr.as_ref().map(rpc_socket_addr).transpose()?;
         self.warn_about_padded_names();
-        let network: Arc<dyn Network> = match &self.memory_host {
-            Some(host) => Arc::new(host.clone()),
-            None => Arc::new(SystemNetwork { allow_plaintext: self.allow_plaintext }),
-        };
+        let network = self.network();
+        let call_transport = self.configured_transport();
         let bind = self.resolve_bind_addr().await?;
         let is_encrypted = self.keyring.is_some();
         if !is_encrypted && !self.allow_plaintext && !network.is_plaintext_safe(bind) {
@@ -342,7 +380,6 @@ impl ClusterMembershipBuilder {
             self.config.requires_reconciliation(self.reconcile.is_some()),
             fastrand::u64(..),
         );
-        let call_transport = self.call_transport.clone().unwrap_or_else(|| network.call_transport());
         // Addresses in memory are unrelated to the ports of this process.
         if self.memory_host.is_none() {
             self_check::warn_about_server(&membership.local_node(), call_transport.as_ref());
@@ -355,6 +392,7 @@ impl ClusterMembershipBuilder {
             gossip_transport,
             call_transport,
             counters,
+            has_gossip: self.has_gossip,
             reconcile: self.reconcile.map(|hook| hook.0),
         };
         if self.rpc_addr.is_some() {
@@ -365,6 +403,13 @@ impl ClusterMembershipBuilder {
             tracing::warn!(%addr, "this node is link-local, but has no interface; bind an address such as `[fe80::11%eth0]:7946`");
         }
         Ok(Driver::start(local_addr, membership, parts, Seeds::new(self.seeds), state_persister))
+    }
+
+    fn network(&self) -> Arc<dyn Network> {
+        match &self.memory_host {
+            Some(host) => Arc::new(host.clone()),
+            None => Arc::new(SystemNetwork { allow_plaintext: self.allow_plaintext }),
+        }
     }
 
     fn warn_about_padded_names(&self) {

@@ -55,6 +55,8 @@ pub(super) struct Inner {
     pub(super) id_rejected_by: watch::Receiver<Option<SocketAddr>>,
     pub(super) not_ready_reason: watch::Sender<Option<String>>,
     pub(super) call_transport: Arc<dyn Transport>,
+    pub(super) has_gossip: bool,
+    pub(super) missing_gossip_logged: std::sync::Once,
     /// The registries that were created from this node.
     pub(super) clients: Mutex<Vec<Weak<dyn ClientStatus>>>,
 }
@@ -86,6 +88,12 @@ impl ClusterMembership {
     /// Returns the gossip address of this node, with the port that the system selected. Other nodes use it as a seed.
     pub fn local_addr(&self) -> SocketAddr {
         self.inner.addr
+    }
+
+    /// Returns `false` for the node of an `App` that takes its workers from DNS or another source. It has no gossip port, no other
+    /// members, no quorum and no leader.
+    pub fn has_gossip(&self) -> bool {
+        self.inner.has_gossip
     }
 
     /// Returns all alive and suspect nodes, including this one, ordered by id.
@@ -185,7 +193,8 @@ impl ClusterMembership {
     }
 
     /// Returns the transport for calls to workers of this cluster.
-    pub(crate) fn call_transport(&self) -> Arc<dyn Transport> {
+    #[doc(hidden)]
+    pub fn call_transport(&self) -> Arc<dyn Transport> {
         Arc::clone(&self.inner.call_transport)
     }
 

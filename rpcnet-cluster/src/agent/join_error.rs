@@ -58,6 +58,9 @@ pub enum JoinError {
         /// The gossip address to bind.
         addr: SocketAddr,
     },
+    /// The security file is that of a process that only calls.
+    #[error("cannot join the cluster: the security file has no section `[gossip]` with a key")]
+    NoGossipKey,
     /// The node binds a wildcard address, and the address that other nodes can use is not configured.
     #[error(
         "cannot advertise {addr}: other nodes cannot send to a wildcard address; set the IP address of this host with \

@@ -12,6 +12,9 @@ use crate::{
     partition::Quorum,
 };
 
+const NO_GOSSIP: &str =
+    "this node has no gossip, and therefore no quorum and no leader; use a lease, or let it join a cluster";
+
 impl ClusterMembership {
     /// Returns the quorum as seen by this node. The receiver is notified of each change.
     ///
@@ -43,8 +46,11 @@ impl ClusterMembership {
     ///
     /// A status with [`reason::QUORUM_LOST`](crate::reason::QUORUM_LOST) (code `FailedPrecondition`). Its message contains
     /// the number of reachable nodes and the number of needed nodes. A retry on this node fails until the quorum is held
-    /// again.
+    /// again. A node [without gossip](Self::has_gossip) always returns this status.
     pub fn require_quorum(&self) -> Result<(), Status> {
+        if !self.has_gossip() {
+            return Err(quorum_error(NO_GOSSIP));
+        }
         check_quorum(self.inner.publisher.quorum_at(now()))
     }
 
@@ -86,11 +92,17 @@ impl ClusterMembership {
     /// five seconds.
     ///
     /// Returns `None` if no node matches, if this node's side does not hold the quorum, or if fewer than two thirds of
-    /// the nodes that this node monitors see the same members. Also returns `None` after this node has left.
+    /// the nodes that this node monitors see the same members. Also returns `None` after this node has left. A node
+    /// [without gossip](Self::has_gossip) always returns `None`, and logs an error once.
     ///
     /// The leader is advisory and not a lock: for several seconds after a partition starts, two nodes can get different
     /// leaders. The answer can also be outdated when you use it. Call this method again before each write.
     pub async fn leader(&self, selector: &str) -> Option<Node> {
+        if !self.has_gossip() {
+            self.inner.missing_gossip_logged.call_once(|| tracing::error!(selector, "{NO_GOSSIP}"));
+            return None;
+        }
+
         let query = LeaderQuery::new(selector);
         self.send_command(|response| Command::Leader { query, response }).await.flatten()
     }
@@ -151,7 +163,11 @@ fn check_quorum((quorum, is_valid): (Quorum, bool)) -> Result<(), Status> {
              disconnected, or the membership is not stable yet; retry in a few seconds"
         )
     };
-    Err(Status::with_code(Code::FailedPrecondition, crate::reason::QUORUM_LOST, Executed::No, message))
+    Err(quorum_error(&message))
+}
+
+fn quorum_error(message: &str) -> Status {
+    Status::with_code(Code::FailedPrecondition, crate::reason::QUORUM_LOST, Executed::No, message.to_owned())
 }
 
 #[cfg(test)]

@@ -13,7 +13,11 @@ use rpcnet::transport::{
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::{key_file::KeyFile, keyring::Keyring, seal::KeyError};
+use super::{
+    key_file::KeyFile,
+    keyring::Keyring,
+    seal::{Key, KeyError},
+};
 
 /// The newest version of the format of the configuration file that this release reads.
 const FORMAT_VERSION: u32 = 1;
@@ -34,7 +38,8 @@ const FORMAT_VERSION: u32 = 1;
 /// keys = "gossip.keys"            # one key per line; the first key encrypts
 /// ```
 ///
-/// **Give clients identities that `servers` does not match.** Otherwise each of them could act as a worker.
+/// **Give clients identities that `servers` does not match.** Otherwise each of them could act as a worker. Omit `[gossip]` for a
+/// process that only calls: it then cannot join the cluster.
 ///
 /// Paths are relative to the file. Certificates and keys are reloaded when their files change, as long as a server, a channel or
 /// a node uses them. You can drop the `Security`. The configuration file itself is read only once. `version = N` before the sections
@@ -59,6 +64,7 @@ const FORMAT_VERSION: u32 = 1;
 pub struct Security {
     tls: Tls,
     keyring: Keyring,
+    has_gossip_key: bool,
 }
 
 /// An error in the security configuration.
@@ -117,7 +123,7 @@ struct SecurityFile {
     #[serde(rename = "version")]
     _version: Option<u32>,
     tls: TlsSection,
-    gossip: GossipSection,
+    gossip: Option<GossipSection>,
 }
 
 impl SecurityFile {
@@ -146,10 +152,11 @@ impl SecurityFile {
     /// Returns the name of a setting whose path is empty.
     fn empty_path(&self) -> Option<&'static str> {
         let TlsSection { certificate, key, roots, .. } = &self.tls;
-        let paths =
-            [("certificate", certificate), ("key", key), ("roots", roots), ("keys", &self.gossip.keys)];
+        let keys = self.gossip.as_ref().map(|gossip| ("keys", &gossip.keys));
+        let mut paths =
+            [("certificate", certificate), ("key", key), ("roots", roots)].into_iter().chain(keys);
 
-        paths.into_iter().find(|(_, path)| path.as_os_str().is_empty()).map(|(setting, _)| setting)
+        paths.find(|(_, path)| path.as_os_str().is_empty()).map(|(setting, _)| setting)
     }
 }
 
@@ -207,13 +214,16 @@ impl Security {
         for pattern in file.tls.servers {
             tls = tls.server_identity(pattern.parse()?);
         }
-        let keyring = KeyFile::load(resolve(&file.gossip.keys))?;
-        Ok(Self { tls: tls.build()?, keyring })
+        let keyring = match &file.gossip {
+            Some(gossip) => KeyFile::load(resolve(&gossip.keys))?,
+            None => Keyring::new(Key::generate()?),
+        };
+        Ok(Self { tls: tls.build()?, keyring, has_gossip_key: file.gossip.is_some() })
     }
 
     /// Creates a configuration without a file.
     pub fn new(tls: Tls, keyring: Keyring) -> Self {
-        Self { tls, keyring }
+        Self { tls, keyring, has_gossip_key: true }
     }
 
     /// Returns the TLS transport for the servers and clients of this process.
@@ -221,7 +231,13 @@ impl Security {
         self.tls.clone()
     }
 
-    /// Returns the keyring for the gossip of this process.
+    /// Returns `false` if the file has no section `[gossip]`.
+    pub fn has_gossip_key(&self) -> bool {
+        self.has_gossip_key
+    }
+
+    /// Returns the keyring for the gossip of this process. Without a [gossip key](Self::has_gossip_key), it has a random one,
+    /// which no other process accepts.
     pub fn keyring(&self) -> Keyring {
         self.keyring.clone()
     }
@@ -252,7 +268,7 @@ mod tests {
             for text in [format!("version = 1\n{text}"), text] {
                 let SecurityFile { tls, gossip, .. } = SecurityFile::parse(&path, &text).unwrap();
                 let paths = ["tls.crt", "tls.key", "ca.crt", "gossip.keys"].map(PathBuf::from);
-                assert_eq!([tls.certificate, tls.key, tls.roots, gossip.keys], paths);
+                assert_eq!([tls.certificate, tls.key, tls.roots, gossip.unwrap().keys], paths);
                 assert_eq!(tls.servers, ["spiffe://prod/workers/*"]);
             }
         }

@@ -44,6 +44,8 @@ struct HostName {
     addrs: BTreeSet<SocketAddr>,
     /// When the next lookup starts. `None` while one is running.
     resolve_at: Option<Instant>,
+    /// When the last lookup has ended.
+    resolved_at: Instant,
     /// The number of consecutive lookups that failed.
     failures: u32,
     /// Until when the name is resolved frequently, because one of its addresses has failed.
@@ -112,6 +114,21 @@ impl Seeds {
         self.host_names.values().any(HostName::expects_new_addrs)
     }
 
+    /// Starts a lookup of each name, unless its last one has failed or is recent.
+    pub(crate) fn refresh(&mut self) {
+        let now = Instant::now();
+        let is_due = |host: &&mut HostName| host.failures == 0 && host.resolved_at + WATCH_INTERVAL <= now;
+
+        for host in self.host_names.values_mut().filter(is_due) {
+            host.resolve_at = host.resolve_at.map(|_| now);
+        }
+    }
+
+    /// Returns whether a lookup is running, except for names whose last one has failed.
+    pub(crate) fn is_resolving(&self) -> bool {
+        self.host_names.values().any(|host| host.resolve_at.is_none() && host.failures == 0)
+    }
+
     /// Handles a seed that did not respond. If the address came from a host name, the name is resolved again, because its
     /// addresses may have changed.
     pub(crate) fn handle_unreachable(&mut self, addr: SocketAddr) {
@@ -162,7 +179,13 @@ impl Seeds {
 
 impl HostName {
     fn new(now: Instant) -> Self {
-        Self { addrs: BTreeSet::new(), resolve_at: Some(now), failures: 0, watched_until: None }
+        Self {
+            addrs: BTreeSet::new(),
+            resolve_at: Some(now),
+            resolved_at: now,
+            failures: 0,
+            watched_until: None,
+        }
     }
 
     /// Starts a lookup now, unless the name is already watched: a lookup then follows within [`WATCH_INTERVAL`].
@@ -175,6 +198,7 @@ impl HostName {
     }
 
     fn schedule_lookup(&mut self, now: Instant) {
+        self.resolved_at = now;
         self.watched_until.take_if(|until| *until <= now);
 
         let delay = match self.failures {

@@ -58,7 +58,10 @@ impl ClusterMembership {
 
         let handle = server.handle();
         self.register(server, STATUS_METHOD, move |_, ()| std::future::ready(ServerStatus::of(&handle)))?;
-        self.register(server, MEMBERS_METHOD, Self::member_page)?;
+        // The command would take a node without gossip for a whole cluster, and call it at an address that it does not know.
+        if self.has_gossip() {
+            self.register(server, MEMBERS_METHOD, Self::member_page)?;
+        }
         self.register(
             server,
             CLIENT_METHOD,

@@ -68,7 +68,8 @@ impl ResilientClient {
     ///
     /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
     /// draining ones are not. The result for an `App` that is still starting is [`Reason::Draining`]. If all matching workers
-    /// are starting, or none matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout).
+    /// are starting, or none matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout). The DNS
+    /// names of a [static list](crate::WorkerRegistry::static_list) are resolved first, for at most 1 s.
     ///
     /// The calls have the client's [options](Self::with), such as its metadata. Dropping the future cancels them. A keyed
     /// method needs a different request id for each worker.
@@ -98,7 +99,12 @@ impl ResilientClient {
         // A lookup that hangs must leave time for the calls to the other workers.
         let loaded_by = connect_deadline(deadline);
         let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
-        let _ = timeout_at(loaded_by.min(deadline), self.registry().wait_until_loaded()).await;
+        let load = async {
+            self.registry().refresh().await;
+            self.registry().wait_until_loaded().await;
+        };
+        let _ = timeout_at(loaded_by.min(deadline), load).await;
+
         let mut snapshots = self.registry().watch();
         let _ =
             timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await;

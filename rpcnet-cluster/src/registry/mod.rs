@@ -1,7 +1,7 @@
 //! The registry of workers: which workers there are, what they advertise, and whether they are healthy.
 //!
-//! It receives events from a source ([`source`]): a member of the cluster, another node's registry feed (`remote`), or a
-//! fixed list (`static_list`). `task` applies the events to `state`, and `events` publishes the result.
+//! It receives events from a source ([`source`]): a member of the cluster, another node's registry feed (`remote`), or
+//! lists of addresses (`static_list`). `task` applies the events to `state`, and `events` publishes the result.
 
 mod dashboard;
 mod events;
@@ -26,7 +26,7 @@ pub use events::RegistryEvents;
 pub use handle::WorkerRegistry;
 pub use remote::RemoteRegistryBuilder;
 pub use select_error::SelectError;
-pub use static_list::StaticRegistryBuilder;
+pub use static_list::{ListedWorker, StaticRegistryBuilder};
 pub use worker::Worker;
 
 pub(crate) use failed_workers::FailedWorker;

@@ -6,7 +6,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::Instant,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -26,7 +29,15 @@ pub(crate) trait EventSource: Send + 'static {
 
     /// Reports which server process a connection to the node leads to. Only sources that do not know the processes use it.
     fn handle_connected(&mut self, _node: NodeId, _process_id: Uuid) {}
+
+    /// Returns the channel for refreshes, if the source learns of changes only by asking for them.
+    fn refresh_requests(&self) -> Option<RefreshRequests> {
+        None
+    }
 }
+
+/// Asks a source to read its list again. The source passes each request on in [`SourceEvent::Refreshed`].
+pub(crate) type RefreshRequests = mpsc::Sender<oneshot::Sender<()>>;
 
 /// A change of the list of nodes, or of its quality. Both are in one sequence, so that a reader never gets an incomplete list
 /// that is marked as complete.
@@ -39,6 +50,8 @@ pub(crate) enum SourceEvent {
     Stale(Instant),
     /// The events so far contain the complete and current list. Ends `Loading` and `Stale`.
     Complete,
+    /// The events so far contain the list for these requests. They end when they are dropped.
+    Refreshed(Vec<oneshot::Sender<()>>),
 }
 
 /// The events of this process's own node. Does not keep the node running, and ignores failure reports.

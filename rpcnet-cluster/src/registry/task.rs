@@ -98,6 +98,7 @@ impl RegistryTask {
     fn apply_events(&mut self, events: Vec<SourceEvent>) {
         let now = Instant::now().into_std();
         let mut cluster_events = Vec::with_capacity(events.len());
+        let mut refresh_requests = Vec::new();
 
         for event in events {
             match event {
@@ -112,6 +113,7 @@ impl RegistryTask {
                     self.is_loading = false;
                     self.stale_since = None;
                 }
+                SourceEvent::Refreshed(requests) => refresh_requests.extend(requests),
             }
         }
 
@@ -127,6 +129,7 @@ impl RegistryTask {
         mark_appeared_workers(&before, &snapshot, now);
         begin_slow_starts(&before, &snapshot, now);
         self.publisher.publish(snapshot, cluster_events);
+        drop(refresh_requests);
     }
 }
 

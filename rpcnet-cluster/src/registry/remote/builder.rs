@@ -1,15 +1,22 @@
 //! The settings of a remote registry.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rpcnet::{
-    Address,
+    Address, Executed, Reason, Status,
     private::text::split_list,
     transport::{Tcp, Transport},
 };
+use tokio::{sync::mpsc, time::Instant};
 
-use super::{super::WorkerRegistry, client::RemoteSource};
+use super::{
+    super::WorkerRegistry,
+    client::{FeedEnds, RemoteSource, feed_error},
+};
 use crate::balance::Balancer;
+
+/// The time in which `connect` retries. A node that has just started has its list within this time.
+const CONNECT_RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// The settings of a registry that follows a member of the cluster, from [`WorkerRegistry::remote`].
 ///
@@ -25,6 +32,7 @@ use crate::balance::Balancer;
 #[must_use = "call `build` to create the registry"]
 pub struct RemoteRegistryBuilder {
     addresses: Vec<Address>,
+    follows_workers: bool,
     transport: Arc<dyn Transport>,
     balancer: Balancer,
 }
@@ -32,7 +40,14 @@ pub struct RemoteRegistryBuilder {
 impl RemoteRegistryBuilder {
     pub(in crate::registry) fn new(addresses: Vec<Address>) -> Self {
         let addresses = addresses.into_iter().flat_map(split_address_list).collect();
-        Self { addresses, transport: Arc::new(Tcp::loopback()), balancer: Balancer::default() }
+        let transport = Arc::new(Tcp::loopback());
+        Self { addresses, follows_workers: false, transport, balancer: Balancer::default() }
+    }
+
+    /// Also follows the workers in the last list when a node fails, so that one address is enough. Use it if the workers serve
+    /// the feed, as those of `App` do. Default: only the configured addresses.
+    pub fn follow_workers(self) -> Self {
+        Self { follows_workers: true, ..self }
     }
 
     /// Sets the transport for connections to the nodes and the workers, such as TLS. Default: plain TCP, restricted to the
@@ -77,9 +92,76 @@ impl RemoteRegistryBuilder {
             }
         }
 
-        let source = RemoteSource::start(self.addresses, Arc::clone(&self.transport));
+        self.spawn(mpsc::channel(1).0)
+    }
+
+    /// Like [`build`](Self::build), but waits for the first list of workers.
+    ///
+    /// # Errors
+    ///
+    /// Returns the cause for each address if none provides the list: at once if they all deny access or serve no feed, and
+    /// otherwise after retries for about 5 s. An address that does not respond takes 5 s.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside of a tokio runtime.
+    pub async fn connect(mut self) -> Result<WorkerRegistry, Status> {
+        self.addresses.sort_by_cached_key(Address::to_string);
+        self.addresses.dedup();
+
+        let address_count = self.addresses.len();
+        if address_count == 0 {
+            return Err(feed_error("cannot get the list of workers: there is no address of a node"));
+        }
+
+        let (feed_ends, mut ended) = mpsc::channel(address_count);
+        let registry = self.spawn(feed_ends);
+        let retry_until = Instant::now() + CONNECT_RETRY_TIME;
+        let mut errors = BTreeMap::new();
+
+        loop {
+            tokio::select! {
+                biased;
+                () = registry.wait_until_fresh() => return Ok(registry),
+                Some((address, error)) = ended.recv() => errors.insert(address.to_string(), error),
+            };
+
+            let is_final = errors.values().all(|error| advice_for_rejection(error).is_some());
+            if errors.len() >= address_count && (is_final || Instant::now() >= retry_until) {
+                return Err(connect_error(&errors));
+            }
+        }
+    }
+
+    fn spawn(self, feed_ends: FeedEnds) -> WorkerRegistry {
+        let transport = Arc::clone(&self.transport);
+        let source = RemoteSource::start(self.addresses, self.follows_workers, transport, feed_ends);
         WorkerRegistry::from_source(source, self.transport, self.balancer)
     }
+}
+
+/// Returns the fix for an error that a retry would get again.
+fn advice_for_rejection(error: &Status) -> Option<&'static str> {
+    match error.reason() {
+        Reason::UnknownMethod => Some(
+            "It serves no list of workers: it runs RpcNet 0.2.1 or earlier, has no gossip, is no `App`, or is a gossip port. Use \
+             the RPC address of an upgraded worker, or join the cluster",
+        ),
+        Reason::PermissionDenied | Reason::Unauthenticated => {
+            Some("An `App` shows its list to the callers that may call `rpcnet/feed`")
+        }
+        _ => None,
+    }
+}
+
+fn connect_error(errors: &BTreeMap<String, Status>) -> Status {
+    let describe = |(address, error): (&String, &Status)| {
+        let advice = advice_for_rejection(error).unwrap_or("It must be the RPC address of a running worker");
+        format!("cannot get the list of workers from {address}: {}. {advice}", error.message())
+    };
+
+    let reason = errors.values().next().map_or(Reason::ConnectFailed, Status::reason);
+    Status::new(reason, Executed::No, Vec::from_iter(errors.iter().map(describe)).join("\n"))
 }
 
 /// Returns the addresses in an item that was converted from the text of a list.

@@ -1,9 +1,9 @@
 //! The subscribing end of the registry feed: follows one node at a time.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, fmt::Display, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use rpcnet::{Address, Channel, Codec, Status, Streaming, transport::Transport};
+use rpcnet::{Address, Channel, Codec, Executed, Identity, Reason, Status, Streaming, transport::Transport};
 use tokio::{
     sync::{Notify, mpsc},
     time::{Instant, sleep, sleep_until, timeout},
@@ -14,7 +14,7 @@ use super::{
     delta_applier::DeltaApplier,
     protocol::{FeedUpdate, RegistryFeedClient},
 };
-use crate::base::{Backoff, ClusterEvent, Interface, NodeId};
+use crate::base::{Backoff, ClusterEvent, IDENTITY_TAG, Interface, Node, NodeId};
 
 /// The maximum number of events that wait for the registry. When it is reached, the client stops reading from the stream.
 const EVENTS_BUFFERED_MAX: usize = 1_024;
@@ -32,7 +32,15 @@ const RECONNECT_BACKOFF: Backoff = Backoff { base: Duration::from_millis(50), ca
 /// The longest delay before following the next node if calls fail: the workers may have been replaced in the meantime.
 const URGENT_RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-const REGISTRY_DROPPED: &str = "the registry was dropped";
+/// The number of known workers that are tried before the configured addresses. Each can take [`SNAPSHOT_TIMEOUT`], and only
+/// the addresses lead to a cluster whose workers were all replaced.
+const WORKERS_PER_ROUND: usize = 3;
+
+/// The number of failed workers that are remembered.
+const FAILED_WORKERS_MAX: usize = 8;
+
+/// Receives the address of each node whose feed has ended, with the reason.
+pub(super) type FeedEnds = mpsc::Sender<(Address, Status)>;
 
 /// The event source of a remote registry. A background task receives the feed.
 #[derive(Debug)]
@@ -43,7 +51,12 @@ pub(super) struct RemoteSource {
 
 impl RemoteSource {
     /// Starts following the first node that responds. The background task ends when the source is dropped.
-    pub(super) fn start(addresses: Vec<Address>, transport: Arc<dyn Transport>) -> Self {
+    pub(super) fn start(
+        addresses: Vec<Address>,
+        follows_workers: bool,
+        transport: Arc<dyn Transport>,
+        feed_ends: FeedEnds,
+    ) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_BUFFERED_MAX);
         for event in [SourceEvent::Loading, SourceEvent::Stale(Instant::now())] {
             sender.try_send(event).expect("the channel is new");
@@ -52,6 +65,9 @@ impl RemoteSource {
         let worker_failed = Arc::default();
         let follower = Follower {
             transport,
+            workers_per_round: if follows_workers { WORKERS_PER_ROUND } else { 0 },
+            failed_workers: VecDeque::new(),
+            feed_ends,
             applier: DeltaApplier::default(),
             events: sender,
             is_fresh: false,
@@ -77,6 +93,10 @@ impl EventSource for RemoteSource {
 
 struct Follower {
     transport: Arc<dyn Transport>,
+    workers_per_round: usize,
+    /// The workers that have failed last. They may be running: a node that is cut off reports all others as failed.
+    failed_workers: VecDeque<Node>,
+    feed_ends: FeedEnds,
     applier: DeltaApplier,
     events: mpsc::Sender<SourceEvent>,
     /// Whether the sent events have marked the list as up to date.
@@ -95,27 +115,60 @@ impl Follower {
         }
     }
 
-    /// Follows one node after the other. Starts at a random one, so that clients are spread over the nodes.
+    /// Follows one node after the other: some known workers, and then each address. Starts at a random address, so that clients
+    /// are spread over the nodes.
     async fn follow_nodes(&mut self, addresses: Vec<Address>) {
         if addresses.is_empty() {
             return;
         }
         let mut index = fastrand::usize(..addresses.len());
-        let mut failures = 0_u32;
+        let mut untried_workers = Vec::new();
+        let mut failures = 0_usize;
+
         loop {
-            let (address, started_at) = (&addresses[index], Instant::now());
-            let reason = self.follow_node(address).await;
-            tracing::info!(%address, reason, "registry feed ended, trying the next node");
+            let (address, worker) = untried_workers.pop().unwrap_or_else(|| {
+                index = (index + 1) % addresses.len();
+                (addresses[index].clone(), None)
+            });
+
+            let started_at = Instant::now();
+            let reason = self.follow_node(&address, worker.as_ref()).await;
+            tracing::info!(%address, %reason, "registry feed ended, trying the next node");
+
+            if self.is_fresh || (worker.is_none() && index == 0) {
+                untried_workers = self.pick_workers(&address);
+            }
             if std::mem::take(&mut self.is_fresh) {
                 // If the registry was dropped, `run` ends this loop.
                 let _ = self.send(SourceEvent::Stale(Instant::now())).await;
             }
+            drop(self.feed_ends.try_send((address, reason)));
 
             failures = if started_at.elapsed() < HEALTHY_AFTER { failures.saturating_add(1) } else { 0 };
-            index = (index + 1) % addresses.len();
             // The delay grows only after all nodes were tried.
-            let rounds = failures / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-            let _ = timeout(RECONNECT_BACKOFF.delay(rounds, fastrand::f64()), self.wait_until_urgent()).await;
+            let rounds = failures / (addresses.len() + self.workers_per_round);
+            let delay = RECONNECT_BACKOFF.delay(rounds.try_into().unwrap_or(u32::MAX), fastrand::f64());
+            let _ = timeout(delay, self.wait_until_urgent()).await;
+        }
+    }
+
+    /// Returns some workers with their addresses, except the one whose feed has just ended. If the last list has none, and the
+    /// addresses were tried, returns one that has failed.
+    fn pick_workers(&self, ended: &Address) -> Vec<(Address, Option<Node>)> {
+        let pick = |nodes: Vec<&Node>, count| {
+            let workers =
+                nodes.into_iter().filter_map(|node| Some((self.interface.add_to(node.rpc_addr?), node)));
+            let mut workers = Vec::from_iter(workers.filter(|(addr, _)| Some(*addr) != ended.socket_addr()));
+
+            fastrand::shuffle(&mut workers);
+            Vec::from_iter(
+                workers.into_iter().take(count).map(|(addr, node)| (addr.into(), Some(node.clone()))),
+            )
+        };
+
+        match pick(self.applier.running_nodes().collect(), self.workers_per_round) {
+            running if self.is_fresh || !running.is_empty() => running,
+            _ => pick(self.failed_workers.iter().collect(), self.workers_per_round.min(1)),
         }
     }
 
@@ -124,17 +177,23 @@ impl Follower {
         self.worker_failed.notified().await;
     }
 
-    /// Follows one node until the stream ends. Returns the reason.
-    async fn follow_node(&mut self, address: &Address) -> String {
+    /// Follows one node until the stream ends. Returns the reason. `worker` is the node that an earlier list had at `address`.
+    async fn follow_node(&mut self, address: &Address, worker: Option<&Node>) -> Status {
         self.applier.handle_reconnected();
-        self.interface = interface_of(address).await;
+        match worker {
+            Some(worker) => self.applier.expect_node(worker.id),
+            None => self.interface = interface_of(address).await,
+        }
 
-        let channel = Channel::builder(address).transport(Arc::clone(&self.transport)).connect_lazy();
-        let feed = RegistryFeedClient::new(channel);
+        let identity = worker.and_then(|worker| worker.tag(IDENTITY_TAG)).map(Identity::new);
+        let restricted = identity.and_then(|identity| self.transport.with_expected_server(identity));
+        let transport = restricted.unwrap_or_else(|| Arc::clone(&self.transport));
+
+        let feed = RegistryFeedClient::new(Channel::builder(address).transport(transport).connect_lazy());
         let mut stream = match timeout(SNAPSHOT_TIMEOUT, self.receive_snapshot(&feed)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(reason)) => return reason,
-            Err(_) => return format!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}"),
+            Err(_) => return feed_error(format_args!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}")),
         };
         if let Err(reason) = self.send(SourceEvent::Complete).await {
             return reason;
@@ -152,8 +211,11 @@ impl Follower {
     async fn receive_snapshot(
         &mut self,
         feed: &RegistryFeedClient<Channel>,
-    ) -> Result<Streaming<Bytes>, String> {
-        let mut stream = feed.follow().await.map_err(|error| error.to_string())?;
+    ) -> Result<Streaming<Bytes>, Status> {
+        let mut stream = feed.follow().await.map_err(|error| {
+            Status::new(error.reason().unwrap_or(Reason::ConnectFailed), Executed::No, error.to_string())
+        })?;
+
         while !self.applier.has_snapshot() {
             self.receive_update(&mut stream).await?;
         }
@@ -161,7 +223,7 @@ impl Follower {
     }
 
     /// Applies the next message, or removes the nodes that the followed node has not confirmed in time.
-    async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<(), String> {
+    async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<(), Status> {
         let expires_at = self.applier.next_timeout().map(Instant::from_std);
         let events = tokio::select! {
             biased;
@@ -172,23 +234,33 @@ impl Follower {
         };
 
         for mut event in events {
+            if let ClusterEvent::NodeFailed(node) = &event
+                && node.rpc_addr.is_some()
+            {
+                self.failed_workers.truncate(FAILED_WORKERS_MAX - 1);
+                self.failed_workers.push_front(node.clone());
+            }
+
             self.interface.add_to_event(&mut event);
             self.send(SourceEvent::Cluster(event)).await?;
         }
         Ok(())
     }
 
-    fn handle_item(&mut self, item: Option<Result<Bytes, Status>>) -> Result<Vec<ClusterEvent>, String> {
-        let item = item.ok_or("the node is shutting down or has left its cluster")?;
-        let bytes = item.map_err(|status| status.to_string())?;
-        let update: FeedUpdate = Codec::Bincode.decode(&bytes).map_err(|error| error.to_string())?;
+    fn handle_item(&mut self, item: Option<Result<Bytes, Status>>) -> Result<Vec<ClusterEvent>, Status> {
+        let bytes = item.ok_or_else(|| feed_error("the node is shutting down or has left its cluster"))??;
+        let update: FeedUpdate = Codec::Bincode.decode(&bytes).map_err(feed_error)?;
 
-        self.applier.handle_update(Instant::now().into_std(), update).map_err(|error| error.to_string())
+        self.applier.handle_update(Instant::now().into_std(), update).map_err(feed_error)
     }
 
-    async fn send(&self, event: SourceEvent) -> Result<(), String> {
-        self.events.send(event).await.map_err(|_| REGISTRY_DROPPED.to_owned())
+    async fn send(&self, event: SourceEvent) -> Result<(), Status> {
+        self.events.send(event).await.map_err(|_| feed_error("the registry was dropped"))
     }
+}
+
+pub(super) fn feed_error(cause: impl Display) -> Status {
+    Status::new(Reason::ConnectFailed, Executed::No, cause.to_string())
 }
 
 /// Returns the interface in an address. Resolving the name of an interface needs no DNS.

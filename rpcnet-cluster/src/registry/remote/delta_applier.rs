@@ -7,7 +7,7 @@ use std::{
 
 use super::protocol::{FeedUpdate, ObservedNode, RemovedNode, WireNode};
 use crate::{
-    base::{ClusterEvent, NodeId},
+    base::{ClusterEvent, DRAINING_TAG, Node, NodeId},
     membership::{SEED_BACKOFF_MAX, STREAM_SYNC_TIMEOUT},
 };
 
@@ -29,6 +29,8 @@ pub(super) struct DeltaApplier {
     unconfirmed: BTreeSet<NodeId>,
     /// When the unconfirmed nodes are removed.
     confirm_by: Option<Instant>,
+    /// The followed node, if its address is from an earlier list. A node of another cluster can have taken that address.
+    expected_node: Option<NodeId>,
 }
 
 /// The longest time in which running members contact a seed that has returned: 20 s.
@@ -46,13 +48,26 @@ pub(super) enum FeedError {
         "registry feed: more than {NODES_MAX} nodes, or a node that is too large for gossip; check the followed node"
     )]
     TooLarge,
+    #[error("registry feed: the node at this address does not know the worker that had it")]
+    OtherNode,
 }
 
 impl DeltaApplier {
     /// Prepares for the feed of another member, or for a new stream of the same one. Keeps the known nodes until the next
     /// snapshot is complete.
     pub(super) fn handle_reconnected(&mut self) {
-        (self.version, self.snapshot_chunks) = (None, None);
+        (self.version, self.snapshot_chunks, self.expected_node) = (None, None, None);
+    }
+
+    /// Rejects the next snapshot unless it contains this node.
+    pub(super) fn expect_node(&mut self, id: NodeId) {
+        self.expected_node = Some(id);
+    }
+
+    /// Returns the nodes that are not suspected, starting or draining.
+    pub(super) fn running_nodes(&self) -> impl Iterator<Item = &Node> {
+        let trusted = self.nodes.values().filter(|entry| !entry.suspected);
+        trusted.map(|entry| &entry.node).filter(|node| node.tag(DRAINING_TAG).is_none())
     }
 
     /// Returns whether the snapshot of the followed node is complete.
@@ -114,8 +129,11 @@ impl DeltaApplier {
             return Ok(Vec::new());
         }
 
-        let current =
+        let current: BTreeMap<_, _> =
             chunks.into_iter().map(ObservedNode::from).map(|entry| (entry.node.id, entry)).collect();
+        if self.expected_node.take().is_some_and(|id| !current.contains_key(&id)) {
+            return Err(FeedError::OtherNode);
+        }
         if !self.has_snapshot() && self.has_new_process(&current) {
             self.keep_missing_nodes(now, &current);
         }
@@ -174,7 +192,7 @@ impl DeltaApplier {
             events.push(ClusterEvent::NodeLeft(known.node.clone()));
         }
         let previous = previous.filter(|known| known.node.generation == node.generation);
-        let attributes = |node: &crate::Node| {
+        let attributes = |node: &Node| {
             (node.label.clone(), node.tags.clone(), node.rpc_addr, node.addr, node.capacity, node.degraded)
         };
         match previous {
@@ -203,10 +221,7 @@ fn check_size(known: usize, added: &[WireNode]) -> Result<(), FeedError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        base::{Incarnation, Node},
-        registry::testing::node,
-    };
+    use crate::{base::Incarnation, registry::testing::node};
     use ClusterEvent::{NodeFailed, NodeJoined, NodeLeft, NodeRecovered, NodeSuspected, TagsChanged};
 
     impl DeltaApplier {
@@ -271,6 +286,17 @@ mod tests {
         applier.handle_reconnected();
         let events = applier.apply(snapshot_of(1, successor.clone()));
         assert_eq!(events, Ok(vec![NodeFailed(node(1, 1)), NodeJoined(successor)]));
+    }
+
+    #[test]
+    fn rejects_the_snapshot_of_a_stranger_at_the_address_of_a_known_worker() {
+        let mut applier = applier_with(&[1, 2]);
+
+        for (numbers, expected) in [([8, 9], Err(FeedError::OtherNode)), ([1, 2], Ok(vec![]))] {
+            applier.handle_reconnected();
+            applier.expect_node(node(2, 1).id);
+            assert_eq!(applier.apply(snapshot_update(1, &numbers)), expected);
+        }
     }
 
     #[test]

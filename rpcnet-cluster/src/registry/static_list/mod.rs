@@ -1,8 +1,10 @@
-//! A registry with a fixed list of workers: addresses, or DNS names that are resolved regularly.
+//! Registries without gossip. Their lists come from addresses and DNS names (`static_source`), or from the program (`stream_source`).
 
 mod static_source;
+mod stream_source;
 #[cfg(test)]
 mod tests;
+mod worker_list;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,6 +14,8 @@ use rpcnet::{
 };
 
 use self::static_source::StaticSource;
+pub use self::stream_source::ListedWorker;
+pub(super) use self::stream_source::StreamSource;
 use super::WorkerRegistry;
 use crate::{
     agent::resolver::{Resolver, SystemResolver},

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rpcnet::{Server, ServerHandle, transport::memory::MemoryNetwork};
 
-use super::{static_source::WORKERS_MAX, *};
+use super::{worker_list::WORKERS_MAX, *};
 use crate::{ClusterEvent, LoadBalancing, ResilientClient, agent::resolver::ResolveFuture};
 
 mod replacement;
+mod streams;
 
 const NAME: &str = "workers.example:80";
 

@@ -144,7 +144,7 @@ fn reports_the_location_of_an_error_in_the_security_file() {
         words.iter().for_each(|word| assert!(error.contains(word), "{word}: {error}"));
     };
     let tls = "[tls]\ncertificate = 'tls.crt'\nkey = 'tls.key'\nroots = 'ca.crt'\n";
-    assert_load_error(tls, &["security.toml", "missing field `gossip`"]);
+    assert_load_error(&format!("{tls}[gossip]\n"), &["security.toml", "missing field `keys`"]);
     assert_load_error(
         &format!("{tls}root = 'x'\n[gossip]\nkeys = 'gossip.keys'\n"),
         &["line 5", "unknown field `root`"],

@@ -86,6 +86,75 @@ async fn a_call_waits_for_a_name_whose_first_lookup_fails() {
     assert_eq!(responding_hosts(&client, 1).await, [1]);
 }
 
+/// Returns the hosts that a broadcast has reached, or `None` for each failed call.
+async fn broadcast_hosts(client: &ResilientClient) -> Vec<Option<u8>> {
+    let broadcast = client.broadcast("role", |worker| async move { worker.call("whoami", "").await });
+    let mut hosts =
+        Vec::from_iter(broadcast.unwrap().await.into_iter().map(|(_, result)| Some(result.ok()?[0])));
+
+    hosts.sort_unstable();
+    hosts
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_reaches_the_servers_that_have_replaced_the_old_ones() {
+    for has_stopped in [false, true] {
+        let resolver = TestResolver::default();
+        let (network, _, client) = start_servers(&resolver).await;
+
+        resolver.set_hosts(&[3, 4]);
+        [1, 2].into_iter().filter(|_| has_stopped).for_each(|host| network.kill(addr(host).ip()));
+        sleep(Duration::from_secs(10)).await;
+
+        assert_eq!(broadcast_hosts(&client).await, [Some(3), Some(4)]);
+    }
+}
+
+/// Counts the lookups. Only the first ones get a response.
+#[derive(Debug)]
+struct FailingResolver {
+    lookups: Arc<Mutex<usize>>,
+    responses: usize,
+}
+
+impl Resolver for FailingResolver {
+    fn resolve(&self, _: String) -> ResolveFuture {
+        *self.lookups.lock() += 1;
+        if *self.lookups.lock() > self.responses {
+            return Box::pin(std::future::pending());
+        }
+        Box::pin(std::future::ready(Ok(vec![addr(1)])))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn broadcasts_cause_two_lookups_per_second_and_continue_while_dns_hangs() {
+    let network = MemoryNetwork::new(7);
+    start_worker(&network, 1).await;
+
+    let lookups = Arc::default();
+    let resolver = FailingResolver { lookups: Arc::clone(&lookups), responses: 5 };
+    let registry = WorkerRegistry::static_list([NAME]).tag("role", "worker").resolver(resolver);
+    let client = ResilientClient::new(registry.transport(network.host([10, 0, 0, 250])).build());
+
+    let broadcast_millis = async || {
+        let started_at = Instant::now();
+        assert_eq!(broadcast_hosts(&client).await, [Some(1)]);
+        started_at.elapsed().as_millis()
+    };
+
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_millis(2_250) {
+        assert!(broadcast_millis().await < 10);
+    }
+    assert_eq!(*lookups.lock(), 5);
+
+    sleep(Duration::from_secs(1)).await;
+    assert!((1_000..1_010).contains(&broadcast_millis().await), "the lookup hangs");
+    sleep(Duration::from_secs(10)).await;
+    assert!(broadcast_millis().await < 10, "the lookup has failed");
+}
+
 /// Responds after 100 ms.
 #[derive(Debug)]
 struct SlowResolver(TestResolver);
