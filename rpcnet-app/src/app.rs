@@ -7,6 +7,7 @@ use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use rpcnet_http::HttpServer;
 
 use crate::{
+    discovery,
     error::StartError,
     jobs::Job,
     run::{Background, Parts},
@@ -254,6 +255,7 @@ impl App {
             Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
             Some(worker) => {
                 self.parts.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
+                discovery::serve_feed(&mut worker.server, &self.parts.node, &mut self.access_rules);
                 worker.add_slots(&self.slots)?;
                 worker.add_access_rules(&self.access_rules)
             }

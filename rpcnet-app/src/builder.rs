@@ -6,16 +6,18 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use futures_core::Stream;
 use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
 use rpcnet_cluster::{
-    Balancer, ClusterMembership, ClusterMembershipBuilder, LoadBalancing, NodeId, ResilientClient, Security,
-    WorkerRegistry,
+    Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId,
+    ResilientClient, Security, WorkerRegistry,
     membership::{DRAINING_TAG, VERSION_TAG},
 };
 use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
 
 use crate::{
     app::App,
+    discovery::{self, Source},
     environment::Environment,
     error::StartError,
     process, readiness,
@@ -51,6 +53,8 @@ pub struct AppBuilder {
     environment: Environment,
     security: Option<Security>,
     balancer: Balancer,
+    /// The source of the workers, if it is not gossip.
+    source: Option<Source>,
     server_settings: Vec<Configure<ServerBuilder>>,
     node_settings: Vec<Configure<ClusterMembershipBuilder>>,
     http_settings: Vec<Configure<HttpServerBuilder, Result<HttpServerBuilder, HttpError>>>,
@@ -66,7 +70,8 @@ impl App {
     ///
     /// | variable | default | sets |
     /// |---|---|---|
-    /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946` |
+    /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946`. For [`connect`](AppBuilder::connect), their RPC addresses |
+    /// | `RPCNET_WORKERS` | none | DNS names or addresses of all workers, such as `workers.example:7001`. The app then has [no gossip](AppBuilder::workers) |
     /// | `RPCNET_SECURITY` | none | the [file](Security) with certificates and gossip keys, for RPC, gossip and HTTP |
     /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL with its settings. It needs a [feature](crate#features) |
     /// | `RPCNET_GOSSIP_ADDRESS` | `127.0.0.1:0` | the address for gossip |
@@ -110,6 +115,7 @@ impl App {
         let security = environment.security_file.as_ref().map(Security::from_file).transpose();
 
         Ok(AppBuilder {
+            source: environment.workers.clone().map(discovery::static_source),
             environment,
             security: security.map_err(StartError::Security)?,
             balancer: LoadBalancing::default().into(),
@@ -139,7 +145,8 @@ impl AppBuilder {
 
     /// Rejects calls to methods without `#[rpc(read)]` while this worker does not hold the quorum, also in its first five seconds.
     ///
-    /// It adds [`ClusterMembership::quorum_gate`] as the last layer of the server.
+    /// It adds [`ClusterMembership::quorum_gate`] as the last layer of the server. [Without gossip](Self::workers), `bind`
+    /// returns an error.
     pub fn quorum_gate(mut self) -> Self {
         self.has_quorum_gate = true;
         self
@@ -177,6 +184,17 @@ impl AppBuilder {
     /// It is off by default, because it would take the signals from a program that has its own handlers.
     pub fn handle_signals(mut self) -> Self {
         self.handles_signals = true;
+        self
+    }
+
+    /// Takes the workers from a source of your own instead of gossip: see [`WorkerRegistry::from_lists`]. It replaces
+    /// `RPCNET_WORKERS` and the seeds.
+    ///
+    /// Without gossip, the app opens no gossip port, and has **no quorum and no leader**. Its HTTP port does not route keyed calls to
+    /// other workers, so several workers need a shared store.
+    pub fn workers(mut self, lists: impl Stream<Item = Vec<ListedWorker>> + Send + 'static) -> Self {
+        let source = |transport, balancer| WorkerRegistry::from_lists(lists, transport, balancer);
+        self.source = Some(Box::new(source));
         self
     }
 
@@ -229,6 +247,9 @@ impl AppBuilder {
     ///
     /// Returns an error if a port or the store cannot be opened, or if clients or other workers would reject the certificate.
     pub async fn bind(mut self) -> Result<App, StartError> {
+        if self.has_quorum_gate && self.source.is_some() {
+            return Err(StartError::QuorumWithoutGossip);
+        }
         self.security.iter().try_for_each(check_client_auth)?;
         self.start_logs()?;
         let http = self.bind_http().await?;
@@ -271,7 +292,37 @@ impl AppBuilder {
         Ok(app)
     }
 
-    /// Starts a process that only calls workers: like [`bind`](Self::bind), but without an RPC server and a store.
+    /// Returns a client for the workers of a cluster, without joining it. It opens no port, and needs no gossip key.
+    ///
+    /// `RPCNET_SEEDS` is the **RPC address** of a worker, or several. The client gets the list of workers and its changes from there,
+    /// and from another worker if that one ends. It reads them with the method `rpcnet/feed`, to which [access rules](App::allow)
+    /// apply. With `RPCNET_WORKERS` or [`workers`](Self::workers), it uses that list instead, and returns at once.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), rpcnet_app::StartError> {
+    /// let client = rpcnet_app::App::from_env()?.connect().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
+    /// of release 0.2.1 do not.
+    pub async fn connect(mut self) -> Result<ResilientClient, StartError> {
+        self.start_logs()?;
+        let transport = self.node_builder().configured_transport();
+
+        if let Some(source) = self.source {
+            return Ok(ResilientClient::new(source(transport, self.balancer)));
+        }
+
+        let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
+        let registry = seeds.transport(transport).balancing(self.balancer).connect().await;
+        registry.map(ResilientClient::new).map_err(StartError::Connect)
+    }
+
+    /// Starts a member of the cluster that serves no calls: like [`bind`](Self::bind), but without an RPC server and a store. **It
+    /// counts for the quorum**, so prefer [`connect`](Self::connect) unless you need the node or the HTTP port.
     ///
     /// The node runs until [`App::run`] ends or it [leaves](ClusterMembership::leave), even if you keep only a client.
     ///
@@ -366,7 +417,8 @@ impl AppBuilder {
             node = node.tag(key, value);
         }
 
-        self.node_settings.drain(..).fold(node, |node, configure| configure(node))
+        let node = self.node_settings.drain(..).fold(node, |node, configure| configure(node));
+        if self.source.is_some() { node.without_gossip() } else { node }
     }
 
     fn into_app(
@@ -375,7 +427,10 @@ impl AppBuilder {
         node: ClusterMembership,
         http: HttpServer,
     ) -> Result<App, StartError> {
-        let client = ResilientClient::new(WorkerRegistry::new(&node, self.balancer));
+        let client = ResilientClient::new(match self.source {
+            Some(source) => source(node.call_transport(), self.balancer),
+            None => WorkerRegistry::new(&node, self.balancer),
+        });
         http.set_client(&client);
 
         self.node.get_or_init(|| node.clone());

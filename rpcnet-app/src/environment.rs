@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time::Duration};
 
-use rpcnet::private::text::{may_be_secret, redact, unquote};
+use rpcnet::{
+    Address,
+    private::text::{may_be_secret, redact, unquote},
+};
 use rpcnet_cluster::NodeId;
 use uuid::Uuid;
 
@@ -20,6 +23,7 @@ const DRAIN_SECONDS_DEFAULT: u32 = 20;
 /// The values of the variables. It has no `Debug`, because the token and the URL of the store are secrets.
 pub(crate) struct Environment {
     pub(crate) seeds: Option<String>,
+    pub(crate) workers: Option<String>,
     pub(crate) security_file: Option<String>,
     pub(crate) allow_plaintext: bool,
     pub(crate) cluster_name: Option<String>,
@@ -50,8 +54,19 @@ impl Environment {
             .ok_or_else(|| invalid("RPCNET_GOSSIP_ADDRESS", &gossip_address, HOST_AND_PORT))?;
         let drain_seconds = vars.parse("RPCNET_DRAIN_SECONDS", "a whole number of seconds, such as `20`")?;
 
+        let seeds = vars.addresses("RPCNET_SEEDS")?;
+        let workers = vars.addresses("RPCNET_WORKERS")?;
+        if workers.is_some() {
+            parse_addresses("RPCNET_WORKERS", workers.as_deref())?;
+        }
+        if workers.is_some() && seeds.is_some() {
+            let problem = "it turns gossip off, but the seeds are set too; remove one of the two variables";
+            return Err(StartError::Variable { name: "RPCNET_WORKERS", problem: problem.to_owned() });
+        }
+
         Ok(Self {
-            seeds: vars.addresses("RPCNET_SEEDS")?,
+            seeds,
+            workers,
             security_file: vars.text("RPCNET_SECURITY")?,
             allow_plaintext: vars.flag("RPCNET_ALLOW_PLAINTEXT")?,
             cluster_name: vars.text("RPCNET_CLUSTER")?,
@@ -71,6 +86,11 @@ impl Environment {
             unknown_names: vars.unread.into_keys().filter(|name| !is_from_kubernetes(name)).collect(),
             known_names: vars.read_names,
         })
+    }
+
+    /// Returns the seeds of a caller. It needs at least one.
+    pub(crate) fn rpc_seeds(&self) -> Result<Vec<Address>, StartError> {
+        parse_addresses("RPCNET_SEEDS", self.seeds.as_deref())
     }
 
     pub(crate) fn warn_about_unknown_names(&self) {
@@ -151,6 +171,18 @@ impl Variables {
         let text = self.text(name)?.unwrap_or_default();
         text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
     }
+}
+
+/// Parses a list with at least one RPC address.
+fn parse_addresses(name: &'static str, text: Option<&str>) -> Result<Vec<Address>, StartError> {
+    let problem = match Address::parse_list(text.unwrap_or_default()) {
+        Ok(addresses) if !addresses.is_empty() => return Ok(addresses),
+        Ok(_) => {
+            "it has no address; set it to the RPC address of a worker, such as `10.0.0.5:7001`".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(StartError::Variable { name, problem })
 }
 
 fn invalid(name: &'static str, value: &str, expected: &str) -> StartError {

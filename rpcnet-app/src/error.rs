@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use rpcnet::{BindError, store::StoreError};
+use rpcnet::{BindError, Status, store::StoreError};
 use rpcnet_cluster::{JoinError, SecurityError};
 use rpcnet_http::HttpError;
 
@@ -33,6 +33,9 @@ pub enum StartError {
     /// The node cannot start.
     #[error("{0}{hint}", hint = node_hint(.0))]
     Node(JoinError),
+    /// No seed provides the list of workers.
+    #[error("{message} (see RPCNET_SEEDS and RPCNET_SECURITY)", message = .0.message())]
+    Connect(Status),
     /// The HTTP port cannot start.
     #[error("{0}{hint}", hint = http_hint(.0))]
     Http(HttpError),
@@ -60,6 +63,12 @@ pub enum StartError {
          the HTTP port `bearer_tokens`, or remove `allow`"
     )]
     RulesWithoutTls,
+    /// The worker has a quorum gate, but takes its workers from another source than gossip.
+    #[error(
+        "`quorum_gate` would reject all writes, because an app without gossip has no quorum; remove it, or use RPCNET_SEEDS \
+         instead of RPCNET_WORKERS and `workers`"
+    )]
+    QuorumWithoutGossip,
     /// The handlers for SIGTERM and Ctrl-C cannot be installed.
     #[error("cannot install the signal handlers: {0}")]
     Signal(io::Error),
@@ -106,6 +115,9 @@ fn node_hint(error: &JoinError) -> &'static str {
             " (see RPCNET_GOSSIP_ADDRESS)"
         }
         JoinError::PlaintextNotAllowed { .. } => SECURITY_HINT,
+        JoinError::NoGossipKey => {
+            "; to call workers, use `connect`; to be a member, set RPCNET_SECURITY to the file of a worker or client"
+        }
         JoinError::WildcardAddr { .. } => " (see RPCNET_REACHABLE_AT)",
         JoinError::InvalidSeed { .. } => " (see RPCNET_SEEDS)",
         JoinError::InvalidRpcAddr { .. } | JoinError::LoopbackRpcAddr { .. } => " (see RPCNET_RPC_ADDRESS)",

@@ -41,6 +41,8 @@
 //! Without environment variables, the program runs on the loopback interface, with ports that the system chooses. It logs them.
 //! [`App::from_env`] lists the variables for addresses, seeds, certificates and the store.
 //!
+//! A program that only calls workers needs [`connect`](AppBuilder::connect) instead of `bind`.
+//!
 //! The crate is a layer over the builders of [`rpcnet`], [`rpcnet_cluster`] and [`rpcnet_http`]. [`AppBuilder::with_server`],
 //! [`with_node`](AppBuilder::with_node) and [`with_http`](AppBuilder::with_http) reach all their settings.
 //!
@@ -55,6 +57,7 @@
 
 mod app;
 mod builder;
+mod discovery;
 mod environment;
 mod error;
 mod jobs;

@@ -85,7 +85,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
     };
     let store = store
         .map(|health| json!({ "kind": health.kind, "error": health.error.map(|error| describe(&error)) }));
-    let quorum = process.node.get().map(|node| {
+    let quorum = process.node.get().filter(|node| node.has_gossip()).map(|node| {
         let quorum = *node.quorum().borrow();
         json!({ "held": node.require_quorum().is_ok(), "visible": quorum.visible, "needed": quorum.needed, "total": quorum.total })
     });

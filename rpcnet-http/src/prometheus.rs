@@ -72,7 +72,7 @@ pub(crate) async fn render(process: &Process) -> String {
         out.methods(&server.load().methods());
         out.store(server.keyed_gauge());
     }
-    if let Some(node) = process.node.get() {
+    if let Some(node) = process.node.get().filter(|node| node.has_gossip()) {
         out.membership(node, &node.members().await);
         out.gossip(node);
     }

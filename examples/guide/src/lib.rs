@@ -7,6 +7,7 @@ mod attributes;
 mod balancing;
 mod bind;
 mod broadcast;
+mod callers;
 mod changing;
 mod context;
 mod discovery;

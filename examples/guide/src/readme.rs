@@ -1,4 +1,4 @@
-//! The client in the README. The tutorial runs the same code against real workers.
+//! The client in the README. `callers.rs` runs the same code against a worker.
 
 use rpcnet::prelude::*;
 use rpcnet_app::App;
@@ -12,8 +12,7 @@ trait Greeter {
 #[expect(dead_code, reason = "it reads the environment, which a test cannot set")]
 async fn greet() -> rpcnet::Result<()> {
     // ANCHOR: client
-    let app = App::from_env()?.join().await?;
-    let greeter = GreeterClient::new(app.client()); // calls the workers that serve `Greeter`
+    let greeter = GreeterClient::new(App::from_env()?.connect().await?); // calls all workers of `Greeter`
     println!("{}", greeter.hello("world".to_owned()).await?);
     // ANCHOR_END: client
     Ok(())

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
 mod access;
+mod callers;
 mod environment;
 mod gossip_keys;
 mod keys;
@@ -18,4 +19,5 @@ mod slots;
 mod stores;
 mod support;
 mod tenants;
+mod without_gossip;
 mod workers;

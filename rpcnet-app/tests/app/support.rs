@@ -177,6 +177,13 @@ impl Secrets {
         path("toml").to_str().unwrap().to_owned()
     }
 
+    /// Like [`file`](Self::file), but without the gossip key.
+    pub(crate) fn file_without_key(&self, group: &str) -> String {
+        let path = self.file(group);
+        fs::write(&path, fs::read_to_string(&path).unwrap().split_once("[gossip]").unwrap().0).unwrap();
+        path
+    }
+
     pub(crate) fn security(&self, group: &str) -> Security {
         Security::from_file(self.file(group)).unwrap()
     }

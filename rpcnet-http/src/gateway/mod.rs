@@ -222,13 +222,16 @@ impl Gateway {
 
 /// Returns an error if the call reads a report of a node that the client may not read. Another name can have the id of its method.
 fn check_own_method(caller: &Caller, name: &str) -> Result<(), Status> {
+    const REPORTS: [MethodId; 3] = [
+        MethodId::from_name(MEMBERS_METHOD),
+        MethodId::from_name(STATUS_METHOD),
+        MethodId::from_name("RegistryFeed/follow"),
+    ];
     let id = MethodId::from_name(name);
 
     if id == const { MethodId::from_name(CLIENT_METHOD) } {
         caller.check_insight(Insight::Full)
-    } else if const { [MethodId::from_name(MEMBERS_METHOD), MethodId::from_name(STATUS_METHOD)] }
-        .contains(&id)
-    {
+    } else if REPORTS.contains(&id) {
         caller.check_insight(Insight::WithoutErrorTexts)
     } else {
         Ok(())

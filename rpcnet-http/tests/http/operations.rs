@@ -143,7 +143,8 @@ async fn a_token_can_be_limited_to_calls() {
     let TestServer { http, .. } = &TestServer::start_with(settings, Server::builder()).await;
     let bob = ["Authorization: Bearer b", "Content-Type: application/json"];
 
-    for line in ["GET /", "GET /events", "GET /metrics", "POST /rpcnet/client", "POST /api/rpcnet/members"] {
+    let reports = ["POST /rpcnet/client", "POST /api/rpcnet/members", "POST /RegistryFeed/follow"];
+    for line in ["GET /", "GET /events", "GET /metrics"].into_iter().chain(reports) {
         request(http, line, &bob, b"").await.assert(403, "allow_monitoring");
     }
     request(http, "POST /api/Shop/price", &bob, b"[2]").await.assert(200, "6");

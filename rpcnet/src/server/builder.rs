@@ -221,6 +221,12 @@ impl Server {
         });
     }
 
+    /// Adds the only method of a service under the name of a method of RpcNet, for `rpcnet-app`. Clients call it as before.
+    #[doc(hidden)]
+    pub fn add_built_in(&mut self, name: &'static str, service: impl Service) -> Result<(), BindError> {
+        Ok(self.router.add_built_in(name, service)?)
+    }
+
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.
     #[doc(hidden)]
     pub fn service_names(&self) -> BTreeSet<String> {

@@ -1,45 +1,42 @@
 //! Calls workers from code that is not asynchronous.
 
-use rpcnet::{AnyChannel, CallError};
-use rpcnet_app::{App, AppBuilder};
+use rpcnet::CallError;
+use rpcnet_app::{App, AppBuilder, cluster::ResilientClient};
 use tokio::runtime::{Builder, Runtime};
 
-use super::shop::{InventoryClient, start_inventory, when_ready};
+use super::shop::{InventoryClient, InventoryServer, Warehouse};
 
 // ANCHOR: client
 struct BlockingInventory {
-    client: InventoryClient<AnyChannel>,
-    app: App,
+    client: InventoryClient<ResilientClient>,
     runtime: Runtime,
 }
 
 impl BlockingInventory {
-    fn join(settings: AppBuilder) -> rpcnet::Result<Self> {
-        // Gossip and keepalive continue on this thread between the calls.
+    fn connect(settings: AppBuilder) -> rpcnet::Result<Self> {
+        // The list of workers and the keepalive continue on this thread between the calls.
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let app = runtime.block_on(settings.join())?;
-        Ok(Self { client: InventoryClient::new(app.channel()), app, runtime })
+        let client = InventoryClient::new(runtime.block_on(settings.connect())?);
+        Ok(Self { client, runtime })
     }
 
     fn count(&self, product: &str) -> Result<u32, CallError> {
         self.runtime.block_on(self.client.count(product.to_owned()))
     }
 }
-
-impl Drop for BlockingInventory {
-    fn drop(&mut self) {
-        self.runtime.block_on(self.app.node().leave());
-    }
-}
 // ANCHOR_END: client
 
 #[test]
 fn a_synchronous_program_calls_a_worker() -> rpcnet::Result<()> {
-    let worker_runtime = Runtime::new()?;
-    let settings = worker_runtime.block_on(start_inventory())?;
+    // Otherwise the app would print its logs.
+    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
 
-    let inventory = BlockingInventory::join(settings())?;
-    inventory.runtime.block_on(when_ready(async || inventory.client.count("lamp".into()).await));
+    let worker_runtime = Runtime::new()?;
+    let app = worker_runtime.block_on(App::from_vars([("RPCNET_LABEL", "inventory")])?.bind())?;
+    let address = app.server().expect("a worker has a server").local_addr().to_string();
+    worker_runtime.spawn(app.service(InventoryServer::new(Warehouse(3))).run_until(std::future::pending()));
+
+    let inventory = BlockingInventory::connect(App::from_vars([("RPCNET_SEEDS", address)])?)?;
     assert_eq!(inventory.count("lamp")?, 3);
     Ok(())
 }
