@@ -319,6 +319,11 @@ async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result
                  the HTTP port, pass the RPC port or the gossip port instead."
             )
         }
+        (None, ConnectError::Handshake { .. } | ConnectError::Dial { .. })
+            if connector.has_tls() && !connector.has_gossip_key() =>
+        {
+            format!("{error}\nWithout a gossip key, the address must be the RPC port of a worker.")
+        }
         (None, ConnectError::Dial { .. }) if error.to_string().contains("allow_plaintext") => {
             format!(
                 "{seed} is on another host: pass --security FILE, or --plaintext for a cluster without encryption"

@@ -13,7 +13,7 @@ use rpcnet_cluster::{ClusterMembership, Keyring, Security};
 /// Returns the arguments with the credentials of the command.
 pub(crate) fn arguments() -> [Arg; 6] {
     [
-        arg!(--security <FILE> "Connects with the certificate and the gossip key of this security file")
+        arg!(--security <FILE> "Connects with the certificate of this security file, and its gossip key if it has one")
             .env("RPCNET_SECURITY")
             .hide_env_values(true),
         arg!(--ca <FILE> "Connects with TLS, and trusts the certificates in this PEM file"),
@@ -54,7 +54,7 @@ impl Connector {
 
         Ok(Self {
             tls: tls_from_flags(arguments)?.or_else(|| security.as_ref().map(Security::tls)),
-            keyring: security.as_ref().map(Security::keyring),
+            keyring: security.as_ref().filter(|security| security.has_gossip_key()).map(Security::keyring),
             allows_plaintext: arguments.get_flag("plaintext")
                 || ["true", "yes", "on", "1"].contains(&text::unquote(&variable)),
             cluster_name: value(arguments, "cluster").unwrap_or("rpcnet").to_owned(),

@@ -36,6 +36,39 @@ fn issues_identities_in_the_domain_of_the_authority() {
     }
 }
 
+#[tokio::test]
+async fn a_caller_has_no_shared_secret_and_can_only_call() {
+    let mut cluster = TestCluster::new();
+    let [first, _second] = ["shop-1", "shop-2"].map(|label| cluster.start(label, "app"));
+    cluster.wait_for(&["call", "Orders/worker", "--all"], &["\"shop-1\"", "\"shop-2\""]);
+    secrets(cluster.secrets.path(), &["issue", ".", "--caller", "batch"]).expect(0, &["prod/clients/batch"]);
+
+    for name in ["caller", "batch"] {
+        let files = cluster.secrets.path().join(name).read_dir().unwrap();
+        let mut files = Vec::from_iter(files.map(|file| file.unwrap().file_name()));
+        files.sort();
+        assert_eq!(files, ["ca.crt", "security.toml", "tls.crt", "tls.key"]);
+        assert!(!has_name(&cluster.secrets.path().join(name), "localhost"));
+    }
+
+    let file = cluster.security_file("caller");
+    let run = |seed: &str, arguments: &[&str]| {
+        Output::of(rpcnet(arguments).env("RPCNET_SECURITY", &file).env("RPCNET_SEEDS", seed))
+    };
+    run(&first.rpc, &["members"]).expect(0, &["shop-1", "shop-2"]);
+    run(&first.rpc, &["call", "Orders/worker", "--worker", "shop-2"]).expect(0, &["shop-2"]);
+    run(&first.gossip, &["members"]).expect(2, &["RPC port"]);
+
+    let vars = [("RPCNET_SECURITY", file.to_str().unwrap()), ("RPCNET_SEEDS", &first.rpc)];
+    let settings = || App::from_vars(vars).unwrap();
+    assert_eq!(settings().connect().await.unwrap().registry().worker_count(), 2);
+
+    let error = settings().join().await.unwrap_err().to_string();
+    assert!(error.contains("use `connect`"), "{error}");
+    let error = settings().bind().await.unwrap_err().to_string();
+    assert!(error.contains("the file of a worker"), "{error}");
+}
+
 #[test]
 fn never_overwrites_and_rejects_invalid_names() {
     let folder = tempfile::tempdir().unwrap();
@@ -185,6 +218,8 @@ fn the_steps_in_the_book_lock_out_a_stolen_folder() {
     for (number, step) in (1..).zip(steps) {
         // A client and a new worker with the files of this step work with the worker of the previous one.
         shell(step);
+        shell(&format!("rpcnet members --security secrets/caller/security.toml --seeds {}", worker.rpc));
+        shell("test ! -e secrets/caller/gossip.keys");
         cluster.run(&["call", "Orders/worker", "--worker", &worker.rpc]).expect(0, &["shop-"]);
 
         let label = format!("shop-{number}");

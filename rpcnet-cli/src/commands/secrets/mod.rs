@@ -36,8 +36,22 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 const DOMAIN_DEFAULT: &str = "prod";
 const DOMAIN_FILE: &str = "trust-domain";
 
-/// The files of which each process gets a copy.
+/// The files of which each member of the cluster gets a copy. A caller gets only `ca.crt`.
 const SHARED_FILES: [&str; 3] = ["ca.crt", "gossip.keys", "monitoring.token"];
+
+/// The kinds of folders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Worker,
+    /// A member of the cluster that serves no calls.
+    Client,
+    /// A process without ports. Its identity is that of a client, so that the same access rules apply.
+    Caller,
+}
+
+/// Each role with the name of its flag, and of its folder from `init`.
+const ROLES: [(Role, &str); 3] =
+    [(Role::Worker, "worker"), (Role::Client, "client"), (Role::Caller, "caller")];
 
 pub(super) fn command() -> Command {
     let common = [
@@ -49,12 +63,12 @@ pub(super) fn command() -> Command {
     ];
     let dns = arg!(--dns <NAME>).action(ArgAction::Append);
     let init = Command::new("init")
-        .about("Creates a certificate authority, a gossip key, and the folders `worker` and `client` with a security file each")
+        .about("Creates a certificate authority, a gossip key, and the folders `worker`, `client` and `caller` with a security file each")
         .args(common.clone())
         .arg(dns.clone().help("A further host name or IP address of the worker, for HTTPS clients"))
         .arg(arg!(--domain <NAME> "The trust domain in spiffe://DOMAIN/workers/…").value_parser(parse_name).default_value(DOMAIN_DEFAULT));
     let issue = Command::new("issue")
-        .about("Creates the folder of a further worker or client, with its certificate and security file")
+        .about("Creates the folder of a further worker, client or caller, with its certificate and security file")
         .args(common)
         .arg(dns.help("A further host name or IP address, for HTTPS clients [default: those of the last certificate in FOLDER]"))
         .arg(
@@ -62,10 +76,15 @@ pub(super) fn command() -> Command {
                 .value_parser(parse_name),
         )
         .arg(
-            arg!(--client <NAME> "Issues spiffe://DOMAIN/clients/NAME, which can only make calls")
+            arg!(--client <NAME> "Issues spiffe://DOMAIN/clients/NAME, which can make calls and join the cluster")
                 .value_parser(parse_name),
         )
-        .group(ArgGroup::new("role").args(["worker", "client"]).required(true))
+        .arg(
+            arg!(--caller <NAME> "Issues spiffe://DOMAIN/clients/NAME without the gossip key, so that it can only make calls")
+                .value_parser(parse_name)
+                .conflicts_with("dns"),
+        )
+        .group(ArgGroup::new("role").args(ROLES.map(|(_, flag)| flag)).required(true))
         .arg(
             arg!(--out <FOLDER> "The new folder, for example to renew a certificate [default: FOLDER/NAME]"),
         );
@@ -99,14 +118,15 @@ pub(super) fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let issued = if command == "init" {
         create_authority(folder, value(arguments, "domain").expect("it has a default"))?;
         let authority = Authority::load(folder)?;
-        vec![
-            authority.issue("workers", "worker", &folder.join("worker"), given, expires_at)?,
-            authority.issue("clients", "client", &folder.join("client"), Hosts::new(), expires_at)?,
-        ]
+        let issue = |(role, name): (Role, &str)| {
+            let hosts = if role == Role::Worker { given.clone() } else { Hosts::new() };
+            authority.issue(role, name, &folder.join(name), hosts, expires_at)
+        };
+        ROLES.into_iter().map(issue).collect::<Result<_, _>>()?
     } else {
-        let (role, flag) =
-            if arguments.contains_id("worker") { ("workers", "worker") } else { ("clients", "client") };
-        let name = value(arguments, flag).expect("clap requires one of them");
+        let role = ROLES.into_iter().find(|(_, flag)| arguments.contains_id(flag));
+        let (role, flag) = role.expect("clap requires one of them");
+        let name = value(arguments, flag).expect("the flag has a value");
         let out = value(arguments, "out").map_or_else(|| folder.join(name), PathBuf::from);
         vec![Authority::load(folder)?.issue(role, name, &out, given, expires_at)?]
     };
@@ -151,7 +171,8 @@ struct Authority {
 struct Issued {
     identity: String,
     security_file: PathBuf,
-    hosts: Hosts,
+    /// `None` if the certificate is not valid for a server.
+    hosts: Option<Hosts>,
 }
 
 impl Authority {
@@ -188,34 +209,39 @@ impl Authority {
 
     fn issue(
         &self,
-        role: &str,
+        role: Role,
         name: &str,
         folder: &Path,
         given: Hosts,
         expires_at: SystemTime,
     ) -> rpcnet::Result<Issued> {
-        let identity = format!("spiffe://{}/{role}/{name}", self.domain);
-        let hosts = hosts::select(&self.folder, &identity, given);
+        let group = if role == Role::Worker { "workers" } else { "clients" };
+        let identity = format!("spiffe://{}/{group}/{name}", self.domain);
+        let is_member = role != Role::Caller;
 
         let mut params = certificate_params(name, expires_at);
-        params.subject_alt_names = [SanType::URI(identity.as_str().try_into()?)]
-            .into_iter()
-            .chain(hosts::to_names(&hosts)?)
-            .collect();
+        params.subject_alt_names = vec![SanType::URI(identity.as_str().try_into()?)];
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // A client needs `ServerAuth` for its HTTP port. The setting `servers` keeps it from acting as a worker.
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+
+        // A client needs these for its HTTP port. The setting `servers` keeps it from acting as a worker.
+        let hosts = is_member.then(|| hosts::select(&self.folder, &identity, given));
+        if let Some(hosts) = &hosts {
+            params.subject_alt_names.extend(hosts::to_names(hosts)?);
+            params.extended_key_usages.insert(0, ExtendedKeyUsagePurpose::ServerAuth);
+        }
+
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
 
         let own_files = [
             ("tls.key", key.serialize_pem()),
             ("tls.crt", params.signed_by(&key, &self.issuer)?.pem()),
-            ("security.toml", security_file(&self.domain)),
+            ("security.toml", security_file(&self.domain, is_member)),
         ];
-        create_folder(folder, self.shared_files.iter().cloned().chain(own_files))?;
+        let shared_files = self.shared_files.iter().filter(|(name, _)| is_member || *name == "ca.crt");
+        create_folder(folder, shared_files.cloned().chain(own_files))?;
         Ok(Issued { identity, security_file: folder.join("security.toml"), hosts })
     }
 }
@@ -238,10 +264,10 @@ fn certificate_params(name: &str, expires_at: SystemTime) -> CertificateParams {
     params
 }
 
-fn security_file(domain: &str) -> String {
+fn security_file(domain: &str, has_gossip_key: bool) -> String {
+    let gossip = if has_gossip_key { "\n[gossip]\nkeys = \"gossip.keys\"\n" } else { "" };
     format!(
-        "[tls]\ncertificate = \"tls.crt\"\nkey = \"tls.key\"\nroots = \"ca.crt\"\nservers = [\"spiffe://{domain}/workers/*\"]\n\n\
-         [gossip]\nkeys = \"gossip.keys\"\n"
+        "[tls]\ncertificate = \"tls.crt\"\nkey = \"tls.key\"\nroots = \"ca.crt\"\nservers = [\"spiffe://{domain}/workers/*\"]\n{gossip}"
     )
 }
 
@@ -286,14 +312,15 @@ fn print_issued(issued: &[Issued], expires_at: SystemTime, is_json: bool) {
     let expires_at = humantime::format_rfc3339_seconds(expires_at).to_string();
 
     if is_json {
-        let entry = |Issued { identity, security_file, hosts }: &Issued| json!({ "identity": identity, "security_file": security_file.to_string_lossy(), "expires_at": expires_at, "names": hosts });
+        let entry = |Issued { identity, security_file, hosts }: &Issued| json!({ "identity": identity, "security_file": security_file.to_string_lossy(), "expires_at": expires_at, "names": hosts.clone().unwrap_or_default() });
         return output::json::print(&json!({ "issued": Value::from_iter(issued.iter().map(entry)) }));
     }
 
     let mut table = Table::new(&["IDENTITY", "SECURITY FILE", "EXPIRES", "NAMES"]);
     for Issued { identity, security_file, hosts } in issued {
         let names =
-            Vec::from_iter(["localhost"].into_iter().chain(hosts.iter().map(String::as_str))).join(",");
+            hosts.iter().flat_map(|hosts| ["localhost"].into_iter().chain(hosts.iter().map(String::as_str)));
+        let names = Vec::from_iter(names).join(",");
         table.add([
             Tone::Strong.text(identity),
             plain(security_file.display()),
