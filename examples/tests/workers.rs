@@ -292,9 +292,7 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
     }
 
     let mut billing = tenants("billing");
-    billing
-        .env_clear()
-        .envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_SEEDS", worker.address("gossip"))]);
+    billing.env_clear().envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_SEEDS", worker.address("rpc"))]);
     let billed = async {
         // The job writes the ledger in the background.
         while billing.output().await.unwrap().stdout != b"{\"tenants/acme\": 1, \"tenants/globex\": 1}\n" {}

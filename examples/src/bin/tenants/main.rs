@@ -61,10 +61,7 @@ async fn gateway(settings: AppBuilder) -> rpcnet::Result<()> {
 }
 
 async fn billing(settings: AppBuilder) -> rpcnet::Result<()> {
-    let app = settings.join().await?;
-    let usage = BillingClient::new(app.client()).usage().await;
-    app.run_until(async {}).await?; // leaves the cluster
-
-    println!("{:?}", usage?);
+    let billing = BillingClient::new(settings.connect().await?);
+    println!("{:?}", billing.usage().await?);
     Ok(())
 }
