@@ -78,7 +78,12 @@ impl Worker {
         http: &HttpServer,
         lifetime: impl FnOnce(ServerHandle) -> F,
     ) -> (DrainReport, T) {
-        let Self { server, _membership, .. } = self;
+        let Self { mut server, clients, _membership } = self;
+
+        // The workers have no identity with which they could vouch for the clients of the application.
+        if matches!(clients, Clients::AnonymousOnThisHost) && http.has_authenticated_service() {
+            server.trust_anonymous_workers();
+        }
 
         // In this order, no client sees a worker that accepts calls and has not announced its services.
         node.announce_services(&server).await;

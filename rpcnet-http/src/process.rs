@@ -35,6 +35,8 @@ pub(crate) struct Process {
     not_ready_reason: Mutex<Option<String>>,
     /// Whether an app waits for the first success of its readiness checks.
     pub(crate) is_starting: AtomicBool,
+    /// Whether the program has called `HttpService::authenticated`.
+    pub(crate) has_authenticated_service: AtomicBool,
     pub(crate) rejections: Rejections,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,

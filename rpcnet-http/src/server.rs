@@ -92,6 +92,12 @@ impl HttpServer {
         self.process.access.has_identities_besides(name)
     }
 
+    /// Returns whether the program has called [`HttpService::authenticated`], for `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn has_authenticated_service(&self) -> bool {
+        self.process.has_authenticated_service.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the port forwards any service, for `rpcnet-app`.
     #[doc(hidden)]
     pub fn forwards_calls(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::{
     convert::Infallible,
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
     time::Duration,
 };
@@ -59,8 +59,11 @@ impl HttpService {
     /// Without one, only the health checks work. Tokens and `allow_anonymous` then apply only to the port of the HTTP server, and
     /// these clients can read the metrics and the page only if
     /// [`allow_monitoring`](crate::HttpServerBuilder::allow_monitoring) lists them.
+    ///
+    /// An `App` in development then believes each program on its host that names the client of a keyed call, as its workers do.
     #[must_use]
     pub fn authenticated(self) -> Self {
+        self.routes.process.has_authenticated_service.store(true, Ordering::Relaxed);
         Self { is_authenticated: true, ..self }
     }
 }

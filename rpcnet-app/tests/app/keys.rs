@@ -1,9 +1,10 @@
 //! One idempotency key at the HTTP ports of several workers.
 
 use rpcnet::{
-    AnyChannel, Reason,
+    AnyChannel, CallInvoker, Idempotency, Identity, Reason, Request, ServerBuilder, Status,
+    layer::AuthorizeLayer,
     prelude::*,
-    private::{HttpCaller, KeyRoute},
+    private::{Handover, HandoverNote, HttpCaller, KeyRoute},
 };
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
@@ -15,10 +16,13 @@ const RESERVE: &str = "POST /api/Inventory/reserve";
 /// With this many keys, each of two workers gets some.
 const KEY_COUNT: usize = 24;
 
+type Configure = fn(ServerBuilder) -> ServerBuilder;
+
 #[derive(Default)]
 struct TestCluster {
     workers: Vec<RunningApp>,
     clients: Vec<ResilientClient>,
+    configure: Option<Configure>,
 }
 
 impl TestCluster {
@@ -27,12 +31,13 @@ impl TestCluster {
         &mut self,
         security: &str,
         trusted: &'static [&str],
-        add_services: fn(App) -> App,
+        add_services: impl FnOnce(App) -> App,
     ) -> String {
+        let configure = self.configure.unwrap_or(|server| server);
         let seed = self.workers.first().map_or("", |worker| &worker.seed);
         let builder = app(&[("RPCNET_SEEDS", seed), ("RPCNET_SECURITY", security)]);
         let app = builder
-            .with_server(|server| server.trust_gateways(trusted.iter().copied()))
+            .with_server(move |server| configure(server).trust_gateways(trusted.iter().copied()))
             .bind()
             .await
             .unwrap();
@@ -105,22 +110,30 @@ async fn workers_with_certificates_run_a_key_once_with_the_permissions_of_its_ca
     }
 }
 
-/// Starts a worker with its own certificate in each zone.
-async fn start_zones(
-    secrets: &Secrets,
-    servers: &str,
-    trusted: &'static [&str],
-    add_services: fn(App) -> App,
-) -> TestCluster {
-    let mut cluster = TestCluster::default();
-    for zone in ["eu", "us", "ap"] {
-        let file = secrets.file(&format!("workers/{zone}"));
-        let text = std::fs::read_to_string(&file).unwrap();
-        std::fs::write(&file, text.replace("workers/*", servers)).unwrap();
+impl TestCluster {
+    /// Starts a worker with its own certificate in each zone.
+    async fn start_zones(
+        mut self,
+        secrets: &Secrets,
+        servers: &str,
+        trusted: &'static [&str],
+        add_services: fn(App) -> App,
+    ) -> Self {
+        for zone in ["eu", "us", "ap"] {
+            let file = secrets.file(&format!("workers/{zone}"));
+            let text = std::fs::read_to_string(&file).unwrap();
+            std::fs::write(&file, text.replace("workers/*", servers)).unwrap();
 
-        cluster.start(&file, trusted, add_services).await;
+            self.start(&file, trusted, add_services).await;
+        }
+        self
     }
-    cluster
+
+    /// Sends a request of a client to the port of a worker. The numbers of the workers wrap around.
+    async fn post(&self, secrets: &Secrets, worker: usize, request: &str, headers: &str) -> String {
+        let address = &self.workers[worker % self.workers.len()].http;
+        secrets.https(address, Some("clients"), request, headers).await
+    }
 }
 
 #[rpc_trait]
@@ -129,6 +142,12 @@ trait Payments {
     async fn pay(&self, ctx: Context, request_id: Uuid) -> rpcnet::Result<(String, Uuid)> {
         let _ = request_id;
         Ok((ctx.identity().unwrap().to_string(), Uuid::new_v4()))
+    }
+
+    #[rpc(on_unknown = "rerun")]
+    async fn refund(&self, request_id: Uuid) -> rpcnet::Result<Uuid> {
+        let _ = request_id;
+        Ok(Uuid::new_v4())
     }
 }
 
@@ -144,53 +163,98 @@ fn payments_for_clients(app: App) -> App {
     payments(app).allow("*", CLIENTS)
 }
 
+const REFUND: &str = "POST /api/Payments/refund";
+const WORKERS: &[&str] = &["spiffe://test/workers/*"];
+const HIDDEN: &[&str] = &["rpcnet-executed: unknown", "trust_gateways"];
+
+fn payments_for_workers_too(app: App) -> App {
+    payments(app).allow("*", [CLIENTS[0], WORKERS[0]])
+}
+
+/// Asserts that each key runs at the port of its first attempt, and that only this port returns its response.
+async fn assert_keys_stay_at_their_port(cluster: &TestCluster, secrets: &Secrets, caller: &str) {
+    for number in 0..KEY_COUNT {
+        let pay = async |offset: usize| cluster.post(secrets, number + offset, PAY, &key(number)).await;
+
+        let first = pay(0).await;
+        assert_contains(reservation(&first), &[caller]);
+        assert_contains(pay(1).await, HIDDEN);
+        assert_contains(pay(2).await, HIDDEN);
+        assert_eq!(reservation(&pay(0).await), reservation(&first));
+    }
+}
+
 #[tokio::test]
-async fn workers_with_a_certificate_each_run_a_key_once_for_its_caller() {
+async fn workers_with_a_certificate_each_run_a_key_once_and_keep_its_response() {
     let secrets = Secrets::new();
-    let cluster = start_zones(&secrets, "workers/*", &[], payments).await;
-    let pay = async |worker: usize, number| {
-        let response =
-            secrets.https(&cluster.workers[worker % 3].http, Some("clients"), PAY, &key(number)).await;
-        reservation(&response).to_owned()
+
+    for add_services in [payments, payments_for_clients] {
+        let cluster = TestCluster::default().start_zones(&secrets, "workers/*", &[], add_services).await;
+        assert_keys_stay_at_their_port(&cluster, &secrets, "spiffe://test/clients/1").await;
+    }
+}
+
+#[tokio::test]
+async fn workers_with_a_certificate_each_run_a_key_once_if_a_layer_replaces_its_caller() {
+    let secrets = Secrets::new();
+    let configure: Configure = |server| {
+        server.layer(AuthorizeLayer::new(|request| {
+            request.set_identity(Identity::new("tenants/acme"));
+            Ok(())
+        }))
     };
 
-    for number in 0..KEY_COUNT {
-        let first = pay(number, number).await;
-        assert_contains(&first, &["spiffe://test/clients/1"]);
-        for worker in 1..=3 {
-            assert_eq!(pay(number + worker, number).await, first);
-        }
+    let cluster = TestCluster { configure: Some(configure), ..TestCluster::default() };
+    let cluster = cluster.start_zones(&secrets, "workers/*", &[], payments).await;
+    assert_keys_stay_at_their_port(&cluster, &secrets, "tenants/acme").await;
+}
+
+#[tokio::test]
+async fn workers_that_trust_each_other_return_the_response_at_each_port() {
+    let secrets = Secrets::new();
+    let cluster =
+        TestCluster::default().start_zones(&secrets, "workers/*", WORKERS, payments_for_clients).await;
+
+    for number in 0..KEY_COUNT / 2 {
+        let pay = async |offset: usize| cluster.post(&secrets, number + offset, PAY, &key(number)).await;
+
+        let first = pay(0).await;
+        assert_eq!([reservation(&pay(1).await), reservation(&pay(2).await)], [reservation(&first); 2]);
     }
 }
 
 #[tokio::test]
 async fn a_key_that_arrives_at_workers_with_a_certificate_each_at_once_runs_once() {
     let secrets = Secrets::new();
-    let cluster = start_zones(&secrets, "workers/*", &[], payments).await;
+    let cluster = TestCluster::default().start_zones(&secrets, "workers/*", &[], payments).await;
 
     for number in 0..KEY_COUNT / 2 {
-        let pay = async |worker: usize| {
-            secrets.https(&cluster.workers[worker].http, Some("clients"), PAY, &key(number)).await
-        };
+        let pay = async |worker: usize| cluster.post(&secrets, worker, PAY, &key(number)).await;
 
-        let (first, second, third) = tokio::join!(pay(0), pay(1), pay(2));
-        assert_eq!([reservation(&second), reservation(&third)], [reservation(&first); 2]);
+        let responses = <[String; 3]>::from(tokio::join!(pay(0), pay(1), pay(2)));
+        let (paid, refused): (Vec<_>, Vec<_>) = responses.iter().partition(|text| text.starts_with("200"));
+        assert_eq!(paid.len(), 1, "{responses:?}");
+        for response in refused {
+            assert_contains(response, HIDDEN);
+        }
     }
 }
 
 #[tokio::test]
-async fn workers_that_the_rules_deny_run_a_key_once_and_keep_its_response() {
+async fn workers_with_a_certificate_each_run_a_marked_retry_only_if_its_method_permits_it() {
     let secrets = Secrets::new();
-    let cluster = start_zones(&secrets, "workers/*", &[], payments_for_clients).await;
+    let cluster = TestCluster::default().start_zones(&secrets, "workers/*", &[], payments).await;
 
     for number in 0..KEY_COUNT / 2 {
-        let pay = async |worker: usize| {
-            secrets.https(&cluster.workers[worker].http, Some("clients"), PAY, &key(number)).await
+        let headers = format!("{}Rpcnet-Retry-Age-Ms: 5000\r\n", key(number));
+        let retry = async |offset: usize, request: &str| {
+            cluster.post(&secrets, number + offset, request, &headers).await
         };
 
-        let first = pay(0).await;
-        assert_contains(pay(1).await, &["rpcnet-executed: unknown", "add the workers to the access rule"]);
-        assert_eq!(reservation(&pay(0).await), reservation(&first));
+        let first = retry(0, REFUND).await;
+        assert_contains(retry(1, REFUND).await, HIDDEN);
+        assert_eq!(reservation(&retry(0, REFUND).await), reservation(&first));
+        assert_contains(retry(0, PAY).await, &["rpcnet-executed: unknown", "a retry without a record"]);
     }
 }
 
@@ -198,39 +262,111 @@ async fn workers_that_the_rules_deny_run_a_key_once_and_keep_its_response() {
 async fn a_pattern_of_servers_that_matches_clients_needs_explicit_trust() {
     let secrets = Secrets::new();
 
-    for (trusted, status) in [(&[][..], "403"), (&["spiffe://test/workers/*"], "200")] {
-        let cluster = start_zones(&secrets, "*", trusted, payments_for_clients).await;
-        for worker in &cluster.workers {
-            assert_eq!(&secrets.https(&worker.http, Some("clients"), PAY, &key(0)).await[..3], status);
+    for (trusted, status) in [(&[][..], "403"), (WORKERS, "200")] {
+        let cluster = TestCluster::default().start_zones(&secrets, "*", trusted, payments_for_clients).await;
+        for worker in 0..3 {
+            assert_eq!(&cluster.post(&secrets, worker, PAY, &key(0)).await[..3], status);
         }
     }
 }
 
-#[tokio::test]
-async fn a_worker_cannot_run_a_call_as_a_client_or_read_a_response_that_the_rules_deny_it() {
-    let secrets = Secrets::new();
-    let named = HttpCaller {
-        identity: Some(rpcnet::Identity::new("spiffe://test/clients/1")),
-        route: KeyRoute::Worker,
-    };
-    let named = named.add_to(CallOptions::new()).unwrap();
+/// Returns the options of a call that names its HTTP client, as a worker does.
+fn naming(client: &str) -> CallOptions {
+    let caller = HttpCaller { identity: Some(Identity::new(client)), route: KeyRoute::Worker };
+    caller.add_to(CallOptions::new()).unwrap()
+}
 
-    type Add = fn(App) -> App;
-    for (add_services, may_read) in [(payments as Add, true), (payments_for_clients, false)] {
+#[tokio::test]
+async fn a_worker_cannot_run_a_call_as_a_client_or_read_its_response() {
+    let secrets = Secrets::new();
+
+    for add_services in [payments, payments_for_clients, payments_for_workers_too] {
         let mut cluster = TestCluster::default();
         cluster.start(&secrets.file("workers/eu"), &[], add_services).await;
         let pay = async |group, id| {
             let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
-            PaymentsClient::new(channel.connect_lazy()).with(named.clone()).pay(id).await
+            PaymentsClient::new(channel.connect_lazy()).with(naming("spiffe://test/clients/1")).pay(id).await
         };
 
         let id = Uuid::new_v4();
         let error = pay("workers/thumbnails", id).await.unwrap_err();
         assert_eq!((error.reason(), error.executed()), (Some(Reason::PermissionDenied), Executed::No));
 
-        let receipt = pay("clients", id).await.unwrap();
-        let expected = if may_read { Ok(receipt) } else { Err(Some(Reason::OutcomeUnknown)) };
-        assert_eq!(pay("workers/thumbnails", id).await.map_err(|error| error.reason()), expected);
+        pay("clients", id).await.unwrap();
+        assert_eq!(pay("workers/thumbnails", id).await.unwrap_err().reason(), Some(Reason::OutcomeUnknown));
         assert_eq!(pay("clients/eu", id).await.unwrap_err().reason(), Some(Reason::PermissionDenied));
     }
+}
+
+#[tokio::test]
+async fn no_layer_runs_for_a_client_that_the_worker_cannot_verify() {
+    const IN_LAYER: &str = "the layer has run";
+
+    let secrets = Secrets::new();
+    let configure: Configure = |server| {
+        server
+            .layer(AuthorizeLayer::new(|_| Err(Status::new(Reason::Unauthenticated, Executed::No, IN_LAYER))))
+    };
+    let mut cluster = TestCluster { configure: Some(configure), ..TestCluster::default() };
+    cluster.start(&secrets.file("workers/eu"), &[], inventory).await;
+
+    let error_of = async |group: &str, method: &str, options: CallOptions| {
+        let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
+        let mut request = Request::untyped(method, Vec::new(), options);
+        (request.idempotency, request.request_id) = (Idempotency::Keyed, Some(Uuid::new_v4()));
+        CallInvoker::invoke(&channel.connect_lazy(), request).await.unwrap_err()
+    };
+
+    let named = naming("spiffe://test/clients/1");
+    for (method, options, expected) in [
+        ("Inventory/count", named.clone(), "it does not trust"),
+        ("Inventory/reserve", named.clone(), "only the worker that has authenticated it"),
+    ] {
+        assert_contains(error_of("workers/thumbnails", method, options.clone()).await, &[expected]);
+        assert_contains(error_of("clients", method, options).await, &[IN_LAYER]);
+    }
+
+    let query = named.handover(Handover::LOOKUP);
+    let reply = error_of("workers/thumbnails", "Inventory/reserve", query).await;
+    assert!(HandoverNote::of(&reply).is_some(), "{reply}");
+}
+
+#[tokio::test]
+async fn workers_in_development_run_the_key_of_a_client_that_the_application_has_authenticated() {
+    let mut cluster = TestCluster::default();
+    let mut addresses = Vec::new();
+    for _ in 0..2 {
+        let listener = tokio::net::TcpListener::bind(ANY_PORT).await.unwrap();
+        addresses.push(listener.local_addr().unwrap().to_string());
+
+        let mount = |app: App| {
+            let as_tenant = axum::Extension(Identity::new("tenants/acme"));
+            let service = tower::Layer::layer(&as_tenant, app.http().service().authenticated());
+            tokio::spawn(
+                axum::serve(listener, axum::Router::new().nest_service("/rpc", service)).into_future(),
+            );
+            payments(app)
+        };
+        cluster.start("", &[], mount).await;
+    }
+
+    for number in 0..KEY_COUNT / 2 {
+        let pay = async |mount: usize| {
+            http_with(&addresses[mount], "POST /rpc/api/Payments/pay", &key(number)).await
+        };
+
+        let first = pay(0).await;
+        assert_contains(reservation(&first), &["tenants/acme"]);
+        assert_eq!(reservation(&pay(1).await), reservation(&first));
+    }
+}
+
+#[tokio::test]
+async fn other_workers_in_development_reject_a_named_client() {
+    let mut cluster = TestCluster::default();
+    cluster.start("", &[], payments).await;
+
+    let client = PaymentsClient::new(Channel::builder(&cluster.workers[0].rpc).connect_lazy());
+    let error = client.with(naming("tenants/acme")).pay(Uuid::new_v4()).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::PermissionDenied));
 }

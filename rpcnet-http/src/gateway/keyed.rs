@@ -6,7 +6,7 @@ use rpcnet::{
     CallOptions, Code, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
     private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, NOT_KEYED},
 };
-use rpcnet_cluster::ResilientClient;
+use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use tokio::time::Instant;
 
 use super::{forward, headers::invalid_request, keys, local};
@@ -23,6 +23,12 @@ pub(super) async fn invoke(
     let Some(client) = process.client_for_keys() else {
         return invoke_here(process, caller, request).await;
     };
+
+    // Such a node is alone, and would take itself for the owner of all keys.
+    if process.node.get().is_some_and(ClusterMembership::is_id_in_use) {
+        let message = "call rejected: the cluster has another node with the id of this one; send the request to another node";
+        return Err(Status::new(Reason::Draining, Executed::No, message));
+    }
 
     // The worker gets the same metadata as this server would: the token of the caller, and nothing from this node.
     let client = client.with(CallOptions::new().metadata(Metadata::new()));

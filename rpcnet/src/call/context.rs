@@ -127,17 +127,8 @@ pub(crate) struct PeerInfo {
     pub(crate) is_replay_only: bool,
     /// The HTTP client for which a node has sent this call.
     pub(crate) http_caller: Option<HttpCaller>,
-    /// `Some` if the server cannot verify `http_caller`. The call must then not run.
-    pub(crate) unverified: Option<Unverified>,
-}
-
-/// What another worker gets for an HTTP client that the server cannot verify.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unverified {
-    /// The recorded response.
-    Replay,
-    /// Only whether there is a record, because the access rules deny the worker the method.
-    Lookup,
+    /// Whether the server cannot verify `http_caller`. `identity` is then that of the worker, and the call reaches no layer.
+    pub(crate) is_lookup_only: bool,
 }
 
 /// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
@@ -222,8 +213,8 @@ impl Context {
         self.inner.peer.http_caller.as_ref()
     }
 
-    pub(crate) fn unverified(&self) -> Option<Unverified> {
-        self.inner.peer.unverified
+    pub(crate) fn is_lookup_only(&self) -> bool {
+        self.inner.peer.is_lookup_only
     }
 
     pub(crate) fn head(&self) -> &CallHead {

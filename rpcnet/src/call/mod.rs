@@ -29,7 +29,7 @@ pub use self::{
     response::Response,
 };
 pub(crate) use self::{
-    context::{KeyedExecution, PeerInfo, Unverified},
+    context::{KeyedExecution, PeerInfo},
     drain_notice::DrainNotice,
     retry_history::RetryHistory,
 };

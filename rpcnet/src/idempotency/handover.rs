@@ -30,6 +30,8 @@ pub(crate) struct HandoverQuery<'a> {
     pub(crate) is_note_optional: bool,
     /// Whether a layer has rejected the query of a caller without an identity. A further layer might have denied it access.
     pub(crate) is_unverified: bool,
+    /// The sender of a lookup, if the server cannot verify the caller in `key`. The note then counts against the sender's share.
+    pub(crate) worker: Option<&'a Identity>,
     /// The timeout of the call.
     pub(crate) timeout: Duration,
 }
@@ -62,6 +64,11 @@ impl CacheState {
         Some(MovedRequest { note: call.turn.map(|_| note), rerun_on_unknown: call.rerun_on_unknown })
     }
 
+    fn may_have_alias(&self, now: Instant, record: RecordId) -> bool {
+        let alias = self.aliases.reply(now, record, 0);
+        alias.was_missed || !alias.targets.is_empty()
+    }
+
     /// Returns whether this process has the request in memory.
     fn has_record(&self, record: RecordId) -> bool {
         self.table.contains(record) || self.running_with_store.contains_key(&record)
@@ -88,7 +95,7 @@ impl IdempotencyCache {
         now: Instant,
         query: HandoverQuery<'_>,
     ) -> impl Future<Output = Result<HandoverNote, Status>> + Send + use<> {
-        let HandoverQuery { key, turn, target, is_note_optional, is_unverified, timeout } = query;
+        let HandoverQuery { key, turn, target, is_note_optional, is_unverified, worker, timeout } = query;
         let record = self.secret().record_id(key);
 
         // Unverified queries together have one share, so that they cannot use up that of a caller with access.
@@ -96,12 +103,12 @@ impl IdempotencyCache {
             let sender = Identity::new("unverified queries");
             (self.secret().caller_id(Some(&sender)), timeout.min(Handover::UNVERIFIED_TIMEOUT_MAX))
         } else {
-            (self.secret().caller_id(key.caller), timeout)
+            (self.secret().caller_id(worker.or(key.caller)), timeout)
         };
         let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, timeout));
 
         let mut state = self.state.lock();
-        let is_in_memory = state.has_record(record);
+        let is_in_memory = state.has_record(record) || worker.is_some() && state.may_have_alias(now, record);
         // A running request can end without a record, and its note must then block the next call.
         let is_optional = is_note_optional && !is_in_memory;
         let noted = if turn == Handover::LOOKUP.turn {
@@ -128,6 +135,34 @@ impl IdempotencyCache {
                 _ => Ok(HandoverNote { has_record, ..note }),
             }
         }
+    }
+
+    /// Makes lookups for the caller `alias` find this request. Returns false if it has no record here, and such a lookup has already
+    /// released it to another worker.
+    pub(crate) fn try_add_alias(
+        &self,
+        now: Instant,
+        key: RequestKey<'_>,
+        alias: Option<&Identity>,
+        timeout: Duration,
+    ) -> bool {
+        let secret = self.secret();
+        let record =
+            secret.record_id(RequestKey { caller: alias, method: key.method, request_id: key.request_id });
+        let caller = secret.caller_id(key.caller);
+        let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, timeout));
+
+        let mut state = self.state.lock();
+        if state.notes.find_blocking(now, record, None).is_some() {
+            return state.has_record(secret.record_id(key));
+        }
+
+        // Without room, each lookup counts as a hit until this alias would have expired.
+        let moved = Move { record, caller, turn: 0, target: 0, expires_at, is_optional: false };
+        if state.aliases.handle_query(now, moved).is_err() {
+            state.aliases.handle_missed(expires_at);
+        }
+        true
     }
 
     /// Returns whether this process runs the request, has its record, or has a note that keeps this call from running it.

@@ -89,6 +89,7 @@ fn query_of(id: u128, turn: u64) -> HandoverQuery<'static> {
         target: 9,
         is_note_optional: false,
         is_unverified: false,
+        worker: None,
         timeout,
     }
 }

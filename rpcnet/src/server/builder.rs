@@ -205,6 +205,12 @@ impl Server {
         self.settings.gateways.trusts_anonymous = true;
     }
 
+    /// Lets clients without an identity name the HTTP client of a keyed call, for `rpcnet-app` in development.
+    #[doc(hidden)]
+    pub fn trust_anonymous_workers(&mut self) {
+        self.settings.gateways.trusts_anonymous_workers = true;
+    }
+
     /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
     /// that also gets none from the layers runs only with `accepts_anonymous`.
     #[doc(hidden)]
@@ -366,8 +372,8 @@ impl ServerBuilder {
     ///
     /// The record of such a call belongs to the HTTP client that the node names. **A trusted node can therefore call keyed methods
     /// in the name of any client.** By default, the server trusts only nodes with its own identity. It rejects these calls of
-    /// other authenticated nodes, because they could run twice. The workers of an `App` need no trust in each other: each then runs
-    /// the calls of its own HTTP port.
+    /// other authenticated nodes, because they could run twice. Workers of an `App` that do not trust each other run the calls
+    /// of their own HTTP ports, and a repeat at another port fails with `OutcomeUnknown`.
     ///
     /// [`bind`](Self::bind) fails if a pattern is invalid.
     pub fn trust_gateways<'a>(mut self, nodes: impl IntoIterator<Item = &'a str>) -> Self {

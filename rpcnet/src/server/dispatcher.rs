@@ -145,12 +145,19 @@ impl RequestDispatcher {
         let route =
             route.ok_or_else(|| self.router.unknown_method_error(method, caller, self.has_layers()))?;
 
-        route.check_access(caller).inspect_err(|_| route.record_denied_call(caller))?;
+        // `gateways` has checked the rules for the HTTP client of a lookup.
+        if !context.is_lookup_only() {
+            route.check_access(caller).inspect_err(|_| route.record_denied_call(caller))?;
+        }
         Ok(route)
     }
 
     /// Passes a call to the layers, or to its handler. Takes `self`, so that a running call does not keep all services alive.
     fn start(self: Arc<Self>, route: &Arc<Route>, request: ReceivedRequest) -> Result<HandlerFuture, Status> {
+        if request.context.is_lookup_only() {
+            return self.dispatch_lookup(route, &request.context);
+        }
+
         #[cfg(feature = "tower")]
         if self.has_layers() {
             return Ok(layers::call(ServerRequest::new(&self, route, request)));
@@ -158,7 +165,7 @@ impl RequestDispatcher {
         self.dispatch_to_handler(route, request)
     }
 
-    fn has_layers(&self) -> bool {
+    pub(super) fn has_layers(&self) -> bool {
         #[cfg(feature = "tower")]
         return self.layers.is_some();
         #[cfg(not(feature = "tower"))]

@@ -5,14 +5,15 @@
 //! server needs a reason to believe it. Without one it rejects the call: a second record would run the request twice.
 //!
 //! Another worker of the cluster needs no such trust. It runs the call itself, for the client that it has authenticated, and uses
-//! this server only to find the record. See [`Unverified`].
+//! this server only to find out whether there is a record. Such a lookup reaches no layer, and gets no response.
 
 use std::{fmt, sync::Arc};
 
 use super::router::Router;
 use crate::{
     base::{Code, Executed, Metadata, Reason, Status},
-    call::{Context, HttpCaller, KeyRoute, PeerInfo, Unverified},
+    call::{Context, HttpCaller, KeyRoute, PeerInfo},
+    descriptor::Idempotency,
     transport::{Identity, IdentityPattern},
     wire::CallHead,
 };
@@ -35,6 +36,8 @@ pub(crate) struct TrustedGateways {
     pub(super) on_behalf: Option<Vec<IdentityPattern>>,
     /// Whether clients without an identity count as listed in `on_behalf`.
     pub(super) trusts_anonymous: bool,
+    /// Whether clients without an identity may name any HTTP client.
+    pub(super) trusts_anonymous_workers: bool,
     pub(super) token_check: Option<TokenCheck>,
 }
 
@@ -95,17 +98,15 @@ impl TrustedGateways {
 
         let mut peer = peer.clone();
         if caller.route == KeyRoute::Worker {
-            if !self.may_act_as(caller.identity.as_ref(), &peer, metadata) {
-                let node = peer.identity.as_ref();
-                if !node.is_some_and(|node| self.workers.iter().any(|pattern| pattern.matches(node))) {
-                    return Err(untrusted_error(node));
-                }
-
-                let may_call = route.check_access(node).is_ok();
-                peer.unverified = Some(if may_call { Unverified::Replay } else { Unverified::Lookup });
+            if self.may_act_as(caller.identity.as_ref(), &peer, metadata) {
+                peer.identity.clone_from(&caller.identity);
+                peer.subject = None;
+            } else if route.idempotency == Idempotency::Keyed && self.is_worker(peer.identity.as_ref()) {
+                route.check_access(caller.identity.as_ref())?;
+                peer.is_lookup_only = true;
+            } else {
+                return Err(untrusted_error(peer.identity.as_ref()));
             }
-            peer.identity.clone_from(&caller.identity);
-            peer.subject = None;
         }
 
         peer.http_caller = Some(caller);
@@ -117,6 +118,7 @@ impl TrustedGateways {
         let token_owner = || self.token_check.as_ref().and_then(|check| check(metadata));
 
         is_caller
+            || self.trusts_anonymous_workers && peer.identity.is_none() && peer.subject.is_none()
             || self.trusts(peer.identity.as_ref())
             || caller.is_some() && token_owner().as_ref() == caller
     }
@@ -128,6 +130,7 @@ impl TrustedGateways {
         let by_layer = context.layer_identity();
         let is_trusted = self.trusts(context.connection_identity());
         let owner = match (caller.route, by_layer) {
+            _ if context.is_lookup_only() => caller.identity.as_ref(),
             (KeyRoute::Worker, _) => context.identity(),
             (_, Some(_)) if self.trusts(by_layer) => caller.identity.as_ref(),
             // The layer has authenticated the token of the HTTP client.
@@ -137,8 +140,11 @@ impl TrustedGateways {
             _ => return Err(untrusted_error(context.identity())),
         };
 
-        // With the prefix, no gateway reaches the records of an RPC client. Names in certificates contain no space.
-        Ok(owner.map(|owner| Identity::new(format!("HTTP client {owner}"))))
+        Ok(owner.map(http_record_owner))
+    }
+
+    fn is_worker(&self, node: Option<&Identity>) -> bool {
+        node.is_some_and(|node| self.workers.iter().any(|pattern| pattern.matches(node)))
     }
 
     fn trusts(&self, node: Option<&Identity>) -> bool {
@@ -149,7 +155,12 @@ impl TrustedGateways {
     }
 }
 
-/// Returns the error for a call of an [`Unverified`] client that has no record here.
+/// Adds a prefix, so that no gateway reaches the records of an RPC client. Names in certificates contain no space.
+pub(super) fn http_record_owner(client: &Identity) -> Identity {
+    Identity::new(format!("HTTP client {client}"))
+}
+
+/// Returns the error for a lookup that finds no record.
 pub(super) fn runs_at_port_error() -> Status {
     let message = format!(
         "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RUNS_AT_PORT}; upgrade that worker, \
@@ -165,14 +176,15 @@ pub fn runs_at_port(status: &Status) -> bool {
         && status.message().contains(RUNS_AT_PORT)
 }
 
-/// Returns the error for a call with [`Unverified::Lookup`] that has a record here.
+/// Returns the error for a repeat whose first attempt has gone to the port of another worker.
 pub(super) fn hidden_record_error() -> Status {
-    let message = "another worker has the result of this idempotency key, and its access rules do not let this one read it; repeat \
-                   the request at the port of its first attempt, or add the workers to the access rule of the method";
+    let message = "this idempotency key was already sent to another worker, and the workers may not read each other's results; it \
+                   was not run again: repeat the request at the port of its first attempt, or add the workers to \
+                   `ServerBuilder::trust_gateways`";
     Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
 }
 
-fn untrusted_error(node: Option<&Identity>) -> Status {
+pub(super) fn untrusted_error(node: Option<&Identity>) -> Status {
     let problem = match node {
         Some(node) => format!("it does not trust {node}; add this identity to `ServerBuilder::trust_gateways`"),
         None => "the sending node has no identity; give the nodes certificates with a URI or DNS name, or give the HTTP ports \

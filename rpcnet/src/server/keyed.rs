@@ -11,14 +11,14 @@ use super::{
     admission::{Admission, RunPermit},
     dispatcher::{RequestDispatcher, remove_deadline},
     execution::Execution,
-    gateways::{hidden_record_error, runs_at_port_error},
+    gateways::{hidden_record_error, http_record_owner, runs_at_port_error, untrusted_error},
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
     scheduling::requeue,
 };
 use crate::{
     base::{Executed, FULL, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Status},
-    call::{Context, Response, Unverified},
+    call::{Context, Response},
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
@@ -39,9 +39,7 @@ impl RequestDispatcher {
         let request_id = require_request_id(context)?;
         let owner = self.gateways.record_owner(context)?;
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
-        if context.unverified() == Some(Unverified::Lookup) {
-            return Ok(self.dispatch_lookup(key));
-        }
+        self.add_alias(key, context)?;
 
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
@@ -100,22 +98,46 @@ impl RequestDispatcher {
         }))
     }
 
-    /// Rejects a call with an error that shows only whether its request has a record.
+    /// Replies to a worker whose HTTP client this server cannot verify. The reply shows only whether the request has a record.
     #[cold]
-    fn dispatch_lookup(&self, key: RequestKey<'_>) -> HandlerFuture {
+    pub(super) fn dispatch_lookup(&self, route: &Route, context: &Context) -> Result<HandlerFuture, Status> {
+        // A layer can have given a record another owner, and its alias does not survive a restart.
+        if self.has_layers() && self.cache.has_store() {
+            return Err(untrusted_error(context.identity()));
+        }
+        if context.head().is_query() {
+            return self.dispatch_query(route, context, false);
+        }
+
+        let owner = self.gateways.record_owner(context)?;
+        let key =
+            RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
         let query = HandoverQuery {
             key,
             turn: Handover::LOOKUP.turn,
             target: 0,
             is_note_optional: true,
             is_unverified: false,
+            worker: context.identity(),
             timeout: Duration::ZERO,
         };
         let note = self.cache.handle_query(Instant::now().into_std(), query);
 
-        Box::pin(async move {
+        Ok(Box::pin(async move {
             Err(if note.await?.has_record { hidden_record_error() } else { runs_at_port_error() })
-        })
+        }))
+    }
+
+    /// Lets lookups find a request for which a layer has replaced the HTTP client. They use the name that the port has given it.
+    fn add_alias(&self, key: RequestKey<'_>, context: &Context) -> Result<(), Status> {
+        let gets_lookups = !self.gateways.workers.is_empty() && !self.cache.has_store();
+        let Some(client) = context.http_caller().filter(|_| gets_lookups) else { return Ok(()) };
+
+        let alias = client.identity.as_ref().map(http_record_owner);
+        let timeout = context.head().timeout.unwrap_or(Duration::MAX);
+        let may_run = alias.as_ref() == key.caller
+            || self.cache.try_add_alias(Instant::now().into_std(), key, alias.as_ref(), timeout);
+        if may_run { Ok(()) } else { Err(hidden_record_error()) }
     }
 
     /// Waits until a keyed call may run, unless it has a record. Returns its permit, or the refusal for which it must not run.
@@ -138,7 +160,7 @@ impl RequestDispatcher {
 
         // A call that does not wait here finds a shared record at the next server.
         let reads_store = !self.cache.is_shared() || wait.is_none_or(|wait| !wait.max().is_zero());
-        if context.is_replay_only() || context.unverified().is_some() || has_answer(reads_store).await {
+        if context.is_replay_only() || has_answer(reads_store).await {
             return Ok((None, None));
         }
 
@@ -189,7 +211,8 @@ impl RequestDispatcher {
 
         let timeout = head.timeout.unwrap_or(Duration::MAX);
         let is_unverified = is_rejected && context.request_id_owner().is_none();
-        let query = HandoverQuery { key, turn, target, is_note_optional, is_unverified, timeout };
+        let worker = context.identity().filter(|_| context.is_lookup_only());
+        let query = HandoverQuery { key, turn, target, is_note_optional, is_unverified, worker, timeout };
         let note = self.cache.handle_query(Instant::now().into_std(), query);
         Ok(Box::pin(async move { Err(note.await?.into()) }))
     }
@@ -249,9 +272,6 @@ async fn confirm_admission(
     admission: &Arc<Admission>,
 ) -> Result<(), Status> {
     let ReceivedRequest { context, permits, .. } = request;
-    if context.unverified().is_some() {
-        return Err(runs_at_port_error());
-    }
     if context.is_replay_only() {
         let message = "the server is draining and accepts no new calls: it has no result for this request id";
         return Err(Status::new(Reason::Draining, Executed::No, message));

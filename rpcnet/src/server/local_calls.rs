@@ -104,7 +104,7 @@ impl LocalCalls {
             drain_notice: Some(self.drain_notice.clone()),
             is_replay_only: false,
             http_caller: None,
-            unverified: None,
+            is_lookup_only: false,
         }
     }
 
