@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rpcnet::{Code, MethodLayout, MethodName, Request, Response, ResponseKind, Status};
 
-use super::verdict::Verdict;
+use super::verdict::{Cost, Verdict};
 use crate::{
     balance::AttemptOutcome,
     endpoint::{Endpoint, InFlightGuard},
@@ -152,9 +152,13 @@ impl AttemptRecorder {
             Stage::Receiving => Verdict::of_stream_end(status),
             _ => Verdict::of(status),
         };
-        let penalty =
-            verdict.is_penalized.then(|| AttemptOutcome::Failed { retry_after: status.retry_after() });
-        self.end(verdict.health, penalty, || (status.code().name(), status.to_string()));
+        let outcome = if verdict.cost == Cost::AtCapacity {
+            // The calls that fill the connection count already. Thousands of such errors would keep calls away long after them.
+            Some(AttemptOutcome::Ignored)
+        } else {
+            verdict.is_penalized.then(|| AttemptOutcome::Failed { retry_after: status.retry_after() })
+        };
+        self.end(verdict.health, outcome, || (status.code().name(), status.to_string()));
     }
 
     /// Records a failure if the client cannot decode this value of the method.
@@ -187,7 +191,7 @@ impl AttemptRecorder {
         self.stage = if has_stream { Stage::Receiving } else { Stage::Ended };
     }
 
-    fn end(&mut self, ending: Ending, penalty: Option<AttemptOutcome>, error: impl FnOnce() -> ErrorSummary) {
+    fn end(&mut self, ending: Ending, outcome: Option<AttemptOutcome>, error: impl FnOnce() -> ErrorSummary) {
         // A stream can continue after an undecodable item.
         if self.stage == Stage::Ended {
             return;
@@ -209,7 +213,7 @@ impl AttemptRecorder {
 
         // The time since the start is a response time only if the attempt was waiting for the response.
         let is_waiting = self.stage == Stage::Waiting;
-        let outcome = match (ending, penalty) {
+        let outcome = match (ending, outcome) {
             (Ending::Succeeded, _) => AttemptOutcome::Ignored,
             (Ending::Cancelled | Ending::TimedOut, _) if !is_waiting => AttemptOutcome::Ignored,
             (Ending::Cancelled, _) => AttemptOutcome::Cancelled,
@@ -217,7 +221,7 @@ impl AttemptRecorder {
                 AttemptOutcome::Cancelled
             }
             (Ending::TimedOut, _) => AttemptOutcome::TimedOut,
-            (_, Some(penalty)) => penalty,
+            (_, Some(outcome)) => outcome,
             (_, None) => as_usual_call(usual, elapsed),
         };
 

@@ -3,43 +3,56 @@
 //! The throttle and the retry budget limit an overload of all workers, and must not keep calls from such a worker. Otherwise the first
 //! worker that sheds load would reject the excess of all, and calls would wait for seconds at the others.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Instant,
+};
 
-use super::{resilient_call::ResilientCall, select::AvailableWorkers};
+use super::{resilient_call::ResilientCall, select::AvailableWorkers, throttle::Flow};
 use crate::base::Instance;
 
 /// The workers that have recently rejected a call of one method as overloaded.
 ///
 /// It counts responses, because a time would be too short for long calls.
 #[derive(Debug, Default)]
-pub(super) struct OverloadedWorkers {
-    /// For how many more responses each one counts as overloaded.
-    responses_left: BTreeMap<Instance, u8>,
+pub(super) struct OverloadedWorkers(BTreeMap<Instance, Overload>);
+
+#[derive(Debug, Default)]
+struct Overload {
+    /// For how many more responses it lasts.
+    responses_left: u8,
+    /// The flows of the last rejected calls. The worker can have room for a quiet one beside them.
+    flows: VecDeque<Flow>,
 }
 
 impl OverloadedWorkers {
     const RESPONSES: u8 = 32;
     /// A worker that leaves never responds again.
     const WORKERS_MAX: usize = 1_024;
+    const REJECTIONS_MAX: usize = 512;
 
-    pub(super) fn handle_rejected(&mut self, worker: Instance) {
-        if self.responses_left.len() >= Self::WORKERS_MAX && !self.contains(worker) {
-            self.responses_left.clear();
+    pub(super) fn handle_rejected(&mut self, worker: Instance, flow: Flow) {
+        if self.0.len() >= Self::WORKERS_MAX && !self.0.contains_key(&worker) {
+            self.0.clear();
         }
-        self.responses_left.insert(worker, Self::RESPONSES);
+
+        let overload = self.0.entry(worker).or_default();
+        overload.responses_left = Self::RESPONSES;
+        overload.flows.truncate(Self::REJECTIONS_MAX - 1);
+        overload.flows.push_front(flow);
     }
 
     #[inline]
     pub(super) fn handle_responded(&mut self, worker: Instance) {
-        match self.responses_left.get_mut(&worker) {
-            Some(1) => _ = self.responses_left.remove(&worker),
-            Some(left) => *left -= 1,
+        match self.0.get_mut(&worker) {
+            Some(Overload { responses_left: 1, .. }) => _ = self.0.remove(&worker),
+            Some(overload) => overload.responses_left -= 1,
             None => {}
         }
     }
 
-    fn contains(&self, worker: Instance) -> bool {
-        self.responses_left.contains_key(&worker)
+    fn contains(&self, worker: Instance, flow: Flow) -> bool {
+        self.0.get(&worker).is_some_and(|overload| overload.flows.contains(&flow))
     }
 }
 
@@ -93,9 +106,28 @@ impl ResilientCall<'_> {
         let mut indexes = indexes.to_vec();
         indexes.retain(|index| available.workers[*index].candidate(now).weight() > 0);
 
+        let flow = self.request.flow();
         self.with_record(now, |record| {
-            indexes.retain(|index| !record.overloaded.contains(available.statuses[*index].instance));
+            indexes.retain(|index| !record.overloaded.contains(available.statuses[*index].instance, flow));
         });
         indexes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet::Priority;
+
+    use super::*;
+    use crate::registry::testing::node;
+
+    #[test]
+    fn a_worker_is_overloaded_only_for_the_flows_that_it_keeps_rejecting() {
+        let (mut workers, worker) = (OverloadedWorkers::default(), Instance::from(&node(1, 1)));
+        let flow = |origin| (Priority::Normal, origin);
+
+        workers.handle_rejected(worker, flow(1_000));
+        (0..600).for_each(|number| workers.handle_rejected(worker, flow(number % 100)));
+        assert_eq!([0, 99, 1_000].map(|origin| workers.contains(worker, flow(origin))), [true, true, false]);
     }
 }

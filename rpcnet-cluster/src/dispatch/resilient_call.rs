@@ -192,16 +192,27 @@ impl<'a> ResilientCall<'a> {
     /// Counts the call in the record of its method. Returns false if the call is throttled.
     fn admit(&mut self, now: std::time::Instant) -> bool {
         let throttles = self.shared.methods.settings.throttle;
-        let admitted = self.with_record(now, |record| {
-            if throttles && !record.throttle.admits(now, fastrand::f64(), || self.request.flow()) {
-                return None;
-            }
+        let deposit = |record: &mut MethodRecord| {
             record.budget.deposit(now);
-            Some((record.speed.burst_length(now), !record.searches.permits_search(now)))
+            (record.speed.burst_length(now), !record.searches.permits_search(now))
+        };
+
+        let admitted = self.with_record(now, |record| {
+            let admits = !throttles || record.throttle.admits(now, fastrand::f64(), || self.request.flow());
+            admits.then(|| deposit(record))
+        });
+        let admitted = admitted.or_else(|| {
+            let proceeds = self.can_avoid_overload(now);
+            self.with_record(now, |record| {
+                if !proceeds {
+                    record.throttle.handle_throttled(now);
+                }
+                proceeds.then(|| deposit(record))
+            })
         });
 
         (self.burst_length, self.room.waits) = admitted.unwrap_or_default();
-        admitted.is_some() || self.can_avoid_overload(now)
+        admitted.is_some()
     }
 
     #[cold]

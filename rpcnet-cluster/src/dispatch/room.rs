@@ -50,7 +50,6 @@ pub(super) struct RoomSearch {
 
 #[derive(Debug)]
 struct Refused {
-    first_at: Instant,
     search_started_at: Instant,
     /// The full workers of the current search, with their expected waits.
     full: Vec<(Instance, Duration)>,
@@ -58,7 +57,9 @@ struct Refused {
     visited: Vec<Instance>,
     /// The shortest of the waits in `full`.
     expected_wait: Duration,
-    /// The refusals of the current search.
+    /// Whether the current search follows a wait. These waits double, so such searches need no budget.
+    has_waited: bool,
+    /// The cost of the refusals of the current search.
     debt: u32,
     /// The worker of the last attempt, if that was refused.
     last_full: Option<Instance>,
@@ -73,7 +74,12 @@ pub(super) struct SearchBudget {
 
 impl SearchBudget {
     /// The useless refusals per second, and in one burst.
-    const REFUSALS_MAX: f64 = 100.0;
+    const REFUSALS_MAX: f64 = 1_000.0;
+
+    /// Returns the number of refusals that one counts as. After a long wait at one worker, room at another is unlikely.
+    fn cost(expected_wait: Duration) -> u32 {
+        if expected_wait < Duration::from_millis(250) { 1 } else { 10 }
+    }
 
     pub(super) fn new(now: Instant) -> Self {
         Self { debt: 0.0, updated_at: now }
@@ -103,7 +109,7 @@ impl RoomSearch {
         self.refused.is_some()
     }
 
-    /// Forgets the refusals after an attempt has failed. A retry starts at the end of the queue.
+    /// Forgets the refusals after an attempt has failed.
     pub(super) fn handle_failure(&mut self) {
         self.refused = None;
     }
@@ -121,7 +127,7 @@ impl ResilientCall<'_> {
     /// Returns how long an attempt waits at a full worker. `None` if it cannot go to another one.
     #[inline]
     pub(super) fn wait_limit(&self, now: Instant, parallel: Option<Parallel>) -> Option<WaitLimit> {
-        let waited = self.room.refused.as_ref().map_or(Duration::ZERO, |refused| now - refused.first_at);
+        let waited = now.saturating_duration_since(self.started_at.into_std());
         let max = match parallel {
             // A hedge that has to wait only adds load.
             Some(Parallel::Hedge) => Duration::ZERO,
@@ -159,28 +165,30 @@ impl ResilientCall<'_> {
         worker: Instance,
         status: &Status,
     ) {
-        self.with_record(now, |record| record.searches.add(now, 1.0));
+        let wait = status.retry_after().unwrap_or(Duration::MAX);
+        let cost = SearchBudget::cost(wait);
+        self.with_record(now, |record| record.searches.add(now, cost.into()));
         self.log.add_wait(now - started_at);
 
         let refused = self.room.refused.get_or_insert_with(|| {
             let (full, visited) = (Vec::new(), Vec::new());
             Box::new(Refused {
-                first_at: started_at,
                 search_started_at: now,
                 full,
                 visited,
                 expected_wait: Duration::MAX,
+                has_waited: false,
                 debt: 0,
                 last_full: None,
             })
         });
         if refused.full.is_empty() {
             (refused.search_started_at, refused.expected_wait, refused.debt) = (now, Duration::MAX, 0);
+            refused.has_waited = self.room.waits;
         }
 
-        let wait = status.retry_after().unwrap_or(Duration::MAX);
         refused.last_full = Some(worker);
-        refused.debt += 1;
+        refused.debt += cost;
         refused.expected_wait = refused.expected_wait.min(wait);
         refused.full.push((worker, wait));
         if self.request.request_id.is_some() && !refused.visited.contains(&worker) {
@@ -248,7 +256,9 @@ impl ResilientCall<'_> {
         let is_worthwhile = full.len() < TRIES_RANGE.0 || now - refused.search_started_at < wait / 2;
         if !is_worthwhile
             || full.len().max(visited.len()) >= TRIES_RANGE.1
-            || !(are_most_out || self.with_record(now, |record| record.searches.permits_search(now)))
+            || !(are_most_out
+                || refused.has_waited
+                || self.with_record(now, |record| record.searches.permits_search(now)))
         {
             return Vec::new();
         }

@@ -64,15 +64,14 @@ impl Throttle {
         ((requests - Self::MULTIPLIER * accepts) / (requests + 1.0)).clamp(0.0, Self::REJECT_PROBABILITY_MAX)
     }
 
-    /// Returns whether a new call can be sent, and counts it if not. `random` is in `0.0..1.0`.
+    /// Returns whether a new call can be sent. `random` is in `0.0..1.0`.
     pub(crate) fn admits(&mut self, now: Instant, random: f64, flow: impl FnOnce() -> Flow) -> bool {
-        let admits = self.rejected.is_empty()
-            || random >= self.reject_probability(now)
-            || !self.was_rejected(now, flow());
-        if !admits {
-            self.seconds.current(now).requests += 1;
-        }
-        admits
+        self.rejected.is_empty() || random >= self.reject_probability(now) || !self.was_rejected(now, flow())
+    }
+
+    /// Records a call that has failed without an attempt.
+    pub(crate) fn handle_throttled(&mut self, now: Instant) {
+        self.handle_ended(now, true);
     }
 
     fn was_rejected(&self, now: Instant, flow: Flow) -> bool {
@@ -155,6 +154,8 @@ mod tests {
                 if throttle.admits(now, random, Flow::default) {
                     throttle.handle_ended(now, rejected);
                     throttle.handle_rejected(now, Flow::default());
+                } else {
+                    throttle.handle_throttled(now);
                 }
             }
             let mut healthy = Throttle::new(now);

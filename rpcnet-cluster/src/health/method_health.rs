@@ -16,6 +16,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
+    attempt::{Ending, Preference, Ticket},
     counts::Counts,
     key_trials::KeyResult,
     peer_group::{PeerGroup, UsualTimes},
@@ -91,45 +92,6 @@ pub(crate) enum Admission {
     /// The worker may be failing. Calls that can go to any worker should avoid it.
     Paused,
     Ejected,
-}
-
-/// How an attempt has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
-    /// The method returned `Ok`, and its stream ended without an error or was dropped.
-    Succeeded,
-    /// The method or its stream returned an error, or the worker failed or refused the call.
-    Failed,
-    ConnectionLost,
-    /// The worker has no capacity for the call.
-    Overloaded,
-    /// The worker has refused an attempt that asked not to wait.
-    Full,
-    TimedOut,
-    /// The caller dropped the attempt before the response.
-    Cancelled,
-    /// The ending does not depend on the health of the worker.
-    Unrelated,
-}
-
-/// The state of an attempt.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Ticket {
-    /// `None` for an attempt that was sent although the worker is ejected.
-    epoch: Option<u64>,
-    started_at: Instant,
-    /// When the request was complete. `None` before this, and after the response.
-    waiting_since: Option<Instant>,
-    preference: Preference,
-}
-
-/// Why load balancing sends a call to this worker and not to any other.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Preference {
-    /// The key of a call that always goes to the same worker.
-    pub(crate) key: Option<u64>,
-    /// Whether the client keeps its calls in one zone.
-    pub(crate) has_zone: bool,
 }
 
 /// The inputs of a state change.

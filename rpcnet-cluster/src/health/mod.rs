@@ -6,6 +6,7 @@
 //! | module | content |
 //! |---|---|
 //! | `method_health` | the state machine of one method on one worker: admitted, paused, ejected, probing |
+//! | `attempt` | its inputs: the state and the ending of one attempt |
 //! | `streak` with `counts` | whether recent failures are more than chance |
 //! | `key_trials` | whether a key or its worker is the cause of repeated failures |
 //! | `shedding` | whether rejected calls and long waits are the result of an overload |
@@ -15,6 +16,7 @@
 //!
 //! Contains no I/O: the time and random numbers are arguments.
 
+mod attempt;
 mod counts;
 mod key_trials;
 mod method_health;
@@ -29,6 +31,7 @@ mod tests;
 pub use settings::Ejection;
 pub use table::EjectedMethod;
 
-pub(crate) use method_health::{Admission, Ending, Preference, Ticket};
+pub(crate) use attempt::{Ending, Preference, Ticket};
+pub(crate) use method_health::Admission;
 pub(crate) use peer_group::UsualTimes;
 pub(crate) use table::{ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups};

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use rpcnet::{MethodId, MethodName};
 
 use super::{
-    method_health::{Admission, Ending, Inputs, MethodHealth, Preference, Ticket},
+    attempt::{Ending, Preference, Ticket},
+    method_health::{Admission, Inputs, MethodHealth},
     peer_group::{PeerGroup, UsualTimes},
     settings::Ejection,
 };

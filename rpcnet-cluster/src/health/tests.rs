@@ -427,6 +427,29 @@ fn calls_that_wait_at_a_full_worker_are_a_stall_only_if_its_peers_have_room() {
 }
 
 #[test]
+fn timeouts_at_a_full_worker_that_responds_are_failures_only_if_its_peers_have_room() {
+    for is_peer_full in [true, false] {
+        let mut fleet = Fleet::new(2);
+        fleet.run(50, |_| false);
+
+        for _ in 0..10 {
+            let tickets = [(); 3].map(|()| fleet.start(0, None));
+            for _ in 0..20 {
+                fleet.call(1, None, Succeeded);
+                fleet.call(1, None, if is_peer_full { Full } else { Succeeded });
+            }
+
+            fleet.call(0, None, Full);
+            fleet.call(0, None, Succeeded);
+            for ticket in tickets {
+                fleet.end(0, ticket, TimedOut);
+            }
+        }
+        assert_eq!(fleet.ejections == 0, is_peer_full);
+    }
+}
+
+#[test]
 fn the_number_of_methods_is_limited() {
     let fleet = fleet_with_ejected_worker();
     let name = MethodName::Static("any");

@@ -55,6 +55,10 @@ impl WaitLimit {
         Duration::from_millis(self.max_millis.into())
     }
 
+    pub(crate) fn after_waiting(self, time: Duration) -> Self {
+        Self::new(self.max(), self.waited().saturating_add(time))
+    }
+
     pub(crate) fn waited(self) -> Duration {
         Duration::from_millis(self.waited_millis.into())
     }

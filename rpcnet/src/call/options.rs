@@ -339,6 +339,11 @@ impl CallOptions {
         self
     }
 
+    /// Adds a wait in the client to the place that the call has earned at the server.
+    pub(crate) fn add_wait(&mut self, time: Duration) {
+        self.wait_limit = self.wait_limit.map(|limit| limit.after_waiting(time));
+    }
+
     /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.
     #[doc(hidden)]
     #[must_use]

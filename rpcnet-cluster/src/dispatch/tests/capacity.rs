@@ -42,6 +42,29 @@ async fn the_error_of_a_call_without_capacity_names_the_limit() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_overload_leaves_no_backlog_in_front_of_a_full_connection() {
+    let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
+    let mut limits = Limits::default();
+    limits.calls_max = 8;
+    let server = workers.server_builder(1).limits(limits).slots("pool", 1, ["work"]);
+    tokio::spawn(server.bind("10.0.0.1:80").await.unwrap().serve());
+    workers.membership.send(NodeJoined(node(1, 1)));
+
+    // Three times the capacity, for 20 s.
+    let client = &workers.client().with(CallOptions::new().timeout(ms(4_000)));
+    let call = |number: u64| async move {
+        tokio::time::sleep(ms(33 * number)).await;
+        let started_at = tokio::time::Instant::now();
+        client.call("work", "").await.ok().map(|_| started_at.elapsed())
+    };
+    let results = futures_util::future::join_all((0..600).map(call)).await;
+
+    let late: Vec<_> = results[300..].iter().flatten().collect();
+    let fast = late.iter().filter(|latency| ***latency < ms(600)).count();
+    assert!(fast >= 85, "{late:?}");
+}
+
 #[rpc_trait]
 trait Prices {
     async fn watch(&self) -> rpcnet::Result<Streaming<String>>;

@@ -141,6 +141,40 @@ async fn overloaded_workers_keep_no_call_from_one_that_has_room() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flood_keeps_no_quiet_origin_from_a_worker_that_has_room_for_it() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    shop.reject(|worker, _, token| (worker == 1 || token.is_none()).then(|| rejection(Reason::Overloaded)));
+
+    let flood = shop.workers.client();
+    let metadata = Metadata::new().with("authorization", "quiet").unwrap();
+    let quiet = flood.with(CallOptions::new().origin("quiet").metadata(metadata));
+
+    let (flood_errors, quiet_errors) = tokio::join!(errors(&flood, "search"), errors(&quiet, "search"));
+    assert_eq!((flood_errors.len(), quiet_errors.len()), (300, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_with_weight_0_is_no_way_around_an_overload() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let mut idle = node(2, 1);
+    Arc::make_mut(&mut idle.tags).insert("weight".to_owned(), "0".to_owned());
+    shop.workers.membership.send(NodeJoined(idle));
+    shop.reject(|_, _, _| Some(rejection(Reason::Overloaded)));
+    let_tasks_run().await;
+
+    assert!(count_throttled(&errors(&shop.workers.client(), "search").await) > 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_any_retry_budget_a_rejected_call_does_not_go_to_a_worker_with_room() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    shop.reject(|worker, _, _| (worker == 1).then(|| rejection(Reason::Overloaded)));
+
+    let resilience = crate::Resilience::default().retry_ratio(0.0).retries_per_second_min(0);
+    assert_eq!(errors(&shop.workers.client().resilience(resilience), "search").await.len(), 150);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_an_overload_throttles() {
     let no_quorum = Status::with_code(Code::FailedPrecondition, QUORUM_LOST, Executed::No, "no quorum");
     let quota =

@@ -238,6 +238,7 @@ impl ChannelCall<'_> {
                 let waited = started_at.elapsed();
                 return Err(status.with_context(format_args!("no capacity within {waited:?}")));
             }
+            self.request.options.add_wait(now.elapsed());
         }
     }
 
