@@ -7,9 +7,13 @@ mod cell;
 mod cluster;
 mod traffic;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, mpsc},
+    thread,
+};
 
-use self::cell::{Case, Cell, Goal};
+use self::cell::{Case, Cell, Goal, Measurements};
 use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -71,12 +75,7 @@ fn run(seed: u64) -> Report {
 
     let cells: Vec<_> = cells().into_iter().filter(is_selected).collect();
     let mut values: BTreeMap<Goal, Vec<f64>> = BTreeMap::new();
-    for cell in &cells {
-        // Each cell has its own runtime, which ends the tasks of its cluster.
-        let cell = *cell;
-        let measurements =
-            std::thread::spawn(move || in_virtual_time(seed, cell.run(seed))).join().expect("the cell ends");
-
+    for (cell, measurements) in cells.iter().zip(run_cells(&cells, seed)) {
         let is_met = measurements.iter().all(|(goal, value)| goal.is_met_by(*value));
         if filter.is_some() || !is_met {
             eprintln!("{cell}: {measurements:.2?}{}", if is_met { "" } else { " MISSED" });
@@ -93,6 +92,25 @@ fn run(seed: u64) -> Report {
         reference: "the ideal dispatcher has one central queue",
         metrics: values.into_iter().map(|(goal, values)| goal.metric(&values)).collect(),
     }
+}
+
+/// Runs the cells on all cores, and returns their measurements in order, each as soon as it is known.
+fn run_cells(cells: &[Cell], seed: u64) -> impl Iterator<Item = Measurements> + use<> {
+    let (senders, results): (Vec<_>, Vec<_>) = cells.iter().map(|_| mpsc::channel()).unzip();
+    let pending = Arc::new(Mutex::new(Vec::from(cells).into_iter().zip(senders)));
+
+    for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+        let pending = Arc::clone(&pending);
+        let take_next = move || pending.lock().ok()?.next();
+
+        thread::spawn(move || {
+            while let Some((cell, sender)) = take_next() {
+                // Each cell has its own thread and runtime, so that it does not depend on the cells before it.
+                let _ = sender.send(thread::spawn(move || in_virtual_time(seed, cell.run(seed))).join());
+            }
+        });
+    }
+    results.into_iter().map(|result| result.recv().expect("the cell runs").expect("the cell ends"))
 }
 
 impl Goal {

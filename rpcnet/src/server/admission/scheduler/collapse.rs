@@ -1,6 +1,6 @@
 //! Recognizes an overload that the curve has missed, by its end: calls wait in line until all of them time out.
 //!
-//! Long polls can also end with their deadline. The few of them that return do so out of order.
+//! Long polls can also end with their deadline. Those of them that return do so at any time, and pass older calls.
 
 use super::{
     curve::{EndedCall, Point},
@@ -10,42 +10,74 @@ use super::{
 #[derive(Debug, Default)]
 pub(super) struct Collapse {
     /// The lowest usual time that the method has had.
-    pub(super) best: Option<Times>,
-    /// The last call that has returned, if it and several before it ended in the order of their start.
-    pub(super) last_in_order: Option<Point>,
+    best: Option<Times>,
+    /// The last call that has returned.
+    last: Point,
+    /// The number of consecutive calls that have returned after most of the calls before them.
     calls_in_order: u32,
-    last_seconds: f64,
-    timeouts: u32,
+    /// The number of consecutive timeouts.
+    timeouts: usize,
+    /// The concurrency up to which recent calls have passed most of the calls before them.
+    passing_concurrency: f64,
+}
+
+/// The line of calls just before a collapse.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Line {
+    pub(super) usual: Times,
+    /// In calls per second.
+    pub(super) throughput: f64,
 }
 
 impl Collapse {
-    /// The number of consecutive calls that show an order, and of consecutive timeouts that show a collapse.
+    /// The number of consecutive calls that show an order.
     const CALLS_MIN: u32 = 4;
+    const TIMEOUTS_MIN: usize = 4;
+    /// The highest usual time that is assumed, as a share of the timeout. A method can have been overloaded from its first call.
+    const USUAL_MAX: f64 = 0.2;
 
-    /// Returns true if the method has collapsed.
+    /// Returns whether this call can be a long poll without an event. Those are slow and in order, as if they had waited in line.
     #[inline]
-    pub(super) fn handle_ended(&mut self, call: EndedCall, usual: Option<Times>) -> bool {
+    pub(super) fn may_be_poll(&self, call: EndedCall) -> bool {
+        call.has_timed_out && (call.concurrency as f64) < 3.0 * self.passing_concurrency
+    }
+
+    /// Returns the line if the method has collapsed.
+    #[inline]
+    pub(super) fn handle_ended(&mut self, call: EndedCall, usual: Option<Times>) -> Option<Line> {
         if let Some(usual) = usual.filter(|usual| self.best.is_none_or(|best| usual.mean < best.mean)) {
             self.best = Some(usual);
         }
-
-        if !call.has_timed_out {
-            let point = Point { concurrency: call.concurrency as f64, seconds: call.seconds };
-            let last_seconds = std::mem::replace(&mut self.last_seconds, call.seconds);
-            let is_next = call.ended_meanwhile.abs_diff(call.concurrency) <= 2 + call.concurrency / 6
-                && call.seconds > 0.7 * last_seconds;
-            self.calls_in_order = if is_next { self.calls_in_order.saturating_add(1) } else { 0 };
-            self.last_in_order =
-                (self.calls_in_order >= Self::CALLS_MIN && call.concurrency > 4).then_some(point);
-            self.timeouts = 0;
-            return false;
+        if call.has_timed_out {
+            return self.handle_timed_out(call);
         }
 
+        let is_in_order = call.is_in_order();
+        self.calls_in_order = if is_in_order { self.calls_in_order.saturating_add(1) } else { 0 };
+        if !is_in_order {
+            self.passing_concurrency = (0.98 * self.passing_concurrency).max(call.concurrency as f64);
+        }
+        self.timeouts = 0;
+        self.last = Point { concurrency: call.concurrency as f64, seconds: call.seconds };
+        None
+    }
+
+    #[cold]
+    fn handle_timed_out(&mut self, call: EndedCall) -> Option<Line> {
         self.timeouts = self.timeouts.saturating_add(1);
-        self.timeouts as usize >= (Self::CALLS_MIN as usize).max(call.concurrency / 8)
-            && self.best.is_some_and(|best| 2.5 * best.mean < call.seconds)
-            && self
-                .last_in_order
-                .is_some_and(|last| (0.5 * call.seconds..=1.1 * call.seconds).contains(&last.seconds))
+
+        // The last long polls to return are in order too, but calls have passed each other at their concurrency.
+        let has_line_grown = self.last.concurrency > (1.5 * self.passing_concurrency).max(2.0);
+        let has_collapsed = self.timeouts >= Self::TIMEOUTS_MIN.max(call.concurrency / 8)
+            && self.calls_in_order >= Self::CALLS_MIN
+            && has_line_grown
+            && (0.3 * call.seconds..=1.1 * call.seconds).contains(&self.last.seconds);
+
+        let best = self.best.filter(|_| has_collapsed)?;
+        let usual = best.scaled_to(best.mean.min(Self::USUAL_MAX * call.seconds));
+        let line = Line { usual, throughput: self.last.throughput() };
+
+        *self = Self { best: Some(best), ..Self::default() };
+        Some(line)
     }
 }

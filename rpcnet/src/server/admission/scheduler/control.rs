@@ -31,6 +31,8 @@ pub(super) struct Control {
     steady_rounds: u32,
     /// The number of rounds since a call has reached the limit.
     calm_rounds: u32,
+    /// For how many more rounds the limit stays close to what the bottleneck serves, because calls have little time to spare.
+    tight_rounds: u32,
     /// One bit for each of the last calls.
     recent_timeouts: u8,
     /// The number of calls that have started under this limit, in the current series of timeouts.
@@ -47,6 +49,8 @@ struct Test {
     earlier_calls: f64,
     earlier_seconds: f64,
     timeouts: u32,
+    /// The calls from before the cut that are still running.
+    earlier_running: usize,
     times: Times,
 }
 
@@ -62,6 +66,8 @@ struct Round {
     call_seconds: f64,
     weighted_call_seconds: f64,
     was_full: bool,
+    /// Whether a call has reached a timeout that a wait in the handler can explain.
+    has_timeout: bool,
 }
 
 /// The effect of an ended call.
@@ -82,7 +88,15 @@ impl Control {
     /// After this many rounds, one has a third of the limit. It shows if calls have become faster, and costs a third of its calls.
     const STEADY_ROUNDS_MAX: u32 = 48;
     const CALM_ROUNDS_MAX: u32 = 64;
+    /// The factor from which a cut is deep, as it is after a burst.
+    const DEEP_CUT: usize = 16;
     const TIMEOUTS_MAX: usize = 24;
+    /// A timeout of fewer usual times than this is tight: the normal wait in the handler can make a call miss it.
+    const TIGHT_TIMEOUT_MAX: f64 = 8.0;
+    /// The slowdowns after such a timeout, and the rounds for which they apply.
+    const TIGHT_SLOWDOWN_MIN: f64 = 1.15;
+    const TIGHT_SLOWDOWN_TARGET: f64 = 1.25;
+    const TIGHT_ROUNDS: u32 = 8;
 
     pub(super) fn new(now: Instant, limit: usize, usual: Times, running: usize) -> Self {
         let mut control = Self {
@@ -97,6 +111,7 @@ impl Control {
             limit_set_at: now,
             steady_rounds: 0,
             calm_rounds: 0,
+            tight_rounds: 0,
             recent_timeouts: 0,
             timeouts: 0,
         };
@@ -109,6 +124,28 @@ impl Control {
     pub(super) fn limit_after_cut(before: Point, usual: f64) -> f64 {
         let share = (Self::SLOWDOWN_TARGET * usual.max(SECONDS_MIN) / before.seconds).clamp(0.25, 0.55);
         (before.concurrency * share).ceil()
+    }
+
+    /// Returns the number of calls that can run now.
+    ///
+    /// After a deep cut, the earlier calls take no places while they end. They can all be waiting for one of several providers, and the
+    /// other providers would be idle.
+    #[inline]
+    pub(super) fn places(&self) -> usize {
+        let earlier = self.test.as_ref().map_or(0, |test| test.earlier_running);
+
+        // No call starts at the instant of the cut, so that its start shows whether it is an earlier one.
+        let is_draining = earlier > 2 * self.limit && self.counted_at > self.limit_set_at;
+        if is_draining && self.demand >= Self::DEEP_CUT * self.limit {
+            self.limit + earlier
+        } else {
+            self.limit
+        }
+    }
+
+    /// Returns whether a call has started beside the calls from before a cut. Its duration shows nothing about the limit.
+    pub(super) fn is_beyond_limit(&self, call: EndedCall) -> bool {
+        call.started_at > self.limit_set_at && call.concurrency > self.limit
     }
 
     pub(super) fn is_testing(&self) -> bool {
@@ -144,8 +181,14 @@ impl Control {
     ///
     /// The work of a call that has timed out can go on. The next calls then wait for it, however low the limit is.
     pub(super) fn handle_tainted(&mut self, call: EndedCall, running: usize) -> Option<Change> {
+        if let Some(test) = self.test.as_mut().filter(|_| call.started_at <= self.limit_set_at) {
+            test.earlier_running = test.earlier_running.saturating_sub(1);
+        }
+
         // A short timeout shows nothing about the method.
-        let has_timed_out = call.has_timed_out && call.seconds > 2.0 * SLOWDOWN_MAX * self.usual_seconds();
+        let slowdown = call.seconds / self.usual_seconds();
+        let has_timed_out = call.has_timed_out && slowdown > Self::TIGHT_SLOWDOWN_TARGET;
+        self.round.has_timeout |= has_timed_out && slowdown < Self::TIGHT_TIMEOUT_MAX;
         self.recent_timeouts = self.recent_timeouts << 1 | u8::from(has_timed_out);
 
         if self.recent_timeouts.count_ones() < 2 {
@@ -202,6 +245,7 @@ impl Control {
             earlier_calls: 0.0,
             earlier_seconds: 0.0,
             timeouts: 0,
+            earlier_running: running,
             times: Times::default(),
         });
         self.steady_rounds = 0;
@@ -262,6 +306,8 @@ impl Control {
         let earlier_throughput = self.test.take().map_or(0.0, |test| 0.8 * test.throughput);
 
         self.calm_rounds = if round.was_full { 0 } else { self.calm_rounds + 1 };
+        self.tight_rounds =
+            if round.has_timeout { Self::TIGHT_ROUNDS } else { self.tight_rounds.saturating_sub(1) };
         self.steady_rounds += u32::from(round.was_full);
 
         if let Some(before) = self.before_raise.take() {
@@ -277,11 +323,20 @@ impl Control {
             return Change::Slower;
         }
 
-        if slowdown < Self::SLOWDOWN_MIN && target > self.limit as f64 {
+        let limit = self.limit as f64;
+        let (slowdown_min, target) = if self.tight_rounds > 0 {
+            (Self::TIGHT_SLOWDOWN_MIN, (1.2 * limit).ceil())
+        } else {
+            (Self::SLOWDOWN_MIN, target)
+        };
+
+        if round.has_timeout && slowdown > Self::TIGHT_SLOWDOWN_TARGET && self.limit > 2 {
+            self.set_limit((limit * (Self::TIGHT_SLOWDOWN_TARGET / slowdown).max(0.75)).ceil(), running);
+        } else if slowdown < slowdown_min && target > limit {
             self.set_limit(target, running);
-        } else if slowdown > SLOWDOWN_MAX && self.steady_rounds % 4 == 2 {
+        } else if self.limit == 2 && slowdown > Self::SLOWDOWN_MIN && self.steady_rounds % 4 == 2 {
             // The limit cannot fall further. Either the usual time is outdated, or other methods fill the bottleneck.
-            self.set_limit(2.0 * self.limit as f64, running);
+            self.set_limit(2.0 * limit, running);
             self.before_raise = Some(point);
         } else if self.steady_rounds >= Self::STEADY_ROUNDS_MAX && self.limit > 2 && self.is_shedding {
             self.set_limit((point.concurrency / 3.0).round(), running);

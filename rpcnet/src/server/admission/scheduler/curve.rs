@@ -33,7 +33,7 @@ struct Level {
 }
 
 /// A concurrency, and the mean duration of its calls in seconds.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Point {
     pub(super) concurrency: f64,
     pub(super) seconds: f64,
@@ -56,6 +56,14 @@ pub(super) struct EndedCall {
     pub(super) started_at: Instant,
     /// The number of calls that have ended since its start, including itself. In one line of calls, this is about `concurrency`.
     pub(super) ended_meanwhile: usize,
+}
+
+impl EndedCall {
+    /// Returns whether it has ended after most of the calls that were running at its start.
+    #[inline]
+    pub(super) fn is_in_order(&self) -> bool {
+        2 * self.ended_meanwhile > self.concurrency
+    }
 }
 
 /// The slowdown from which calls count as waiting for each other.
@@ -109,10 +117,11 @@ impl Curve {
     }
 
     #[inline]
-    pub(super) fn add(&mut self, EndedCall { concurrency, seconds, ended_meanwhile, .. }: EndedCall) {
+    pub(super) fn add(&mut self, call: EndedCall) {
+        let EndedCall { concurrency, seconds, ended_meanwhile, .. } = call;
         self.earlier_usual =
             self.earlier_usual.and_then(|(usual, calls)| Some((usual, calls.checked_sub(1)?)));
-        self.order = 0.95 * self.order + if 2 * ended_meanwhile > concurrency { seconds } else { -seconds };
+        self.order = 0.95 * self.order + if call.is_in_order() { seconds } else { -seconds };
 
         self.ended_per_call += (ended_meanwhile as f64 - self.ended_per_call) / 16.0;
         self.seconds_per_call += (seconds - self.seconds_per_call) / 16.0;

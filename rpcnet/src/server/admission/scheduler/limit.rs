@@ -13,7 +13,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    collapse::Collapse,
+    collapse::{Collapse, Line},
     control::{Change, Control},
     curve::{Curve, EndedCall, Point, SECONDS_MIN, SLOWDOWN_MAX},
     times::Times,
@@ -25,6 +25,8 @@ pub(super) struct Limit {
     curve: Curve,
     collapse: Collapse,
     state: State,
+    /// The lowest usual time that enough calls have shown, in seconds.
+    baseline: f64,
     /// When a call last ended, or started on the idle method.
     progress_at: Option<Instant>,
     /// The number of times that the limit has doubled since then.
@@ -34,7 +36,7 @@ pub(super) struct Limit {
 /// The measurements of a method whose calls seem to wait inside their handlers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Congestion {
-    /// In seconds.
+    /// The lowest usual time that it has had, in seconds.
     pub(super) usual: f64,
     /// In calls per second.
     pub(super) throughput: f64,
@@ -90,6 +92,8 @@ const BACKLOG_CALL_SECONDS_MAX: f64 = 1.0;
 /// The shortest hold, and the shortest time without an ended call that is a stall. Shorter pauses are normal on a busy machine.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 
+const BASELINE_CALLS_MIN: f64 = 32.0;
+
 /// The number of doublings after which a stalled method has no limit.
 const STALLS_MAX: u32 = 4;
 
@@ -99,6 +103,7 @@ impl Limit {
             curve: Curve::default(),
             collapse: Collapse::default(),
             state: State::Watching(Watch::default()),
+            baseline: f64::INFINITY,
             progress_at: None,
             stalls: 0,
         }
@@ -110,13 +115,13 @@ impl Limit {
         match &self.state {
             State::Watching(Watch { is_released: true, .. }) => usize::MAX,
             State::Watching(watch) => watch.surge,
-            State::Limited(control) => control.limit,
+            State::Limited(control) => control.places(),
         }
     }
 
     /// Returns the limit, if the method has been overloaded.
     pub(super) fn found(&self) -> Option<usize> {
-        matches!(self.state, State::Limited(_)).then(|| self.value())
+        if let State::Limited(control) = &self.state { Some(control.limit) } else { None }
     }
 
     #[inline]
@@ -153,6 +158,9 @@ impl Limit {
     /// Records the end of a call, after which `running` calls remain. After a change, call [`accept_slowdown`](Self::accept_slowdown).
     #[inline]
     pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, running: usize) -> Change {
+        if matches!(&self.state, State::Limited(control) if control.is_beyond_limit(call)) {
+            return Change::None;
+        }
         (self.progress_at, self.stalls) = (Some(now), 0);
 
         let watch = match &mut self.state {
@@ -171,12 +179,17 @@ impl Limit {
         self.curve.add(call);
         watch.handle_ended(&self.curve, running);
 
+        if let Some(usual) = watch.usual.filter(|usual| usual.count >= BASELINE_CALLS_MIN) {
+            self.baseline = self.baseline.min(usual.mean);
+        }
+
         // An overload that is over needs no limit.
-        let usual = watch.usual.filter(|_| running >= call.concurrency / 2);
+        let usual =
+            watch.usual.filter(|_| running >= call.concurrency / 2 && !self.collapse.may_be_poll(call));
         let level = Curve::level_of(call.concurrency);
 
-        if self.collapse.handle_ended(call, watch.usual) {
-            self.handle_collapse(now, call, running);
+        if let Some(line) = self.collapse.handle_ended(call, watch.usual) {
+            self.handle_collapse(now, line, running);
         } else if let Some(overload) = usual.and_then(|usual| self.curve.overload_at(level, usual)) {
             self.start_limit(now, overload, running);
         }
@@ -198,6 +211,7 @@ impl Limit {
                 (point, usual, Control::limit_after_cut(point, usual) as usize)
             }
         };
+        let usual = usual.min(self.baseline);
         Some(Congestion { usual, throughput: point.throughput().max(self.curve.recent_throughput()), limit })
     }
 
@@ -240,16 +254,13 @@ impl Limit {
         };
     }
 
-    /// Starts with the concurrency at which calls had their best time.
+    /// Starts a limit without a test, which the work of the lost calls would distort. It is low enough for that work to end.
     #[cold]
-    fn handle_collapse(&mut self, now: Instant, call: EndedCall, running: usize) {
-        let Collapse { best, last_in_order, .. } = std::mem::take(&mut self.collapse);
-        let (Some(best), Some(last)) = (best, last_in_order) else { return };
-        let concurrency = (last.throughput() * best.mean).max(1.0);
-        let overload = Point { concurrency: 8.0 * concurrency, seconds: call.seconds.max(8.0 * best.mean) };
+    fn handle_collapse(&mut self, now: Instant, Line { usual, throughput }: Line, running: usize) {
+        let limit = (throughput * usual.mean / 2.0).ceil() as usize;
 
-        self.curve = Curve::starting_with(concurrency as usize, best);
-        self.start_limit(now, overload, running);
+        self.curve = Curve::default();
+        self.state = State::Limited(Control::new(now, limit, usual, running));
     }
 
     /// Starts a limit with a cut, if the usual time is known.

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use super::{
     Gate, RECENT_CALLS, Run,
+    common::{CommonLimit, Member},
     control::Change,
     curve::EndedCall,
     limit::{Congestion, Limit},
     queue::Queue,
-    shared::Member,
     times::Times,
 };
 
@@ -18,6 +18,8 @@ pub(super) struct Method {
     pub(super) limit: Limit,
     /// `Some` while the common limit of several methods applies too.
     pub(super) member: Option<Member>,
+    /// The common limits that it has left, because its calls wait for something else.
+    pub(super) has_left: [bool; CommonLimit::COUNT_MAX],
     pub(super) queue: Queue,
     pub(super) counts: Counts,
     /// The running handlers whose callers have given up.
@@ -45,6 +47,7 @@ impl Method {
             gate,
             limit: Limit::new(),
             member: None,
+            has_left: Default::default(),
             queue: Queue::default(),
             counts: Counts::default(),
             abandoned: 0,
@@ -85,8 +88,15 @@ impl Method {
         }
     }
 
-    pub(super) fn congestion(&self) -> Option<Congestion> {
-        self.limit.congestion(self.recent, self.counts.running)
+    /// Returns its state under this common limit.
+    pub(super) fn member_of(&self, group: usize) -> Option<Member> {
+        self.member.filter(|member| member.group == group)
+    }
+
+    /// Returns its measurements if it needs a common limit, and can join this one.
+    pub(super) fn congestion(&self, group: usize) -> Option<Congestion> {
+        let can_join = self.member.is_none() && !self.has_left[group];
+        can_join.then(|| self.limit.congestion(self.recent, self.counts.running))?
     }
 
     /// Returns the expected duration of a call that starts after a wait.

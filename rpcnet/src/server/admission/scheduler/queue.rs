@@ -17,7 +17,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Refusal, Ticket};
+use super::{
+    Call, Refusal, Ticket,
+    overload::{Overload, Review},
+    trend::Trend,
+};
 use crate::base::Priority;
 
 #[derive(Debug, Default)]
@@ -58,45 +62,8 @@ pub(super) struct Waiter {
     due_at: Option<Instant>,
 }
 
-/// Whether the queue grows, measured since it was last empty.
-#[derive(Debug, Default)]
-struct Trend {
-    starts: u32,
-    /// The calls that found the queue full. They would have made it longer.
-    overflows: usize,
-    /// The highest of the lengths that are sampled every `TREND_STARTS` starts.
-    len_max: usize,
-    /// The highest length at any start.
-    len_peak: usize,
-    is_growing: bool,
-}
-
-/// A period in which calls are lost.
-#[derive(Debug)]
-struct Overload {
-    lost_at: Instant,
-    /// Rises with each loss, and falls with each start.
-    pressure: u32,
-    /// The longest timeout of a lost call.
-    timeout: Duration,
-}
-
 /// The number of turns that a flow can save up. A quiet caller then passes the busy ones, however many they are.
 const SAVED_TURNS_MAX: u64 = 32;
-
-/// The number of starts between two looks at the length. An overload of 20 % then adds more calls than chance does.
-const TREND_STARTS: u32 = 128;
-
-/// An overload ends if less than one call is lost per this many starts. The short wait alone loses a few calls of a high load.
-const STARTS_PER_LOSS: u32 = 16;
-const PRESSURE_MAX: u32 = 64 * STARTS_PER_LOSS;
-
-/// An overload also ends after this many call times without a loss, but not before this time.
-const CALM_CALL_TIMES: u32 = 16;
-const CALM_MIN: Duration = Duration::from_secs(3);
-
-/// The shortest wait during an overload.
-const SHORT_WAIT_MIN: Duration = Duration::from_millis(10);
 
 /// The number of idle flows that are kept.
 const IDLE_FLOWS_MAX: usize = 1_024;
@@ -127,7 +94,7 @@ impl Queue {
 
     /// Returns the number of calls that would start before this one, or `None` if its flow is being shed.
     pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, call_time: Duration) -> Option<usize> {
-        self.end_overload_if_over(now, call_time);
+        self.review_overload(now, call_time);
 
         let flow = self.flows.get(&call.flow());
         let own = flow.map_or(0, |flow| flow.calls.len());
@@ -136,7 +103,7 @@ impl Queue {
     }
 
     pub(super) fn push(&mut self, now: Instant, ticket: Ticket, call: Call, call_time: Duration) {
-        self.end_overload_if_over(now, call_time);
+        self.review_overload(now, call_time);
         self.remove_idle_flows();
 
         let waiter = Waiter { call, arrived_at: now, due_at: None };
@@ -144,6 +111,11 @@ impl Queue {
         flow.calls.insert((waiter.waits_since(), ticket));
 
         if flow.rank.is_none() {
+            // It takes less than its share. It can have lost a call before the turns showed that.
+            if flow.turn + SAVED_TURNS_MAX < self.turn {
+                flow.lost_timeout = None;
+            }
+
             flow.turn = flow.turn.max(self.turn.saturating_sub(SAVED_TURNS_MAX));
             self.order.insert(*flow.rank.insert((Reverse(call.priority), flow.turn, ticket)), call.flow());
         }
@@ -190,7 +162,7 @@ impl Queue {
     #[inline]
     pub(super) fn handle_started(&mut self) {
         if let Some(overload) = &mut self.overload {
-            overload.pressure = overload.pressure.saturating_sub(1);
+            overload.handle_started();
         }
     }
 
@@ -201,7 +173,7 @@ impl Queue {
         call_time: Duration,
         full: Refusal,
     ) -> Option<(Ticket, Refusal)> {
-        self.end_overload_if_over(now, call_time);
+        self.review_overload(now, call_time);
 
         loop {
             let (_, ticket) = *self.timers.first().filter(|(at, _)| *at <= now)?;
@@ -236,10 +208,16 @@ impl Queue {
 
     /// Records a call for which the queue has no place. One burst that is slightly too large does not count as an overload.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
-        self.trend.overflows += usize::from(!self.waiters.is_empty());
-        if self.trend.is_growing {
+        if !self.waiters.is_empty() {
+            self.trend.handle_overflow();
+        }
+        if self.trend.is_growing() {
             self.handle_loss(now, call.flow(), call.timeout(now), call_time);
         }
+    }
+
+    fn is_shedding(&self) -> bool {
+        self.overload.as_ref().is_some_and(|overload| !overload.is_paused())
     }
 
     fn next_ticket(&self) -> Option<Ticket> {
@@ -249,7 +227,7 @@ impl Queue {
 
         // With many busy flows, strict turns would start only calls that have waited for a whole round.
         let (&(priority, turn, _), mut id) = self.order.first_key_value()?;
-        if self.trend.is_growing || self.overload.is_some() {
+        if self.trend.is_growing() || self.is_shedding() {
             let is_backlogged = self.flows[id].calls.len() > 2;
             let last_turn = if is_backlogged { turn + TURNS_AHEAD_MAX } else { turn };
 
@@ -259,8 +237,8 @@ impl Queue {
 
         let flow = &self.flows[id];
         let (oldest, newest) = (flow.calls.first()?.1, flow.calls.last()?.1);
-        let takes_newest = self.trend.is_growing || flow.is_shed(self.waiters[&oldest].timeout());
-        Some(if takes_newest { newest } else { oldest })
+        let is_shed = self.is_shedding() && flow.is_shed(self.waiters[&oldest].timeout());
+        Some(if is_shed || self.trend.is_growing() { newest } else { oldest })
     }
 
     fn take_turn(&mut self, id: FlowId) {
@@ -279,10 +257,11 @@ impl Queue {
     fn due(&self, ticket: Ticket, call_time: Duration) -> Option<(Instant, Option<Refusal>)> {
         let waiter = &self.waiters[&ticket];
         let is_shed = self.flows[&waiter.call.flow()].is_shed(waiter.timeout());
+        let short_wait = self.short_wait(call_time).filter(|_| is_shed);
 
         let ends = [
             (waiter.expires_at(call_time), Some(Refusal::Expired)),
-            (is_shed.then(|| waiter.arrived_at + call_time.max(SHORT_WAIT_MIN)), Some(Refusal::Shed)),
+            (short_wait.map(|wait| waiter.arrived_at + wait), Some(Refusal::Shed)),
             (waiter.call.wait_max.filter(|_| !is_shed).map(|wait| waiter.arrived_at + wait), None),
         ];
         ends.into_iter().filter_map(|(at, refusal)| Some((at?, refusal))).min_by_key(|(at, _)| *at)
@@ -302,7 +281,7 @@ impl Queue {
         if let Some(waiter) = self.remove(ticket) {
             match refusal {
                 Refusal::Expired => self.handle_loss(now, waiter.call.flow(), waiter.timeout(), call_time),
-                Refusal::Shed => self.add_pressure(now, waiter.timeout()),
+                Refusal::Shed => self.add_pressure(now, waiter.timeout(), call_time),
                 _ => {}
             }
         }
@@ -310,34 +289,65 @@ impl Queue {
     }
 
     fn handle_loss(&mut self, now: Instant, id: FlowId, timeout: Option<Duration>, call_time: Duration) {
-        self.add_pressure(now, timeout);
+        self.add_pressure(now, timeout, call_time);
+
+        if !self.shed_flow(id, timeout, call_time) {
+            return;
+        }
+
+        // Other flows are about to lose a call too. If they kept waiting, the first ones would bear all losses.
+        let is_starved = |waiter: &&Waiter| {
+            waiter
+                .timeout()
+                .is_some_and(|timeout| now.saturating_duration_since(waiter.waits_since()) > timeout / 2)
+        };
+        let oldest = self.order.values().filter_map(|id| self.waiters.get(&self.flows[id].calls.first()?.1));
+        let starved: Vec<_> =
+            oldest.filter(is_starved).map(|waiter| (waiter.call.flow(), waiter.timeout())).collect();
+
+        for (id, timeout) in starved {
+            self.shed_flow(id, timeout, call_time);
+        }
+    }
+
+    /// Shortens the waits of a flow for calls with about this timeout. Returns false if they are short already.
+    fn shed_flow(&mut self, id: FlowId, timeout: Option<Duration>, call_time: Duration) -> bool {
+        let Some((flow, timeout)) = self.flows.get_mut(&id).zip(timeout) else { return false };
 
         // Small steps are ignored, so that the timers of a flow are set again only a few times.
-        let Some((flow, timeout)) = self.flows.get_mut(&id).zip(timeout) else { return };
-        if flow.lost_timeout.is_none_or(|lost| timeout > lost.saturating_add(lost / 2)) {
-            flow.lost_timeout = Some(timeout);
-
-            let tickets: Vec<_> = flow.calls.iter().map(|(_, ticket)| *ticket).collect();
-            tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
+        if flow.lost_timeout.is_some_and(|lost| timeout <= lost.saturating_add(lost / 2)) {
+            return false;
         }
+        flow.lost_timeout = Some(timeout);
+
+        let tickets: Vec<_> = flow.calls.iter().map(|(_, ticket)| *ticket).collect();
+        tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
+        true
     }
 
-    fn add_pressure(&mut self, now: Instant, timeout: Option<Duration>) {
-        let first = Overload { lost_at: now, pressure: PRESSURE_MAX / 2, timeout: Duration::ZERO };
-        let overload = self.overload.get_or_insert(first);
-
-        overload.lost_at = now;
-        overload.pressure = PRESSURE_MAX.min(overload.pressure + STARTS_PER_LOSS);
-        overload.timeout = overload.timeout.max(timeout.unwrap_or(Duration::MAX));
+    fn add_pressure(&mut self, now: Instant, timeout: Option<Duration>, call_time: Duration) {
+        self.overload.get_or_insert_with(|| Overload::new(now, call_time)).handle_loss(now, timeout);
     }
 
-    fn end_overload_if_over(&mut self, now: Instant, call_time: Duration) {
-        let calm = CALM_MIN.max(call_time * CALM_CALL_TIMES);
-        let is_over = |overload: &mut Overload| overload.pressure == 0 || now > overload.lost_at + calm;
+    fn review_overload(&mut self, now: Instant, call_time: Duration) {
+        let Some(overload) = &mut self.overload else { return };
 
-        if self.overload.take_if(is_over).is_some() {
-            self.flows.values_mut().for_each(|flow| flow.lost_timeout = None);
+        match overload.review(now, self.waiters.len(), call_time) {
+            Review::Unchanged => return,
+            Review::WaitChanged => {}
+            Review::Over => {
+                self.overload = None;
+                self.flows.values_mut().for_each(|flow| flow.lost_timeout = None);
+            }
         }
+
+        let tickets: Vec<_> = self.waiters.keys().copied().collect();
+        tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
+    }
+
+    /// Returns how long the calls of a flow that has lost a call wait at most.
+    fn short_wait(&self, call_time: Duration) -> Option<Duration> {
+        self.overload.as_ref()?.short_wait(call_time)
     }
 
     fn remove_idle_flows(&mut self) {
@@ -388,21 +398,5 @@ impl Call {
     /// Returns the time that the call had at the start of its first wait.
     fn timeout(&self, arrived_at: Instant) -> Option<Duration> {
         Some(self.deadline?.saturating_duration_since(arrived_at).saturating_add(self.waited))
-    }
-}
-
-impl Trend {
-    /// Only a new maximum counts. The queue of a fixed number of busy callers is long, but does not grow, and that of a burst
-    /// has its peak between two looks.
-    fn handle_started(&mut self, len: usize) {
-        self.starts = self.starts.wrapping_add(1);
-        let len = len + self.overflows;
-        self.len_peak = self.len_peak.max(len);
-
-        if self.starts.is_multiple_of(TREND_STARTS) {
-            let has_passed_peak = len + TREND_STARTS as usize / 4 < self.len_peak;
-            self.is_growing = self.starts > TREND_STARTS && len > self.len_max + 4 && !has_passed_peak;
-            self.len_max = self.len_max.max(len);
-        }
     }
 }

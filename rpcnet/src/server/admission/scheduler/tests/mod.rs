@@ -1,6 +1,7 @@
 //! The scheduler in a queueing model. The scenario `load` measures whole clusters.
 
 mod model;
+mod shedding;
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,10 @@ fn useful_work(jobs: &[Job], pool: usize, during: std::ops::Range<f64>) -> (f64,
 
     let mut latencies: Vec<_> = served.iter().map(|(_, latency)| *latency).collect();
     latencies.sort_by(f64::total_cmp);
-    (work / pool as f64 / (during.end - during.start), latencies[latencies.len() / 2])
+    (
+        work / pool as f64 / (during.end - during.start),
+        latencies.get(latencies.len() / 2).copied().unwrap_or(f64::INFINITY),
+    )
 }
 
 /// Asserts that each call succeeds whose work fits its timeout. `work` gets the time of the arrival.
@@ -62,6 +66,30 @@ fn an_overloaded_pool_stays_useful_and_fast() {
             "{factor} times {capacity}/s: {useful}, {median} s"
         );
     }
+}
+
+#[test]
+fn a_pool_that_serves_few_calls_per_timeout_stays_useful_from_its_start() {
+    let mut missed = Vec::new();
+
+    for (call_time, timeout, pool) in [(15.0, 60.0, 4), (2.0, 10.0, 4), (1.0, 10.0, 1)] {
+        for (seed, factor) in (0..12).zip([1.2, 2.0, 4.0].into_iter().cycle()) {
+            let (rng, capacity) = (&mut Rng::with_seed(seed), pool as f64 / call_time);
+            let end = 1_200.0 / capacity;
+            let times = arrivals(rng, &[(factor * capacity, end)]);
+            let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, call_time), timeout)).collect();
+
+            let jobs = simulate(&[pool], jobs);
+            let (useful, _) = useful_work(&jobs, pool, end / 2.0..end);
+
+            // Fewer calls do not show a line.
+            let successes = jobs.iter().filter(|job| job.latency.is_some()).count();
+            if useful <= 0.75 && successes >= 4 {
+                missed.push((call_time, seed, useful));
+            }
+        }
+    }
+    assert_eq!(missed, []);
 }
 
 /// Returns the calls of several methods, each with its usual time, its calls per second and its pool. The first 15 s have a fifth of the
@@ -113,6 +141,42 @@ fn overloaded_methods_with_their_own_pools_each_stay_useful() {
     for (index, size) in pools.into_iter().enumerate() {
         let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
         assert!(useful_work(&jobs, size, 15.0..70.0).0 > 0.95, "pool {index}");
+    }
+}
+
+#[test]
+fn methods_of_different_durations_keep_their_pool_useful() {
+    let mixes: [&[_]; 2] = [
+        &[(0.2, 40.0, 0), (0.05, 160.0, 0), (0.01, 500.0, 0), (0.005, 40.0, 0)],
+        &[(0.1, 100.0, 0), (0.05, 200.0, 0), (0.005, 100.0, 0)],
+    ];
+
+    for (seed, methods) in [1, 3].into_iter().zip(mixes) {
+        let (useful, median) =
+            useful_work(&simulate(&[10], calls_of(seed, methods, |_, _| 1.0)), 10, 15.0..70.0);
+        assert!(useful > 0.95 && median < 1.0, "seed {seed}: {useful}, {median} s");
+    }
+}
+
+#[test]
+fn two_pools_with_several_methods_each_stay_useful() {
+    let (pools, methods) = ([16, 3], [(0.05, 320.0, 0), (0.05, 320.0, 0), (0.1, 30.0, 1), (0.1, 30.0, 1)]);
+
+    for seed in 2..4 {
+        let jobs = simulate(&pools, calls_of(seed, &methods, |_, _| 1.0));
+        for (index, size) in pools.into_iter().enumerate() {
+            let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
+            assert!(useful_work(&jobs, size, 15.0..70.0).0 > 0.95, "seed {seed}, pool {index}");
+        }
+    }
+}
+
+#[test]
+fn a_pool_that_gets_too_slow_for_its_methods_stays_useful() {
+    for seed in 0..4 {
+        let jobs = calls_of(seed, &[(0.05, 30.0, 0); 4], |_, at| if at > 30.0 { 4.0 } else { 1.0 });
+        let (useful, _) = useful_work(&simulate(&[10], jobs), 10, 30.0..70.0);
+        assert!(useful > 0.75, "seed {seed}: {useful}");
     }
 }
 
@@ -209,6 +273,19 @@ fn long_polls_that_end_with_their_deadline_are_no_overload() {
 }
 
 #[test]
+fn long_polls_whose_events_cease_are_not_held_back() {
+    for seed in 0..20 {
+        let rng = &mut Rng::with_seed(seed);
+        let times = arrivals(rng, &[(2.0, 600.0)]);
+        let work = |rng: &mut Rng, at| if at < 300.0 { exponential(rng, 20.0) } else { 100.0 };
+
+        let jobs =
+            simulate(&[ROOMY], times.into_iter().map(|at| Job::new(at, work(rng, at), 30.0)).collect());
+        assert!(jobs.iter().all(|job| job.has_started), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_method_with_one_long_call_keeps_its_turns_at_slots_and_at_the_ceiling() {
     for has_slots in [true, false] {
         let running_max = if has_slots { 100 } else { 2 };
@@ -239,4 +316,19 @@ fn a_method_with_one_long_call_keeps_its_turns_at_slots_and_at_the_ceiling() {
         }
         assert_eq!(starts, [4, 4], "{gate:?}");
     }
+}
+
+#[test]
+fn a_burst_at_one_provider_does_not_keep_later_calls_from_another() {
+    let rng = &mut Rng::with_seed(0);
+    let times = arrivals(rng, &[(20.0, 10.0), (30_000.0, 0.01), (20.0, 5.0)]);
+    let jobs = times
+        .into_iter()
+        .map(|at| Job { pool: usize::from(at > 10.01), ..Job::new(at, gamma(rng, 0.05), 10.0) });
+
+    let jobs = simulate(&[4, 4], jobs.collect());
+    let slow = jobs
+        .iter()
+        .filter(|job| (10.5..12.5).contains(&job.at) && job.latency.is_none_or(|latency| latency > 1.0));
+    assert_eq!(slow.count(), 0);
 }

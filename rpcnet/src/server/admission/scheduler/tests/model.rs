@@ -22,6 +22,7 @@ pub(super) struct Job {
     /// The index of the pool that the handler uses.
     pub(super) pool: usize,
     pub(super) waited: f64,
+    pub(super) has_started: bool,
     /// The time until a response within the timeout.
     pub(super) latency: Option<f64>,
 }
@@ -29,7 +30,18 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn new(at: f64, work: f64, timeout: f64) -> Self {
         let priority = Priority::Normal;
-        Self { at, work, timeout, caller: 0, priority, method: 0, pool: 0, waited: 0.0, latency: None }
+        Self {
+            at,
+            work,
+            timeout,
+            caller: 0,
+            priority,
+            method: 0,
+            pool: 0,
+            waited: 0.0,
+            has_started: false,
+            latency: None,
+        }
     }
 }
 
@@ -151,6 +163,7 @@ impl Model {
             let (Ok(run), job) = (result, self.jobs[index]) else { continue };
 
             self.jobs[index].waited = (now - self.time(job.at)).as_secs_f64();
+            self.jobs[index].has_started = true;
             self.runs.insert(index, run);
             self.schedule(self.time(job.at + job.timeout), Event::Deadline(index));
             self.pools[job.pool].1.push_back(index);
