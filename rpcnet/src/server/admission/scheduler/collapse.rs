@@ -1,9 +1,10 @@
 //! Recognizes an overload that the curve has missed, by its end: calls wait in line until all of them time out.
 //!
-//! Long polls can also end with their deadline. Those of them that return do so at any time, and pass older calls.
+//! Long polls can also end with their deadline. Those of them that return do so at any time, and pass older calls. Calls of a steady
+//! duration end in order too, but only those in a line have become both slower and more numerous.
 
 use super::{
-    curve::{EndedCall, Point},
+    curve::{EndedCall, Point, SLOWDOWN_MAX},
     times::Times,
 };
 
@@ -13,6 +14,9 @@ pub(super) struct Collapse {
     best: Option<Times>,
     /// The last call that has returned.
     last: Point,
+    /// The durations and the mean concurrency of the calls that have returned, over several generations of calls.
+    returned: Times,
+    returned_concurrency: f64,
     /// The number of consecutive calls that have returned after most of the calls before them.
     calls_in_order: u32,
     /// The number of consecutive timeouts.
@@ -33,8 +37,12 @@ impl Collapse {
     /// The number of consecutive calls that show an order.
     const CALLS_MIN: u32 = 4;
     const TIMEOUTS_MIN: usize = 4;
-    /// The highest usual time that is assumed, as a share of the timeout. A method can have been overloaded from its first call.
+    /// The highest usual time that is assumed, as a share of the timeout. The first calls of a method can have waited too.
     const USUAL_MAX: f64 = 0.2;
+    /// The factor by which the last call of a line exceeds the mean of the returned ones.
+    const GROWTH_MIN: f64 = 1.2;
+    /// The number of calls by which a short line varies by chance.
+    const CHANCE_CALLS: f64 = 2.0;
 
     /// Returns whether this call can be a long poll without an event. Those are slow and in order, as if they had waited in line.
     #[inline]
@@ -59,6 +67,9 @@ impl Collapse {
         }
         self.timeouts = 0;
         self.last = Point { concurrency: call.concurrency as f64, seconds: call.seconds };
+
+        let share = self.returned.add(call.seconds, 64.0 + 2.0 * self.last.concurrency);
+        self.returned_concurrency += (self.last.concurrency - self.returned_concurrency) * share;
         None
     }
 
@@ -66,18 +77,27 @@ impl Collapse {
     fn handle_timed_out(&mut self, call: EndedCall) -> Option<Line> {
         self.timeouts = self.timeouts.saturating_add(1);
 
-        // The last long polls to return are in order too, but calls have passed each other at their concurrency.
-        let has_line_grown = self.last.concurrency > (1.5 * self.passing_concurrency).max(2.0);
         let has_collapsed = self.timeouts >= Self::TIMEOUTS_MIN.max(call.concurrency / 8)
-            && self.calls_in_order >= Self::CALLS_MIN
-            && has_line_grown
-            && (0.3 * call.seconds..=1.1 * call.seconds).contains(&self.last.seconds);
+            && self.has_line_grown()
+            && (0.5 * call.seconds..=1.1 * call.seconds).contains(&self.last.seconds);
 
-        let best = self.best.filter(|_| has_collapsed)?;
+        // A short timeout shows nothing about the method.
+        let best = self.best.filter(|best| has_collapsed && SLOWDOWN_MAX * best.mean < call.seconds)?;
         let usual = best.scaled_to(best.mean.min(Self::USUAL_MAX * call.seconds));
         let line = Line { usual, throughput: self.last.throughput() };
 
         *self = Self { best: Some(best), ..Self::default() };
         Some(line)
+    }
+
+    /// Returns whether the last call that has returned was at the end of a growing line.
+    fn has_line_grown(&self) -> bool {
+        let Point { concurrency, seconds } = self.last;
+
+        // The last long polls to return are in order too, but calls have passed each other at their concurrency.
+        self.calls_in_order >= Self::CALLS_MIN
+            && concurrency > (1.5 * self.passing_concurrency).max(2.0)
+            && concurrency + Self::CHANCE_CALLS > Self::GROWTH_MIN * self.returned_concurrency
+            && seconds > Self::GROWTH_MIN * self.returned.mean
     }
 }

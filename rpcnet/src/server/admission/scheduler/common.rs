@@ -35,8 +35,8 @@ pub(super) struct CommonLimit {
     progress_at: Instant,
     /// Whether the last round has lowered the limit by much.
     was_cut: bool,
-    /// The lowest limit, if the usual times have turned out too short.
-    limit_min: usize,
+    /// The limit per served call. It rises if the usual times have turned out too short.
+    calls_per_served: f64,
 }
 
 /// A method under the common limit.
@@ -90,7 +90,7 @@ impl CommonLimit {
             calm_rounds: 0,
             progress_at: now,
             was_cut: false,
-            limit_min: 2,
+            calls_per_served: Self::CALLS_PER_SERVED,
         }
     }
 
@@ -114,7 +114,7 @@ impl CommonLimit {
         self.running -= running;
         self.member_count -= 1;
         (self.served, self.is_tested) = (0.0, false);
-        (self.was_cut, self.limit_min) = (false, 2);
+        (self.was_cut, self.calls_per_served) = (false, Self::CALLS_PER_SERVED);
         (self.round, self.running_min) = (None, usize::MAX);
     }
 
@@ -155,13 +155,13 @@ impl CommonLimit {
         let served = round.usual.count * round.usual.mean / (now - round.started_at).as_secs_f64();
         if self.was_cut && round.was_full && served < Self::KEPT_MIN * self.served {
             // No call waits inside its handler now, so the throughput is proportional to the limit.
-            self.limit_min = (2.0 * self.limit as f64 * self.served / served) as usize;
+            self.calls_per_served = self.calls_per_served.max(2.0 * self.limit as f64 / served);
         } else if served < Self::SERVED_MIN * self.served {
             return false;
         }
 
-        let (before, target) =
-            (self.limit, self.limit_min.max((Self::CALLS_PER_SERVED * served).ceil() as usize));
+        let before = self.limit;
+        let target = ((self.calls_per_served * served).ceil() as usize).max(2);
         self.limit = if round.was_full || self.running > target {
             target.max(self.limit / 2)
         } else {
@@ -200,14 +200,14 @@ impl Scheduler {
         groups.sort_by_key(|group| self.commons[*group].is_none());
 
         for group in groups {
-            let candidates = self.methods.iter().filter_map(|method| method.congestion(group));
+            let candidates = self.methods.iter().filter_map(|method| method.congestion(now, group));
             if self.commons[group].is_none() && candidates.count() < 2 {
                 return;
             }
 
             let common = self.commons[group].get_or_insert_with(|| CommonLimit::new(now));
             for method in &mut self.methods {
-                if let Some(congestion) = method.congestion(group) {
+                if let Some(congestion) = method.congestion(now, group) {
                     method.member = Some(common.add(group, congestion, method.counts.running));
                 }
             }

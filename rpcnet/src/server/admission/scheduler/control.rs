@@ -31,8 +31,6 @@ pub(super) struct Control {
     steady_rounds: u32,
     /// The number of rounds since a call has reached the limit.
     calm_rounds: u32,
-    /// For how many more rounds the limit stays close to what the bottleneck serves, because calls have little time to spare.
-    tight_rounds: u32,
     /// One bit for each of the last calls.
     recent_timeouts: u8,
     /// The number of calls that have started under this limit, in the current series of timeouts.
@@ -66,8 +64,6 @@ struct Round {
     call_seconds: f64,
     weighted_call_seconds: f64,
     was_full: bool,
-    /// Whether a call has reached a timeout that a wait in the handler can explain.
-    has_timeout: bool,
 }
 
 /// The effect of an ended call.
@@ -91,12 +87,6 @@ impl Control {
     /// The factor from which a cut is deep, as it is after a burst.
     const DEEP_CUT: usize = 16;
     const TIMEOUTS_MAX: usize = 24;
-    /// A timeout of fewer usual times than this is tight: the normal wait in the handler can make a call miss it.
-    const TIGHT_TIMEOUT_MAX: f64 = 8.0;
-    /// The slowdowns after such a timeout, and the rounds for which they apply.
-    const TIGHT_SLOWDOWN_MIN: f64 = 1.15;
-    const TIGHT_SLOWDOWN_TARGET: f64 = 1.25;
-    const TIGHT_ROUNDS: u32 = 8;
 
     pub(super) fn new(now: Instant, limit: usize, usual: Times, running: usize) -> Self {
         let mut control = Self {
@@ -111,7 +101,6 @@ impl Control {
             limit_set_at: now,
             steady_rounds: 0,
             calm_rounds: 0,
-            tight_rounds: 0,
             recent_timeouts: 0,
             timeouts: 0,
         };
@@ -186,9 +175,7 @@ impl Control {
         }
 
         // A short timeout shows nothing about the method.
-        let slowdown = call.seconds / self.usual_seconds();
-        let has_timed_out = call.has_timed_out && slowdown > Self::TIGHT_SLOWDOWN_TARGET;
-        self.round.has_timeout |= has_timed_out && slowdown < Self::TIGHT_TIMEOUT_MAX;
+        let has_timed_out = call.has_timed_out && call.seconds > 2.0 * SLOWDOWN_MAX * self.usual_seconds();
         self.recent_timeouts = self.recent_timeouts << 1 | u8::from(has_timed_out);
 
         if self.recent_timeouts.count_ones() < 2 {
@@ -306,8 +293,6 @@ impl Control {
         let earlier_throughput = self.test.take().map_or(0.0, |test| 0.8 * test.throughput);
 
         self.calm_rounds = if round.was_full { 0 } else { self.calm_rounds + 1 };
-        self.tight_rounds =
-            if round.has_timeout { Self::TIGHT_ROUNDS } else { self.tight_rounds.saturating_sub(1) };
         self.steady_rounds += u32::from(round.was_full);
 
         if let Some(before) = self.before_raise.take() {
@@ -324,15 +309,7 @@ impl Control {
         }
 
         let limit = self.limit as f64;
-        let (slowdown_min, target) = if self.tight_rounds > 0 {
-            (Self::TIGHT_SLOWDOWN_MIN, (1.2 * limit).ceil())
-        } else {
-            (Self::SLOWDOWN_MIN, target)
-        };
-
-        if round.has_timeout && slowdown > Self::TIGHT_SLOWDOWN_TARGET && self.limit > 2 {
-            self.set_limit((limit * (Self::TIGHT_SLOWDOWN_TARGET / slowdown).max(0.75)).ceil(), running);
-        } else if slowdown < slowdown_min && target > limit {
+        if slowdown < Self::SLOWDOWN_MIN && target > limit {
             self.set_limit(target, running);
         } else if self.limit == 2 && slowdown > Self::SLOWDOWN_MIN && self.steady_rounds % 4 == 2 {
             // The limit cannot fall further. Either the usual time is outdated, or other methods fill the bottleneck.

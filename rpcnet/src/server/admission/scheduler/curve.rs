@@ -173,6 +173,10 @@ impl Curve {
         }
     }
 
+    pub(super) fn forget_earlier_usual(&mut self) {
+        self.earlier_usual = None;
+    }
+
     /// Returns the usual time in seconds, if calls of this duration are slow and end as if they were waiting in line.
     pub(super) fn usual_if_waiting(&self, seconds: f64) -> Option<f64> {
         let usual = self.earlier_usual.map(|(usual, _)| usual).or_else(|| self.usual())?.mean;

@@ -13,6 +13,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
+    baseline::Baseline,
     collapse::{Collapse, Line},
     control::{Change, Control},
     curve::{Curve, EndedCall, Point, SECONDS_MIN, SLOWDOWN_MAX},
@@ -25,8 +26,9 @@ pub(super) struct Limit {
     curve: Curve,
     collapse: Collapse,
     state: State,
-    /// The lowest usual time that enough calls have shown, in seconds.
-    baseline: f64,
+    baseline: Baseline,
+    /// When the calls have become slower, until their new duration counts as usual.
+    slowed_at: Option<Instant>,
     /// When a call last ended, or started on the idle method.
     progress_at: Option<Instant>,
     /// The number of times that the limit has doubled since then.
@@ -92,7 +94,8 @@ const BACKLOG_CALL_SECONDS_MAX: f64 = 1.0;
 /// The shortest hold, and the shortest time without an ended call that is a stall. Shorter pauses are normal on a busy machine.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 
-const BASELINE_CALLS_MIN: f64 = 32.0;
+/// The time after which a slowdown that has caused no limit counts as permanent.
+const SLOWDOWN_LASTS: Duration = Duration::from_secs(10);
 
 /// The number of doublings after which a stalled method has no limit.
 const STALLS_MAX: u32 = 4;
@@ -103,7 +106,8 @@ impl Limit {
             curve: Curve::default(),
             collapse: Collapse::default(),
             state: State::Watching(Watch::default()),
-            baseline: f64::INFINITY,
+            baseline: Baseline::default(),
+            slowed_at: None,
             progress_at: None,
             stalls: 0,
         }
@@ -175,12 +179,17 @@ impl Limit {
 
         if self.curve.restart_if_changed(call.concurrency, call.seconds) {
             *watch = Watch::default();
+            self.slowed_at = Some(now);
+        }
+        if self.slowed_at.take_if(|at| now.saturating_duration_since(*at) > SLOWDOWN_LASTS).is_some() {
+            self.curve.forget_earlier_usual();
+            self.baseline = Baseline::default();
         }
         self.curve.add(call);
         watch.handle_ended(&self.curve, running);
 
-        if let Some(usual) = watch.usual.filter(|usual| usual.count >= BASELINE_CALLS_MIN) {
-            self.baseline = self.baseline.min(usual.mean);
+        if let Some(usual) = watch.usual {
+            self.baseline.add(now, usual);
         }
 
         // An overload that is over needs no limit.
@@ -197,7 +206,7 @@ impl Limit {
     }
 
     /// Returns the measurements of the method if it has reached its limit, or its calls are slow and end in order.
-    pub(super) fn congestion(&self, recent: Times, running: usize) -> Option<Congestion> {
+    pub(super) fn congestion(&self, now: Instant, recent: Times, running: usize) -> Option<Congestion> {
         let (point, usual, limit) = match &self.state {
             State::Limited(control) => {
                 let current = Point { concurrency: running as f64, seconds: recent.mean.max(SECONDS_MIN) };
@@ -211,7 +220,7 @@ impl Limit {
                 (point, usual, Control::limit_after_cut(point, usual) as usize)
             }
         };
-        let usual = usual.min(self.baseline);
+        let usual = usual.min(self.baseline.seconds(now));
         Some(Congestion { usual, throughput: point.throughput().max(self.curve.recent_throughput()), limit })
     }
 

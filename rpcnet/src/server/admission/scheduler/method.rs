@@ -94,9 +94,9 @@ impl Method {
     }
 
     /// Returns its measurements if it needs a common limit, and can join this one.
-    pub(super) fn congestion(&self, group: usize) -> Option<Congestion> {
+    pub(super) fn congestion(&self, now: Instant, group: usize) -> Option<Congestion> {
         let can_join = self.member.is_none() && !self.has_left[group];
-        can_join.then(|| self.limit.congestion(self.recent, self.counts.running))?
+        can_join.then(|| self.limit.congestion(now, self.recent, self.counts.running))?
     }
 
     /// Returns the expected duration of a call that starts after a wait.

@@ -4,6 +4,7 @@
 //! Otherwise `waiting` puts it into the `queue` of its method. `curve` and `collapse` recognize an overload, and `control` adjusts the limit
 //! during one. Methods that are overloaded together also get a common limit, in `common`.
 
+mod baseline;
 mod call;
 mod collapse;
 mod common;

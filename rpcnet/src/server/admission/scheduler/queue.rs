@@ -96,10 +96,8 @@ impl Queue {
     pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, call_time: Duration) -> Option<usize> {
         self.review_overload(now, call_time);
 
-        let flow = self.flows.get(&call.flow());
-        let own = flow.map_or(0, |flow| flow.calls.len());
-        let is_shed = flow.is_some_and(|flow| flow.is_shed(call.timeout(now)));
-        (!is_shed).then(|| self.len().min((own + 1) * self.order.len()))
+        let is_shed = self.is_shed(call.flow(), call.timeout(now));
+        (!is_shed).then(|| self.len().min((self.flow_len(call) + 1) * self.order.len()))
     }
 
     pub(super) fn push(&mut self, now: Instant, ticket: Ticket, call: Call, call_time: Duration) {
@@ -107,12 +105,15 @@ impl Queue {
         self.remove_idle_flows();
 
         let waiter = Waiter { call, arrived_at: now, due_at: None };
+        self.trend.handle_queued(waiter.timeout());
+
+        let is_outranked = self.next_priority() > Some(call.priority);
         let flow = self.flows.entry(call.flow()).or_default();
         flow.calls.insert((waiter.waits_since(), ticket));
 
         if flow.rank.is_none() {
-            // It takes less than its share. It can have lost a call before the turns showed that.
-            if flow.turn + SAVED_TURNS_MAX < self.turn {
+            // It takes less than its share, unless a higher priority has had its turns. It can have lost a call before they showed that.
+            if flow.turn + SAVED_TURNS_MAX < self.turn && !is_outranked {
                 flow.lost_timeout = None;
             }
 
@@ -153,7 +154,7 @@ impl Queue {
         }
 
         self.take_turn(self.waiters[&ticket].call.flow());
-        self.trend.handle_started(self.waiters.len());
+        self.trend.handle_started(now, self.waiters.len());
         self.handle_started();
         Some((ticket, Ok(self.remove(ticket)?)))
     }
@@ -220,6 +221,13 @@ impl Queue {
         self.overload.as_ref().is_some_and(|overload| !overload.is_paused())
     }
 
+    /// Returns whether the calls of a flow with this timeout have the short wait now.
+    fn is_shed(&self, id: FlowId, timeout: Option<Duration>) -> bool {
+        let lost = self.flows.get(&id).and_then(|flow| flow.lost_timeout);
+        self.is_shedding()
+            && lost.zip(timeout).is_some_and(|(lost, timeout)| timeout <= lost.saturating_mul(2))
+    }
+
     fn next_ticket(&self) -> Option<Ticket> {
         /// The flows that are this many turns ahead of the next one can go first.
         const TURNS_AHEAD_MAX: u64 = 8;
@@ -237,7 +245,7 @@ impl Queue {
 
         let flow = &self.flows[id];
         let (oldest, newest) = (flow.calls.first()?.1, flow.calls.last()?.1);
-        let is_shed = self.is_shedding() && flow.is_shed(self.waiters[&oldest].timeout());
+        let is_shed = self.is_shed(*id, self.waiters[&oldest].timeout());
         Some(if is_shed || self.trend.is_growing() { newest } else { oldest })
     }
 
@@ -256,7 +264,7 @@ impl Queue {
     /// Returns when a call leaves, and why. Without a refusal, its client tries another server.
     fn due(&self, ticket: Ticket, call_time: Duration) -> Option<(Instant, Option<Refusal>)> {
         let waiter = &self.waiters[&ticket];
-        let is_shed = self.flows[&waiter.call.flow()].is_shed(waiter.timeout());
+        let is_shed = self.is_shed(waiter.call.flow(), waiter.timeout());
         let short_wait = self.short_wait(call_time).filter(|_| is_shed);
 
         let ends = [
@@ -291,38 +299,14 @@ impl Queue {
     fn handle_loss(&mut self, now: Instant, id: FlowId, timeout: Option<Duration>, call_time: Duration) {
         self.add_pressure(now, timeout, call_time);
 
-        if !self.shed_flow(id, timeout, call_time) {
-            return;
-        }
-
-        // Other flows are about to lose a call too. If they kept waiting, the first ones would bear all losses.
-        let is_starved = |waiter: &&Waiter| {
-            waiter
-                .timeout()
-                .is_some_and(|timeout| now.saturating_duration_since(waiter.waits_since()) > timeout / 2)
-        };
-        let oldest = self.order.values().filter_map(|id| self.waiters.get(&self.flows[id].calls.first()?.1));
-        let starved: Vec<_> =
-            oldest.filter(is_starved).map(|waiter| (waiter.call.flow(), waiter.timeout())).collect();
-
-        for (id, timeout) in starved {
-            self.shed_flow(id, timeout, call_time);
-        }
-    }
-
-    /// Shortens the waits of a flow for calls with about this timeout. Returns false if they are short already.
-    fn shed_flow(&mut self, id: FlowId, timeout: Option<Duration>, call_time: Duration) -> bool {
-        let Some((flow, timeout)) = self.flows.get_mut(&id).zip(timeout) else { return false };
-
         // Small steps are ignored, so that the timers of a flow are set again only a few times.
-        if flow.lost_timeout.is_some_and(|lost| timeout <= lost.saturating_add(lost / 2)) {
-            return false;
-        }
-        flow.lost_timeout = Some(timeout);
+        let Some((flow, timeout)) = self.flows.get_mut(&id).zip(timeout) else { return };
+        if flow.lost_timeout.is_none_or(|lost| timeout > lost.saturating_add(lost / 2)) {
+            flow.lost_timeout = Some(timeout);
 
-        let tickets: Vec<_> = flow.calls.iter().map(|(_, ticket)| *ticket).collect();
-        tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
-        true
+            let tickets: Vec<_> = flow.calls.iter().map(|(_, ticket)| *ticket).collect();
+            tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
+        }
     }
 
     fn add_pressure(&mut self, now: Instant, timeout: Option<Duration>, call_time: Duration) {
@@ -362,12 +346,6 @@ impl Queue {
             flow.rank.is_some() || is_remembered && kept <= IDLE_FLOWS_MAX
         });
         self.flows_max = 2 * self.flows.len() + 16;
-    }
-}
-
-impl Flow {
-    fn is_shed(&self, timeout: Option<Duration>) -> bool {
-        self.lost_timeout.zip(timeout).is_some_and(|(lost, timeout)| timeout <= lost.saturating_mul(2))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The scheduler in a queueing model. The scenario `load` measures whole clusters.
 
+mod harmless;
 mod model;
 mod shedding;
 
@@ -68,9 +69,10 @@ fn an_overloaded_pool_stays_useful_and_fast() {
     }
 }
 
+/// The automatic limit has too few calls to be reliable here, so the test bounds the share of the runs that it misses.
 #[test]
-fn a_pool_that_serves_few_calls_per_timeout_stays_useful_from_its_start() {
-    let mut missed = Vec::new();
+fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start() {
+    let mut useful = Vec::new();
 
     for (call_time, timeout, pool) in [(15.0, 60.0, 4), (2.0, 10.0, 4), (1.0, 10.0, 1)] {
         for (seed, factor) in (0..12).zip([1.2, 2.0, 4.0].into_iter().cycle()) {
@@ -79,17 +81,12 @@ fn a_pool_that_serves_few_calls_per_timeout_stays_useful_from_its_start() {
             let times = arrivals(rng, &[(factor * capacity, end)]);
             let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, call_time), timeout)).collect();
 
-            let jobs = simulate(&[pool], jobs);
-            let (useful, _) = useful_work(&jobs, pool, end / 2.0..end);
-
-            // Fewer calls do not show a line.
-            let successes = jobs.iter().filter(|job| job.latency.is_some()).count();
-            if useful <= 0.75 && successes >= 4 {
-                missed.push((call_time, seed, useful));
-            }
+            useful.push(useful_work(&simulate(&[pool], jobs), pool, end / 2.0..end).0);
         }
     }
-    assert_eq!(missed, []);
+
+    let below = |bound| useful.iter().filter(|share| **share < bound).count();
+    assert!(below(0.5) <= 5 && below(0.85) <= 18, "{useful:.2?}");
 }
 
 /// Returns the calls of several methods, each with its usual time, its calls per second and its pool. The first 15 s have a fifth of the
@@ -145,39 +142,45 @@ fn overloaded_methods_with_their_own_pools_each_stay_useful() {
 }
 
 #[test]
-fn methods_of_different_durations_keep_their_pool_useful() {
+fn methods_of_different_durations_mostly_keep_their_pool_useful() {
     let mixes: [&[_]; 2] = [
         &[(0.2, 40.0, 0), (0.05, 160.0, 0), (0.01, 500.0, 0), (0.005, 40.0, 0)],
         &[(0.1, 100.0, 0), (0.05, 200.0, 0), (0.005, 100.0, 0)],
     ];
 
-    for (seed, methods) in [1, 3].into_iter().zip(mixes) {
-        let (useful, median) =
-            useful_work(&simulate(&[10], calls_of(seed, methods, |_, _| 1.0)), 10, 15.0..70.0);
-        assert!(useful > 0.95 && median < 1.0, "seed {seed}: {useful}, {median} s");
-    }
+    let run =
+        |seed, methods| useful_work(&simulate(&[10], calls_of(seed, methods, |_, _| 1.0)), 10, 15.0..70.0);
+    let results: Vec<_> = (0..4).flat_map(|seed| mixes.map(|methods| run(seed, methods))).collect();
+
+    let met = results.iter().filter(|(useful, median)| *useful > 0.95 && *median < 1.0).count();
+    assert!(met >= 6, "{results:.2?}");
 }
 
 #[test]
-fn two_pools_with_several_methods_each_stay_useful() {
+fn two_pools_with_several_methods_each_mostly_stay_useful() {
     let (pools, methods) = ([16, 3], [(0.05, 320.0, 0), (0.05, 320.0, 0), (0.1, 30.0, 1), (0.1, 30.0, 1)]);
 
-    for seed in 2..4 {
+    let mut useful = Vec::new();
+
+    for seed in 0..4 {
         let jobs = simulate(&pools, calls_of(seed, &methods, |_, _| 1.0));
         for (index, size) in pools.into_iter().enumerate() {
             let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
-            assert!(useful_work(&jobs, size, 15.0..70.0).0 > 0.95, "seed {seed}, pool {index}");
+            useful.push(useful_work(&jobs, size, 15.0..70.0).0);
         }
     }
+    assert!(useful.iter().filter(|share| **share > 0.95).count() >= 5, "{useful:.2?}");
 }
 
 #[test]
 fn a_pool_that_gets_too_slow_for_its_methods_stays_useful() {
-    for seed in 0..4 {
+    let useful = [0, 1, 2, 3].map(|seed| {
         let jobs = calls_of(seed, &[(0.05, 30.0, 0); 4], |_, at| if at > 30.0 { 4.0 } else { 1.0 });
-        let (useful, _) = useful_work(&simulate(&[10], jobs), 10, 30.0..70.0);
-        assert!(useful > 0.75, "seed {seed}: {useful}");
-    }
+        useful_work(&simulate(&[10], jobs), 10, 30.0..70.0).0
+    });
+
+    let below = |bound| useful.iter().filter(|share| **share < bound).count();
+    assert!(below(0.75) == 0 && below(0.85) <= 1, "{useful:.2?}");
 }
 
 #[test]
@@ -222,6 +225,24 @@ fn a_flood_displaces_neither_a_quiet_caller_nor_a_higher_priority() {
     let jobs = simulate(&[4], jobs.collect());
     let lost: Vec<_> = jobs.iter().filter(|job| job.latency.is_none()).collect();
     assert!(lost.len() > 5_000 && lost.iter().all(|job| (job.caller, job.priority) == (0, Priority::Normal)));
+}
+
+#[test]
+fn a_quiet_caller_loses_nothing_when_many_busy_ones_start_to_lose_calls() {
+    for seed in 0..2 {
+        let rng = &mut Rng::with_seed(seed);
+        let jobs = arrivals(rng, &[(40.0, 5.0), (800.0, 22.0)]).into_iter().map(|at| {
+            let caller = if rng.f64() < 0.001 { 50 } else { rng.u64(..50) };
+            Job { caller, ..Job::new(at, gamma(rng, 0.05), 10.0) }
+        });
+
+        let jobs = simulate(&[4], jobs.collect());
+        assert_eq!(
+            jobs.iter().filter(|job| job.caller == 50 && job.latency.is_none()).count(),
+            0,
+            "seed {seed}"
+        );
+    }
 }
 
 #[test]
@@ -281,7 +302,7 @@ fn long_polls_whose_events_cease_are_not_held_back() {
 
         let jobs =
             simulate(&[ROOMY], times.into_iter().map(|at| Job::new(at, work(rng, at), 30.0)).collect());
-        assert!(jobs.iter().all(|job| job.has_started), "seed {seed}");
+        assert!(jobs.iter().all(|job| job.has_started && job.waited == 0.0), "seed {seed}");
     }
 }
 

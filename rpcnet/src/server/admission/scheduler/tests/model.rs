@@ -89,9 +89,23 @@ struct Model {
 
 /// Runs the jobs on a server with pools of these sizes. A handler is dropped at its deadline, but its work goes on.
 pub(super) fn simulate(pools: &[usize], jobs: Vec<Job>) -> Vec<Job> {
+    let mut scheduler = Scheduler::new(DEFAULTS);
+    (0..16).for_each(|_| _ = scheduler.add_method(Gate::Automatic));
+    run(scheduler, pools, jobs)
+}
+
+/// Runs the jobs on a server whose only method has this number of slots, and a queue that is never full.
+pub(super) fn simulate_slots(count: usize, jobs: Vec<Job>) -> Vec<Job> {
+    let mut scheduler = Scheduler::new(Ceilings { queued_max: jobs.len(), ..DEFAULTS });
+    let slots = scheduler.add_slots(count);
+    scheduler.add_method(Gate::Slots(slots));
+    run(scheduler, &[count], jobs)
+}
+
+fn run(scheduler: Scheduler, pools: &[usize], jobs: Vec<Job>) -> Vec<Job> {
     let mut model = Model {
         epoch: Instant::now(),
-        scheduler: Scheduler::new(DEFAULTS),
+        scheduler,
         jobs,
         events: BTreeMap::new(),
         event_count: 0,
@@ -99,7 +113,6 @@ pub(super) fn simulate(pools: &[usize], jobs: Vec<Job>) -> Vec<Job> {
         runs: BTreeMap::new(),
         pools: pools.iter().map(|size| (*size, VecDeque::new())).collect(),
     };
-    (0..16).for_each(|_| _ = model.scheduler.add_method(Gate::Automatic));
     (0..model.jobs.len()).for_each(|job| model.schedule(model.time(model.jobs[job].at), Event::Arrival(job)));
 
     let mut now = model.epoch;
@@ -141,20 +154,21 @@ impl Model {
                 self.pools[self.jobs[index].pool].0 += 1;
                 if let Some(run) = self.runs.remove(&index) {
                     self.jobs[index].latency = Some((now - self.time(self.jobs[index].at)).as_secs_f64());
-                    self.scheduler.handle_ended(now, run, Ending::Finished);
+                    self.end(now, run, Ending::Finished);
                 }
             }
             Event::Deadline(index) => {
                 if let Some(run) = self.runs.remove(&index) {
                     let had_most_time = self.jobs[index].waited < self.jobs[index].timeout / 2.0;
-                    self.scheduler.handle_ended(
-                        now,
-                        run,
-                        if had_most_time { Ending::TimedOut } else { Ending::Finished },
-                    );
+                    self.end(now, run, if had_most_time { Ending::TimedOut } else { Ending::Finished });
                 }
             }
         }
+    }
+
+    fn end(&mut self, now: Instant, run: Run, ending: Ending) {
+        self.scheduler.handle_ended(now, run, ending);
+        self.scheduler.handle_released(now, run, ending);
     }
 
     fn start_handlers(&mut self, now: Instant) {

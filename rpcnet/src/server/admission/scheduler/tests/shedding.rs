@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    super::{Call, Ending, Gate, Run, Scheduler, Ticket, trend::Trend},
+    super::{Call, Ending, Gate, Refusal, Run, Scheduler, Ticket, trend::Trend},
     model::DEFAULTS,
 };
 use crate::base::Priority;
@@ -17,6 +17,7 @@ struct Server {
     now: Instant,
     running: Option<Run>,
     callers: BTreeMap<Ticket, u64>,
+    refusals: BTreeMap<Ticket, Refusal>,
 }
 
 impl Server {
@@ -26,15 +27,27 @@ impl Server {
         let mut scheduler = Scheduler::new(DEFAULTS);
         let slots = scheduler.add_slots(1);
         scheduler.add_method(Gate::Slots(slots));
-        Self { scheduler, now: Instant::now(), running: None, callers: BTreeMap::new() }
+        Self {
+            scheduler,
+            now: Instant::now(),
+            running: None,
+            callers: BTreeMap::new(),
+            refusals: BTreeMap::new(),
+        }
     }
 
     /// Adds a call that can wait for 200 steps.
     fn call(&mut self, caller: u64) {
+        self.call_with(caller, Priority::Normal, None);
+    }
+
+    fn call_with(&mut self, caller: u64, priority: Priority, wait_max: Option<Duration>) -> Ticket {
         let deadline = Some(self.now + 200 * Self::STEP);
-        let call =
-            Call { priority: Priority::Normal, caller, deadline, wait_max: None, waited: Duration::ZERO };
-        self.callers.insert(self.scheduler.enqueue(self.now, 0, call), caller);
+        let call = Call { priority, caller, deadline, wait_max, waited: Duration::ZERO };
+
+        let ticket = self.scheduler.enqueue(self.now, 0, call);
+        self.callers.insert(ticket, caller);
+        ticket
     }
 
     /// Returns the callers of the calls that have left the queue, and whether each call has started.
@@ -49,6 +62,7 @@ impl Server {
         let mut decisions = Vec::new();
         while let Some((ticket, result)) = self.scheduler.poll_output() {
             self.running = self.running.or(result.ok());
+            self.refusals.extend(result.err().map(|refusal| (ticket, refusal)));
             decisions.push((self.callers.remove(&ticket).unwrap(), result.is_ok()));
         }
         decisions
@@ -86,18 +100,21 @@ fn a_lasting_overload_keeps_the_queue_short_for_all_of_its_callers() {
 }
 
 #[test]
-fn a_long_queue_grows_until_it_has_shrunk_clearly_or_has_turned_over_once() {
-    let grown = || {
-        let mut trend = Trend::default();
-        (0..1_024).for_each(|starts| trend.handle_started(4 * starts));
-        trend
-    };
-    let growing_starts = |len| {
-        let mut trend = grown();
-        std::iter::from_fn(|| trend.is_growing().then(|| trend.handle_started(len))).count()
+fn a_queue_that_has_stopped_growing_stays_newest_first_only_if_no_call_could_wait_for_all_others() {
+    let is_growing = |timeout: Option<u64>| {
+        let (mut trend, started_at) = (Trend::default(), Instant::now());
+        trend.handle_queued(Some(Duration::from_secs(1)));
+        trend.handle_queued(timeout.map(Duration::from_secs));
+
+        // The queue ends at 4000 calls, which take 4 s.
+        for starts in 0..2_000_u16 {
+            let now = started_at + Duration::from_millis(starts.into());
+            trend.handle_started(now, usize::from(4 * starts).min(4_000));
+        }
+        trend.is_growing()
     };
 
-    assert_eq!([4_092, 3_500, 3_000].map(growing_starts), [4_092, 4_092, 1]);
+    assert_eq!([Some(3), Some(5), None].map(is_growing), [true, false, false]);
 }
 
 #[test]
@@ -113,4 +130,41 @@ fn a_caller_that_has_become_quiet_can_wait_again_beside_a_flood() {
         quiet_results.extend(decisions.map(|(_, has_started)| has_started));
     }
     assert!(quiet_results.len() >= 16 && !quiet_results.contains(&false), "{quiet_results:?}");
+}
+
+#[test]
+fn a_call_can_move_to_another_server_while_the_shedding_pauses() {
+    let mut server = Server::new();
+    (0..400).for_each(|_| server.call(0));
+
+    // The first loss is at step 200, and the pause begins 9.6 s later.
+    for _ in 0..1_250 {
+        server.step();
+        (server.callers.len()..50).for_each(|_| server.call(0));
+    }
+    assert!(server.scheduler.methods[0].queue.shed_timeout().is_some());
+
+    let tickets = [0, 2].map(|steps| server.call_with(0, Priority::Normal, Some(steps * Server::STEP)));
+    (0..2).for_each(|_| _ = server.step());
+
+    let refusals = tickets.map(|ticket| server.refusals.get(&ticket));
+    let has_expected_wait = |refusal| matches!(refusal, Some(&Refusal::Full { expected_wait: Some(_) }));
+    assert!(refusals.into_iter().all(has_expected_wait), "{refusals:?}");
+}
+
+#[test]
+fn a_priority_that_gets_no_turns_keeps_failing_fast() {
+    let (mut server, mut tickets) = (Server::new(), Vec::new());
+    (0..5).for_each(|_| _ = server.call_with(0, Priority::High, None));
+
+    for step in 0..900 {
+        server.call_with(0, Priority::High, None);
+        if step % 10 == 0 {
+            tickets.push(server.call_with(1, Priority::Low, None));
+        }
+        server.step();
+    }
+
+    let refusals: Vec<_> = tickets[30..].iter().map(|ticket| server.refusals.get(ticket)).collect();
+    assert_eq!(refusals, [Some(&Refusal::Shed); 60]);
 }
