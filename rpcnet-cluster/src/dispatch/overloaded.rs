@@ -21,8 +21,29 @@ pub(super) struct OverloadedWorkers(BTreeMap<Instance, Overload>);
 struct Overload {
     /// For how many more responses it lasts.
     responses_left: u8,
-    /// The flows of the last rejected calls. The worker can have room for a quiet one beside them.
-    flows: VecDeque<Flow>,
+    /// The last rejected calls. The worker can have room for a quiet flow beside theirs.
+    rejections: VecDeque<Rejection>,
+}
+
+#[derive(Debug)]
+struct Rejection {
+    flow: Flow,
+    /// Whether none of the rejections before it had this flow.
+    is_new: bool,
+}
+
+impl Overload {
+    /// A worker that rejects this many new flows has no room for a further one either. Each of them has had its retries for free.
+    const NEW_FLOWS_MAX: usize = OverloadedWorkers::REJECTIONS_MAX / 4;
+
+    fn has_rejected(&self, flow: Flow) -> bool {
+        self.rejections.iter().any(|rejection| rejection.flow == flow)
+    }
+
+    fn applies_to(&self, flow: Flow) -> bool {
+        let new = self.rejections.iter().filter(|rejection| rejection.is_new && rejection.flow.0 >= flow.0);
+        self.has_rejected(flow) || new.count() >= Self::NEW_FLOWS_MAX
+    }
 }
 
 impl OverloadedWorkers {
@@ -38,8 +59,10 @@ impl OverloadedWorkers {
 
         let overload = self.0.entry(worker).or_default();
         overload.responses_left = Self::RESPONSES;
-        overload.flows.truncate(Self::REJECTIONS_MAX - 1);
-        overload.flows.push_front(flow);
+
+        let is_new = !overload.has_rejected(flow);
+        overload.rejections.truncate(Self::REJECTIONS_MAX - 1);
+        overload.rejections.push_front(Rejection { flow, is_new });
     }
 
     #[inline]
@@ -52,7 +75,7 @@ impl OverloadedWorkers {
     }
 
     fn contains(&self, worker: Instance, flow: Flow) -> bool {
-        self.0.get(&worker).is_some_and(|overload| overload.flows.contains(&flow))
+        self.0.get(&worker).is_some_and(|overload| overload.applies_to(flow))
     }
 }
 
@@ -129,5 +152,14 @@ mod tests {
         workers.handle_rejected(worker, flow(1_000));
         (0..600).for_each(|number| workers.handle_rejected(worker, flow(number % 100)));
         assert_eq!([0, 99, 1_000].map(|origin| workers.contains(worker, flow(origin))), [true, true, false]);
+    }
+
+    #[test]
+    fn a_worker_that_rejects_ever_new_flows_is_overloaded_for_all_up_to_their_priority() {
+        let (mut workers, worker) = (OverloadedWorkers::default(), Instance::from(&node(1, 1)));
+        (1..600).for_each(|origin| workers.handle_rejected(worker, (Priority::Normal, origin)));
+
+        let priorities = [Priority::Low, Priority::Normal, Priority::High];
+        assert_eq!(priorities.map(|priority| workers.contains(worker, (priority, 0))), [true, true, false]);
     }
 }

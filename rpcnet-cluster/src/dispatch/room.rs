@@ -17,6 +17,7 @@ use super::{
     resilient_call::ResilientCall,
     retry::{Parallel, RetryDecision},
     select::AvailableWorkers,
+    verdict::Cost,
 };
 use crate::{
     base::{Instance, is_majority},
@@ -44,6 +45,8 @@ const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct RoomSearch {
     /// Whether the next attempt waits in the queue of its worker.
     pub(super) waits: bool,
+    /// Since when the call has found only full workers and full connections.
+    waiting_since: Option<Instant>,
     /// `None` before the first refusal, so that most calls need no memory for it.
     refused: Option<Box<Refused>>,
 }
@@ -57,7 +60,7 @@ struct Refused {
     visited: Vec<Instance>,
     /// The shortest of the waits in `full`.
     expected_wait: Duration,
-    /// Whether the current search follows a wait. These waits double, so such searches need no budget.
+    /// Whether the current search follows a wait.
     has_waited: bool,
     /// The cost of the refusals of the current search.
     debt: u32,
@@ -68,34 +71,60 @@ struct Refused {
 /// Limits the searches of a method that find no room. During an overload of all workers, they would only multiply the messages.
 #[derive(Debug)]
 pub(super) struct SearchBudget {
-    debt: f64,
+    first: Debt,
+    /// The searches after a wait. Thousands of waiting calls must not take the first search from a new one.
+    repeated: Debt,
+}
+
+/// The recent refusals of searches that have found no room.
+#[derive(Debug, Clone, Copy)]
+struct Debt {
+    refusals: f64,
     updated_at: Instant,
 }
 
 impl SearchBudget {
-    /// The useless refusals per second, and in one burst.
-    const REFUSALS_MAX: f64 = 1_000.0;
-
     /// Returns the number of refusals that one counts as. After a long wait at one worker, room at another is unlikely.
     fn cost(expected_wait: Duration) -> u32 {
         if expected_wait < Duration::from_millis(250) { 1 } else { 10 }
     }
 
     pub(super) fn new(now: Instant) -> Self {
-        Self { debt: 0.0, updated_at: now }
+        let debt = Debt { refusals: 0.0, updated_at: now };
+        Self { first: debt, repeated: debt }
     }
 
+    /// Returns whether a new call can search.
     #[inline]
     pub(super) fn permits_search(&mut self, now: Instant) -> bool {
-        self.debt < Self::REFUSALS_MAX || self.add(now, 0.0) < Self::REFUSALS_MAX
+        self.first.is_within_budget(now)
+    }
+
+    /// Returns whether a search can go on after this number of tries. A waiting call can always find a worker that has joined.
+    fn permits_try(&mut self, now: Instant, has_waited: bool, tries: usize) -> bool {
+        has_waited && tries < TRIES_RANGE.0 || self.debt(has_waited).is_within_budget(now)
+    }
+
+    fn debt(&mut self, has_waited: bool) -> &mut Debt {
+        if has_waited { &mut self.repeated } else { &mut self.first }
+    }
+}
+
+impl Debt {
+    /// The useless refusals per second, and in one burst.
+    const REFUSALS_MAX: f64 = 1_000.0;
+
+    #[inline]
+    fn is_within_budget(&mut self, now: Instant) -> bool {
+        self.refusals < Self::REFUSALS_MAX || self.add(now, 0.0) < Self::REFUSALS_MAX
     }
 
     fn add(&mut self, now: Instant, refusals: f64) -> f64 {
         let forgiven = now.saturating_duration_since(self.updated_at).as_secs_f64() * Self::REFUSALS_MAX;
 
-        self.debt = ((self.debt - forgiven).max(0.0) + refusals).clamp(0.0, 2.0 * Self::REFUSALS_MAX);
+        self.refusals = ((self.refusals - forgiven).max(0.0) + refusals).clamp(0.0, 2.0 * Self::REFUSALS_MAX);
         self.updated_at = self.updated_at.max(now);
-        self.debt
+        self.refusals
     }
 }
 
@@ -109,16 +138,24 @@ impl RoomSearch {
         self.refused.is_some()
     }
 
-    /// Forgets the refusals after an attempt has failed.
-    pub(super) fn handle_failure(&mut self) {
+    /// Forgets the refusals after an attempt has failed. Its retry starts at the end of the queue, unless the connection was full.
+    ///
+    /// A server adds the wait to the timeout of a call. If a late retry expired with its whole timeout, calls with more time would be shed.
+    pub(super) fn handle_failure(&mut self, started_at: Instant, cost: Cost) {
         self.refused = None;
+        self.waiting_since = (cost == Cost::AtCapacity).then_some(self.waiting_since.unwrap_or(started_at));
+    }
+
+    #[inline]
+    fn waited(&self, now: Instant) -> Duration {
+        self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
     /// Returns the budget of a search that has found room.
     #[inline]
     pub(super) fn handle_responded(&self, now: Instant, budget: &mut SearchBudget) {
         if let Some(refused) = self.refused.as_ref().filter(|_| !self.waits) {
-            budget.add(now, -f64::from(refused.debt));
+            budget.debt(refused.has_waited).add(now, -f64::from(refused.debt));
         }
     }
 }
@@ -127,7 +164,7 @@ impl ResilientCall<'_> {
     /// Returns how long an attempt waits at a full worker. `None` if it cannot go to another one.
     #[inline]
     pub(super) fn wait_limit(&self, now: Instant, parallel: Option<Parallel>) -> Option<WaitLimit> {
-        let waited = now.saturating_duration_since(self.started_at.into_std());
+        let waited = self.room.waited(now);
         let max = match parallel {
             // A hedge that has to wait only adds load.
             Some(Parallel::Hedge) => Duration::ZERO,
@@ -167,8 +204,8 @@ impl ResilientCall<'_> {
     ) {
         let wait = status.retry_after().unwrap_or(Duration::MAX);
         let cost = SearchBudget::cost(wait);
-        self.with_record(now, |record| record.searches.add(now, cost.into()));
         self.log.add_wait(now - started_at);
+        self.room.waiting_since.get_or_insert(started_at);
 
         let refused = self.room.refused.get_or_insert_with(|| {
             let (full, visited) = (Vec::new(), Vec::new());
@@ -194,6 +231,9 @@ impl ResilientCall<'_> {
         if self.request.request_id.is_some() && !refused.visited.contains(&worker) {
             refused.visited.push(worker);
         }
+
+        let has_waited = refused.has_waited;
+        self.with_record(now, |record| record.searches.debt(has_waited).add(now, cost.into()));
     }
 
     /// Selects the next worker of a running search. Returns `None` if there is none, or if the call must first wait for a worker.
@@ -257,8 +297,9 @@ impl ResilientCall<'_> {
         if !is_worthwhile
             || full.len().max(visited.len()) >= TRIES_RANGE.1
             || !(are_most_out
-                || refused.has_waited
-                || self.with_record(now, |record| record.searches.permits_search(now)))
+                || self.with_record(now, |record| {
+                    record.searches.permits_try(now, refused.has_waited, full.len())
+                }))
         {
             return Vec::new();
         }
@@ -294,5 +335,38 @@ impl ResilientCall<'_> {
             (false, true) => wait >= time_left,
             (false, false) => !worker.is_ready() && wait >= (time_left / 10).min(WAIT_RANGE.1),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_time_at_full_connections_outlasts_a_failed_attempt() {
+        let (mut search, start) = (RoomSearch::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        assert_eq!(search.waited(at(1)), Duration::ZERO);
+
+        search.handle_failure(at(1), Cost::AtCapacity);
+        search.handle_failure(at(2), Cost::AtCapacity);
+        assert_eq!(search.waited(at(3)), Duration::from_secs(2));
+
+        search.handle_failure(at(3), Cost::Budget);
+        assert_eq!(search.waited(at(56)), Duration::ZERO);
+
+        search.handle_failure(at(57), Cost::AtCapacity);
+        assert_eq!(search.waited(at(58)), Duration::from_secs(1));
+    }
+
+    #[test]
+    fn waiting_calls_try_two_workers_when_their_budget_is_spent_and_leave_that_of_new_calls() {
+        let now = Instant::now();
+        let mut budget = SearchBudget::new(now);
+        budget.debt(true).add(now, 20_000.0);
+
+        assert_eq!([1, 2].map(|tries| budget.permits_try(now, true, tries)), [true, false]);
+        assert!(budget.permits_search(now) && budget.permits_try(now, false, 15));
+        assert!(budget.permits_try(now + Duration::from_secs(2), true, 15));
     }
 }

@@ -154,6 +154,26 @@ async fn a_flood_keeps_no_quiet_origin_from_a_worker_that_has_room_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn many_origins_do_not_multiply_their_attempts_while_all_workers_are_overloaded() {
+    let shop = TestShop::start(3, LoadBalancing::RoundRobin).await;
+    let attempts = Arc::new(Mutex::new(0_u32));
+    let counter = Arc::clone(&attempts);
+    shop.reject(move |_, _, _| {
+        *counter.lock() += 1;
+        Some(rejection(Reason::Overloaded))
+    });
+
+    let gateway = shop.workers.client();
+    for number in 0..1_000_u32 {
+        gateway.with(CallOptions::new().origin(number)).call("search", "").await.unwrap_err();
+    }
+
+    // With free retries, each call would try all three workers.
+    let attempts = *attempts.lock();
+    assert!(attempts < 2_200, "{attempts}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_with_weight_0_is_no_way_around_an_overload() {
     let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
     let mut idle = node(2, 1);
