@@ -23,6 +23,8 @@ pub(super) struct Collapse {
     timeouts: usize,
     /// The concurrency up to which recent calls have passed most of the calls before them.
     passing_concurrency: f64,
+    /// The number of further calls that must return before the removal of a limit counts as right.
+    calls_after_limit: usize,
 }
 
 /// The line of calls just before a collapse.
@@ -37,6 +39,10 @@ impl Collapse {
     /// The number of consecutive calls that show an order.
     const CALLS_MIN: u32 = 4;
     const TIMEOUTS_MIN: usize = 4;
+    /// The number of consecutive timeouts that make up for weaker evidence of a line, if they also include all running calls.
+    const TOTAL_TIMEOUTS_MIN: usize = 16;
+    /// The number of returned calls up to which a method is new.
+    const NEW_CALLS: f64 = 32.0;
     /// The highest usual time that is assumed, as a share of the timeout. The first calls of a method can have waited too.
     const USUAL_MAX: f64 = 0.2;
     /// The factor by which the last call of a line exceeds the mean of the returned ones.
@@ -48,6 +54,11 @@ impl Collapse {
     #[inline]
     pub(super) fn may_be_poll(&self, call: EndedCall) -> bool {
         call.has_timed_out && (call.concurrency as f64) < 3.0 * self.passing_concurrency
+    }
+
+    /// Records that a test has found a limit useless, and that this many calls can run now. The test can have been wrong.
+    pub(super) fn handle_limit_removed(&mut self, calls: usize) {
+        self.calls_after_limit = 4 * calls.max(32);
     }
 
     /// Returns the line if the method has collapsed.
@@ -66,6 +77,7 @@ impl Collapse {
             self.passing_concurrency = (0.98 * self.passing_concurrency).max(call.concurrency as f64);
         }
         self.timeouts = 0;
+        self.calls_after_limit = self.calls_after_limit.saturating_sub(1);
         self.last = Point { concurrency: call.concurrency as f64, seconds: call.seconds };
 
         let share = self.returned.add(call.seconds, 64.0 + 2.0 * self.last.concurrency);
@@ -77,12 +89,7 @@ impl Collapse {
     fn handle_timed_out(&mut self, call: EndedCall) -> Option<Line> {
         self.timeouts = self.timeouts.saturating_add(1);
 
-        let has_collapsed = self.timeouts >= Self::TIMEOUTS_MIN.max(call.concurrency / 8)
-            && self.has_line_grown()
-            && (0.5 * call.seconds..=1.1 * call.seconds).contains(&self.last.seconds);
-
-        // A short timeout shows nothing about the method.
-        let best = self.best.filter(|best| has_collapsed && SLOWDOWN_MAX * best.mean < call.seconds)?;
+        let best = self.best.filter(|best| self.has_collapsed(call, *best))?;
         let usual = best.scaled_to(best.mean.min(Self::USUAL_MAX * call.seconds));
         let line = Line { usual, throughput: self.last.throughput() };
 
@@ -90,13 +97,28 @@ impl Collapse {
         Some(line)
     }
 
+    fn has_collapsed(&self, call: EndedCall, best: Times) -> bool {
+        let was_in_line = self.calls_in_order >= Self::CALLS_MIN
+            && (0.5 * call.seconds..=1.1 * call.seconds).contains(&self.last.seconds);
+        if !was_in_line || self.timeouts < Self::TIMEOUTS_MIN.max(call.concurrency / 8) {
+            return false;
+        }
+
+        // A short timeout shows nothing about the method. But the usual time of a new method, or after a limit, can include a wait.
+        let is_total = self.timeouts >= Self::TOTAL_TIMEOUTS_MIN.max(call.concurrency);
+        let is_new = self.returned.count < Self::NEW_CALLS;
+        let is_timeout_long = SLOWDOWN_MAX * best.mean < call.seconds;
+
+        is_total && self.calls_after_limit > 0
+            || self.has_line_grown() && (is_timeout_long || is_total && is_new)
+    }
+
     /// Returns whether the last call that has returned was at the end of a growing line.
     fn has_line_grown(&self) -> bool {
         let Point { concurrency, seconds } = self.last;
 
         // The last long polls to return are in order too, but calls have passed each other at their concurrency.
-        self.calls_in_order >= Self::CALLS_MIN
-            && concurrency > (1.5 * self.passing_concurrency).max(2.0)
+        concurrency > (1.5 * self.passing_concurrency).max(2.0)
             && concurrency + Self::CHANCE_CALLS > Self::GROWTH_MIN * self.returned_concurrency
             && seconds > Self::GROWTH_MIN * self.returned.mean
     }

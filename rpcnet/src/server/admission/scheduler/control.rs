@@ -31,7 +31,8 @@ pub(super) struct Control {
     steady_rounds: u32,
     /// The number of rounds since a call has reached the limit.
     calm_rounds: u32,
-    /// One bit for each of the last calls.
+    /// One bit for each of the last calls: those that have timed out, and those of them whose timeout counts.
+    all_timeouts: u8,
     recent_timeouts: u8,
     /// The number of calls that have started under this limit, in the current series of timeouts.
     timeouts: usize,
@@ -101,6 +102,7 @@ impl Control {
             limit_set_at: now,
             steady_rounds: 0,
             calm_rounds: 0,
+            all_timeouts: 0,
             recent_timeouts: 0,
             timeouts: 0,
         };
@@ -174,8 +176,10 @@ impl Control {
             test.earlier_running = test.earlier_running.saturating_sub(1);
         }
 
-        // A short timeout shows nothing about the method.
-        let has_timed_out = call.has_timed_out && call.seconds > 2.0 * SLOWDOWN_MAX * self.usual_seconds();
+        // A short timeout shows nothing about the method, unless hardly any call returns.
+        self.all_timeouts = self.all_timeouts << 1 | u8::from(call.has_timed_out);
+        let slowdown_min = if self.all_timeouts.count_zeros() <= 1 { 1.0 } else { 2.0 * SLOWDOWN_MAX };
+        let has_timed_out = call.has_timed_out && call.seconds > slowdown_min * self.usual_seconds();
         self.recent_timeouts = self.recent_timeouts << 1 | u8::from(has_timed_out);
 
         if self.recent_timeouts.count_ones() < 2 {

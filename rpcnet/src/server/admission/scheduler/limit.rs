@@ -244,6 +244,7 @@ impl Limit {
             State::Watching(_) => (recent, running + 1, demand),
         };
         let limit = 2 * demand.max(concurrency);
+        self.collapse.handle_limit_removed(limit);
         self.curve = Curve::starting_with(concurrency, Times { count: 4.0, ..usual });
 
         // Calls that take much of their timeout have waited for the work of calls that have timed out.

@@ -86,7 +86,25 @@ fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start()
     }
 
     let below = |bound| useful.iter().filter(|share| **share < bound).count();
-    assert!(below(0.5) <= 5 && below(0.85) <= 18, "{useful:.2?}");
+    assert!(below(0.7) <= 1 && below(0.85) <= 10, "{useful:.2?}");
+}
+
+#[test]
+fn a_pool_recovers_after_a_test_has_wrongly_removed_its_limit() {
+    for (call_time, timeout, factor, warm_up, seed) in
+        [(5.0, 60.0, 2.0, 500.0, 19), (2.0, 10.0, 4.0, 0.0, 15)]
+    {
+        let (rng, capacity) = (&mut Rng::with_seed(seed), 4.0 / call_time);
+        let end = warm_up + 1_600.0 / capacity;
+        let times = arrivals(rng, &[(0.5 * capacity, warm_up), (factor * capacity, end - warm_up)]);
+        let jobs = times.into_iter().map(|at| {
+            let caller = rng.u64(..50);
+            Job { caller, ..Job::new(at, gamma(rng, call_time), timeout) }
+        });
+
+        let (useful, _) = useful_work(&simulate(&[4], jobs.collect()), 4, end / 2.0..end);
+        assert!(useful > 0.8, "calls of {call_time} s: {useful}");
+    }
 }
 
 /// Returns the calls of several methods, each with its usual time, its calls per second and its pool. The first 15 s have a fifth of the
