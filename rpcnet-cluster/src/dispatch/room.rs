@@ -17,11 +17,12 @@ use super::{
     resilient_call::ResilientCall,
     retry::{Parallel, RetryDecision},
     select::AvailableWorkers,
-    verdict::Cost,
+    verdict::{Cost, Verdict},
 };
 use crate::{
     base::{Instance, is_majority},
     endpoint::Endpoint,
+    health::Ending,
     registry::{Snapshot, Worker},
 };
 
@@ -45,7 +46,7 @@ const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct RoomSearch {
     /// Whether the next attempt waits in the queue of its worker.
     pub(super) waits: bool,
-    /// Since when the call has found only full workers and full connections.
+    /// Since when the call has found only full or overloaded workers, and full connections.
     waiting_since: Option<Instant>,
     /// `None` before the first refusal, so that most calls need no memory for it.
     refused: Option<Box<Refused>>,
@@ -138,12 +139,15 @@ impl RoomSearch {
         self.refused.is_some()
     }
 
-    /// Forgets the refusals after an attempt has failed. Its retry starts at the end of the queue, unless the connection was full.
+    /// Forgets the refusals after an attempt has failed. Its retry starts at the end of the queue, unless the attempt has only waited.
     ///
-    /// A server adds the wait to the timeout of a call. If a late retry expired with its whole timeout, calls with more time would be shed.
-    pub(super) fn handle_failure(&mut self, started_at: Instant, cost: Cost) {
+    /// A server adds the wait to the timeout of a call. If a late retry expired with its whole timeout, calls with more time would be
+    /// shed. If a call that has expired in one queue looked new in the next one, it would start there, too late to finish.
+    pub(super) fn handle_failure(&mut self, started_at: Instant, verdict: Verdict) {
+        let has_waited = verdict.cost == Cost::AtCapacity || verdict.health == Ending::Overloaded;
+
         self.refused = None;
-        self.waiting_since = (cost == Cost::AtCapacity).then_some(self.waiting_since.unwrap_or(started_at));
+        self.waiting_since = has_waited.then_some(self.waiting_since.unwrap_or(started_at));
     }
 
     #[inline]
@@ -340,22 +344,26 @@ impl ResilientCall<'_> {
 
 #[cfg(test)]
 mod tests {
+    use rpcnet::{Executed, Reason};
+
     use super::*;
 
     #[test]
-    fn only_the_time_at_full_connections_outlasts_a_failed_attempt() {
+    fn only_the_time_at_full_connections_and_in_queues_outlasts_a_failed_attempt() {
         let (mut search, start) = (RoomSearch::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
+        let rejected = |reason| Verdict::of(&Status::new(reason, Executed::No, ""));
         assert_eq!(search.waited(at(1)), Duration::ZERO);
 
-        search.handle_failure(at(1), Cost::AtCapacity);
-        search.handle_failure(at(2), Cost::AtCapacity);
+        search.handle_failure(at(1), rejected(Reason::TooManyCalls));
+        search.handle_failure(at(2), rejected(Reason::Overloaded));
         assert_eq!(search.waited(at(3)), Duration::from_secs(2));
 
-        search.handle_failure(at(3), Cost::Budget);
+        search
+            .handle_failure(at(3), Verdict::of(&Status::new(Reason::ConnectionLost, Executed::Unknown, "")));
         assert_eq!(search.waited(at(56)), Duration::ZERO);
 
-        search.handle_failure(at(57), Cost::AtCapacity);
+        search.handle_failure(at(57), rejected(Reason::TooManyCalls));
         assert_eq!(search.waited(at(58)), Duration::from_secs(1));
     }
 
