@@ -92,7 +92,17 @@ fn a_value_that_another_variant_accepts_or_that_is_rounded_is_breaking() {
         [schema!(#[serde(tag = "kind")] enum Target { Id { id: u64 } }), schema!(#[serde(tag = "kind")] enum Target { Id { id: f64 } })],
     );
 
-    for report in edits.iter().map(|new| check(&old, new)).chain([check(&numbers[0], &numbers[1])]) {
+    #[rustfmt::skip]
+    let (mixed, mixed_edits) = (
+        schema!(#[serde(tag = "kind")] enum Target { Full { id: u8, force: bool }, #[serde(untagged)] Id { id: u8 } }),
+        [
+            schema!(#[serde(tag = "kind")] enum Target { Full { id: u8, force: bool, reason: u8 }, #[serde(untagged)] Id { id: u8 } }),
+            schema!(#[serde(tag = "kind")] enum Target { Whole { id: u8, force: bool }, #[serde(untagged)] Id { id: u8 } }),
+        ],
+    );
+
+    let reports = edits.iter().map(|new| check(&old, new)).chain([check(&numbers[0], &numbers[1])]);
+    for report in reports.chain(mixed_edits.iter().map(|new| check(&mixed, new))) {
         assert!(report.is_breaking(), "{report}");
     }
     #[rustfmt::skip]

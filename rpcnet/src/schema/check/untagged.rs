@@ -87,13 +87,23 @@ fn overlap(first: (&ServiceSchema, &Variant), second: (&ServiceSchema, &Variant)
         required.all(|field| written.iter().any(|other| other.name == field.name))
     };
 
-    first.1.is_untagged
-        && second.1.is_untagged
+    can_compete(first.1, second.1)
         && match (values(first), values(second)) {
             (Struct(first), Struct(second)) => accepts(first, second) || accepts(second, first),
             (Several, _) | (_, Several) | (Container | Struct(_), Container | Struct(_)) => true,
             pair => matches!(pair, (Null, Null) | (Boolean, Boolean) | (Number, Number) | (Text, Text)),
         }
+}
+
+/// Returns whether serde can try both variants for one value. An enum with `tag` can end with `untagged` variants.
+fn can_compete(first: &Variant, second: &Variant) -> bool {
+    // The codec refuses a value that would become the `None` of a flattened `Option`.
+    let is_fallback =
+        |variant: &Variant| variant.is_untagged && variant.name.split('.').all(|part| part != "None");
+
+    first.is_untagged && second.is_untagged
+        || is_fallback(first) && second.content.is_some()
+        || is_fallback(second) && first.content.is_some()
 }
 
 fn values<'s>((schema, variant): (&'s ServiceSchema, &'s Variant)) -> Values<'s> {
