@@ -108,6 +108,10 @@ fn a_value_that_another_variant_accepts_or_that_is_rounded_is_breaking() {
     #[rustfmt::skip]
     let repeated = schema!(#[serde(untagged)] enum Target { Id(String), Number(Option<u8>), Name(String) });
     assert_eq!(check(&repeated, &repeated).changes, []);
+
+    #[rustfmt::skip]
+    let wider = schema!(#[serde(tag = "kind")] enum Target { Full { id: u8, force: bool }, #[serde(untagged)] Id { id: u16 } });
+    assert!(!check(&mixed, &wider).is_breaking(), "{}", check(&mixed, &wider));
     assert!(!check(&old, &extended).is_breaking(), "{}", check(&old, &extended));
 }
 

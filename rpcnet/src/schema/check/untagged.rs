@@ -6,7 +6,7 @@ use crate::schema::{Change, Definition, Field, Presence, ServiceSchema, Type, Va
 impl Comparison<'_> {
     /// Adds a change after which a value can arrive as another variant.
     pub(super) fn add_other_variant(&mut self, at: &str, change: &str) -> &mut Change {
-        let advice = "add a new method with an enum that has a `tag`";
+        let advice = "add a new method with an enum whose variants all have a `tag`";
         self.add_changed_value(
             at,
             format!("{change}, so a value can arrive as another variant of an `untagged` enum; {advice}"),
@@ -95,15 +95,12 @@ fn overlap(first: (&ServiceSchema, &Variant), second: (&ServiceSchema, &Variant)
         }
 }
 
-/// Returns whether serde can try both variants for one value. An enum with `tag` can end with `untagged` variants.
-fn can_compete(first: &Variant, second: &Variant) -> bool {
-    // The codec refuses a value that would become the `None` of a flattened `Option`.
-    let is_fallback =
-        |variant: &Variant| variant.is_untagged && variant.name.split('.').all(|part| part != "None");
+/// Returns whether serde can try `other` for a value of `own`. An enum with `tag` can end with `untagged` variants.
+fn can_compete(own: &Variant, other: &Variant) -> bool {
+    // The codec refuses a value with a tag that would become the `None` of a flattened `Option`.
+    let is_none = other.name.split('.').any(|part| part == "None");
 
-    first.is_untagged && second.is_untagged
-        || is_fallback(first) && second.content.is_some()
-        || is_fallback(second) && first.content.is_some()
+    other.is_untagged && (own.is_untagged || own.content.is_some() && !is_none)
 }
 
 fn values<'s>((schema, variant): (&'s ServiceSchema, &'s Variant)) -> Values<'s> {
