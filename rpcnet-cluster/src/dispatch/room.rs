@@ -22,7 +22,6 @@ use super::{
 use crate::{
     base::{Instance, is_majority},
     endpoint::Endpoint,
-    health::Ending,
     registry::{Snapshot, Worker},
 };
 
@@ -144,10 +143,13 @@ impl RoomSearch {
     /// A server adds the wait to the timeout of a call. If a late retry expired with its whole timeout, calls with more time would be
     /// shed. If a call that has expired in one queue looked new in the next one, it would start there, too late to finish.
     pub(super) fn handle_failure(&mut self, started_at: Instant, verdict: Verdict) {
-        let has_waited = verdict.cost == Cost::AtCapacity || verdict.health == Ending::Overloaded;
-
         self.refused = None;
-        self.waiting_since = has_waited.then_some(self.waiting_since.unwrap_or(started_at));
+
+        if verdict.cost == Cost::AtCapacity || verdict.is_overload {
+            self.waiting_since.get_or_insert(started_at);
+        } else if verdict.cost != Cost::Unsent {
+            self.waiting_since = None;
+        }
     }
 
     #[inline]
@@ -357,6 +359,7 @@ mod tests {
 
         search.handle_failure(at(1), rejected(Reason::TooManyCalls));
         search.handle_failure(at(2), rejected(Reason::Overloaded));
+        search.handle_failure(at(2), rejected(Reason::Draining));
         assert_eq!(search.waited(at(3)), Duration::from_secs(2));
 
         search
