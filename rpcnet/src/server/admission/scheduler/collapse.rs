@@ -23,8 +23,9 @@ pub(super) struct Collapse {
     timeouts: usize,
     /// The concurrency up to which recent calls have passed most of the calls before them.
     passing_concurrency: f64,
-    /// The number of further calls that must return before the removal of a limit counts as right.
+    /// The number of further calls that must return before the removal of a limit counts as right, and their duration at that time.
     calls_after_limit: usize,
+    seconds_after_limit: f64,
 }
 
 /// The line of calls just before a collapse.
@@ -57,8 +58,8 @@ impl Collapse {
     }
 
     /// Records that a test has found a limit useless, and that this many calls can run now. The test can have been wrong.
-    pub(super) fn handle_limit_removed(&mut self, calls: usize) {
-        self.calls_after_limit = 4 * calls.max(32);
+    pub(super) fn handle_limit_removed(&mut self, calls: usize, usual: Times) {
+        (self.calls_after_limit, self.seconds_after_limit) = (4 * calls.max(32), usual.mean);
     }
 
     /// Returns the line if the method has collapsed.
@@ -108,9 +109,10 @@ impl Collapse {
         let is_total = self.timeouts >= Self::TOTAL_TIMEOUTS_MIN.max(call.concurrency);
         let is_new = self.returned.count < Self::NEW_CALLS;
         let is_timeout_long = SLOWDOWN_MAX * best.mean < call.seconds;
+        let has_slowed_after_limit =
+            self.calls_after_limit > 0 && self.last.seconds > Self::GROWTH_MIN * self.seconds_after_limit;
 
-        is_total && self.calls_after_limit > 0
-            || self.has_line_grown() && (is_timeout_long || is_total && is_new)
+        is_total && has_slowed_after_limit || self.has_line_grown() && (is_timeout_long || is_total && is_new)
     }
 
     /// Returns whether the last call that has returned was at the end of a growing line.

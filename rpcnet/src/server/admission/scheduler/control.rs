@@ -31,8 +31,8 @@ pub(super) struct Control {
     steady_rounds: u32,
     /// The number of rounds since a call has reached the limit.
     calm_rounds: u32,
-    /// One bit for each of the last calls: those that have timed out, and those of them whose timeout counts.
-    all_timeouts: u8,
+    history: History,
+    /// One bit for each of the last calls, which is set for a timeout that counts.
     recent_timeouts: u8,
     /// The number of calls that have started under this limit, in the current series of timeouts.
     timeouts: usize,
@@ -65,6 +65,33 @@ struct Round {
     call_seconds: f64,
     weighted_call_seconds: f64,
     was_full: bool,
+}
+
+/// How the last calls have ended.
+#[derive(Debug, Default)]
+struct History {
+    /// One bit per call.
+    timeouts: u8,
+    /// The longest duration of a call that has timed out, and the duration of the last call that has returned.
+    timeout_seconds: f64,
+    returned_seconds: f64,
+}
+
+impl History {
+    fn add(&mut self, call: EndedCall) {
+        self.timeouts = self.timeouts << 1 | u8::from(call.has_timed_out);
+
+        if call.has_timed_out {
+            self.timeout_seconds = self.timeout_seconds.max(call.seconds);
+        } else {
+            self.returned_seconds = call.seconds;
+        }
+    }
+
+    /// Returns whether nearly all calls time out. One impatient caller does not count, if another one has had more time.
+    fn are_all_lost(&self) -> bool {
+        self.timeouts.count_zeros() <= 1 && self.returned_seconds <= self.timeout_seconds
+    }
 }
 
 /// The effect of an ended call.
@@ -102,7 +129,7 @@ impl Control {
             limit_set_at: now,
             steady_rounds: 0,
             calm_rounds: 0,
-            all_timeouts: 0,
+            history: History::default(),
             recent_timeouts: 0,
             timeouts: 0,
         };
@@ -176,9 +203,10 @@ impl Control {
             test.earlier_running = test.earlier_running.saturating_sub(1);
         }
 
+        self.history.add(call);
+
         // A short timeout shows nothing about the method, unless hardly any call returns.
-        self.all_timeouts = self.all_timeouts << 1 | u8::from(call.has_timed_out);
-        let slowdown_min = if self.all_timeouts.count_zeros() <= 1 { 1.0 } else { 2.0 * SLOWDOWN_MAX };
+        let slowdown_min = if self.history.are_all_lost() { 1.0 } else { 2.0 * SLOWDOWN_MAX };
         let has_timed_out = call.has_timed_out && call.seconds > slowdown_min * self.usual_seconds();
         self.recent_timeouts = self.recent_timeouts << 1 | u8::from(has_timed_out);
 

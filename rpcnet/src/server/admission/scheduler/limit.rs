@@ -233,6 +233,7 @@ impl Limit {
     pub(super) fn accept_slowdown(
         &mut self,
         now: Instant,
+        change: Change,
         recent: Times,
         (running, demand): (usize, usize),
         shed_timeout: Option<Duration>,
@@ -244,7 +245,9 @@ impl Limit {
             State::Watching(_) => (recent, running + 1, demand),
         };
         let limit = 2 * demand.max(concurrency);
-        self.collapse.handle_limit_removed(limit);
+        if change == Change::Slower {
+            self.collapse.handle_limit_removed(limit, usual);
+        }
         self.curve = Curve::starting_with(concurrency, Times { count: 4.0, ..usual });
 
         // Calls that take much of their timeout have waited for the work of calls that have timed out.

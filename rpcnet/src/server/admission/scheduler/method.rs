@@ -81,7 +81,7 @@ impl Method {
     #[cold]
     pub(super) fn accept_slowdown(&mut self, now: Instant, change: Change, demand: usize) {
         let shed_timeout = self.queue.shed_timeout().filter(|_| change == Change::Slower);
-        self.limit.accept_slowdown(now, self.recent, (self.counts.running, demand), shed_timeout);
+        self.limit.accept_slowdown(now, change, self.recent, (self.counts.running, demand), shed_timeout);
 
         if self.queue.len() > 0 {
             self.limit.handle_held(now, self.queue.time_left(now));

@@ -49,6 +49,13 @@ pub(super) struct Ceilings {
     pub(super) hanging_max: usize,
 }
 
+impl Ceilings {
+    /// Returns whether these are about all calls that one connection can have, which is twice `hanging_max`. A few are on their way.
+    fn fills_connection(self, calls: usize) -> bool {
+        calls + self.hanging_max / 32 >= 2 * self.hanging_max
+    }
+}
+
 /// The running and waiting calls of a server.
 #[derive(Debug)]
 pub(super) struct Scheduler {

@@ -217,6 +217,11 @@ impl Queue {
         }
     }
 
+    /// Records that one flow has as many calls as a connection permits.
+    pub(super) fn handle_connection_full(&mut self) {
+        self.trend.handle_connection_full();
+    }
+
     fn is_shedding(&self) -> bool {
         self.overload.as_ref().is_some_and(|overload| !overload.is_paused())
     }

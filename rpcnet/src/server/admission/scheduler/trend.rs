@@ -16,14 +16,20 @@ pub(super) struct Trend {
     /// The highest length at any start.
     len_peak: usize,
     looked_at: Option<Instant>,
-    /// The longest timeout of a call that has waited.
+    /// The longest timeout of the calls that have arrived since the last look.
     timeout_max: Duration,
     is_growing: bool,
+    /// For how many more starts the last growth can count: as many as calls were waiting.
+    held_starts: usize,
+    /// For how many more starts a connection counts as full.
+    full_starts: u32,
 }
 
 impl Trend {
     /// The number of starts between two looks at the length. An overload of 20 % then adds more calls than chance does.
     const STARTS: u32 = 128;
+    /// The number of starts for which a connection counts as full. Calls that move between servers leave it briefly.
+    const FULL_STARTS: u32 = 4 * Self::STARTS;
 
     pub(super) fn is_growing(&self) -> bool {
         self.is_growing
@@ -37,10 +43,17 @@ impl Trend {
         self.overflows += 1;
     }
 
+    pub(super) fn handle_connection_full(&mut self) {
+        self.full_starts = Self::FULL_STARTS;
+    }
+
     pub(super) fn handle_started(&mut self, now: Instant, queued: usize) {
         let len = queued + self.overflows;
         self.starts = self.starts.wrapping_add(1);
         self.len_peak = self.len_peak.max(len);
+
+        self.full_starts = self.full_starts.saturating_sub(1);
+        self.held_starts = self.held_starts.saturating_sub(1);
 
         if !self.starts.is_multiple_of(Self::STARTS) {
             return;
@@ -52,12 +65,20 @@ impl Trend {
 
         let has_passed_peak = len + Self::STARTS as usize / 4 < self.len_peak;
         let has_grown = len > self.len_max + 4 && !has_passed_peak;
+        if has_grown {
+            self.held_starts = queued;
+        }
 
-        // A queue stops growing when the connections are full. Oldest first is of no use if no new call would then start in time.
+        // A queue stops growing when its connection is full. Further calls then wait in their client.
+        let may_grow_in_client = self.held_starts > 0 && self.full_starts > 0;
+
+        // Oldest first is of no use if no new call would start in time.
         let interval = now.saturating_duration_since(looked_at) / Self::STARTS;
-        let is_too_long = interval.as_secs_f64() * queued as f64 > self.timeout_max.as_secs_f64();
+        let timeout = std::mem::take(&mut self.timeout_max);
+        let is_too_long =
+            !timeout.is_zero() && interval.as_secs_f64() * queued as f64 > timeout.as_secs_f64();
 
-        self.is_growing = has_grown || self.is_growing && is_too_long;
+        self.is_growing = has_grown || self.is_growing && (may_grow_in_client || is_too_long);
         self.len_max = self.len_max.max(len);
     }
 }

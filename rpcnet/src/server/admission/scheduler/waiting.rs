@@ -23,6 +23,9 @@ impl Scheduler {
                 .limit
                 .handle_held(now, call.deadline.map(|deadline| deadline.saturating_duration_since(now)));
             state.queue.push(now, ticket, call, call_time);
+            if self.ceilings.fills_connection(state.counts.running + state.queue.flow_len(&call)) {
+                state.queue.handle_connection_full();
+            }
 
             self.queued += 1;
             self.waiting.insert(method);

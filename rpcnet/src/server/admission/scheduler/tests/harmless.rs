@@ -138,3 +138,40 @@ fn a_common_limit_rises_for_methods_that_have_become_slower_for_good() {
     }
     assert_eq!(losses, [0; 16]);
 }
+
+/// Returns calls that overload pool 0 for 120 s, so that their method has a limit. They take 1 s.
+fn overload(rng: &mut Rng) -> Vec<Job> {
+    let times = arrivals(rng, &[(2.0, 60.0), (12.0, 60.0)]);
+    times.into_iter().map(|at| Job { at, ..job(2, gamma(rng, 1.0), 10.0) }).collect()
+}
+
+#[test]
+fn an_impatient_caller_does_not_lower_a_limit_for_another_one() {
+    let losses = [0, 1, 2, 3].map(|seed| {
+        let roomy = |job| Job { pool: 1, ..job };
+        let mut jobs = overload(&mut Rng::with_seed(seed));
+        jobs.extend(evenly(600, 140.0..340.0, roomy(job(1, 2.0, 1.5))));
+        jobs.extend(evenly(30, 140.0..340.0, roomy(job(0, 2.0, 30.0))));
+
+        let jobs = simulate(&[4, ROOMY], jobs);
+        jobs.iter().filter(|job| job.at > 170.0 && !job.has_started).count()
+    });
+    assert_eq!(losses, [0; 4]);
+}
+
+#[test]
+fn a_provider_that_hangs_once_after_a_limit_was_removed_causes_no_limit() {
+    let losses = [0, 1, 2, 3].map(|seed| {
+        let work = |at| if (200.0..211.0).contains(&at) { 11.0 } else { 6.0 };
+        let mut jobs = overload(&mut Rng::with_seed(seed));
+        jobs.extend(evenly(1_000, 120.0..320.0, job(0, 0.0, 10.0)).map(|job| Job {
+            pool: 1,
+            work: work(job.at),
+            ..job
+        }));
+
+        let jobs = simulate(&[4, ROOMY], jobs);
+        jobs.iter().filter(|job| job.at > 212.0 && job.latency.is_none()).count()
+    });
+    assert_eq!(losses, [0; 4]);
+}

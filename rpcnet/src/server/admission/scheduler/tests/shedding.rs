@@ -100,21 +100,30 @@ fn a_lasting_overload_keeps_the_queue_short_for_all_of_its_callers() {
 }
 
 #[test]
-fn a_queue_that_has_stopped_growing_stays_newest_first_only_if_no_call_could_wait_for_all_others() {
-    let is_growing = |timeout: Option<u64>| {
+fn a_queue_that_has_stopped_growing_stays_newest_first_at_a_full_connection_or_if_no_call_could_wait_for_all_others()
+ {
+    let is_growing = |timeout: Option<u64>, is_full: bool, count: u16| {
         let (mut trend, started_at) = (Trend::default(), Instant::now());
-        trend.handle_queued(Some(Duration::from_secs(1)));
-        trend.handle_queued(timeout.map(Duration::from_secs));
+        trend.handle_queued(None);
 
-        // The queue ends at 4000 calls, which take 4 s.
-        for starts in 0..2_000_u16 {
-            let now = started_at + Duration::from_millis(starts.into());
-            trend.handle_started(now, usize::from(4 * starts).min(4_000));
+        // The queue grows to 4000 calls, which take 4 s.
+        for starts in 0..count {
+            if is_full {
+                trend.handle_connection_full();
+            }
+
+            let len = usize::from(4 * starts).min(4_000);
+            trend.handle_queued(timeout.map(Duration::from_secs));
+            trend.handle_started(started_at + Duration::from_millis(starts.into()), len);
         }
         trend.is_growing()
     };
 
-    assert_eq!([Some(3), Some(5), None].map(is_growing), [true, false, false]);
+    assert_eq!([2_000, 6_000].map(|count| is_growing(None, true, count)), [true, false]);
+    assert_eq!(
+        [Some(3), Some(5), None].map(|timeout| is_growing(timeout, false, 2_000)),
+        [true, false, false]
+    );
 }
 
 #[test]
