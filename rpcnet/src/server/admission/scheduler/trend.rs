@@ -19,6 +19,7 @@ pub(super) struct Trend {
     /// The longest timeout of the calls that have arrived since the last look.
     timeout_max: Duration,
     is_growing: bool,
+    grown_at: Option<Instant>,
     /// For how many more starts the last growth can count: as many as calls were waiting.
     held_starts: usize,
     /// For how many more starts a connection counts as full.
@@ -30,6 +31,9 @@ impl Trend {
     const STARTS: u32 = 128;
     /// The number of starts for which a connection counts as full. Calls that move between servers leave it briefly.
     const FULL_STARTS: u32 = 4 * Self::STARTS;
+    /// The growth can pause for an eighth of the timeout, and at most for this time. The oldest calls wait that much longer.
+    const PAUSES_PER_TIMEOUT: u32 = 8;
+    const PAUSE_MAX: Duration = Duration::from_secs(2);
 
     pub(super) fn is_growing(&self) -> bool {
         self.is_growing
@@ -66,7 +70,7 @@ impl Trend {
         let has_passed_peak = len + Self::STARTS as usize / 4 < self.len_peak;
         let has_grown = len > self.len_max + 4 && !has_passed_peak;
         if has_grown {
-            self.held_starts = queued;
+            (self.grown_at, self.held_starts) = (Some(now), queued);
         }
 
         // A queue stops growing when its connection is full. Further calls then wait in their client.
@@ -78,7 +82,11 @@ impl Trend {
         let is_too_long =
             !timeout.is_zero() && interval.as_secs_f64() * queued as f64 > timeout.as_secs_f64();
 
-        self.is_growing = has_grown || self.is_growing && (may_grow_in_client || is_too_long);
+        // With short calls, the looks are so frequent that calls which move between servers hide a slow growth.
+        let pause_max = (timeout / Self::PAUSES_PER_TIMEOUT).min(Self::PAUSE_MAX);
+        let is_pause = self.grown_at.is_some_and(|at| now.saturating_duration_since(at) < pause_max);
+
+        self.is_growing = has_grown || self.is_growing && (is_pause || may_grow_in_client || is_too_long);
         self.len_max = self.len_max.max(len);
     }
 }

@@ -119,9 +119,10 @@ fn a_queue_that_has_stopped_growing_stays_newest_first_at_a_full_connection_or_i
         trend.is_growing()
     };
 
-    assert_eq!([2_000, 6_000].map(|count| is_growing(None, true, count)), [true, false]);
+    assert_eq!([1_800, 2_200].map(|count| is_growing(Some(8), false, count)), [true, false]);
+    assert_eq!([4_000, 6_000].map(|count| is_growing(None, true, count)), [true, false]);
     assert_eq!(
-        [Some(3), Some(5), None].map(|timeout| is_growing(timeout, false, 2_000)),
+        [Some(3), Some(5), None].map(|timeout| is_growing(timeout, false, 4_000)),
         [true, false, false]
     );
 }
