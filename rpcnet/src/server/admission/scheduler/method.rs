@@ -24,6 +24,7 @@ pub(super) struct Method {
     pub(super) counts: Counts,
     /// The running handlers whose callers have given up.
     pub(super) abandoned: usize,
+    /// The handlers that have ended. Recorded responses do not count, because they would raise the measured throughput.
     pub(super) ended: usize,
     /// The time for which recent calls have kept others waiting. With slots, this includes their streams.
     pub(super) recent: Times,

@@ -132,10 +132,10 @@ impl Scheduler {
         let method = &mut self.methods[run.method];
         method.limit.count(now, method.counts.running);
         method.counts.running -= 1;
-        method.ended = method.ended.wrapping_add(1);
         self.running -= 1;
 
         let has_run = ending != Ending::Unused;
+        method.ended = method.ended.wrapping_add(has_run.into());
         if method.member.is_some() {
             self.handle_common_ended(now, run.method, has_run.then_some(run.started_at));
         }

@@ -69,6 +69,18 @@ fn an_overloaded_pool_stays_useful_and_fast() {
     }
 }
 
+#[test]
+fn repeats_of_recorded_calls_have_no_effect_on_the_limit() {
+    let rng = &mut Rng::with_seed(0);
+    let times = arrivals(rng, &[(2.0, 20.0), (10.0, 120.0)]);
+    let jobs: Vec<_> = times.into_iter().map(|at| Job::new(at, gamma(rng, 0.2), 10.0)).collect();
+    let repeats = jobs.iter().flat_map(|job| [Job::new(job.at + 0.001, 0.0, 10.0); 3]);
+
+    let [alone, with_repeats] = [jobs.clone(), jobs.iter().copied().chain(repeats).collect()]
+        .map(|jobs| useful_work(&simulate(&[1], jobs), 1, 20.0..140.0).0);
+    assert!(alone > 0.95 && (alone - with_repeats).abs() < 0.001, "{alone}, {with_repeats}");
+}
+
 /// The automatic limit has too few calls to be reliable here, so the test bounds the share of the runs that it misses.
 #[test]
 fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start() {

@@ -144,6 +144,12 @@ impl Model {
 
     fn handle(&mut self, now: Instant, event: &Event) {
         match *event {
+            Event::Arrival(index) if self.jobs[index].work == 0.0 => {
+                // A repeat of a recorded call takes a free place for a moment, and never waits.
+                if let Some(run) = self.scheduler.try_start(now, self.jobs[index].method) {
+                    self.end(now, run, Ending::Unused);
+                }
+            }
             Event::Arrival(index) => {
                 let Job { at, timeout, caller, priority, method, .. } = self.jobs[index];
                 let deadline = Some(self.time(at + timeout));
