@@ -44,7 +44,7 @@ pub struct MethodLoad {
     pub method: MethodName,
     /// The number of its [slots](crate::ServerBuilder::slots), or the limit that the server has found. `None` while it needs none.
     pub limit: Option<usize>,
-    /// The number of running calls.
+    /// The number of running calls. With slots, this includes those whose response stream still holds one.
     pub running: usize,
     /// The number of calls in the queue.
     pub queued: usize,

@@ -22,6 +22,8 @@ pub(super) struct Method {
     pub(super) has_left: [bool; CommonLimit::COUNT_MAX],
     pub(super) queue: Queue,
     pub(super) counts: Counts,
+    /// The slots that its handlers and response streams hold.
+    pub(super) held_slots: usize,
     /// The running handlers whose callers have given up.
     pub(super) abandoned: usize,
     /// The handlers that have ended. Recorded responses do not count, because they would raise the measured throughput.
@@ -51,6 +53,7 @@ impl Method {
             has_left: Default::default(),
             queue: Queue::default(),
             counts: Counts::default(),
+            held_slots: 0,
             abandoned: 0,
             ended: 0,
             recent: Times::default(),

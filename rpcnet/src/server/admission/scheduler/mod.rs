@@ -156,6 +156,7 @@ impl Scheduler {
         let Gate::Slots(slots) = method.gate else { return };
 
         self.slots[slots].used -= 1;
+        method.held_slots -= 1;
         if ending != Ending::Unused {
             method.recent.add(now.saturating_duration_since(run.started_at).as_secs_f64(), RECENT_CALLS);
         }
@@ -184,7 +185,8 @@ impl Scheduler {
                 [method.limit.found(), common].into_iter().flatten().min()
             }
         };
-        (method.counts, method.queue.len(), limit)
+        let running = method.counts.running.max(method.held_slots);
+        (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
     /// Returns the time in which any call was waiting.
@@ -249,6 +251,7 @@ impl Scheduler {
         self.running += 1;
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
+            method.held_slots += 1;
         }
         if let Some(common) = method.member.as_ref().and_then(|member| self.commons[member.group].as_mut()) {
             common.running += 1;

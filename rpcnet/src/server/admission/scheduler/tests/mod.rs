@@ -383,3 +383,17 @@ fn a_burst_at_one_provider_does_not_keep_later_calls_from_another() {
         .filter(|job| (10.5..12.5).contains(&job.at) && job.latency.is_none_or(|latency| latency > 1.0));
     assert_eq!(slow.count(), 0);
 }
+
+#[test]
+fn a_stream_that_holds_a_slot_counts_as_running() {
+    let (mut scheduler, now) = (Scheduler::new(model::DEFAULTS), Instant::now());
+    let slots = scheduler.add_slots(2);
+    let method = scheduler.add_method(Gate::Slots(slots));
+    let run = scheduler.try_start(now, method).unwrap();
+
+    scheduler.handle_ended(now, run, Ending::Finished);
+    assert_eq!(scheduler.method_load(method).0.running, 1);
+
+    scheduler.handle_released(now, run, Ending::Finished);
+    assert_eq!(scheduler.method_load(method).0.running, 0);
+}
