@@ -93,6 +93,17 @@ fn a_worker_that_sheds_calls_is_reported_with_its_limit() {
 }
 
 #[test]
+fn a_long_queue_is_a_problem_before_any_call_has_failed() {
+    let kinds_of = |(limit, queued)| {
+        let queue = QueueStatus { limit: Some(limit), queued, ..QueueStatus::default() };
+        let server =
+            ServerStatus { queues: [("Orders/get".to_owned(), queue)].into(), ..ServerStatus::default() };
+        diagnose(&Evidence { server: Some(server), ..Evidence::default() }).len()
+    };
+    assert_eq!([(2, 120), (2, 7), (100, 120)].map(kinds_of), [1, 0, 0]);
+}
+
+#[test]
 fn a_status_can_lack_the_queues_and_have_unknown_fields() {
     let json = r#"{"methods":{},"calls":{},"running":3,"queued":0,"is_store_failing":false,"later":1}"#;
     let status: ServerStatus = rpcnet::Codec::Json.decode(json.as_bytes()).unwrap();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use rpcnet::{Identity, metrics::OTHER_METHOD, transport::IdentityPattern};
 
 use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients};
+use crate::status::QueueStatus;
 
 /// The share of failed calls from which a method counts as failing. It is the threshold of the alert in `deploy/alerts.yml`.
 const FAILED_SHARE_MIN: f64 = 0.05;
@@ -17,6 +18,11 @@ const APP_ERROR_SHARE_MAX: f64 = 0.5;
 
 /// The remaining validity below which a certificate is a problem. A week leaves time to renew it by hand.
 const CERTIFICATE_SECONDS_MIN: i64 = 7 * 86_400;
+
+/// The number of waiting calls from which a queue is long, if that is also twice the limit. Shorter queues are normal at a high load.
+const QUEUED_CALLS_MIN: usize = 8;
+
+const OVERLOAD_FIX: &str = "add workers, or add capacity to what the handler waits for";
 
 const SERVICE_FIX: &str = "add its services to its server: `.service(OrdersServer::new(…))`";
 
@@ -40,6 +46,9 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
     }
 
     if let Some(server) = &evidence.server {
+        if problems.is_empty() {
+            problems.extend(server.queues.iter().filter_map(|(method, queue)| long_queue(method, queue)));
+        }
         problems.extend(access_problems(server, evidence));
         problems.extend(server.is_store_failing.then(|| {
             Problem::error(
@@ -119,6 +128,14 @@ fn access_problems(server: &ServerStatus, evidence: &Evidence) -> Vec<Problem> {
     own.map(|identity| problem(identity, identity)).collect()
 }
 
+/// Reports an overload before its first calls have failed, which takes about one timeout.
+fn long_queue(method: &str, queue: &QueueStatus) -> Option<Problem> {
+    let limit = queue.limit.filter(|limit| queue.queued >= QUEUED_CALLS_MIN.max(limit.saturating_mul(2)))?;
+    let text =
+        format!("is full: {} calls to {method} wait, of which it runs at most {limit} at once", queue.queued);
+    Some(Problem::warning("long_queue", text, OVERLOAD_FIX))
+}
+
 fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Option<Problem> {
     // Clients cancel the slower attempt of each hedged call.
     let failures = || calls.failures.iter().filter(|(outcome, _)| *outcome != "CANCELLED");
@@ -141,8 +158,7 @@ fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Opt
             "is overloaded: it fails {:.0} % of the calls to {method}, of which it runs at most {limit} at once",
             share * 100.0
         );
-        let fix = "add workers, or add capacity to what the handler waits for";
-        return Some(Problem::error("failing_calls", text, fix));
+        return Some(Problem::error("failing_calls", text, OVERLOAD_FIX));
     }
 
     let fix = match outcome.as_str() {
