@@ -183,6 +183,22 @@ async fn a_caller_finds_the_workers_that_its_first_address_has_lost_before_it_di
     calls.assert_move_to(&[2, 3]).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_caller_finds_a_worker_that_was_still_starting_when_its_first_address_died() {
+    let network = TestNetwork::new();
+    let _first = start_worker(&network, 1, 1).await;
+    let starting = bind_worker(&network, 2, 2).await;
+    sleep(Duration::from_secs(10)).await;
+
+    let client = network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap();
+    network.0.kill(TestNetwork::ip(1));
+    sleep(Duration::from_secs(20)).await;
+
+    let _second = RunningApp::start(starting).await;
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(SearchClient::new(client).index().await.unwrap(), 2);
+}
+
 /// Starts a worker without the feed, as those of release 0.2.1 are.
 async fn start_earlier_worker(network: &TestNetwork, host: u8) -> ClusterMembership {
     let (ip, memory) = (TestNetwork::ip(host), network.0.host(TestNetwork::ip(host)));

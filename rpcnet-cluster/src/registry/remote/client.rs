@@ -152,8 +152,10 @@ impl Follower {
         }
     }
 
-    /// Returns some workers with their addresses, except the one whose feed has just ended. If the last list has none, and the
-    /// addresses were tried, returns one that has failed.
+    /// Returns some workers with their addresses, except the one whose feed has just ended. The last one is tried first.
+    ///
+    /// After a round without success, they include one that was starting or suspected, and one that has failed. The list is outdated, and
+    /// these can be the only ones that run.
     fn pick_workers(&self, ended: &Address) -> Vec<(Address, Option<Node>)> {
         let pick = |nodes: Vec<&Node>, count| {
             let workers =
@@ -166,10 +168,15 @@ impl Follower {
             )
         };
 
-        match pick(self.applier.running_nodes().collect(), self.workers_per_round) {
-            running if self.is_fresh || !running.is_empty() => running,
-            _ => pick(self.failed_workers.iter().collect(), self.workers_per_round.min(1)),
+        let running = pick(self.applier.running_nodes().collect(), self.workers_per_round);
+        if self.is_fresh {
+            return running;
         }
+
+        let count = self.workers_per_round.min(1);
+        let failed = pick(self.failed_workers.iter().collect(), count);
+        let others = pick(self.applier.other_nodes().collect(), count);
+        [failed, others, running].concat()
     }
 
     async fn wait_until_urgent(&self) {

@@ -66,8 +66,19 @@ impl DeltaApplier {
 
     /// Returns the nodes that are not suspected, starting or draining.
     pub(super) fn running_nodes(&self) -> impl Iterator<Item = &Node> {
-        let trusted = self.nodes.values().filter(|entry| !entry.suspected);
-        trusted.map(|entry| &entry.node).filter(|node| node.tag(DRAINING_TAG).is_none())
+        self.nodes_by_state(true)
+    }
+
+    /// Returns the nodes that are suspected, starting or draining.
+    pub(super) fn other_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes_by_state(false)
+    }
+
+    fn nodes_by_state(&self, is_running: bool) -> impl Iterator<Item = &Node> {
+        let entries = self.nodes.values();
+        let selected = entries
+            .filter(move |entry| is_running == (!entry.suspected && entry.node.tag(DRAINING_TAG).is_none()));
+        selected.map(|entry| &entry.node)
     }
 
     /// Returns whether the snapshot of the followed node is complete.
