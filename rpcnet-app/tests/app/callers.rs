@@ -199,6 +199,24 @@ async fn a_caller_finds_a_worker_that_was_still_starting_when_its_first_address_
     assert_eq!(SearchClient::new(client).index().await.unwrap(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_layer_that_lets_only_reads_pass_does_not_open_the_feed() {
+    let only_reads = rpcnet::layer::AuthorizeLayer::new(|call| {
+        if call.descriptor().is_some_and(|method| method.idempotency == rpcnet::Idempotency::Read) {
+            return Ok(());
+        }
+        Err(rpcnet::Status::new(Reason::Unauthenticated, rpcnet::Executed::No, "a token is required"))
+    });
+
+    let network = TestNetwork::new();
+    let settings = network.app(1, &[]).with_server(|server| server.layer(only_reads));
+    let app = settings.bind().await.unwrap().service(SearchServer::new(Indexer(1)));
+    let _worker = RunningApp::start(app).await;
+
+    let error = network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap_err();
+    assert!(error.to_string().contains("a token is required"), "{error}");
+}
+
 /// Starts a worker without the feed, as those of release 0.2.1 are.
 async fn start_earlier_worker(network: &TestNetwork, host: u8) -> ClusterMembership {
     let (ip, memory) = (TestNetwork::ip(host), network.0.host(TestNetwork::ip(host)));

@@ -67,14 +67,15 @@ impl ServerRequest {
         &self.route.name
     }
 
-    /// Returns the description of the method, or `None` for an untyped handler.
+    /// Returns the description of the method, or `None` for an untyped handler and for the methods `rpcnet/*`.
     pub fn descriptor(&self) -> Option<&'static MethodDescriptor> {
-        self.route.method.map(|method| method.descriptor)
+        // A layer that lets anonymous clients read must not open the list of members to them.
+        self.route.method.filter(|_| !self.route.name.starts_with("rpcnet/")).map(|method| method.descriptor)
     }
 
     /// Returns the directions in which the method streams.
     pub fn kind(&self) -> CallKind {
-        self.descriptor().map(|method| method.kind).unwrap_or_default()
+        self.route.method.map(|method| method.descriptor.kind).unwrap_or_default()
     }
 
     /// Returns the context of the call: the caller, the deadline, the metadata and the trace.
