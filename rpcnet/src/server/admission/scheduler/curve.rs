@@ -197,10 +197,10 @@ impl Curve {
         (calls - calls.sqrt()) / seconds.max(SECONDS_MIN)
     }
 
-    /// Returns the highest number of calls per second that any level has reached.
-    pub(super) fn throughput_max(&self) -> f64 {
-        let sampled = self.levels.iter().filter(|level| level.times.count > 0.0);
-        sampled.map(|level| level.point().throughput()).fold(0.0, f64::max)
+    /// Returns the highest number of calls per second that any level has reached. Calls that were faster than usual were so by chance.
+    pub(super) fn throughput_max(&self, usual: Times) -> f64 {
+        let points = self.levels.iter().filter(|level| level.times.count > 0.0).map(|level| level.point());
+        points.map(|point| point.concurrency / point.seconds.max(usual.mean)).fold(0.0, f64::max)
     }
 
     /// Returns the point of a level if its calls are slower than usual, and the duration has risen with each of the last two levels.

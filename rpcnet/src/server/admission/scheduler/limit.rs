@@ -372,7 +372,7 @@ impl Watch {
 
         if let Some(usual) = self.usual {
             let seconds = SURGE_SECONDS.max(SURGE_CALL_TIMES * usual.mean.max(SECONDS_MIN));
-            self.surge = self.surge_min.max((curve.throughput_max() * seconds) as usize);
+            self.surge = self.surge_min.max((curve.throughput_max(usual) * seconds) as usize);
         }
     }
 }

@@ -397,3 +397,20 @@ fn a_stream_that_holds_a_slot_counts_as_running() {
     scheduler.handle_released(now, run, Ending::Finished);
     assert_eq!(scheduler.method_load(method).0.running, 0);
 }
+
+#[test]
+fn a_few_fast_calls_do_not_let_a_burst_into_the_handlers() {
+    let started = Vec::from_iter((0..16).map(|seed| {
+        let rng = &mut Rng::with_seed(seed);
+        let times = arrivals(rng, &[(16.0, 10.0), (200_000.0, 0.01)]);
+        let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, 0.05), 10.0)).collect();
+
+        simulate(&[4], jobs)
+            .iter()
+            .filter(|job| job.at > 10.0 && job.has_started && job.waited == 0.0)
+            .count()
+    }));
+
+    // The pool serves 800 calls per timeout. Later ones must stay in the queue, from which they can move to other workers.
+    assert!(started.iter().all(|count| *count < 640), "{started:?}");
+}
