@@ -31,7 +31,7 @@ pub(crate) struct AccessPolicy {
     pub(crate) read_only_token: Option<&'static str>,
 }
 
-/// What a client can read about the process and its cluster.
+/// The data about the process and its cluster that a client can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Insight {
     None,

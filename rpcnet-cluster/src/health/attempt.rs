@@ -1,4 +1,4 @@
-//! What the health of a method knows about one attempt.
+//! The start and the result of one attempt, as inputs of the health of a method.
 
 use std::time::Instant;
 

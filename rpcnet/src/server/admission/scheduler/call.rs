@@ -1,4 +1,4 @@
-//! What the scheduler knows about a call, from its arrival to its end.
+//! The state of a call in the scheduler, from its arrival to its end.
 
 use std::time::{Duration, Instant};
 

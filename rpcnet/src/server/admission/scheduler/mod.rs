@@ -50,7 +50,7 @@ pub(super) struct Ceilings {
 }
 
 impl Ceilings {
-    /// Returns whether these are about all calls that one connection can have, which is twice `hanging_max`. A few are on their way.
+    /// Returns whether these calls nearly fill one connection. Its limit is twice `hanging_max`, and some calls are still in transit.
     fn fills_connection(self, calls: usize) -> bool {
         calls + self.hanging_max / 32 >= 2 * self.hanging_max
     }

@@ -1,6 +1,8 @@
 //! Recognizes a queue that keeps growing.
 //!
-//! Only a new maximum counts. The queue of a fixed number of busy callers is long, but does not grow, and that of a burst has its peak
+//! Only a new maximum starts a growth. A short pause, a full connection or too long a wait prolongs it.
+//!
+//! The queue of a fixed number of busy callers is long, but does not grow, and that of a burst has its peak
 //! between two looks.
 
 use std::time::{Duration, Instant};
