@@ -74,3 +74,28 @@ fn the_readme_of_the_examples_lists_every_program() {
         assert!(readme.contains(&format!("--bin {name}`")), "{name} is not in the list");
     }
 }
+
+#[test]
+fn commands_enable_the_feature_that_their_example_needs() {
+    let manifest = read_file("examples/Cargo.toml");
+    let required_feature = |name: &str| {
+        let (_, rest) = manifest.split_once(&format!("[[bin]]\nname = \"{name}\"\n"))?;
+        option_values("required-features = [\"", rest.split("\n\n").next()?).next()
+    };
+
+    let mut wrong = Vec::new();
+    for file in files_with_extensions(&["md"]) {
+        let commands =
+            file.text.split("-p rpcnet-examples").skip(1).filter_map(|rest| rest.split(['`', '\n']).next());
+
+        for command in commands {
+            let required = option_values("--bin ", command).find_map(required_feature);
+            if let Some(feature) = required
+                .filter(|feature| !option_values("--features ", command).any(|given| given == *feature))
+            {
+                wrong.push(format!("{}:{command} needs `--features {feature}`", file.path));
+            }
+        }
+    }
+    assert_no_violations("commands that cargo rejects", wrong);
+}

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use redb::{ReadableTable as _, TableDefinition};
-use rpcnet::{CacheLimits, prelude::*, store::RedbStore};
+use rpcnet::{CacheLimits, DrainReport, prelude::*, store::RedbStore};
+use rpcnet_app::{App, StartError};
+use rpcnet_examples::log_only_errors;
 use tokio::{sync::oneshot, task::JoinHandle};
 
 const BALANCES: TableDefinition<'_, &str, u64> = TableDefinition::new("balances");
@@ -55,23 +57,29 @@ impl Ledger for LedgerService {
 struct RunningServer {
     ledger: LedgerClient<Channel>,
     shutdown: oneshot::Sender<()>,
-    task: JoinHandle<()>,
+    task: JoinHandle<Result<DrainReport, StartError>>,
 }
 
 async fn serve(file: &Path) -> Result<RunningServer, Box<dyn std::error::Error>> {
     // ANCHOR: serve
     let store = RedbStore::open(file, CacheLimits::default())?;
     let service = LedgerServer::new(LedgerService(store.clone()));
-    let server = Server::builder().service(service).store(store).bind("127.0.0.1:0").await?;
+
+    let app = App::from_env()?.with_server(|server| server.store(store)).bind().await?;
+    let app = app.service(service);
     // ANCHOR_END: serve
-    let (address, (shutdown, shutdown_requested)) = (server.local_addr(), oneshot::channel());
-    let task = tokio::spawn(server.serve_with_shutdown(async { drop(shutdown_requested.await) }));
+
+    let address = app.server().expect("`bind` starts a server").local_addr();
+    let (shutdown, shutdown_requested) = oneshot::channel();
+    let task = tokio::spawn(app.run_until(async { _ = shutdown_requested.await }));
+
     let ledger = LedgerClient::connect(address).await?;
     Ok(RunningServer { ledger, shutdown, task })
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    log_only_errors();
     let folder = tempfile::tempdir()?;
     let file = &folder.path().join("ledger.redb");
 
@@ -80,12 +88,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("payment: {} cents", ledger.deposit(id, "savings".into(), 500).await?);
     println!("retry: {} cents", ledger.deposit(id, "savings".into(), 500).await?);
     drop((ledger, shutdown));
-    task.await?;
+    task.await??;
 
     let RunningServer { ledger, shutdown, task } = serve(file).await?;
     println!("retry after a restart: {} cents", ledger.deposit(id, "savings".into(), 500).await?);
     println!("second payment: {} cents", ledger.deposit(Uuid::new_v4(), "savings".into(), 200).await?);
     drop((ledger, shutdown));
-    task.await?;
+    task.await??;
     Ok(())
 }

@@ -7,6 +7,8 @@ use rpcnet::{
     layer::{AuthorizeLayer, BearerLayer, TraceLayer},
     prelude::*,
 };
+use rpcnet_app::App;
+use rpcnet_examples::log_only_errors;
 use tower::ServiceBuilder;
 
 #[rpc_trait]
@@ -74,20 +76,22 @@ fn describe_outcome<T>(result: Result<T, CallError>) -> String {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // `RUST_LOG=rpcnet::span=debug,rpcnet::layer=debug` prints the spans to standard error.
-    let filter = tracing_subscriber::EnvFilter::from_default_env();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    log_only_errors();
 
-    let server = Server::builder()
-        .service(AccountsServer::new(AccountsService::default()))
-        .layer(TraceLayer::new())
-        .layer(AuthorizeLayer::bearer([("admin", "admin-1"), ("guest", "guest-1")])?)
-        .layer(authorize_writes())
-        .layer(ServiceBuilder::new().load_shed().concurrency_limit(1).timeout(Duration::from_millis(200)))
-        .bind("127.0.0.1:0")
+    let tokens = AuthorizeLayer::bearer([("admin", "admin-1"), ("guest", "guest-1")])?;
+    let limits = ServiceBuilder::new().load_shed().concurrency_limit(1).timeout(Duration::from_millis(200));
+    let app = App::from_vars([("RPCNET_LABEL", "accounts")])?
+        .with_server(|server| {
+            server.layer(TraceLayer::new()).layer(tokens).layer(authorize_writes()).layer(limits)
+        })
+        .bind()
         .await?;
-    let addr = server.local_addr();
-    tokio::spawn(server.serve());
-    let channel = Channel::connect(addr).await?;
+
+    let address = app.server().expect("`bind` starts a server").local_addr();
+    tokio::spawn(
+        app.service(AccountsServer::new(AccountsService::default())).run_until(std::future::pending()),
+    );
+    let channel = Channel::connect(address).await?;
 
     let anonymous = AccountsClient::new(channel.clone());
     println!("read without a token: {}", describe_outcome(anonymous.balance("savings".into()).await));

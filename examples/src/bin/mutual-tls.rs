@@ -1,12 +1,10 @@
 //! Mutual TLS, and access rules for the identities in the certificates.
 
-use std::path::{Path, PathBuf};
+use std::{fs, path::PathBuf};
 
-use rpcnet::{
-    Channel,
-    prelude::*,
-    transport::tls::{Tls, development::CertificateAuthority},
-};
+use rpcnet::{prelude::*, transport::tls::development::CertificateAuthority};
+use rpcnet_app::{App, cluster::Security};
+use rpcnet_examples::log_only_errors;
 
 #[rpc_trait]
 trait Bank {
@@ -33,75 +31,84 @@ impl Bank for BankService {
     }
 }
 
-/// A temporary folder with certificates. In production, an authority such as SPIRE or Vault issues them.
-struct Certificates(tempfile::TempDir);
+/// Only for this example. `rpcnet secrets init` creates a secret key.
+const GOSSIP_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
-impl Certificates {
-    fn issue(names: &[(&str, &str)]) -> rpcnet::Result<Self> {
-        let certificates = Self(tempfile::tempdir()?);
-        let authority = CertificateAuthority::new()?;
-        for (name, identity) in names {
-            let issued = authority.issue([*identity])?;
-            std::fs::write(certificates.file(&format!("{name}.crt")), issued.chain.to_vec()?)?;
-            std::fs::write(certificates.file(&format!("{name}.key")), issued.key.to_vec()?)?;
-        }
-        std::fs::write(certificates.file("ca.crt"), authority.roots().to_vec()?)?;
-        Ok(certificates)
+/// A temporary folder with a security file for each process. In production, `rpcnet secrets`, SPIRE or Vault issues the certificates.
+struct Secrets {
+    folder: tempfile::TempDir,
+    authority: CertificateAuthority,
+}
+
+impl Secrets {
+    fn new() -> rpcnet::Result<Self> {
+        let (folder, authority) = (tempfile::tempdir()?, CertificateAuthority::new()?);
+        fs::write(folder.path().join("ca.crt"), authority.roots().to_vec()?)?;
+        fs::write(folder.path().join("gossip.keys"), GOSSIP_KEY)?;
+        Ok(Self { folder, authority })
     }
 
-    fn file(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
+    /// Writes the files of the process `name`, whose certificate is from `issuer`. Returns the path of its security file.
+    fn write(&self, name: &str, identity: &str, issuer: &CertificateAuthority) -> rpcnet::Result<PathBuf> {
+        let path = self.folder.path().join(name).with_extension("toml");
+        let issued = issuer.issue([identity])?;
+        fs::write(path.with_extension("crt"), issued.chain.to_vec()?)?;
+        fs::write(path.with_extension("key"), issued.key.to_vec()?)?;
 
-    /// Returns the TLS configuration of the process `name`. Its clients connect only to servers with the identity of the bank.
-    fn tls_config(&self, name: &str, roots: &Path) -> rpcnet::Result<Tls> {
-        Ok(Tls::builder()
-            .certificate(self.file(&format!("{name}.crt")), self.file(&format!("{name}.key")))
-            .roots(roots)
-            .server_identity("spiffe://prod/bank".parse()?)
-            .build()?)
+        let text = format!(
+            "[tls]
+            certificate = '{name}.crt'
+            key = '{name}.key'
+            roots = 'ca.crt'
+            servers = ['spiffe://prod/bank']
+
+            [gossip]
+            keys = 'gossip.keys'"
+        );
+        fs::write(&path, text)?;
+        Ok(path)
     }
 }
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
-    let trusted = Certificates::issue(&[
-        ("bank", "spiffe://prod/bank"),
-        ("web", "spiffe://prod/web/7"),
-        ("ops", "spiffe://prod/ops"),
-    ])?;
-    let untrusted = Certificates::issue(&[("bank", "spiffe://prod/bank")])?;
-    let roots = trusted.file("ca.crt");
+    log_only_errors();
+    let secrets = Secrets::new()?;
 
-    let server = Server::builder()
+    let file = secrets.write("bank", "spiffe://prod/bank", &secrets.authority)?;
+    let app = App::from_vars([("RPCNET_SECURITY", file)])?.bind().await?;
+    let address = app.server().expect("`bind` starts a server").local_addr();
+
+    let app = app
         .service(BankServer::new(BankService))
-        .allow("Bank/*", ["spiffe://prod/*"])
-        .allow("Bank/close", ["spiffe://prod/ops"])
-        .transport(trusted.tls_config("bank", &roots)?)
-        .bind("127.0.0.1:0")
-        .await?;
-    let addr = server.local_addr();
-    tokio::spawn(server.serve());
+        .allow("*", ["spiffe://prod/*"])
+        .allow("Bank/close", ["spiffe://prod/ops"]);
+    tokio::spawn(app.run_until(std::future::pending()));
 
-    for name in ["web", "ops"] {
-        let channel = Channel::builder(&addr).transport(trusted.tls_config(name, &roots)?).connect().await?;
-        let bank = BankClient::new(channel);
+    for (name, identity) in [("web", "spiffe://prod/web/7"), ("ops", "spiffe://prod/ops")] {
+        let file = secrets.write(name, identity, &secrets.authority)?;
+        let settings = App::from_vars([
+            ("RPCNET_SECURITY", file.into_os_string()),
+            ("RPCNET_SEEDS", address.to_string().into()),
+        ])?;
+        let bank = BankClient::new(settings.connect().await?);
+
         println!("{}", bank.balance("account 7".into()).await?);
         match bank.close("account 7".into()).await {
             Ok(response) => println!("{response}"),
             Err(error) => {
-                println!(
-                    "{name} cannot close the account: {}",
-                    error.code().map_or_else(String::new, |code| code.to_string())
-                );
+                let code = error.code().map_or_else(String::new, |code| code.to_string());
+                println!("{name} cannot close the account: {code}");
             }
         }
     }
 
-    // The same identity, issued by another authority.
-    let forged = Channel::builder(&addr).transport(untrusted.tls_config("bank", &roots)?).connect().await;
+    // The identity of `ops`, issued by another authority.
+    let file = secrets.write("forged", "spiffe://prod/ops", &CertificateAuthority::new()?)?;
+    let forged = Channel::builder(&address).transport(Security::from_file(file)?.tls()).connect().await;
     println!("certificate of another authority: {}", if forged.is_ok() { "accepted" } else { "rejected" });
-    let plain = Channel::connect(addr).await;
+
+    let plain = Channel::connect(address).await;
     println!("connection without TLS: {}", if plain.is_ok() { "accepted" } else { "rejected" });
     Ok(())
 }

@@ -1,35 +1,36 @@
-//! A client that is not a cluster member: it gets the list of workers from one node, and switches to another if that node stops.
+//! A client that is not a cluster member: it gets the list of workers from one of them, and switches to another if that one stops.
 
-use std::net::SocketAddr;
+use rpcnet_app::{
+    App,
+    cluster::{LoadBalancing, WorkerRegistry},
+};
+use rpcnet_examples::{NodeInfoClient, NodeInfoServer, NodeInfoService, log_only_errors, responding_workers};
+use tokio::sync::oneshot;
 
-use rpcnet::{Address, Server};
-use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, WorkerRegistry};
-use rpcnet_examples::{NodeInfoClient, NodeInfoServer, NodeInfoService, responding_workers};
-use tokio::task::JoinHandle;
-
-type BoxResult<T> = Result<T, Box<dyn std::error::Error>>;
-
-/// A node that serves calls and the list of workers.
-struct ClusterNode {
-    cluster: ClusterMembership,
-    addr: Address,
-    server_task: JoinHandle<()>,
+/// A worker that shuts down when this is dropped.
+struct RunningWorker {
+    rpc_address: String,
+    gossip_address: String,
+    _stop: oneshot::Sender<()>,
 }
 
-async fn start_node(name: &str, seeds: &[SocketAddr]) -> BoxResult<ClusterNode> {
-    let server = Server::builder().service(NodeInfoServer::new(NodeInfoService(name.to_owned())));
-    let mut server = server.bind("127.0.0.1:0").await?;
-    let addr = server.local_addr();
-    let cluster =
-        ClusterMembership::builder().seeds(seeds).label(name).tag("role", "worker").advertise(&addr);
-    let cluster = cluster.join().await?;
-    // Every client of this server can read the list. `server.allow("RegistryFeed/follow", …)` restricts this.
-    server.service(WorkerRegistry::feed_service(&cluster))?;
-    Ok(ClusterNode { cluster, addr, server_task: tokio::spawn(server.serve()) })
+async fn start_worker(name: &str, seeds: &str) -> rpcnet::Result<RunningWorker> {
+    let app = App::from_vars([("RPCNET_LABEL", name), ("RPCNET_SEEDS", seeds)])?.bind().await?;
+    let rpc_address = app.server().expect("`bind` starts a server").local_addr().to_string();
+    let gossip_address = app.node().local_addr().to_string();
+
+    // Every client of this worker can read the list. `app.allow("rpcnet/feed", …)` restricts this.
+    let app = app.service(NodeInfoServer::new(NodeInfoService(name.to_owned())));
+    let (stop, stopped) = oneshot::channel();
+    tokio::spawn(app.run_until(async { _ = stopped.await }));
+
+    Ok(RunningWorker { rpc_address, gossip_address, _stop: stop })
 }
 
+/// Returns the names of the workers that get calls.
 fn worker_names(registry: &WorkerRegistry) -> String {
-    let mut names: Vec<_> = registry.workers().iter().map(|worker| worker.label.to_string()).collect();
+    let workers = registry.workers().into_iter().filter(|worker| !worker.is_draining());
+    let mut names: Vec<_> = workers.map(|worker| worker.label.to_string()).collect();
     names.sort_unstable();
     names.join(", ")
 }
@@ -43,31 +44,28 @@ async fn wait_for_workers(registry: &WorkerRegistry, expected: &str) {
 }
 
 #[tokio::main]
-async fn main() -> BoxResult<()> {
-    let first = start_node("worker-1", &[]).await?;
-    let second = start_node("worker-2", &[first.cluster.local_addr()]).await?;
+async fn main() -> rpcnet::Result<()> {
+    log_only_errors();
+    let first = start_worker("worker-1", "").await?;
+    let second = start_worker("worker-2", &first.gossip_address).await?;
 
-    // The client does not join the cluster. The address of one reachable node is enough.
-    let registry =
-        WorkerRegistry::remote([&first.addr, &second.addr]).balancing(LoadBalancing::RoundRobin).build();
-    registry.wait_until_fresh().await;
-    wait_for_workers(&registry, "worker-1, worker-2").await;
-    println!("workers: {}", worker_names(&registry));
-    let client = NodeInfoClient::new(ResilientClient::new(registry.clone()).select("role=worker")?);
-    println!("responses from: {}", responding_workers(&client, 4).await?);
+    // The client does not join the cluster. The RPC address of one worker is enough.
+    let settings = App::from_vars([("RPCNET_SEEDS", &first.rpc_address)])?;
+    let workers = settings.balancing(LoadBalancing::RoundRobin).connect().await?;
+    let client = NodeInfoClient::new(workers.clone());
+    let registry = workers.registry();
 
-    let third = start_node("worker-3", &[second.cluster.local_addr()]).await?;
-    wait_for_workers(&registry, "worker-1, worker-2, worker-3").await;
-    println!("after worker-3 joined: {}", worker_names(&registry));
-
-    first.cluster.leave().await;
-    first.server_task.abort();
-    wait_for_workers(&registry, "worker-2, worker-3").await;
-    println!("after worker-1 left: {}", worker_names(&registry));
+    wait_for_workers(registry, "worker-1, worker-2").await;
+    println!("workers: {}", worker_names(registry));
     println!("responses from: {}", responding_workers(&client, 200).await?);
 
-    for member in [second, third] {
-        member.cluster.leave().await;
-    }
+    let _third = start_worker("worker-3", &second.gossip_address).await?;
+    wait_for_workers(registry, "worker-1, worker-2, worker-3").await;
+    println!("after worker-3 joined: {}", worker_names(registry));
+
+    drop(first);
+    wait_for_workers(registry, "worker-2, worker-3").await;
+    println!("after worker-1 left: {}", worker_names(registry));
+    println!("responses from: {}", responding_workers(&client, 200).await?);
     Ok(())
 }

@@ -1,40 +1,38 @@
 //! Workers without a cluster: the client has a static list, and detects stopped workers when calls to them fail.
 
-use rpcnet::{Address, Server};
-use rpcnet_cluster::{LoadBalancing, ResilientClient, WorkerRegistry};
-use rpcnet_examples::{NodeInfoClient, NodeInfoServer, NodeInfoService, responding_workers};
+use rpcnet::Address;
+use rpcnet_app::{App, cluster::LoadBalancing};
+use rpcnet_examples::{NodeInfoClient, NodeInfoServer, NodeInfoService, log_only_errors, responding_workers};
 use tokio::task::JoinHandle;
 
-type BoxResult<T> = Result<T, Box<dyn std::error::Error>>;
+async fn start_worker(name: &str) -> rpcnet::Result<(Address, JoinHandle<()>)> {
+    let app = App::from_vars([("RPCNET_LABEL", name)])?.bind().await?;
+    let address = app.server().expect("`bind` starts a server").local_addr();
 
-async fn start_worker(name: &str) -> BoxResult<(Address, JoinHandle<()>)> {
-    let server = Server::builder()
-        .service(NodeInfoServer::new(NodeInfoService(name.to_owned())))
-        .bind("127.0.0.1:0")
-        .await?;
-    Ok((server.local_addr(), tokio::spawn(server.serve())))
+    let app = app.service(NodeInfoServer::new(NodeInfoService(name.to_owned())));
+    let task =
+        tokio::spawn(async { _ = app.run_until(std::future::pending()).await.expect("the worker starts") });
+    Ok((address, task))
 }
 
 // With one thread, a stopped worker cannot be in the middle of reading a call.
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> BoxResult<()> {
+async fn main() -> rpcnet::Result<()> {
+    log_only_errors();
     let (first_address, first_task) = start_worker("worker-1").await?;
     let (second_address, _second_task) = start_worker("worker-2").await?;
 
     // The list can also contain host names, such as "workers.example:7001". They are resolved repeatedly.
-    let registry = WorkerRegistry::static_list([first_address.to_string(), second_address.to_string()])
-        .tag("role", "worker")
-        .capacity(100)
-        .balancing(LoadBalancing::RoundRobin)
-        .build();
-    let client = NodeInfoClient::new(ResilientClient::new(registry.clone()).select("role=worker")?);
-    println!("workers in the list: {}", registry.worker_count());
+    let settings = App::from_vars([("RPCNET_WORKERS", format!("{first_address},{second_address}"))])?;
+    let workers = settings.balancing(LoadBalancing::RoundRobin).connect().await?;
+    let client = NodeInfoClient::new(workers.clone());
+    println!("workers in the list: {}", workers.registry().worker_count());
     println!("responses from: {}", responding_workers(&client, 4).await?);
 
     // Like a crash: the next call to this worker fails, and is retried on the other one.
     first_task.abort();
     let _ = first_task.await;
     println!("100 calls after worker-1 stopped, responses from: {}", responding_workers(&client, 100).await?);
-    println!("workers in the list: {}", registry.worker_count());
+    println!("workers in the list: {}", workers.registry().worker_count());
     Ok(())
 }

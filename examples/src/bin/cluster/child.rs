@@ -5,6 +5,8 @@ use std::{
     net::SocketAddr,
 };
 
+use rpcnet_app::App;
+
 /// The addresses of a child process, which it prints to its standard output when it is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadyMessage {
@@ -15,6 +17,12 @@ pub(crate) struct ReadyMessage {
 }
 
 impl ReadyMessage {
+    /// Returns the addresses of a worker or a gateway.
+    pub(crate) fn of(app: &App) -> Self {
+        let rpc_addr = app.server().and_then(|server| server.local_addr().socket_addr());
+        Self { rpc_addr: rpc_addr.expect("`bind` opens a TCP port"), gossip_addr: app.node().local_addr() }
+    }
+
     /// Prints the message for the parent.
     pub(crate) fn print(self) -> io::Result<()> {
         let Self { rpc_addr: rpc, gossip_addr: gossip } = self;

@@ -9,12 +9,12 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rpcnet::{AppError, Server};
+use rpcnet::AppError;
+use rpcnet_app::{App, http::HttpServer};
 use rpcnet_cluster::{
     ClusterEvent, ClusterMembership, LoadBalancing, MemberView, ResilientClient, WorkerRegistry,
-    health_dashboard,
+    health_dashboard, membership::DRAINING_TAG,
 };
-use rpcnet_http::{HttpExt, HttpServer};
 
 use crate::{
     child::ReadyMessage,
@@ -25,33 +25,28 @@ use crate::{
 
 /// Joins the cluster, and serves [`Compression`] and [`Monitor`] until the process exits.
 pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
-    // The live page and the metrics. Calls through HTTP are off, because `Monitor` can kill processes.
-    let http = HttpServer::builder().allow_calls([])?.bind("127.0.0.1:0").await?;
-    // Binds before the node joins, because the node announces the address. The services need the cluster, so they are added later.
-    let mut server = Server::builder().http(&http).bind("127.0.0.1:0").await?;
-    let cluster = ClusterMembership::builder()
-        .bind_addr("127.0.0.1:0")
-        .label("gateway")
+    let app = App::from_vars([("RPCNET_LABEL", "gateway")])?
         .tag("role", "gateway")
-        .advertise(server.local_addr())
-        .http(&http)
-        .join()
+        .balancing(LoadBalancing::LeastConnections)
+        .with_http(|http| http.allow_calls([])) // only the live page and the metrics, because `Monitor` can kill processes
+        .bind()
         .await?;
-    let gossip = cluster.local_addr();
-    let registry = WorkerRegistry::new(&cluster, LoadBalancing::LeastConnections);
-    let client = ResilientClient::new(registry.clone()).select("role=worker")?;
-    http.set_client(&client);
-    let workers = CompressionClient::new(client);
-    let monitor = MonitorService { http, cluster, registry, event_log: Arc::new(EventLog::new()) };
-    tokio::spawn(record_events(Arc::clone(&monitor.event_log), monitor.registry.clone()));
-    server.service(CompressionServer::new(GatewayService { workers }))?;
-    server.service(MonitorServer::new(monitor))?;
-    ReadyMessage {
-        rpc_addr: server.local_addr().socket_addr().ok_or("the server does not listen on TCP")?,
-        gossip_addr: gossip,
-    }
-    .print()?;
-    server.serve().await;
+    ReadyMessage::of(&app).print()?;
+
+    // The gateway serves `Compression` too, and must not select itself.
+    let workers = CompressionClient::new(app.client().select("role=worker")?);
+    let monitor = MonitorService {
+        http: app.http().clone(),
+        cluster: app.node().clone(),
+        registry: app.client().registry().clone(),
+        event_log: Arc::new(EventLog::new()),
+    };
+
+    app.task(record_events(Arc::clone(&monitor.event_log), monitor.registry.clone()))
+        .service(CompressionServer::new(GatewayService { workers }))
+        .service(MonitorServer::new(monitor))
+        .run_until(std::future::pending()) // the parent process handles Ctrl-C
+        .await?;
     Ok(())
 }
 
@@ -83,6 +78,7 @@ impl Monitor for MonitorService {
         let mut rows = BTreeMap::new();
         // A restarted worker can appear twice. The last insertion, with the highest generation, remains.
         let mut members = self.cluster.members().await;
+        members.retain(|member| member.node.tag(DRAINING_TAG).is_none()); // a starting worker gets no calls yet
         members.sort_by_key(|member| member.node.generation);
         for member in members.iter().filter(|member| member.node.tag("role") == Some("worker")) {
             rows.insert(member.node.label.to_string(), self.worker_status(member));

@@ -10,8 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rpcnet::Server;
-use rpcnet_cluster::ClusterMembership;
+use rpcnet_app::App;
 use tokio::task::JoinSet;
 
 use crate::{
@@ -25,28 +24,17 @@ use crate::{
 
 /// Joins the cluster, and serves [`Compression`] until the process exits.
 pub(crate) async fn run(label: String, seeds: Vec<SocketAddr>) -> Result<(), Box<dyn Error>> {
-    let service = CompressionService { label: label.clone(), is_broken: Arc::default() };
-    let server = Server::builder()
-        .service(CompressionServer::new(service.clone()))
+    let settings = App::from_vars([("RPCNET_LABEL", &label)])?.tag("role", "worker");
+    let app = settings.with_node(|node| node.seeds(seeds)).bind().await?;
+    ReadyMessage::of(&app).print()?;
+
+    let service = CompressionService { label, is_broken: Arc::default() };
+    app.service(CompressionServer::new(service.clone()))
         .service(ArchiveServer::new(service.clone()))
         .service(FaultServer::new(service))
         .slots("disk", DISK_SLOTS, ["Archive/store"])
-        .bind("127.0.0.1:0")
+        .run_until(std::future::pending()) // the parent process handles Ctrl-C
         .await?;
-    let cluster = ClusterMembership::builder()
-        .bind_addr("127.0.0.1:0")
-        .seeds(seeds)
-        .label(label)
-        .tag("role", "worker")
-        .advertise(server.local_addr())
-        .join()
-        .await?;
-    ReadyMessage {
-        rpc_addr: server.local_addr().socket_addr().ok_or("the server does not listen on TCP")?,
-        gossip_addr: cluster.local_addr(),
-    }
-    .print()?;
-    server.serve().await;
     Ok(())
 }
 

@@ -7,8 +7,9 @@ mod postgres;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rpcnet::Address;
-use rpcnet::{Reason, prelude::*};
+use rpcnet::{DrainReport, Reason, prelude::*};
+use rpcnet_app::{App, StartError};
+use rpcnet_examples::log_only_errors;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 
@@ -120,35 +121,33 @@ async fn pay_with_retries(bank: &BankClient, order: &Payment) -> Result<Receipt,
 
 /// A running server.
 struct RunningServer {
-    addr: Address,
+    addr: String,
     shutdown: oneshot::Sender<()>,
-    task: JoinHandle<()>,
+    task: JoinHandle<Result<DrainReport, StartError>>,
 }
 
 impl RunningServer {
-    async fn start(service: &BankService, addr: impl Into<Address>) -> rpcnet::Result<Self> {
-        let server = Server::builder().service(BankServer::new(service.clone())).bind(addr).await?;
-        let (addr, (shutdown, shutdown_requested)) = (server.local_addr(), oneshot::channel::<()>());
-        let task = tokio::spawn(async move {
-            let _ = server
-                .serve_with_shutdown(async {
-                    let _ = shutdown_requested.await;
-                })
-                .await;
-        });
+    async fn start(service: &BankService, addr: &str) -> rpcnet::Result<Self> {
+        let app = App::from_vars([("RPCNET_RPC_ADDRESS", addr)])?.bind().await?;
+        let addr = app.server().expect("`bind` starts a server").local_addr().to_string();
+
+        let app = app.service(BankServer::new(service.clone()));
+        let (shutdown, shutdown_requested) = oneshot::channel();
+        let task = tokio::spawn(app.run_until(async { _ = shutdown_requested.await }));
         Ok(Self { addr, shutdown, task })
     }
 
     /// Restarts the server at the same address. It loses its records.
     async fn restart(self, service: &BankService) -> rpcnet::Result<Self> {
-        let _ = self.shutdown.send(());
-        self.task.await?;
-        Self::start(service, self.addr).await
+        drop(self.shutdown);
+        self.task.await??;
+        Self::start(service, &self.addr).await
     }
 }
 
 #[tokio::main]
 async fn main() -> rpcnet::Result<()> {
+    log_only_errors();
     match std::env::var("DATABASE_URL") {
         Ok(url) if !url.trim().is_empty() => postgres::run(url.trim()).await,
         _ => run_in_memory().await,
@@ -183,7 +182,7 @@ async fn run_in_memory() -> rpcnet::Result<()> {
 
     let cheque = Uuid::new_v4();
     bank.print_cheque(cheque, "carol".into(), 900).await?;
-    let server = server.restart(&service).await?;
+    let _server = server.restart(&service).await?;
     pay_with_retries(&bank, &order).await?;
     assert_eq!((bank.total_paid("bob".into()).await?, runs()), (700, 4));
     println!("retry after a restart: the method ran again, and found the payment in the ledger");
@@ -195,8 +194,6 @@ async fn run_in_memory() -> rpcnet::Result<()> {
     }
     assert_eq!((bank.total_paid("carol".into()).await?, runs()), (900, 4));
 
-    let _ = server.shutdown.send(());
-    server.task.await?;
     let ledger = service.0.lock();
     println!("summary: paid={} runs={}", ledger.paid.values().sum::<u64>(), ledger.executions);
     Ok(())

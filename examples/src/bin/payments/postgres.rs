@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rpcnet::{AppError, Reason, prelude::*};
+use rpcnet_app::App;
 use rpcnet_postgres::{
     PostgresSettings, PostgresStore,
     sqlx::{self, PgPool},
@@ -51,11 +52,12 @@ async fn start_server(url: &str) -> rpcnet::Result<BankClient> {
     let pool = PgPool::connect(url).await?;
 
     let service = BankServer::new(BankService { pool, store: store.clone() });
-    let server = Server::builder().service(service).store(store).bind("127.0.0.1:0").await?;
+    let app = App::from_env()?.with_server(|server| server.store(store)).bind().await?;
+    let app = app.service(service);
     // ANCHOR_END: serve
 
-    let address = server.local_addr();
-    tokio::spawn(server.serve());
+    let address = app.server().expect("`bind` starts a server").local_addr();
+    tokio::spawn(app.run_until(std::future::pending()));
     Ok(BankClient::connect(address).await?)
 }
 
