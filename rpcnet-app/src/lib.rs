@@ -41,7 +41,20 @@
 //! Without environment variables, the program runs on the loopback interface, with ports that the system chooses. It logs them.
 //! [`App::from_env`] lists the variables for addresses, seeds, certificates and the store.
 //!
-//! A program that only calls workers needs [`connect`](AppBuilder::connect) instead of `bind`.
+//! A program that only calls workers needs [`connect`](AppBuilder::connect) instead of `bind`:
+//!
+//! ```no_run
+//! # use rpcnet_app::App;
+//! # #[rpcnet::rpc_trait]
+//! # trait Greeter {
+//! #     async fn hello(&self, name: String) -> rpcnet::Result<String>;
+//! # }
+//! # async fn example() -> rpcnet::Result<()> {
+//! let workers = App::from_env()?.connect().await?; // `RPCNET_SEEDS` is the RPC address of a worker
+//! let greeter = GreeterClient::new(workers);
+//! println!("{}", greeter.hello("world".to_owned()).await?);
+//! # Ok(()) }
+//! ```
 //!
 //! The crate is a layer over the builders of [`rpcnet`], [`rpcnet_cluster`] and [`rpcnet_http`]. [`AppBuilder::with_server`],
 //! [`with_node`](AppBuilder::with_node) and [`with_http`](AppBuilder::with_http) reach all their settings.

@@ -1,5 +1,45 @@
 //! An HTTP port for [`rpcnet`] servers and cluster nodes: health checks, metrics, a live page, and calls with JSON.
 //!
+//! Each `App` of the crate `rpcnet-app` has this port. `RPCNET_HTTP_ADDRESS` sets its address, and `with_http` its
+//! [other settings](HttpServerBuilder):
+//!
+//! ```ignore
+//! #[tokio::main]
+//! async fn main() -> rpcnet::Result<()> {
+//!     let app = App::from_env()?.bind().await?;
+//!     app.service(GreeterServer::new(GreeterService))
+//!         .allow("*", ["spiffe://prod/clients/*"]) // for RPC and HTTP
+//!         .run() // serves until SIGTERM or Ctrl-C, then finishes its calls
+//!         .await?;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! ```text
+//! $ RPCNET_HTTP_ADDRESS=127.0.0.1:9090 ./greeter &
+//! $ curl -H 'Content-Type: application/json' -d '{"name":"Ann"}' localhost:9090/api/Greeter/hello
+//! "Hello, Ann!"
+//! ```
+//!
+//! | path | response |
+//! |---|---|
+//! | `/livez` | 200 while the tokio runtimes of the server and the node run a new task within 3 s |
+//! | `/readyz` | 200 while the process accepts calls, is not draining, and does not report itself as [not ready](HttpServer::set_not_ready). It does not depend on other nodes |
+//! | `/metrics` | the metrics in the text format of Prometheus |
+//! | `/` | a live page with this node's view of the cluster |
+//! | `POST /api/Service/method` | calls a method with JSON. A response stream becomes server-sent events |
+//! | `/api/openapi.json` | an OpenAPI 3.1 document of the methods |
+//! | `POST /Service/method`, `/openapi.json` | the same with tagged values and other statuses, for the callers of release `92f950c` |
+//!
+//! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
+//! bearer tokens and client certificates. An [`HttpService`] serves the same paths inside an existing axum application.
+//!
+//! The book, in the folder `book/` of the repository, has a guide to calls with JSON and to monitoring.
+//!
+//! # Without `App`
+//!
+//! [`HttpExt`] adds the port to the builder of a server or a node. They share a port through an [`HttpServer`].
+//!
 //! ```
 //! use rpcnet::prelude::*;
 //! use rpcnet_http::HttpExt;
@@ -24,27 +64,6 @@
 //! tokio::spawn(server.serve());
 //! # Ok(()) }
 //! ```
-//!
-//! ```text
-//! $ curl -H 'Content-Type: application/json' -d '{"n":3}' localhost:9090/api/Compute/square
-//! 9
-//! ```
-//!
-//! | path | response |
-//! |---|---|
-//! | `/livez` | 200 while the tokio runtimes of the server and the node run a new task within 3 s |
-//! | `/readyz` | 200 while the process accepts calls, is not draining, and does not report itself as [not ready](HttpServer::set_not_ready). It does not depend on other nodes |
-//! | `/metrics` | the metrics in the text format of Prometheus |
-//! | `/` | a live page with this node's view of the cluster |
-//! | `POST /api/Service/method` | calls a method with JSON. A response stream becomes server-sent events |
-//! | `/api/openapi.json` | an OpenAPI 3.1 document of the methods |
-//! | `POST /Service/method`, `/openapi.json` | the same with tagged values and other statuses, for the callers of release `92f950c` |
-//!
-//! The health checks are public. By default, all other paths accept only clients on the same host. [`HttpServerBuilder`] adds
-//! bearer tokens and client certificates. A server and a node share a port through an [`HttpServer`]. An [`HttpService`] serves the
-//! same paths inside an existing axum application.
-//!
-//! The pages *HTTP and JSON*, *The HTTP port* and *Monitor* of the book have the details.
 
 mod access;
 mod builder;

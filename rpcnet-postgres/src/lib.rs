@@ -1,7 +1,34 @@
-//! PostgreSQL for RpcNet.
+//! PostgreSQL for RpcNet: the records of keyed calls (idempotency keys) for all workers, and leases.
 //!
-//! [`PostgresStore`] holds the records of keyed calls (idempotency keys) for all servers of a cluster. Its method
-//! [`commit`](PostgresStore::commit) writes the record in the transaction of your handler.
+//! `App`, from the crate `rpcnet-app` with the feature `postgres`, needs no code for the records, only a variable:
+//!
+//! ```sh
+//! RPCNET_STORE='postgres://app:PASSWORD@primary.example.com/orders?sslmode=verify-full'
+//! ```
+//!
+//! Use this crate directly to change your data exactly once. Open the [`PostgresStore`] yourself, and keep a clone for your handlers:
+//!
+//! ```ignore
+//! let store = PostgresStore::connect(url, PostgresSettings::default()).await?;
+//! let pool = PgPool::connect(url).await?;
+//!
+//! let service = BankServer::new(BankService { pool, store: store.clone() });
+//! let app = App::from_env()?.with_server(|server| server.store(store)).bind().await?;
+//! let app = app.service(service);
+//! ```
+//!
+//! A handler then ends with [`commit`](PostgresStore::commit), which writes the record in its transaction:
+//!
+//! ```ignore
+//! let mut transaction = self.pool.begin().await.map_err(failed)?;
+//! let insert = "INSERT INTO example_payments (recipient, cents) VALUES ($1, $2) RETURNING number";
+//! let insert = sqlx::query_scalar(insert).bind(to).bind(cents);
+//! let number = insert.fetch_one(&mut *transaction).await.map_err(failed)?;
+//!
+//! self.store.commit(&ctx, transaction, Ok(number)).await?
+//! ```
+//!
+//! [`PostgresStore`] has the complete service, and its guarantees.
 //!
 //! [`PostgresLeases`] grants the leases that run a job on one node at a time, and [`fence`] refuses the writes of a former holder.
 //!

@@ -101,6 +101,32 @@ fn all_rust_code_of_the_book_has_a_source() {
     assert_no_violations("Rust code without a source", wrong);
 }
 
+/// `rpcnet-app` depends on the other crates, so their doctests cannot use `App`.
+#[test]
+fn ignored_code_on_the_front_page_of_a_crate_is_a_copy_of_compiled_code() {
+    let code_lines = |text: &str| -> String {
+        let lines = text.lines().map(|line| line.trim_start_matches("//!").trim());
+        lines.filter(|line| !line.starts_with("// ANCHOR")).flat_map(|line| [line, "\n"]).collect()
+    };
+
+    let files = files_with_extensions(&["rs"]);
+    let is_compiled = |path: &str| path.starts_with("examples/src/") || path == "rpcnet-app/src/lib.rs";
+    let compiled = files.iter().filter(|file| is_compiled(&file.path));
+    let compiled: String = compiled.map(|file| code_lines(&file.text)).collect();
+
+    let pages = files.iter().filter(|file| file.path.ends_with("/src/lib.rs"));
+    let unsourced = pages.flat_map(|page| {
+        let blocks =
+            page.text.split("//! ```ignore\n").skip(1).filter_map(|rest| rest.split("//! ```").next());
+        let unsourced = blocks.filter(|block| !compiled.contains(&code_lines(block)));
+        unsourced.map(|block| format!("{}:\n{block}", page.path))
+    });
+    assert_no_violations(
+        "code that is neither in `examples/src` nor in a doctest of `rpcnet-app`",
+        unsourced,
+    );
+}
+
 #[test]
 fn every_section_of_the_example_code_is_shown() {
     let pages: String = files_with_extensions(&["md"]).into_iter().map(|page| page.text).collect();
