@@ -1,7 +1,7 @@
 """Tests the client in `rpcnet.py` with a real server, and both with the byte dumps of the specification.
 
-The server is `tests/src/bin/protocol_peer.rs`: `cargo build -p rpcnet-tests --bin protocol_peer`. If a test hangs, the run ends
-after two minutes and prints the stack traces.
+The server is `tests/callers/src/bin/protocol_peer.rs`: `cargo build -p rpcnet-callers --bin protocol_peer`. If a test hangs, the
+run ends after two minutes and prints the stack traces.
 """
 
 import asyncio
@@ -99,7 +99,7 @@ class Case(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(self.stack.aclose)
 
     async def start_peer(self):
-        self.assertTrue(PEER.exists(), f"{PEER} does not exist: run cargo build -p rpcnet-tests --bin protocol_peer")
+        self.assertTrue(PEER.exists(), f"{PEER} does not exist: run cargo build -p rpcnet-callers --bin protocol_peer")
         folder = self.stack.enter_context(tempfile.TemporaryDirectory())
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         environment = os.environ | {"RUST_BACKTRACE": "0"}  # one method panics on purpose

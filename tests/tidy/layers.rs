@@ -6,10 +6,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs,
-    path::Path,
 };
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
+use rpcnet_tests::repository::repository_root;
 
 const CRATE_ROOTS: &[&str] = &[
     "rpcnet/src/lib.rs",
@@ -23,7 +23,7 @@ const CRATE_ROOTS: &[&str] = &[
 
 #[test]
 fn top_level_modules_form_no_cycle() {
-    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let repository = repository_root();
     let read = |file: &str| fs::read_to_string(repository.join(file)).ok();
 
     let cycles: Vec<_> = CRATE_ROOTS.iter().flat_map(|root| Crate::read(root, &read).cycles()).collect();
