@@ -61,8 +61,8 @@ fn assert_messages_exist(messages: &[&str]) {
 }
 
 #[test]
-fn the_messages_on_the_troubleshooting_page_exist() {
-    let page = page("operations/troubleshoot.md");
+fn the_messages_on_the_page_of_symptoms_exist() {
+    let page = page("reference/symptoms.md");
     let headings = page.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`'));
     assert_messages_exist(&headings.collect::<Vec<_>>());
 }
@@ -75,8 +75,8 @@ fn the_messages_on_the_tls_page_exist() {
 }
 
 #[test]
-fn the_page_on_gossip_keys_lists_the_causes_of_a_failed_join() {
-    let page = page("cluster/gossip-keys.md");
+fn the_book_lists_the_causes_of_a_failed_join() {
+    let page = page("reference/cluster.md");
     let unreadable = [DecodeError::UnknownKey, DecodeError::OtherCluster, DecodeError::Sealed];
     let failures = unreadable.map(StreamFailure::Undecodable).into_iter().chain([StreamFailure::Unreachable]);
 
@@ -88,5 +88,5 @@ fn the_page_on_gossip_keys_lists_the_causes_of_a_failed_join() {
 #[test]
 fn the_book_quotes_the_error_of_an_invalid_selector() {
     let error = "role in worker".parse::<Selector>().unwrap_err();
-    assert!(page("cluster/load-balancing.md").contains(&error.to_string()), "{error}");
+    assert!(page("reference/dispatch.md").contains(&error.to_string()), "{error}");
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// The folders of the book that contain CSV files and their plots.
-pub const PLOT_DIRS: [&str; 2] = ["internals/plots", "operations/performance"];
+pub const PLOT_DIRS: [&str; 2] = ["internals/plots", "reference/performance"];
 
 const WIDTH: f64 = 680.0;
 const HEIGHT: f64 = 300.0;

@@ -1,6 +1,8 @@
 //! The example code of the chapter on limits.
 
-use rpcnet::{Channel, Limits, Reason, prelude::*};
+use rpcnet::{Limits, Reason, prelude::*};
+
+use crate::overview::{quiet_settings, run_and_connect};
 
 #[rpc_trait]
 trait Echo {
@@ -17,17 +19,15 @@ impl Echo for EchoService {
 
 #[tokio::test]
 async fn a_client_respects_the_limits_of_the_server() -> rpcnet::Result<()> {
+    let settings = quiet_settings();
     // ANCHOR: set
     let mut limits = Limits::default();
-    limits.message_bytes_max = 1000;
-    let server =
-        Server::builder().service(EchoServer::new(EchoService)).limits(limits).bind("127.0.0.1:0").await?;
+    limits.message_bytes_max = 64 * 1024;
+    let app = settings.with_server(move |server| server.limits(limits)).bind().await?;
     // ANCHOR_END: set
-    let address = server.local_addr();
-    tokio::spawn(server.serve());
+    let echo = EchoClient::new(run_and_connect(app.service(EchoServer::new(EchoService))).await?);
 
-    let channel = Channel::connect(address).await?;
-    let error = EchoClient::new(channel).echo("x".repeat(2000)).await.unwrap_err();
+    let error = echo.echo("x".repeat(100_000)).await.unwrap_err();
     assert_eq!((error.reason(), error.executed()), (Some(Reason::MessageTooLarge), Executed::No));
     assert!(error.to_string().contains("Limits::message_bytes_max"));
     Ok(())

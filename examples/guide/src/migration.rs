@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use rpcnet::prelude::*;
+use rpcnet_app::{App, cluster::ResilientClient};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+use crate::overview::{quiet_settings, run_and_connect};
 
 /// The error of a reservation that exceeds the stock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -48,6 +51,7 @@ impl Stock for StockService {
         result
     }
 
+    // ANCHOR: watch
     async fn watch(&self) -> rpcnet::Result<Streaming<u32>> {
         let mut pieces = self.pieces.subscribe();
         let (sender, stream) = Streaming::channel(16);
@@ -64,17 +68,31 @@ impl Stock for StockService {
         });
         Ok(stream)
     }
+    // ANCHOR_END: watch
 }
 
-async fn serve(service: StockService) -> rpcnet::Result<rpcnet::Address> {
-    let server = Server::builder().service(StockServer::new(service)).bind("127.0.0.1:0").await?;
-    let address = server.local_addr();
-    tokio::spawn(server.serve());
-    Ok(address)
+#[expect(dead_code, reason = "it reads the environment, which a test cannot set")]
+async fn serve(service: StockService) -> rpcnet::Result<()> {
+    // ANCHOR: worker
+    let app = App::from_env()?.bind().await?;
+    app.service(StockServer::new(service)).run().await?;
+    // ANCHOR_END: worker
+    Ok(())
+}
+
+#[expect(dead_code, reason = "it reads the environment, which a test cannot set")]
+async fn connect() -> rpcnet::Result<StockClient<ResilientClient>> {
+    // ANCHOR: caller
+    let stock = StockClient::new(App::from_env()?.connect().await?);
+    // ANCHOR_END: caller
+    Ok(stock)
 }
 
 // ANCHOR: client
-async fn order(stock: &StockClient, pieces: u32) -> Result<String, CallError<InsufficientStock>> {
+async fn order(
+    stock: &StockClient<ResilientClient>,
+    pieces: u32,
+) -> Result<String, CallError<InsufficientStock>> {
     let stock = stock.with(CallOptions::new().timeout(Duration::from_secs(2)));
     let id = Uuid::new_v4();
     let mut result = stock.reserve(id, pieces).await;
@@ -92,9 +110,9 @@ async fn order(stock: &StockClient, pieces: u32) -> Result<String, CallError<Ins
 
 #[tokio::test]
 async fn the_migrated_service_reserves_and_reports_stock() -> rpcnet::Result<()> {
-    let address = serve(StockService { pieces: watch::Sender::new(7) }).await?;
-    let stock = StockClient::connect(address).await?;
-    println!("{} left", stock.available().await?);
+    let service = StockServer::new(StockService { pieces: watch::Sender::new(7) });
+    let stock = StockClient::new(run_and_connect(quiet_settings().bind().await?.service(service)).await?);
+
     let mut changes = stock.watch().await?;
     assert_eq!(changes.next().await.transpose()?, Some(7));
     assert_eq!(order(&stock, 5).await?, "reserved, 2 left");

@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use rpcnet::prelude::*;
-use rpcnet_cluster::{Resilience, SelectorError, prelude::*, testkit::TestCluster};
+use rpcnet_cluster::{Resilience, prelude::*, testkit::TestCluster};
 
+// ANCHOR: service
 #[rpc_trait]
 trait Quotes {
     /// Users wait for this: hedged if it is slow, and cancelled after 300 ms.
     #[rpc(read, hedge, timeout = "300ms")]
     async fn quote(&self, symbol: String) -> rpcnet::Result<u64>;
 
-    /// Takes about one second. After 3 s, a call that is stuck gets a backup attempt.
+    /// Takes about one second.
     #[rpc(idempotent, timeout = "6s")]
     async fn recalculate(&self, symbol: String) -> rpcnet::Result<u64>;
 }
+// ANCHOR_END: service
 
 struct QuotesService;
 
@@ -30,10 +32,14 @@ impl Quotes for QuotesService {
 }
 
 // ANCHOR: client
-fn low_latency_client(registry: WorkerRegistry) -> Result<ResilientClient, SelectorError> {
+/// `client` comes from `connect`, or from `app.client()`.
+fn low_latency(client: &ResilientClient) -> ResilientClient {
     let quick = Resilience::default().backoff(Duration::from_millis(10), Duration::from_millis(100));
-    let client = ResilientClient::new(registry).select("role=market")?;
-    Ok(client.resilience(quick).ready_timeout(Duration::from_millis(200)).load_max(0.9))
+
+    client
+        .resilience(quick) // shorter pauses between attempts
+        .ready_timeout(Duration::from_millis(200)) // a shorter wait if there is no worker
+        .load_max(0.9) // no wait if all workers are near their `capacity`
 }
 // ANCHOR_END: client
 
@@ -52,12 +58,12 @@ fn with_slow_call_log(client: ResilientClient, threshold: Duration) -> Resilient
 #[tokio::test(start_paused = true)]
 async fn the_client_of_the_chapter_works() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = TestCluster::new(7);
-    let gateway = cluster.node("gateway").start().await;
-    let market = cluster.node("market").tag("role", "market").capacity(8);
+    let shop = cluster.node("shop").start().await;
+    let market = cluster.node("market").capacity(8);
     market.serve(|server| server.service(QuotesServer::new(QuotesService))).start().await;
     cluster.converged().await;
     let client =
-        with_slow_call_log(low_latency_client(gateway.registry()).unwrap(), Duration::from_millis(10));
+        with_slow_call_log(low_latency(&ResilientClient::new(shop.registry())), Duration::from_millis(10));
     let quotes = QuotesClient::new(client);
     assert_eq!(quotes.quote("XAU".into()).await?, 3);
     assert_eq!(quotes.recalculate("XAU".into()).await?, 3);

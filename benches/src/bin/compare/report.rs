@@ -159,7 +159,7 @@ impl Report {
         Ok(out)
     }
 
-    /// Returns the results in the format of the book's `operations/results.csv`.
+    /// Returns the results in the format of the book's `reference/results.csv`.
     fn csv(&self) -> Result<String, fmt::Error> {
         let mut out =
             "bytes,callers,system,thousand_calls_per_s,cpu_us_per_call,p50_us,p99_us,p999_us\n".to_owned();
