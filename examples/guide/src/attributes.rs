@@ -11,6 +11,7 @@ use std::{
 use rpcnet::{InProcessChannel, Reason, Service, prelude::*};
 use tokio::sync::Notify;
 
+// ANCHOR: trait
 #[rpc_trait]
 trait Inventory {
     /// Changes nothing, so a call can be retried.
@@ -25,7 +26,7 @@ trait Inventory {
     #[rpc(keyed)]
     async fn add(&self, count: u32) -> rpcnet::Result<u32>;
 
-    /// Must not run twice. The caller chooses the request id, and can retry with it later.
+    /// Must not run twice. Your code chooses the request id, and can retry with it later.
     async fn reserve(&self, request_id: Uuid, count: u32) -> rpcnet::Result<u32>;
 
     /// Fails if it takes longer than 250 ms.
@@ -44,6 +45,7 @@ trait Inventory {
     #[rpc(no_cancel)]
     async fn compact(&self, ctx: Context) -> rpcnet::Result<()>;
 }
+// ANCHOR_END: trait
 
 #[derive(Default, Clone)]
 struct InventoryService {

@@ -19,10 +19,12 @@ fn current_trace() -> Option<TraceContext> {
 }
 
 impl Invoices for InvoiceService {
+    // ANCHOR: read
     async fn list(&self, ctx: Context) -> rpcnet::Result<String> {
         let tenant = ctx.metadata().get("tenant").ok_or_else(|| AppError::msg("missing metadata: tenant"))?;
         Ok(format!("the invoices of {tenant}"))
     }
+    // ANCHOR_END: read
 
     async fn trace(&self) -> rpcnet::Result<Option<String>> {
         Ok(current_trace().map(|trace| trace.to_string()))
@@ -91,9 +93,7 @@ async fn a_handler_sees_the_remaining_time() -> rpcnet::Result<()> {
     let (reports, _) = report_client();
     assert_eq!(reports.time_remaining().await?, Some(Duration::from_secs(10))); // the default
 
-    // ANCHOR: deadline
     let reports = reports.with(CallOptions::new().timeout(Duration::from_secs(2)));
-    // ANCHOR_END: deadline
     assert_eq!(reports.time_remaining().await?, Some(Duration::from_secs(2)));
     Ok(())
 }

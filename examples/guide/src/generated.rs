@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use rpcnet_app::App;
+
 // ANCHOR: trait
 use rpcnet::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -36,15 +38,30 @@ fn sample_accounts() -> AccountsService {
     AccountsService { balances: BTreeMap::from([("savings".to_owned(), 3000)]) }
 }
 
-#[tokio::test]
-async fn a_client_calls_a_server() -> Result<(), Box<dyn std::error::Error>> {
-    // ANCHOR: call
-    let server =
-        Server::builder().service(AccountsServer::new(sample_accounts())).bind("127.0.0.1:0").await?;
-    let address = server.local_addr();
-    tokio::spawn(server.serve());
+/// Starts a worker, and returns its RPC address.
+async fn start_worker() -> rpcnet::Result<String> {
+    let app = crate::jobs::settings().bind().await?;
+    let address = app.server().expect("a worker has a server").local_addr().to_string();
 
-    let accounts = AccountsClient::connect(address).await?;
+    tokio::spawn(app.service(AccountsServer::new(sample_accounts())).run_until(std::future::pending()));
+    Ok(address)
+}
+
+#[expect(dead_code, reason = "it reads the environment")]
+async fn serve(balances: BTreeMap<String, u64>) -> rpcnet::Result<()> {
+    // ANCHOR: serve
+    let app = App::from_env()?.bind().await?;
+    app.service(AccountsServer::new(AccountsService { balances })).run().await?;
+    // ANCHOR_END: serve
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_caller_gets_results_and_typed_errors() -> rpcnet::Result<()> {
+    let settings = App::from_vars([("RPCNET_SEEDS", start_worker().await?)])?;
+
+    // ANCHOR: call
+    let accounts = AccountsClient::new(settings.connect().await?); // `settings` is `App::from_env()?`
     assert_eq!(accounts.balance("savings".into()).await?, 3000);
 
     let error = accounts.balance("holiday".into()).await.unwrap_err();

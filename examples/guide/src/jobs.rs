@@ -1,8 +1,14 @@
 //! The example code of the chapter on background work.
 
-use std::{io, sync::Arc};
+use std::{
+    future, io,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use axum::{Router, routing::post};
+use rpcnet::rpc_trait;
 use rpcnet_app::{App, AppBuilder};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -17,6 +23,10 @@ impl Database {
     async fn insert(&self, batch: Vec<String>) -> io::Result<()> {
         self.0.lock().await.extend(batch);
         Ok(())
+    }
+
+    async fn remove_expired(&self) {
+        self.0.lock().await.retain(|event| event != "expired");
     }
 }
 
@@ -35,11 +45,66 @@ fn with_batch_writer(app: App, mut events: mpsc::Receiver<String>, database: Dat
 }
 // ANCHOR_END: job
 
+// ANCHOR: serve
 fn with_router(app: App, listener: TcpListener, router: Router) -> App {
-    // ANCHOR: serve
     app.serve(|stop| axum::serve(listener, router).with_graceful_shutdown(stop))
-    // ANCHOR_END: serve
 }
+// ANCHOR_END: serve
+
+// ANCHOR: task
+fn with_cleanup(app: App, database: Database) -> App {
+    app.task(async move {
+        let mut minutes = tokio::time::interval(Duration::from_secs(60));
+        loop {
+            minutes.tick().await;
+            database.remove_expired().await;
+        }
+    })
+}
+// ANCHOR_END: task
+
+#[rpc_trait]
+trait Clicks {
+    async fn record(&self, page: String) -> rpcnet::Result<()>;
+}
+
+// ANCHOR: handler
+struct ClickService {
+    writer: mpsc::Sender<String>,
+}
+
+impl Clicks for ClickService {
+    async fn record(&self, page: String) -> rpcnet::Result<()> {
+        Ok(self.writer.send(page).await?) // waits while the queue is full
+    }
+}
+
+async fn run(database: Database) -> rpcnet::Result<()> {
+    let (writer, events) = mpsc::channel(1_000);
+    let app = with_batch_writer(App::from_env()?.bind().await?, events, database);
+
+    app.service(ClicksServer::new(ClickService { writer })).run().await?;
+    Ok(())
+}
+// ANCHOR_END: handler
+
+#[expect(dead_code, reason = "it reads the environment")]
+async fn main() -> rpcnet::Result<()> {
+    run(Database::default()).await
+}
+
+// ANCHOR: slow
+fn with_catalog(app: App, catalog: Arc<OnceLock<String>>, path: PathBuf) -> App {
+    let loaded = Arc::clone(&catalog);
+
+    app.job(|_stop| async move {
+        let text = tokio::fs::read_to_string(path).await?;
+        catalog.get_or_init(|| text);
+        Ok(())
+    })
+    .ready_when("catalog", move || future::ready(loaded.get().map(drop).ok_or("still loading")))
+}
+// ANCHOR_END: slow
 
 pub(crate) fn discard_logs() {
     let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
@@ -65,5 +130,34 @@ async fn the_writer_stores_the_event_of_the_last_request() -> rpcnet::Result<()>
     app.run_until(async { drop(browser.read_u8().await) }).await?;
 
     assert_eq!(*database.0.lock().await, ["click"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_cleanup_runs_until_the_shutdown() -> rpcnet::Result<()> {
+    let database = Database::default();
+    database.insert(vec!["expired".to_owned()]).await?;
+
+    let cleaned = async {
+        while !database.0.lock().await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let app = with_cleanup(settings().join().await?, database.clone());
+    tokio::time::timeout(Duration::from_secs(60), app.run_until(cleaned)).await??;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_app_starts_when_the_catalog_is_loaded() -> rpcnet::Result<()> {
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, "lamp")?;
+
+    let catalog = Arc::new(OnceLock::new());
+    let app = with_catalog(settings().join().await?, Arc::clone(&catalog), file.path().to_owned());
+
+    let (sender, at_start) = tokio::sync::oneshot::channel();
+    let app = app.task(async move { drop(sender.send(catalog.get().cloned())) });
+    app.run_until(async { assert_eq!(at_start.await, Ok(Some("lamp".to_owned()))) }).await?;
     Ok(())
 }

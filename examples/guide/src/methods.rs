@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use rpcnet::{Service, prelude::*};
 
+// ANCHOR: forms
 /// A supertrait. Only the server has it: clients cannot call its methods.
 trait Clock {
     fn current_minute(&self) -> u32;
@@ -26,6 +27,7 @@ trait Timetable: Clock {
     #[cfg(debug_assertions)]
     async fn server_minute(&self) -> rpcnet::Result<u32>;
 }
+// ANCHOR_END: forms
 
 struct TimetableService;
 

@@ -10,6 +10,7 @@ use rpcnet::{
     layer::{AuthorizeLayer, BearerLayer, ClientRequest, ServerRequest, TraceLayer},
     prelude::*,
 };
+use rpcnet_app::App;
 use tower::{Layer, Service, ServiceBuilder};
 
 #[rpc_trait]
@@ -40,17 +41,37 @@ impl Accounts for AccountsService {
     }
 }
 
+#[expect(dead_code, reason = "it reads the environment")]
+async fn serve() -> rpcnet::Result<()> {
+    // ANCHOR: server
+    let settings = App::from_env()?.with_server(|server| {
+        server
+            .layer(TraceLayer::new()) // the outermost layer: it sees the final result
+            .layer(ServiceBuilder::new().load_shed().concurrency_limit(64).timeout(Duration::from_secs(2)))
+    });
+    settings.bind().await?.service(AccountsServer::new(AccountsService)).run().await?;
+    // ANCHOR_END: server
+    Ok(())
+}
+
+#[expect(dead_code, reason = "it reads the environment")]
+async fn call() -> rpcnet::Result<i64> {
+    // ANCHOR: client
+    let cluster = App::from_env()?.connect().await?;
+    let accounts = AccountsClient::new(cluster.layer(ServiceBuilder::new().concurrency_limit(8)));
+    // ANCHOR_END: client
+    Ok(accounts.balance("ann".into()).await?)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_server_and_a_client_have_layers() -> rpcnet::Result<()> {
-    // ANCHOR: both
     let server = Server::builder()
         .service(AccountsServer::new(AccountsService))
-        .layer(TraceLayer::new()) // the outermost layer: it sees the final result
+        .layer(TraceLayer::new())
         .layer(ServiceBuilder::new().load_shed().concurrency_limit(64).timeout(Duration::from_secs(2)));
-    let channel = server.in_process()?; // or `bind`, and `Channel::connect`
+    let channel = server.in_process()?;
 
     let accounts = AccountsClient::new(channel.layer(ServiceBuilder::new().concurrency_limit(8)));
-    // ANCHOR_END: both
     assert_eq!(accounts.balance("ann".into()).await?, 7);
 
     let error = accounts.audit().await.unwrap_err();
@@ -95,7 +116,7 @@ fn check_role(request: &mut ServerRequest) -> Result<(), Status> {
     let Some((name, role)) = authenticate(request) else {
         return Err(Status::new(Reason::Unauthenticated, Executed::No, "missing or invalid token"));
     };
-    request.set_identity(Identity::new(name)); // request ids belong to this caller
+    request.set_identity(Identity::new(name)); // request ids belong to this client
     let is_read = request.descriptor().is_some_and(|method| method.idempotency == Idempotency::Read);
     match role {
         Role::Guest if !is_read => {
@@ -121,6 +142,7 @@ async fn guests_can_only_read() -> rpcnet::Result<()> {
     Ok(())
 }
 
+// ANCHOR: own
 /// Adds the metadata `tenant` to every call of a client.
 #[derive(Clone)]
 struct TenantLayer(&'static str);
@@ -139,7 +161,6 @@ impl<S> Layer<S> for TenantLayer {
     }
 }
 
-// ANCHOR: own
 impl<S> Service<ClientRequest> for TenantMiddleware<S>
 where
     S: Service<ClientRequest, Response = Response>,
@@ -186,7 +207,9 @@ async fn a_custom_layer_adds_metadata() -> rpcnet::Result<()> {
 /// `RateLimit` is not `Clone`. The buffer outside of it is, so that all calls share one limit.
 #[tokio::test(start_paused = true)]
 async fn a_rate_limit_needs_a_buffer() -> rpcnet::Result<()> {
+    // ANCHOR: rate
     let layers = ServiceBuilder::new().buffer(100).rate_limit(10, Duration::from_secs(1));
+    // ANCHOR_END: rate
     let accounts = AccountsClient::new(
         rpcnet::InProcessChannel::new(AccountsServer::new(AccountsService))?.layer(layers),
     );

@@ -1,8 +1,11 @@
 //! A keyed method with an error that the server does not record.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::{Duration, Instant, SystemTime},
+};
 
-use rpcnet::prelude::*;
+use rpcnet::{Reason, prelude::*};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
@@ -64,6 +67,20 @@ async fn a_retry_runs_if_the_first_call_was_not_executed() {
         let error = payments.pay(request_id, 900).await.unwrap_err();
         assert!(matches!(error, CallError::App(PaymentError::TooExpensive(500))));
     }
+}
+
+#[tokio::test]
+async fn a_new_server_rejects_the_retry_of_a_restarted_client() {
+    let payments = PaymentsClient::in_process(PaymentService::default());
+    let (request_id, cents, first_sent_at) =
+        (Uuid::new_v4(), 100, SystemTime::now() - Duration::from_secs(60));
+
+    // ANCHOR: restart
+    let age = first_sent_at.elapsed().unwrap_or_default(); // a `SystemTime`, stored with the request id
+    let retry = payments.with(CallOptions::new().first_sent_at(Instant::now() - age));
+    let result = retry.pay(request_id, cents).await;
+    // ANCHOR_END: restart
+    assert_eq!(result.unwrap_err().reason(), Some(Reason::DedupWindowExceeded));
 }
 
 #[rpc_trait]

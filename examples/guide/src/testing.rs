@@ -47,6 +47,7 @@ async fn start_cluster(seed: u64) -> (TestCluster, TestNode, Vec<TestNode>) {
 }
 // ANCHOR_END: cluster
 
+// ANCHOR: failure
 #[tokio::test(start_paused = true)]
 async fn calls_succeed_while_a_worker_is_unreachable() {
     let (cluster, client, workers) = start_cluster(1).await;
@@ -59,6 +60,7 @@ async fn calls_succeed_while_a_worker_is_unreachable() {
     cluster.heal();
     client.wait_until_sees(&["client", "a", "b", "c"]).await;
 }
+// ANCHOR_END: failure
 
 // ANCHOR: seeds
 #[test]

@@ -3,38 +3,57 @@
 use std::time::Duration;
 
 use rpcnet::{
-    Channel, Reason,
-    prelude::*,
+    Reason,
     transport::tls::{Tls, development::CertificateAuthority},
 };
-
-use rpcnet_cluster::{ClusterMembership, LoadBalancing, ResilientClient, Security, WorkerRegistry};
 use tempfile::TempDir;
 
+// ANCHOR: program
+use rpcnet::prelude::*;
+use rpcnet_app::App;
+
 #[rpc_trait]
-trait Bank {
+pub(crate) trait Bank {
     #[rpc(read)]
     async fn balance(&self, ctx: Context, account: String) -> rpcnet::Result<String>;
-    async fn close(&self, ctx: Context, account: String) -> rpcnet::Result<()>;
+    async fn close(&self, account: String) -> rpcnet::Result<()>;
 }
 
-struct BankService;
+pub(crate) struct BankService;
 
 impl Bank for BankService {
     async fn balance(&self, ctx: Context, account: String) -> rpcnet::Result<String> {
-        let caller = ctx.identity().map_or("anonymous", |identity| identity.as_str());
-        Ok(format!("balance of {account} for {caller}"))
+        let client = ctx.identity().map_or("anonymous", |identity| identity.as_str());
+        Ok(format!("balance of {account} for {client}"))
     }
 
-    async fn close(&self, _ctx: Context, _account: String) -> rpcnet::Result<()> {
+    async fn close(&self, account: String) -> rpcnet::Result<()> {
+        println!("closing {account}");
         Ok(())
     }
 }
+
+#[tokio::main]
+async fn main() -> rpcnet::Result<()> {
+    let app = App::from_env()?.bind().await?;
+    app.service(BankServer::new(BankService))
+        .allow("*", ["spiffe://prod/clients/*", "spiffe://prod/workers/*"])
+        .allow("Bank/close", ["spiffe://prod/clients/ops"])
+        .run()
+        .await?;
+    Ok(())
+}
+// ANCHOR_END: program
+
+/// `main` reads the environment, so it is only compiled.
+const _: fn() -> rpcnet::Result<()> = main;
 
 #[tokio::test]
 async fn development_certificates_are_created_automatically() -> rpcnet::Result<()> {
     let folder = TempDir::new()?;
     let folder = folder.path().join("certificates");
+
+    // ANCHOR: development
     let tls = Tls::development(&folder)?;
     let server =
         Server::builder().service(BankServer::new(BankService)).transport(tls).bind("127.0.0.1:0").await?;
@@ -44,6 +63,7 @@ async fn development_certificates_are_created_automatically() -> rpcnet::Result<
     // In another process, with the same directory:
     let tls = Tls::development(&folder)?;
     let bank = BankClient::new(Channel::builder(address).transport(tls).connect().await?);
+    // ANCHOR_END: development
     assert_eq!(bank.balance("7".into()).await?, "balance of 7 for localhost");
     Ok(())
 }
@@ -97,38 +117,25 @@ async fn access_rules_restrict_callers_by_identity() -> rpcnet::Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn one_file_secures_a_cluster() -> rpcnet::Result<()> {
-    let folder = TempDir::new()?;
+/// Writes a folder like that of `rpcnet secrets issue` for each identity below `spiffe://prod/`.
+pub(crate) fn write_secrets(names: &[&str]) -> rpcnet::Result<TempDir> {
+    let secrets = TempDir::new()?;
     let authority = CertificateAuthority::new()?;
-    let own = authority.issue(["spiffe://prod/workers/bank"])?;
-    for (name, bytes) in [
-        ("tls.crt", own.chain.to_vec()?),
-        ("tls.key", own.key.to_vec()?),
-        ("ca.crt", authority.roots().to_vec()?),
-        ("gossip.keys", "5e".repeat(32).into_bytes()),
-        ("security.toml", include_bytes!("../security.toml").to_vec()),
-    ] {
-        std::fs::write(folder.path().join(name), bytes)?;
+
+    for name in names {
+        let folder = secrets.path().join(name);
+        std::fs::create_dir_all(&folder)?;
+
+        let own = authority.issue([format!("spiffe://prod/{name}").as_str()])?;
+        for (file, bytes) in [
+            ("tls.crt", own.chain.to_vec()?),
+            ("tls.key", own.key.to_vec()?),
+            ("ca.crt", authority.roots().to_vec()?),
+            ("gossip.keys", "5e".repeat(32).into_bytes()),
+            ("security.toml", include_bytes!("../security.toml").to_vec()),
+        ] {
+            std::fs::write(folder.join(file), bytes)?;
+        }
     }
-    let file = folder.path().join("security.toml");
-
-    // ANCHOR: cluster
-    let security = Security::from_file(file)?;
-    let server = Server::builder().service(BankServer::new(BankService)).transport(security.tls());
-    let server = server.bind("127.0.0.1:0").await?;
-    let node = ClusterMembership::builder()
-        .bind_addr("127.0.0.1:0")
-        .security(&security)
-        .tag("role", "bank")
-        .advertise(server.local_addr())
-        .join()
-        .await?;
-    // ANCHOR_END: cluster
-    tokio::spawn(server.serve());
-
-    let registry = WorkerRegistry::new(&node, LoadBalancing::RoundRobin);
-    let bank = BankClient::new(ResilientClient::new(registry).select("role=bank")?);
-    assert_eq!(bank.balance("7".into()).await?, "balance of 7 for spiffe://prod/workers/bank");
-    Ok(())
+    Ok(secrets)
 }

@@ -1,27 +1,60 @@
-//! Unix domain sockets and the in-memory network.
+//! QUIC in a cluster, Unix domain sockets and the in-memory network.
 
 use std::time::Duration;
 
-use rpcnet::{CallOptions, Channel, Server, transport::memory::MemoryNetwork};
+use rpcnet::{
+    CallOptions, Channel, Server,
+    transport::{memory::MemoryNetwork, quic::Quic},
+};
+use rpcnet_app::{App, AppBuilder};
+
+use crate::tls::{BankClient, BankServer, BankService, write_secrets};
 
 fn echo_server() -> rpcnet::ServerBuilder {
     Server::builder().register("echo", |bytes| async move { Ok(bytes) })
+}
+
+// ANCHOR: quic
+fn with_quic(settings: AppBuilder) -> rpcnet::Result<AppBuilder> {
+    let quic = Quic::new(settings.security().ok_or("set RPCNET_SECURITY")?.tls());
+    let for_calls = quic.clone();
+
+    Ok(settings.with_server(|server| server.transport(quic)).with_node(|node| node.transport(for_calls)))
+}
+// ANCHOR_END: quic
+
+#[tokio::test]
+async fn a_caller_reaches_a_worker_with_quic() -> rpcnet::Result<()> {
+    crate::jobs::discard_logs();
+    let secrets = write_secrets(&["workers/bank", "clients/shop"])?;
+    let security = |name: &str| {
+        ("RPCNET_SECURITY", secrets.path().join(name).join("security.toml").display().to_string())
+    };
+
+    let worker = with_quic(App::from_vars([security("workers/bank")])?)?.bind().await?;
+    let seed = ("RPCNET_SEEDS", worker.server().expect("a worker has a server").local_addr().to_string());
+    tokio::spawn(worker.service(BankServer::new(BankService)).run_until(std::future::pending()));
+
+    let caller = with_quic(App::from_vars([security("clients/shop"), seed])?)?;
+    let bank = BankClient::new(caller.connect().await?);
+    assert_eq!(bank.balance("7".into()).await?, "balance of 7 for spiffe://prod/clients/shop");
+    Ok(())
 }
 
 #[cfg(unix)]
 #[tokio::test]
 async fn unix_domain_socket() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
-    let path = folder.path().join("echo.sock");
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let stopped = async move { drop(stopped.await) };
-    let server = echo_server().bind(&path).await?;
-    let address = server.local_addr(); // "unix:" and the path
-    let serving = tokio::spawn(server.serve_with_shutdown(stopped));
-    let channel = Channel::connect(address).await?;
-    assert_eq!(channel.call("echo", "hello").await?, "hello");
-    drop((channel, stop));
-    serving.await?;
+    let path = folder.path().join("bank.sock");
+
+    // ANCHOR: unix
+    let address = format!("unix:{}", path.display());
+    let server = Server::builder().service(BankServer::new(BankService)).bind(&address).await?;
+    tokio::spawn(server.serve());
+
+    let bank = BankClient::connect(&address).await?;
+    // ANCHOR_END: unix
+    assert_eq!(bank.balance("7".into()).await?, "balance of 7 for anonymous");
     Ok(())
 }
 

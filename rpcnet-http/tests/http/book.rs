@@ -1,4 +1,4 @@
-//! The code of the page "HTTP and JSON".
+//! The code of the book on HTTP that needs no `App`.
 
 use std::{error::Error, time::Duration};
 

@@ -6,7 +6,7 @@ use axum::{
     http::StatusCode,
     routing::get,
 };
-use rpcnet::prelude::*;
+use rpcnet::{AnyChannel, prelude::*};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
@@ -23,10 +23,10 @@ trait Prices {
 }
 
 // ANCHOR: router
-/// Shared by all handlers. axum clones it for each request, and a clone of the client uses the same connection.
+/// Shared by all handlers. axum clones it for each request, and clones of the client share their connections.
 #[derive(Clone)]
 struct AppState {
-    prices: PricesClient,
+    prices: PricesClient<AnyChannel>,
 }
 
 async fn get_price(
@@ -42,9 +42,8 @@ async fn get_price(
     })
 }
 
-/// Creates the routes. Does not connect: the first call does, and later calls reconnect if necessary.
-fn router(price_server: &str) -> Router {
-    let channel = Channel::builder(price_server).connect_lazy();
+/// Creates the routes. `channel` is `app.channel()`.
+fn router(channel: AnyChannel) -> Router {
     let state = AppState { prices: PricesClient::new(channel) };
     Router::new().route("/prices/{product}", get(get_price)).with_state(state)
 }
@@ -68,9 +67,7 @@ async fn request(router: &mut Router, path: &str) -> (StatusCode, String) {
 
 #[tokio::test]
 async fn http_handlers_call_the_service() -> rpcnet::Result<()> {
-    let server = Server::builder().service(PricesServer::new(PriceList)).bind("127.0.0.1:0").await?;
-    let mut router = router(&server.local_addr().to_string());
-    tokio::spawn(server.serve());
+    let mut router = router(AnyChannel::new(rpcnet::InProcessChannel::new(PricesServer::new(PriceList))?));
     assert_eq!(request(&mut router, "/prices/lamp").await, (StatusCode::OK, "4900".to_owned()));
     let not_found = (StatusCode::NOT_FOUND, "unknown product: sofa".to_owned());
     assert_eq!(request(&mut router, "/prices/sofa").await, not_found);
@@ -78,7 +75,7 @@ async fn http_handlers_call_the_service() -> rpcnet::Result<()> {
 }
 
 #[tokio::test]
-async fn http_handlers_report_an_unreachable_service() {
-    let mut router = router("127.0.0.1:1");
+async fn http_handlers_report_a_failed_call() {
+    let mut router = router(AnyChannel::new(super::mocks::Overloaded));
     assert_eq!(request(&mut router, "/prices/lamp").await.0, StatusCode::BAD_GATEWAY);
 }

@@ -5,6 +5,9 @@ use rpcnet::{
     layer::{AuthorizeLayer, BearerLayer},
     prelude::*,
 };
+use rpcnet_app::App;
+
+use super::when_ready;
 
 #[rpc_trait]
 trait Orders {
@@ -22,26 +25,25 @@ impl Orders for OrderService {
 
 #[tokio::test]
 async fn only_calls_with_a_valid_token_run() -> rpcnet::Result<()> {
+    let settings = crate::jobs::settings();
+
     // ANCHOR: server
     // In production, read them from a file or a secret store.
     let tokens = [("shop", "new-token"), ("shop", "old-token"), ("billing", "other-token")];
-    let server = Server::builder()
-        .service(OrdersServer::new(OrderService))
-        .layer(AuthorizeLayer::bearer(tokens)?)
-        .bind("127.0.0.1:0")
-        .await?;
+    let layer = AuthorizeLayer::bearer(tokens)?;
+    let app = settings.with_server(|server| server.layer(layer)).bind().await?;
     // ANCHOR_END: server
-    let address = server.local_addr();
-    tokio::spawn(server.serve());
+    let settings = App::from_vars([("RPCNET_SEEDS", app.node().local_addr().to_string())])?;
+    tokio::spawn(app.service(OrdersServer::new(OrderService)).run_until(std::future::pending()));
 
     let token = "new-token";
     // ANCHOR: client
-    let channel = Channel::connect(address).await?;
-    let orders = OrdersClient::new(channel.clone().layer(BearerLayer::new(token)?));
+    let app = settings.join().await?;
+    let orders = OrdersClient::new(app.client().layer(BearerLayer::new(token)?));
     // ANCHOR_END: client
-    assert_eq!(orders.count().await?, 3);
+    assert_eq!(when_ready(async || orders.count().await).await, 3);
 
-    let without_token = OrdersClient::new(channel);
+    let without_token = OrdersClient::new(app.client());
     let error = without_token.count().await.unwrap_err();
     assert_eq!((error.code(), error.executed()), (Some(Code::Unauthenticated), Executed::No));
     Ok(())

@@ -46,7 +46,7 @@ async fn asks_the_inventory_once() -> rpcnet::Result<()> {
 
 // ANCHOR: failure
 #[derive(Clone)]
-struct Overloaded;
+pub(super) struct Overloaded;
 
 impl rpcnet::CallInvoker for Overloaded {
     async fn invoke(&self, _: rpcnet::Request) -> Result<rpcnet::Response, rpcnet::Status> {

@@ -9,3 +9,5 @@ mod shop;
 mod single_job;
 mod trait_object;
 mod upload;
+
+pub(crate) use shop::when_ready;

@@ -57,6 +57,7 @@ impl ReportService {
     }
 }
 
+// ANCHOR: client
 /// Waits for a report, and returns its URL.
 async fn render_report<C: rpcnet::CallInvoker>(
     reports: &ReportsClient<C>,
@@ -71,6 +72,7 @@ async fn render_report<C: rpcnet::CallInvoker>(
     }
     Err(AppError::msg("the stream ended without a URL"))
 }
+// ANCHOR_END: client
 
 #[tokio::test(start_paused = true)]
 async fn the_client_gets_progress_and_then_the_result() -> rpcnet::Result<()> {

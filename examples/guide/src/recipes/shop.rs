@@ -61,7 +61,7 @@ pub(super) async fn start_inventory() -> rpcnet::Result<impl Fn() -> AppBuilder>
 }
 
 /// Repeats a call until its workers have started, which can take long on a busy machine.
-pub(super) async fn when_ready<T>(mut call: impl AsyncFnMut() -> Result<T, CallError>) -> T {
+pub(crate) async fn when_ready<T>(mut call: impl AsyncFnMut() -> Result<T, CallError>) -> T {
     let repeat = async {
         loop {
             if let Ok(response) = call().await {
