@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
 mod errors;
+mod guarantees;
 mod includes;
 mod markdown;
 mod metrics;

@@ -1,47 +1,179 @@
-//! The example code of the chapter on failure handling.
+//! The example code of the chapter on retries and failover.
 
 use std::{io, time::Duration};
 
-use rpcnet::prelude::*;
-use rpcnet_cluster::{
-    AttemptEnd, Balancer, CircuitBreaker, CircuitError, Ejection, FailedAttempts, SelectorError, prelude::*,
-};
+use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
+use rpcnet_app::App;
+use rpcnet_cluster::{CircuitBreaker, CircuitError, FailedAttempts, ResilientClient, testkit::TestCluster};
+
+use crate::apps;
 
 // ANCHOR: trait
 #[rpc_trait]
 trait Catalog {
-    /// Returns the price in cents. A slow call is also sent to a second worker.
-    #[rpc(read, hedge)]
+    /// Changes nothing, so it can run any number of times.
+    #[rpc(read)]
     async fn price(&self, article: String) -> rpcnet::Result<u64>;
+
+    /// A second run has the same effect as the first.
+    #[rpc(idempotent)]
+    async fn set_price(&self, article: String, cents: u64) -> rpcnet::Result<()>;
+
+    /// Must not run twice, so it has no attribute.
+    async fn restock(&self, article: String, count: u32) -> rpcnet::Result<()>;
 }
 // ANCHOR_END: trait
 
+/// Needs ten seconds to restock.
 struct CatalogService;
 
 impl Catalog for CatalogService {
     async fn price(&self, article: String) -> rpcnet::Result<u64> {
         Ok(article.len() as u64)
     }
+
+    async fn set_price(&self, _article: String, _cents: u64) -> rpcnet::Result<()> {
+        Ok(())
+    }
+
+    async fn restock(&self, _article: String, _count: u32) -> rpcnet::Result<()> {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        Ok(())
+    }
 }
 
-fn catalog_client(registry: WorkerRegistry) -> Result<CatalogClient<ResilientClient>, SelectorError> {
+#[expect(dead_code, reason = "it reads the environment, which a test cannot set")]
+async fn connect() -> rpcnet::Result<CatalogClient<ResilientClient>> {
     // ANCHOR: client
-    let client = ResilientClient::new(registry)
-        .select("role=shop")?
-        .attempts_max(4)
-        .load_max(0.9)
-        .with(CallOptions::new().timeout(Duration::from_secs(2)));
+    let client = App::from_env()?.connect().await?; // in a worker: `app.client()`
+    let client = client.attempts_max(4).with(CallOptions::new().timeout(Duration::from_secs(2)));
+    let catalog = CatalogClient::new(client);
     // ANCHOR_END: client
-    Ok(CatalogClient::new(client))
+    Ok(catalog)
 }
 
+async fn restock_lamps(catalog: &CatalogClient<ResilientClient>) -> &'static str {
+    // ANCHOR: outcome
+    match catalog.restock("lamp".into(), 10).await {
+        Ok(()) => "restocked",
+        Err(CallError::OutcomeUnknown(_)) => "check the stock before you try again",
+        Err(error) if error.executed() == Executed::No => "nothing has changed; try again later",
+        Err(_) => "the method has run, and failed",
+    }
+    // ANCHOR_END: outcome
+}
+
+// ANCHOR: error
 fn print_attempts(error: &CallError) {
-    // ANCHOR: error
     let attempts = error.status().and_then(FailedAttempts::from_status);
     for attempt in attempts.into_iter().flat_map(FailedAttempts::iter) {
         println!("{} at {} after {:?}: {}", attempt.label, attempt.addr, attempt.elapsed, attempt.status);
     }
-    // ANCHOR_END: error
+}
+// ANCHOR_END: error
+
+// ANCHOR: report
+fn with_slow_call_log(client: &ResilientClient) -> ResilientClient {
+    client.on_call_report(|report| {
+        if report.elapsed >= Duration::from_secs(1) {
+            println!("{} attempts, {:?} waiting: {report}", report.attempts.len(), report.wait_time);
+        }
+    })
+}
+// ANCHOR_END: report
+
+#[tokio::test(start_paused = true)]
+async fn an_error_shows_whether_the_method_may_have_run() -> rpcnet::Result<()> {
+    let network = MemoryNetwork::new(1);
+    let app = apps::settings(&network, 1).bind().await?;
+    let client = with_slow_call_log(&app.client()).with(CallOptions::new().timeout(Duration::from_secs(3)));
+    let catalog = CatalogClient::new(client);
+    assert_eq!(restock_lamps(&catalog).await, "nothing has changed; try again later");
+
+    apps::spawn(app.service(CatalogServer::new(CatalogService)));
+    apps::settle().await;
+    assert_eq!(catalog.price("lamp".into()).await?, 4);
+    assert_eq!(restock_lamps(&catalog).await, "check the stock before you try again");
+
+    print_attempts(&catalog.restock("lamp".into(), 1).await.expect_err("the method is too slow"));
+    Ok(())
+}
+
+// ANCHOR: test
+#[tokio::test(start_paused = true)]
+async fn reads_survive_the_crash_of_a_worker() {
+    let cluster = TestCluster::new(1);
+    let mut workers = Vec::new();
+    for label in ["a", "b"] {
+        let node = cluster.node(label).serve(|server| server.service(CatalogServer::new(CatalogService)));
+        workers.push(node.start().await);
+    }
+    let client = cluster.node("client").start().await;
+    let catalog = CatalogClient::new(ResilientClient::new(client.registry()));
+    cluster.converged().await;
+
+    workers[0].kill();
+    for _ in 0..10 {
+        assert!(catalog.price("lamp".into()).await.is_ok());
+    }
+}
+// ANCHOR_END: test
+
+// ANCHOR: hedge
+#[rpc_trait]
+trait Search {
+    /// A user waits for this, so a slow call also goes to a second worker.
+    #[rpc(read, hedge, timeout = "500ms")]
+    async fn suggest(&self, prefix: String) -> rpcnet::Result<Vec<String>>;
+
+    /// Too expensive to start twice at the same time.
+    #[rpc(idempotent, no_backup, timeout = "10m")]
+    async fn rebuild_index(&self) -> rpcnet::Result<()>;
+}
+// ANCHOR_END: hedge
+
+// ANCHOR: draining
+#[rpc_trait]
+trait Prices {
+    #[rpc(read)]
+    async fn watch(&self, ctx: Context) -> rpcnet::Result<Streaming<u64>>;
+}
+
+struct PriceService;
+
+impl Prices for PriceService {
+    async fn watch(&self, ctx: Context) -> rpcnet::Result<Streaming<u64>> {
+        let (sender, prices) = Streaming::channel(8);
+        tokio::spawn(async move {
+            let send_prices = async { while sender.send(next_price().await).await.is_ok() {} };
+            tokio::select! {
+                () = send_prices => {}
+                () = ctx.draining() => {}
+            }
+            sender.finish();
+        });
+        Ok(prices)
+    }
+}
+// ANCHOR_END: draining
+
+async fn next_price() -> u64 {
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    100
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endless_stream_does_not_use_up_the_drain_timeout() -> rpcnet::Result<()> {
+    let app = apps::settings(&MemoryNetwork::new(1), 1).bind().await?;
+    let client = PricesClient::new(app.client());
+    let worker = tokio::spawn(app.service(PricesServer::new(PriceService)).run_until(apps::settle()));
+
+    let mut prices = client.watch().await?;
+    while let Some(price) = prices.next().await {
+        assert_eq!(price?, 100);
+    }
+    assert_eq!(worker.await??.calls_aborted, 0);
+    Ok(())
 }
 
 // ANCHOR: breaker
@@ -57,33 +189,6 @@ async fn query_stock(breaker: &CircuitBreaker, query: impl Future<Output = io::R
 // ANCHOR_END: breaker
 
 #[tokio::test]
-async fn a_client_returns_responses_and_reports() {
-    let server = Server::builder()
-        .service(CatalogServer::new(CatalogService))
-        .bind("127.0.0.1:0")
-        .await
-        .expect("the port is free");
-    let shop = ClusterMembership::builder().tag("role", "shop").advertise(server.local_addr());
-    let shop = shop.join().await.expect("a node can start alone");
-    tokio::spawn(server.serve());
-    let cluster =
-        ClusterMembership::builder().seeds([shop.local_addr()]).join().await.expect("the address is valid");
-    let registry = WorkerRegistry::new(&cluster, LoadBalancing::LeastConnections);
-    assert_eq!(
-        catalog_client(registry.clone()).unwrap().price("rope".into()).await.expect("the shop responds"),
-        4
-    );
-
-    let client = ResilientClient::new(registry).select("role=shop").unwrap();
-    let (result, report) = client.call_with_report("no/such method", vec![]).await;
-    println!("{report}");
-    let failed =
-        report.attempts.iter().filter(|attempt| matches!(attempt.end, AttemptEnd::Failed(_))).count();
-    print_attempts(&result.expect_err("no worker has this method"));
-    assert_eq!(failed, 1);
-}
-
-#[tokio::test]
 async fn errors_that_are_no_failures_keep_the_breaker_closed() {
     let breaker = CircuitBreaker::new();
     for _ in 0..10 {
@@ -96,49 +201,4 @@ async fn errors_that_are_no_failures_keep_the_breaker_closed() {
     }
     let never = async { unreachable!("the breaker is open") };
     assert_eq!(query_stock(&breaker, never).await, None);
-}
-
-async fn serve_until_shutdown(
-    stop: impl Future<Output = ()>,
-    cluster: ClusterMembership,
-    server: Server,
-) -> usize {
-    // ANCHOR: drain
-    let handle = server.handle();
-    tokio::spawn(server.serve());
-    stop.await;
-    cluster.drain(&handle, Duration::from_secs(20)).await.calls_aborted
-    // ANCHOR_END: drain
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_worker_drains_before_it_stops() {
-    let host = rpcnet::transport::memory::MemoryNetwork::new(1).host([10, 0, 0, 1]);
-    let shop = Server::builder().service(CatalogServer::new(CatalogService)).transport(host.clone());
-    let shop = shop.bind("10.0.0.1:80").await.expect("the port is free");
-    let node = ClusterMembership::builder()
-        .memory_host(host)
-        .bind_addr("10.0.0.1:7946")
-        .advertise(shop.local_addr());
-    let node = node.join().await.expect("a node can start alone");
-    let start = tokio::time::Instant::now();
-    assert_eq!(serve_until_shutdown(std::future::ready(()), node, shop).await, 0);
-    assert!(start.elapsed() >= ClusterMembership::DRAIN_NOTICE);
-}
-
-fn registry_with_long_ejections(cluster: &ClusterMembership) -> WorkerRegistry {
-    // ANCHOR: ejection
-    let ejection = Ejection::default().duration(Duration::from_secs(5), Duration::from_secs(120));
-    WorkerRegistry::new(cluster, Balancer::default().ejection(ejection))
-    // ANCHOR_END: ejection
-}
-
-#[tokio::test]
-async fn a_registry_accepts_ejection_settings() {
-    let node = ClusterMembership::builder()
-        .advertise("127.0.0.1:7001")
-        .join()
-        .await
-        .expect("a node can start alone");
-    assert_eq!(registry_with_long_ejections(&node).worker_count(), 1);
 }

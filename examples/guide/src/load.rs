@@ -1,12 +1,14 @@
 //! The example code of the chapter on load.
 
+#![expect(dead_code, reason = "`main` reads the environment, which a test cannot set")]
+
+// ANCHOR: slots
 use std::time::Duration;
 
-use rpcnet::{Priority, Server, prelude::*};
+use rpcnet::prelude::*;
 use rpcnet_app::App;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-// ANCHOR: service
 #[rpc_trait]
 trait Media {
     #[rpc(idempotent, timeout = "1m")]
@@ -19,13 +21,12 @@ trait Media {
     #[rpc(idempotent)]
     async fn invalidate(&self, scene: u64) -> rpcnet::Result<()>;
 }
-// ANCHOR_END: service
 
 struct MediaService;
 
 impl Media for MediaService {
     async fn render(&self, _scene: u64) -> rpcnet::Result<()> {
-        sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await; // the work
         Ok(())
     }
 
@@ -38,16 +39,31 @@ impl Media for MediaService {
     }
 }
 
-#[expect(dead_code, reason = "it reads the environment, which a test cannot set")]
-async fn serve() -> rpcnet::Result<()> {
-    // ANCHOR: slots
+#[tokio::main]
+async fn main() -> rpcnet::Result<()> {
     let app = App::from_env()?.bind().await?;
     app.service(MediaServer::new(MediaService))
-        .slots("gpu", 2, ["Media/render", "Media/prerender"])
+        .slots("gpu", 2, ["Media/render", "Media/prerender"]) // two calls of both methods together
         .run()
         .await?;
-    // ANCHOR_END: slots
     Ok(())
+}
+// ANCHOR_END: slots
+
+use rpcnet::{Priority, Reason};
+use tokio::time::Instant;
+
+async fn render_or_placeholder(
+    media: &MediaClient<rpcnet::AnyChannel>,
+    scene: u64,
+) -> rpcnet::Result<&'static str> {
+    // ANCHOR: rejected
+    match media.render(scene).await {
+        Ok(()) => Ok("scene.png"),
+        Err(error) if error.reason() == Some(Reason::Overloaded) => Ok("placeholder.png"),
+        Err(error) => Err(error.into()),
+    }
+    // ANCHOR_END: rejected
 }
 
 #[tokio::test(start_paused = true)]

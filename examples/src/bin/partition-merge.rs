@@ -84,12 +84,10 @@ impl Replica {
 async fn start_replica(cluster: &TestCluster, replica: &Replica) -> TestNode {
     let (service, merging) = (replica.clone(), replica.clone());
     let node = cluster.node(replica.name).serve(|server| server.service(VisitsServer::new(service)));
-    // ANCHOR: reconcile
     let node = node.reconcile(move |back| {
         let replica = merging.clone();
         async move { replica.merge_from(back).await }
     });
-    // ANCHOR_END: reconcile
     let node = node.start().await;
     let connection = (node.membership().clone(), cluster.network().host(node.ip()));
     assert!(replica.node.set(connection).is_ok(), "each node is started once");

@@ -35,11 +35,9 @@ impl Ledger for LedgerService {
 }
 
 /// The layer `quorum_gate` is the only difference to a ledger that always accepts writes.
-// ANCHOR: gate
 fn quorum_gated_server(cluster: &ClusterMembership) -> rpcnet::ServerBuilder {
     Server::builder().layer(cluster.quorum_gate()).service(LedgerServer::new(LedgerService::default()))
 }
-// ANCHOR_END: gate
 
 /// Starts a ledger on the host of a node, and returns a client on the same host.
 async fn start_ledger(cluster: &TestCluster, node: &TestNode) -> rpcnet::Result<LedgerClient> {

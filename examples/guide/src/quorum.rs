@@ -1,0 +1,118 @@
+//! The worker of the chapter on network partitions that rejects writes in a minority.
+
+#![expect(dead_code, reason = "it reads the environment, which a test cannot set")]
+
+// ANCHOR: gate
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rpcnet::prelude::*;
+use rpcnet_app::App;
+
+#[rpc_trait]
+trait Ledger {
+    /// A write: it runs only on the side with the quorum.
+    async fn deposit(&self, cents: u64) -> rpcnet::Result<()>;
+
+    /// Runs on both sides, and can return an outdated value.
+    #[rpc(read)]
+    async fn balance(&self) -> rpcnet::Result<u64>;
+}
+
+#[derive(Default)]
+struct LedgerService(AtomicU64);
+
+impl Ledger for LedgerService {
+    async fn deposit(&self, cents: u64) -> rpcnet::Result<()> {
+        self.0.fetch_add(cents, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn balance(&self) -> rpcnet::Result<u64> {
+        Ok(self.0.load(Ordering::Relaxed))
+    }
+}
+
+#[tokio::main]
+async fn main() -> rpcnet::Result<()> {
+    let app = App::from_env()?.quorum_gate().bind().await?;
+    app.service(LedgerServer::new(LedgerService::default())).run().await?;
+    Ok(())
+}
+// ANCHOR_END: gate
+
+use std::{num::NonZeroUsize, time::Duration};
+
+use rpcnet_cluster::{ClusterEvent, ClusterMembership, QuorumRule, testkit::TestCluster};
+use tokio::time::sleep;
+
+async fn require_three_nodes() -> rpcnet::Result<App> {
+    // ANCHOR: rule
+    let rule = QuorumRule::AtLeast(NonZeroUsize::try_from(3)?); // for a cluster of five nodes
+    let app = App::from_env()?.quorum_gate().with_node(|node| node.quorum(rule)).bind().await?;
+    // ANCHOR_END: rule
+    Ok(app)
+}
+
+// ANCHOR: method
+struct CheckedLedger {
+    /// A clone of `app.node()`.
+    node: ClusterMembership,
+    ledger: LedgerService,
+}
+
+impl Ledger for CheckedLedger {
+    async fn deposit(&self, cents: u64) -> rpcnet::Result<()> {
+        self.node.require_quorum()?;
+        self.ledger.deposit(cents).await
+    }
+
+    async fn balance(&self) -> rpcnet::Result<u64> {
+        self.ledger.balance().await
+    }
+}
+// ANCHOR_END: method
+
+// ANCHOR: test
+#[tokio::test(start_paused = true)]
+async fn a_worker_in_the_minority_accepts_no_deposit() {
+    let cluster = TestCluster::new(1);
+    let a = cluster.node("a").start().await;
+    let b = cluster.node("b").start().await;
+    let c = cluster.node("c").start().await;
+    let ledger = CheckedLedger { node: c.membership().clone(), ledger: LedgerService::default() };
+    sleep(Duration::from_secs(30)).await; // virtual time: the test does not wait
+
+    cluster.partition(&[&a, &b], &[&c]);
+    sleep(Duration::from_secs(10)).await;
+    assert!(ledger.deposit(100).await.is_err());
+
+    cluster.heal();
+    sleep(Duration::from_secs(30)).await;
+    assert!(ledger.deposit(100).await.is_ok());
+}
+// ANCHOR_END: test
+
+// ANCHOR: events
+fn with_partition_log(app: App) -> App {
+    let (me, mut events) = (app.node().local_node_id(), app.node().subscribe());
+    app.task(async move {
+        while let Some(event) = events.recv().await {
+            match event {
+                ClusterEvent::PartitionDetected { minority, .. } if minority.contains(&me) => {
+                    tracing::warn!("this node is in a minority of {}", minority.len());
+                }
+                ClusterEvent::PartitionHealed { duration, .. } => tracing::info!("healed after {duration:?}"),
+                _ => {}
+            }
+        }
+    })
+}
+// ANCHOR_END: events
+
+// ANCHOR: leader
+/// Returns whether this node should do work that does no harm if two nodes do it.
+async fn is_leader(node: &ClusterMembership) -> bool {
+    let leader = node.leader("role=ledger").await;
+    leader.is_some_and(|leader| leader.id == node.local_node_id())
+}
+// ANCHOR_END: leader
