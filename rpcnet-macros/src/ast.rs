@@ -190,6 +190,13 @@ impl Method {
         self.parameters.iter().filter(|parameter| parameter.role == ParameterRole::Argument)
     }
 
+    /// The argument that `#[rpc(resume)]` names.
+    pub(crate) fn resume_argument(&self) -> Option<&Parameter> {
+        let name = self.options.resume.as_ref()?.value();
+        self.arguments()
+            .find(|argument| argument.ident().is_some_and(|ident| names::unraw_name(ident) == name))
+    }
+
     /// The parameter that is a stream, and the type of its items.
     pub(crate) fn request_stream(&self) -> Option<(&Parameter, &Type)> {
         let parameter = self.parameter(ParameterRole::Stream)?;

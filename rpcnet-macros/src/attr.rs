@@ -39,6 +39,10 @@ pub(crate) struct MethodOptions {
     pub(crate) priority: Option<syn::Ident>,
     /// The value of `on_unknown`, which is always `"rerun"`.
     pub(crate) on_unknown: Option<LitStr>,
+    /// The parameter that gets the position of a stream.
+    pub(crate) resume: Option<LitStr>,
+    /// The field of the items that is their position.
+    pub(crate) cursor: Option<LitStr>,
     /// The timeout of calls whose options set none.
     pub(crate) timeout: Option<Duration>,
     /// The name of the method on the wire. `None` for the name in the trait.
@@ -67,9 +71,12 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "hedge",
         "no_backup",
         "priority",
+        "resume",
+        "cursor",
     ],
     usage: "`read`, `idempotent`, `keyed`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, `rename = \"…\"`, \
-           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`",
+           `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`, `resume = \"…\"`, \
+           `cursor = \"…\"`",
 };
 
 impl TraitOptions {
@@ -122,6 +129,12 @@ impl MethodOptions {
                 Some("no_backup") => set_once(&mut self.no_backup, parse_flag(&meta, errors), &meta, errors),
                 Some("priority") => {
                     set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors);
+                }
+                Some("resume") => {
+                    set_once(&mut self.resume, parse_identifier(&meta, "parameter", errors), &meta, errors)
+                }
+                Some("cursor") => {
+                    set_once(&mut self.cursor, parse_identifier(&meta, "field", errors), &meta, errors)
                 }
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),
@@ -263,6 +276,23 @@ fn parse_wire_name(meta: &Meta, errors: &mut Errors) -> Option<LitStr> {
         );
     }
     Some(name.clone())
+}
+
+/// Parses an argument whose value is the name of a parameter or of a field.
+fn parse_identifier(meta: &Meta, kind: &str, errors: &mut Errors) -> Option<LitStr> {
+    match name_value_expr(meta) {
+        Some(Expr::Lit(ExprLit { lit: Lit::Str(name), .. })) if names::parse_name(name).is_some() => {
+            Some(name.clone())
+        }
+        _ => {
+            let argument = path_text(meta);
+            errors.report(
+                meta,
+                format_args!("`{argument}` takes the name of a {kind}: write `{argument} = \"{kind}\"`"),
+            );
+            None
+        }
+    }
 }
 
 /// Returns the name of the variant of `Priority`.

@@ -9,6 +9,15 @@ pub(crate) fn unraw_name(ident: &Ident) -> String {
     ident.unraw().to_string()
 }
 
+/// The identifier with this name, which can be a keyword. `None` if no parameter or field can have the name.
+pub(crate) fn parse_name(name: &syn::LitStr) -> Option<Ident> {
+    let text = name.value();
+    let mut ident: Ident = syn::parse_str(&text).or_else(|_| syn::parse_str(&format!("r#{text}"))).ok()?;
+
+    ident.set_span(name.span());
+    (unraw_name(&ident) == text).then_some(ident)
+}
+
 /// The name of a generated item: `OrdersClient` for the trait `Orders`.
 pub(crate) fn with_suffix(service: &Ident, suffix: &str) -> Ident {
     format_ident!("{}{suffix}", service.unraw(), span = service.span())

@@ -137,6 +137,7 @@ pub(crate) struct TestServer {
     pub(crate) client_host: MemoryHost,
     pub(crate) addr: SocketAddr,
     pub(crate) handler: BenchHandler,
+    pub(crate) handle: rpcnet::ServerHandle,
     pub(crate) server_task: JoinHandle<()>,
     pub(crate) shutdown: Arc<Notify>,
 }
@@ -153,7 +154,7 @@ impl TestServer {
         let (handler, shutdown) = (BenchHandler::default(), Arc::new(Notify::new()));
         let builder = settings(Server::builder().service(BenchServer::new(handler.clone())));
         let bound = builder.transport(server.clone()).bind("10.0.0.1:7000").await.unwrap();
-        let addr = bound.local_addr();
+        let (addr, handle) = (bound.local_addr(), bound.handle());
         let shutdown_requested = Arc::clone(&shutdown);
         let server_task =
             tokio::spawn(async move { bound.serve_with_shutdown(shutdown_requested.notified()).await });
@@ -163,6 +164,7 @@ impl TestServer {
             client_host: client,
             addr: addr.socket_addr().unwrap(),
             handler,
+            handle,
             server_task,
             shutdown,
         }

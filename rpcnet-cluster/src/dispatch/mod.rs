@@ -26,6 +26,7 @@ mod attempts;
 mod broadcast;
 mod call_report;
 mod failed_attempts;
+mod failed_worker;
 mod handover;
 mod hedge;
 mod keyed;

@@ -94,7 +94,7 @@ use crate::{
 /// `attempts_max` or the limit for retries.
 ///
 /// A call with streams is retried only until the method has responded, and only if it has sent at most 512 KiB of its stream.
-/// If a stream breaks later, the program must decide where to continue.
+/// If its response stream breaks later, a generated client continues it with a new call if the method has `#[rpc(resume = "…")]`.
 ///
 /// # Deadlines
 ///

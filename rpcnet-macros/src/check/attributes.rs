@@ -14,6 +14,7 @@ pub(super) fn check(method: &mut Method, errors: &mut Errors) {
     check_blocking(method, errors);
     check_hedge(method, errors);
     check_no_backup(method, errors);
+    check_resume(method, errors);
 }
 
 /// `read`, `idempotent` and keyed exclude each other: each defines another behaviour of retries.
@@ -112,4 +113,39 @@ fn check_no_backup(method: &Method, errors: &mut Errors) {
         let message = "`no_backup` requires `read` or `idempotent`, because other methods get no backup attempts: remove `no_backup`";
         errors.report(no_backup, message);
     }
+}
+
+/// A resumed stream is a second call, whose arguments contain the position. Removes an invalid `resume`.
+fn check_resume(method: &mut Method, errors: &mut Errors) {
+    let Some(resume) = &method.options.resume else {
+        if let Some(cursor) = &method.options.cursor {
+            errors.report(
+                cursor,
+                "`cursor` requires `resume`: add `resume = \"…\"` with the parameter that gets the cursor",
+            );
+        }
+        return;
+    };
+
+    let message = if method.response_stream().is_none() {
+        "`resume` requires a method that returns a stream: return `Result<Streaming<T>, E>`, or remove `resume`".to_owned()
+    } else if method.request_stream().is_some() {
+        "a method that takes a stream cannot be resumed: the client does not keep the items that it has sent; use a `Vec<T>`, or \
+         remove `resume`"
+            .to_owned()
+    } else if method.options.read.is_none() && method.options.idempotent.is_none() {
+        "`resume` requires `read` or `idempotent`, because the method runs again: add one of them if that is safe, or remove `resume`"
+            .to_owned()
+    } else if method.resume_argument().is_none() {
+        let name = resume.value();
+        format!(
+            "the method has no argument `{name}`: add `{name}: Option<T>` for the last item of the stream, or `{name}: Vec<T>` \
+             for all items"
+        )
+    } else {
+        return;
+    };
+
+    errors.report(resume, message);
+    method.options.resume = None;
 }

@@ -1,10 +1,10 @@
 //! Generates the client `XClient` of a trait `X`.
 
 use proc_macro2::TokenStream;
-use quote::quote;
+use quote::{ToTokens, quote};
 use syn::parse_quote;
 
-use super::{Expansion, argument_values, hygienic_ident};
+use super::{Expansion, argument_values, hygienic_ident, nested_tuple, with_span_of};
 use crate::{
     ast::{self, Method, Parameter, ParameterRole},
     check, names,
@@ -167,14 +167,40 @@ impl Expansion<'_> {
         let (arguments, request_id) = (argument_values(method), self.request_id_argument(method));
         let (typed_method, result) = (self.typed_method_call(method), self.call_result(method));
         let call = hygienic_ident("call");
+        let start = match method.resume_argument() {
+            None => quote!(#private::Stub::call(&self.stub, #typed_method, #request_id, #arguments)),
+            Some(argument) => {
+                let position = self.position(method, argument);
+                quote!(#private::Stub::call_resumable(&self.stub, #typed_method, #arguments, #position))
+            }
+        };
         quote! {
             #(#attrs)*
             #docs
             #vis async fn #ident(&self, #(#parameters),*) -> #result {
-                let #call = #private::Stub::call(&self.stub, #typed_method, #request_id, #arguments);
+                let #call = #start;
                 #call.await
             }
         }
+    }
+
+    /// The `Position` of a resumable stream. The compiler reports a wrong type at the type of `argument`.
+    fn position(&self, method: &Method, argument: &Parameter) -> TokenStream {
+        let (private, ident, item) = (&self.private, hygienic_ident("position"), hygienic_ident("item"));
+        let pattern = method
+            .arguments()
+            .map(|other| if std::ptr::eq(other, argument) { quote!(#ident) } else { quote!(_) });
+        let pattern = nested_tuple(pattern.collect());
+        let field = method.options.cursor.as_ref().and_then(names::parse_name).map(|field| quote!(.#field));
+
+        let mut position = with_span_of(&argument.ty.to_token_stream(), quote!(#private::Position));
+        let mut fields = proc_macro2::Group::new(
+            proc_macro2::Delimiter::Brace,
+            quote!(argument: |#pattern| #ident, cursor: |#item| #item #field),
+        );
+        fields.set_span(position.clone().into_iter().last().map_or(fields.span(), |token| token.span()));
+        fields.to_tokens(&mut position);
+        position
     }
 
     /// The request id for `Stub::call`: the `request_id` parameter, or a new id if the method is keyed without one.

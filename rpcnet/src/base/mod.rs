@@ -13,6 +13,7 @@ pub(crate) mod otel;
 mod queue_terms;
 mod replayed;
 mod response_kind;
+mod resume_mark;
 mod status;
 pub mod text;
 pub(crate) mod time;
@@ -30,6 +31,7 @@ pub use self::{
     method_id::MethodId,
     queue_terms::{FULL, Priority, WaitLimit},
     response_kind::ResponseKind,
+    resume_mark::ResumeMark,
     status::{Code, Executed, Reason, Status},
     trace_context::{InvalidTrace, TraceContext},
 };

@@ -406,7 +406,7 @@ impl Context {
         self.original().is_replayed.load(Ordering::Acquire)
     }
 
-    fn drain_notice(&self) -> Option<&DrainNotice> {
+    pub(crate) fn drain_notice(&self) -> Option<&DrainNotice> {
         self.inner.peer.drain_notice.as_ref()
     }
 
@@ -475,8 +475,8 @@ impl Context {
 
     /// Waits until the server [shuts down](Self::is_draining). If it does not, this never returns.
     ///
-    /// Use it to end streams that have no end of their own. Otherwise they delay the shutdown until the end of the grace
-    /// period. Their clients can then subscribe at another server:
+    /// A stream without an end of its own delays the shutdown until the end of the grace period. With `#[rpc(resume = "…")]`, the
+    /// server moves it to another worker instead, and the handler needs no such code. End other streams yourself:
     ///
     /// ```
     /// # use std::time::Duration;
@@ -512,7 +512,7 @@ impl Context {
         let notice = self.drain_notice().cloned();
         async move {
             match notice {
-                Some(notice) => notice.draining().await,
+                Some(notice) => _ = notice.draining().await,
                 None => std::future::pending().await,
             }
         }

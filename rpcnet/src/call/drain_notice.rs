@@ -18,9 +18,9 @@ impl DrainNotice {
         self.0.borrow().is_some()
     }
 
-    /// Waits until the shutdown starts.
-    pub(crate) async fn draining(mut self) {
+    /// Waits until the shutdown starts, and returns its grace period.
+    pub(crate) async fn draining(mut self) -> Duration {
         // An error means that the server no longer exists.
-        let _ = self.0.wait_for(Option::is_some).await;
+        self.0.wait_for(Option::is_some).await.ok().and_then(|grace| *grace).unwrap_or_default()
     }
 }

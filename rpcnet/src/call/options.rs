@@ -10,7 +10,7 @@ use std::{
 use super::{Context, DeadlineOrigin, context::origin_of};
 use crate::{
     base::{
-        Handover, Metadata, OnBehalfOf, Priority, QueueTerms, Status, TraceContext, WaitLimit,
+        Handover, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext, WaitLimit,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
@@ -58,6 +58,7 @@ struct ExtraOptions {
     handover: Option<Handover>,
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
+    resume_mark: Option<ResumeMark>,
 }
 
 impl ExtraOptions {
@@ -80,6 +81,7 @@ impl ExtraOptions {
             handover: self.handover.or(base.handover),
             origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
+            resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
         }
     }
 }
@@ -330,6 +332,21 @@ impl CallOptions {
         self
     }
 
+    /// Announces that the client resumes the stream of the call. For `rpcnet-http`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resume_mark(mut self, mark: ResumeMark) -> Self {
+        self.extra_mut().resume_mark = Some(mark);
+        self
+    }
+
+    /// Returns the mark of a call whose client resumes its stream. For `rpcnet-cluster` and `rpcnet-http`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn get_resume_mark(&self) -> Option<&ResumeMark> {
+        self.extra.as_ref()?.resume_mark.as_ref()
+    }
+
     /// Lets a full server refuse the call, so that it can try another one. For `rpcnet-cluster`.
     #[doc(hidden)]
     #[must_use]
@@ -464,7 +481,10 @@ impl CallOptions {
     pub(crate) fn limit_timeout(&mut self, left: Option<Duration>) {
         self.timeout = self.timeout.into_iter().chain(left).min();
     }
+}
 
+/// The values that a call inherits, for calls that another task makes.
+impl CallOptions {
     pub(crate) fn get_trace(&self) -> Option<TraceContext> {
         self.extra(|extra| extra.trace)
     }

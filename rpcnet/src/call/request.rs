@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    base::{Code, Executed, MethodId, OnBehalfOf, Priority, Reason, Status},
+    base::{Code, Executed, Metadata, MethodId, OnBehalfOf, Priority, Reason, ResumeMark, Status},
     codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
@@ -173,6 +173,9 @@ impl Request {
         if let Some(caller) = self.options.get_on_behalf_of() {
             check_on_behalf(caller, server, is_query())?;
         }
+        if let Some(mark) = self.options.get_resume_mark().filter(|mark| mark.is_continuation()) {
+            self.check_continuation(mark, server)?;
+        }
         if !server.accepts_named {
             self.adapt_to_old_release()?;
         }
@@ -182,6 +185,34 @@ impl Request {
                 self.convert_from_bincode(layout)
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Returns an error unless the server checks the mark of a continuation. It could otherwise send the stream from its start.
+    #[cold]
+    fn check_continuation(&self, mark: &ResumeMark, server: &MethodVersions) -> Result<(), Status> {
+        // Both came with release 0.2.2.
+        if server.handover.is_none() {
+            let message = "the server runs a release of RpcNet that cannot resume streams; upgrade it";
+            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        }
+
+        let metadata = self.options.sent_metadata(self.options.current_parent().as_ref());
+        mark.add_to(metadata.as_deref()).map(drop).map_err(|error| {
+            let message = format!("cannot add `{}` to the metadata: {error}", ResumeMark::NAME);
+            Status::new(Reason::Unencodable, Executed::No, message)
+        })
+    }
+
+    /// Returns the metadata of a call with streams. A mark that a handler has passed on belongs to another stream.
+    fn with_resume_mark(&self, metadata: Option<Arc<Metadata>>) -> Option<Arc<Metadata>> {
+        match (self.options.get_resume_mark(), metadata) {
+            (Some(mark), metadata) => mark.add_to(metadata.as_deref()).ok().map(Arc::new).or(metadata),
+            (None, Some(mut metadata)) if metadata.get(ResumeMark::NAME).is_some() => {
+                Arc::make_mut(&mut metadata).remove(ResumeMark::NAME);
+                Some(metadata).filter(|metadata| !metadata.is_empty())
+            }
+            (None, metadata) => metadata,
         }
     }
 
@@ -252,6 +283,8 @@ impl Request {
     #[inline]
     pub(crate) fn head(&self, timeout: Option<Duration>) -> CallHead {
         let parent = self.options.current_parent();
+        let metadata = self.options.sent_metadata(parent.as_ref());
+
         CallHead {
             method: self.method,
             timeout,
@@ -259,7 +292,7 @@ impl Request {
             request_id: self.request_id,
             retry: None,
             trace: parent.as_ref().map(|parent| Box::new(parent.context)),
-            metadata: self.options.sent_metadata(parent.as_ref()),
+            metadata: if self.streaming { self.with_resume_mark(metadata) } else { metadata },
             streaming: self.streaming,
             items_follow: self.items.is_some(),
             accepts_named: self.accepts_named(),

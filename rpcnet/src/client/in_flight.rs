@@ -8,7 +8,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::connection::{ClientConnection, ResponseSlot};
+use super::{
+    connection::{ClientConnection, ResponseSlot},
+    probe::ConnectionProbe,
+};
 use crate::{
     base::Status,
     call::Response,
@@ -37,6 +40,10 @@ impl InFlightCall {
     /// The first poll must follow in the same poll of the task whose waker was registered.
     pub(super) fn new(connection: Arc<ClientConnection>, id: StreamId) -> Self {
         Self { connection, id, is_first_poll: true, done: false }
+    }
+
+    pub(super) fn probe(&self) -> ConnectionProbe {
+        ConnectionProbe::new(Arc::clone(&self.connection))
     }
 
     /// Sends the client's stream in a new task. If the server may lack the method, waits first until it has accepted the call.

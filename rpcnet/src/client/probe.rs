@@ -51,6 +51,11 @@ impl ConnectionProbe {
         self.connection.shared().lock().connection.has_received_since(since.into_std())
     }
 
+    /// Makes new calls use another connection until the server replies, unless it has sent anything after `since`.
+    pub(super) fn avoid_if_silent_since(&self, since: Instant) {
+        self.connection.ping_if_silent_since(since);
+    }
+
     /// Waits until the server has replied to this ping, or the connection has closed.
     pub async fn pong(&self, ping: u64) {
         poll_fn(|cx| {

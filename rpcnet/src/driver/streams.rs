@@ -175,6 +175,11 @@ impl<C: ConnectionRef> OutboundStreamTask<C> {
         }
     }
 
+    /// Ends the stream with an error, without the items that are not sent yet.
+    pub(crate) fn abort(&self, status: Status) {
+        self.connection.shared().update(|state| state.connection.finish_stream(self.id, Err(status)));
+    }
+
     /// Moves available items from the source to the queue. Returns true if the source may have more items.
     fn fill_queue(&mut self, cx: &mut Context<'_>) -> bool {
         let Self { source: Some(items), queue, end, .. } = self else { return false };
@@ -230,12 +235,8 @@ impl<C: ConnectionRef> Future for OutboundStreamTask<C> {
 impl<C: ConnectionRef> Drop for OutboundStreamTask<C> {
     fn drop(&mut self) {
         if self.source.is_some() {
-            let aborted = Status::new(
-                Reason::StreamAborted,
-                Executed::Yes,
-                "the writer was stopped before the stream was complete",
-            );
-            self.connection.shared().update(|state| state.connection.finish_stream(self.id, Err(aborted)));
+            let message = "the writer was stopped before the stream was complete";
+            self.abort(Status::new(Reason::StreamAborted, Executed::Yes, message));
         }
     }
 }

@@ -206,6 +206,12 @@ pub struct MethodSchema {
     /// The method's `#[rpc(timeout)]` in milliseconds, rounded up.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeout_ms: Option<u64>,
+    /// The method's `#[rpc(resume)]`: the argument that gets the received items when a client resumes the stream.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub resume: Option<String>,
+    /// The method's `#[rpc(cursor)]`: the name in Rust of the field that the client passes in place of each item.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cursor: Option<String>,
     /// The arguments in order, without the request id and the stream.
     pub arguments: Vec<Field>,
     /// The type of the items of the client's stream.

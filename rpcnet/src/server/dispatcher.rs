@@ -139,6 +139,13 @@ impl RequestDispatcher {
         })
     }
 
+    /// Returns whether the client of this call resumes its stream at another server.
+    #[inline]
+    pub(super) fn is_resumed(&self, context: &Context) -> bool {
+        let head = context.head();
+        head.streaming && self.router.find(head.method).is_some_and(|route| route.is_resumed(context))
+    }
+
     fn find_route(&self, context: &Context) -> Result<&Arc<Route>, Status> {
         let (method, caller) = (context.head().method, context.identity());
         let route = self.router.find(method);

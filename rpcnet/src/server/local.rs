@@ -15,6 +15,7 @@ use tracing::Instrument;
 use super::{
     dispatcher::{RequestDispatcher, aborted_status},
     handler::{CallPermits, ReceivedRequest},
+    resumable::wait_for_handover,
     scheduling::requeue,
 };
 use crate::{
@@ -78,6 +79,7 @@ async fn run_in_task(
     runtime: &Handle,
     mut lifetime: Lifetime,
 ) -> Result<Response, Status> {
+    let resumed = dispatcher.is_resumed(&request.context).then(|| request.context.clone());
     let call = dispatcher.dispatch(request)?;
     // A caller that no longer polls this call must not keep the services alive.
     drop(dispatcher);
@@ -102,7 +104,7 @@ async fn run_in_task(
     let Some(items) = response.items else { return Ok(response) };
 
     let (sender, batches) = Streaming::channel(1);
-    runtime.spawn(send_items(items, sender, lifetime).in_current_span());
+    runtime.spawn(send_items(items, sender, lifetime, resumed).in_current_span());
     requeue().await;
 
     let items = Streaming::from_results(BatchedItems { batches, batch: ItemQueue::default() });
@@ -133,8 +135,15 @@ impl Lifetime {
     }
 }
 
-/// Passes a stream to the caller. It has its own task, so that it also ends while the caller does not read.
-async fn send_items(mut items: Streaming<Bytes>, sender: StreamSender<ItemQueue>, mut lifetime: Lifetime) {
+/// Passes a stream to the caller. It has its own task, so that it also ends while the caller does not read. `resumed` is the
+/// context of a call whose stream a drain hands over.
+async fn send_items(
+    mut items: Streaming<Bytes>,
+    sender: StreamSender<ItemQueue>,
+    mut lifetime: Lifetime,
+    resumed: Option<Context>,
+) {
+    let handover = async { Some(wait_for_handover(resumed?).await) };
     let send_all = async {
         loop {
             let mut batch = ItemQueue::default();
@@ -160,6 +169,7 @@ async fn send_items(mut items: Streaming<Bytes>, sender: StreamSender<ItemQueue>
         status = lifetime.ended(Executed::Yes, "the deadline passed before the stream was complete") => Err(status),
         () = sender.closed() => return,
         end = send_all => end,
+        Some(status) = handover => Err(status),
     };
     match end {
         Ok(()) => sender.finish(),

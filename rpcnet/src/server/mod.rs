@@ -23,6 +23,7 @@ mod local;
 mod local_calls;
 mod local_transport;
 pub(crate) mod open_ports;
+pub(crate) mod resumable;
 pub(crate) mod router;
 pub(crate) mod routes;
 mod scheduling;

@@ -63,6 +63,9 @@ use crate::{base::Status, wire::flow_control::ItemQueue};
 ///   lost, or the deadline passed. The reader can therefore never mistake a part of the items for the complete stream.
 /// - **Dropped** by the reader: the writer is notified and stops.
 ///
+/// The stream of a method with `#[rpc(resume = "…")]` continues at another server if its connection is lost or its server shuts
+/// down.
+///
 /// # Deadlock
 ///
 /// With a stream in both directions, read and write at the same time. If both ends write all their items first, each of
@@ -155,6 +158,15 @@ impl<T> Streaming<T> {
     {
         Streaming::from_source(TryMap { items: self, map_item })
     }
+
+    /// Aborts the stream with the status of `failure`, which is polled only while no item is ready. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn abort_on(self, failure: impl Future<Output = Status> + Send + 'static) -> Self
+    where
+        T: 'static,
+    {
+        Self::from_results(AbortOn { items: self, failure: Box::pin(failure) })
+    }
 }
 
 impl<T> Stream for Streaming<T> {
@@ -230,6 +242,23 @@ impl<T, U, F: FnMut(T) -> Result<U, Status> + Send + Unpin> ItemSource<U> for Tr
     fn len_hint(&self) -> (usize, Option<usize>) {
         // An error can end the stream earlier.
         (0, self.items.size_hint().1)
+    }
+}
+
+/// The stream of [`Streaming::abort_on`].
+struct AbortOn<T, F> {
+    items: Streaming<T>,
+    failure: Pin<Box<F>>,
+}
+
+impl<T, F: Future<Output = Status>> Stream for AbortOn<T, F> {
+    type Item = Result<T, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match Pin::new(&mut self.items).poll_next(cx) {
+            Poll::Pending => self.failure.as_mut().poll(cx).map(|status| Some(Err(status))),
+            item => item,
+        }
     }
 }
 

@@ -44,6 +44,8 @@ pub struct Limits {
     pub calls_max: u32,
     /// The maximum number of concurrent calls with streams that a server accepts on one connection. At most
     /// `calls_max`.
+    ///
+    /// A channel opens up to 15 further connections for more streams, unless the limit is below its default.
     pub streams_max: u32,
     /// The flow-control window of each stream, in bytes: the maximum amount of items that are in transit or unread. At
     /// least 4 KiB.

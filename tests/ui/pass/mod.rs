@@ -9,5 +9,6 @@ pub mod hygiene;
 pub mod macro_fragments;
 pub mod many_arguments;
 pub mod places_and_visibilities;
+pub mod resumable_streams;
 pub mod stable_ids;
 pub mod streams_and_attributes;

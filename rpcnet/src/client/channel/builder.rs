@@ -12,6 +12,7 @@ use super::{
     super::connect::{ConnectError, Connector},
     Channel, Inner,
     reconnecting::ReconnectingConnection,
+    stream_connections::StreamConnections,
 };
 use crate::{
     base::time::timeout_or_never,
@@ -136,6 +137,7 @@ impl ChannelBuilder {
         let inner = Inner {
             address,
             connections,
+            stream_connections: StreamConnections::new(ReconnectingConnection::new(self.connector.clone())),
             keyed_connection: ReconnectingConnection::new(Connector {
                 is_keyed_only: true,
                 ..self.connector

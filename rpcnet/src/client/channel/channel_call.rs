@@ -14,6 +14,7 @@ use super::{
     },
     Channel, other_runtime,
     reconnecting::ReconnectingConnection,
+    silence,
 };
 use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
@@ -124,6 +125,9 @@ impl Channel {
                     Ok(sent) if call.is_in_other_runtime => {
                         Box::pin(other_runtime::await_response(sent, call.deadline)).await
                     }
+                    Ok(sent) if call.request.options.get_resume_mark().is_some() => {
+                        Box::pin(silence::await_response(sent)).await
+                    }
                     Ok(sent) => sent.await,
                     Err(status) => Err(status),
                 };
@@ -216,6 +220,16 @@ impl ChannelCall<'_> {
         let give_up_at = self.deadline.unwrap_or(started_at + CallOptions::TIMEOUT_DEFAULT);
         loop {
             let current = self.wait_for_connection(connection).await?;
+            if self.request.streaming
+                && current.needs_room_for_streams()
+                && let Ok(Some(call)) =
+                    tokio::time::timeout_at(give_up_at, self.start_on_further_connection()).await
+            {
+                // This call may have used up the event that another one needs.
+                current.capacity().notify_one();
+                return Ok(call);
+            }
+
             let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.payload.len());
             let waiter = current.capacity().register(self.request.streaming, is_large, self.request.flow().0);
             let mut freed = std::pin::pin!(waiter.freed());
@@ -239,6 +253,21 @@ impl ChannelCall<'_> {
                 return Err(status.with_context(format_args!("no capacity within {waited:?}")));
             }
             self.request.options.add_wait(now.elapsed());
+        }
+    }
+
+    /// Starts a call with streams for which the channel's own connection has no room.
+    async fn start_on_further_connection(&mut self) -> Option<InFlightCall> {
+        loop {
+            let further = self.channel.inner.stream_connections.find_room().await?;
+            let start =
+                std::future::poll_fn(|cx| Poll::Ready(self.try_start(Instant::now(), further.clone(), cx)));
+
+            match start.await {
+                // Other calls have filled it first.
+                Err(_) if further.needs_room_for_streams() => {}
+                started => return started.ok(),
+            }
         }
     }
 

@@ -63,10 +63,14 @@ impl ReconnectingConnection {
         current.clone().filter(|connection| connection.is_responsive())
     }
 
+    /// Removes the connection, which stays open for its calls.
+    pub(super) fn take(&self) -> Option<Arc<ClientConnection>> {
+        self.current.lock().take()
+    }
+
     /// Closes the connection immediately.
     pub(super) fn disconnect(&self) {
-        let current = self.current.lock().take();
-        if let Some(connection) = current {
+        if let Some(connection) = self.take() {
             connection.shut_down();
         }
     }

@@ -225,6 +225,19 @@ impl<'s> Comparison<'s> {
         }
     }
 
+    /// Compares the positions at which a stream is resumed. A server rejects a continuation with another one.
+    fn compare_resumption(&mut self, at: &str, old: &MethodSchema, new: &MethodSchema) {
+        let Some(before) = &old.resume else { return };
+        let argument = new.arguments.iter().find(|argument| new.resume.as_ref() == Some(&argument.name));
+        let is_kept =
+            argument.is_some_and(|argument| argument.name == *before || argument.aliases.contains(before));
+
+        if !is_kept || old.cursor != new.cursor {
+            let description = "`resume` or `cursor` changed, so a stream cannot move between the versions";
+            self.add(at, description.to_owned(), Works, Works).severity = Severity::Warning;
+        }
+    }
+
     fn compare_methods(&mut self, at: &str, old: &'s MethodSchema, new: &'s MethodSchema) {
         if old.kind != new.kind {
             self.add(at, format!("kind changed from {:?} to {:?}", old.kind, new.kind), AllFail, AllFail);
@@ -240,6 +253,7 @@ impl<'s> Comparison<'s> {
             );
             self.add(at, description, Works, Works).severity = Severity::Warning;
         }
+        self.compare_resumption(at, old, new);
         self.compare_arguments(&format!("{at} arguments"), &old.arguments, &new.arguments);
         if let (Some(old), Some(new)) = (&old.request_item, &new.request_item) {
             self.compare_types(&format!("{at} request item"), old, new);

@@ -63,6 +63,10 @@ pub struct PlainMethod {
     pub idempotency: Idempotency,
     /// The method's `#[rpc(timeout)]` in milliseconds.
     pub timeout_ms: Option<u64>,
+    /// See [`MethodSchema::resume`].
+    pub resume: Option<String>,
+    /// See [`MethodSchema::cursor`].
+    pub cursor: Option<String>,
     /// The arguments in order, without the request id and the stream.
     pub arguments: Vec<Member>,
     /// The type of `Ok`, or of the items if the method returns a stream.
@@ -173,8 +177,8 @@ impl PlainService {
 
 impl PlainMethod {
     fn new(method: &MethodSchema, arguments: Vec<Member>, result: Shape, error: Option<Shape>) -> Self {
-        let MethodSchema { kind, idempotency, timeout_ms, .. } = *method;
-        Self { docs: method.docs.clone(), kind, idempotency, timeout_ms, arguments, result, error }
+        let MethodSchema { docs, kind, idempotency, timeout_ms, resume, cursor, .. } = method.clone();
+        Self { docs, kind, idempotency, timeout_ms, resume, cursor, arguments, result, error }
     }
 }
 

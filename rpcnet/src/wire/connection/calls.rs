@@ -12,7 +12,7 @@ use crate::{
         flow_control::CallStreams,
         frame::FrameKind,
         head::{CallHead, ReplyHead},
-        limits::{FRAME_PAYLOAD_MAX, too_many_streams},
+        limits::{FRAME_PAYLOAD_MAX, Limits, too_many_streams},
         memory::{SMALL_CALL_BYTES_MAX, call_size},
         outbound_calls::OpenError,
         output::CloseReason,
@@ -53,6 +53,13 @@ impl Connection {
         let queued_at = self.outbox.send_call(id, head, payload);
         self.outbound_calls.open(id, deadline, queued_at, large_size, call_streams);
         Ok(id)
+    }
+
+    /// Returns whether the streams of this connection are used up, and the server has not lowered their limit. A server that has
+    /// lowered it relies on it as the limit of a client.
+    pub(crate) fn needs_room_for_streams(&self) -> bool {
+        let ConnectionState::Open(peer) = &self.state else { return false };
+        (Limits::default().streams_max..=self.outbound_calls.stream_count()).contains(&peer.hello.streams_max)
     }
 
     /// Frees the slot of a call. Sends CANCEL if its response or response stream is incomplete.

@@ -1,0 +1,50 @@
+//! Ends a resumable stream when the cluster reports its worker as failed, so that it continues on another one.
+//!
+//! The connection can still be open: a worker that is cut off from the cluster may reply to pings, and yet get no further events.
+
+use std::sync::Arc;
+
+use rpcnet::{Executed, MethodName, Reason, Response, Status};
+
+use super::resilient_call::ResilientCall;
+use crate::{
+    base::Instance,
+    endpoint::Endpoint,
+    registry::{Selector, Snapshot},
+};
+
+impl ResilientCall<'_> {
+    #[cold]
+    pub(super) fn end_if_worker_fails(&self, response: Response, endpoint: &Arc<Endpoint>) -> Response {
+        let (mut snapshots, endpoint) = (self.shared.registry.watch(), Arc::clone(endpoint));
+        let (method, selector) = (self.request.name.clone(), self.shared.selection.selector().cloned());
+
+        let failure = async move {
+            let must_move = |snapshot: &Arc<Snapshot>| {
+                has_failed(snapshot, endpoint.instance())
+                    && has_successor(snapshot, &method, selector.as_ref())
+            };
+            if snapshots.wait_for(must_move).await.is_err() {
+                // The source of the registry has ended.
+                std::future::pending::<()>().await;
+            }
+
+            let message = format!("{method}: the cluster has reported {endpoint} as failed");
+            Status::new(Reason::ConnectionLost, Executed::Yes, message)
+        };
+        Response { items: response.items.map(|items| items.abort_on(failure)), ..response }
+    }
+}
+
+fn has_failed(snapshot: &Snapshot, worker: Instance) -> bool {
+    snapshot.failed_workers.iter().any(|failed| failed.id() == worker.id)
+}
+
+/// Without another worker, the stream stays: only gossip may have failed.
+fn has_successor(snapshot: &Snapshot, method: &MethodName, selector: Option<&Selector>) -> bool {
+    snapshot.workers.iter().any(|worker| {
+        !worker.is_draining()
+            && worker.may_serve(method)
+            && selector.is_none_or(|selector| selector.matches(&worker.tags))
+    })
+}

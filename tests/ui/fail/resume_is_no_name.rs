@@ -1,0 +1,9 @@
+use rpcnet::prelude::*;
+
+#[rpc_trait]
+pub trait Log {
+    #[rpc(read, resume)]
+    async fn follow(&self, after: Option<String>) -> rpcnet::Result<Streaming<String>>;
+}
+
+fn main() {}

@@ -1,0 +1,9 @@
+use rpcnet::prelude::*;
+
+#[rpc_trait]
+pub trait Log {
+    #[rpc(read, resume = "after")]
+    async fn follow(&self, after: Option<u64>) -> rpcnet::Result<Streaming<String>>;
+}
+
+fn main() {}
