@@ -221,3 +221,9 @@ pub(crate) fn retry_rule(method: &MethodSchema) -> (&'static str, &'static str) 
         _ => ("at most once", "is not retried if it may have run"),
     }
 }
+
+/// Returns whether `name` is that of a Rust field in JSON, with any `#[serde(rename_all)]`.
+pub(crate) fn is_json_name_of(name: &str, field: &str) -> bool {
+    let letters = |name: &str| name.replace(['_', '-'], "").to_lowercase();
+    letters(name) == letters(field)
+}

@@ -117,7 +117,7 @@ impl Worker {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     pub(crate) connector: Connector,
     seeds: Vec<Address>,

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::Read,
+    sync::Arc,
     time::Duration,
 };
 
@@ -10,13 +11,14 @@ use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, arg};
 use futures_util::{StreamExt, stream};
 use rpcnet::{
-    Address, CallError, CallInvoker, CallOptions, Channel, Codec, Idempotency, InvalidMetadata, Request,
-    Response, Status,
+    Address, CallError, CallInvoker, CallOptions, Channel, Codec, Executed, Idempotency, InvalidMetadata,
+    Request, Response, Status,
     private::text,
     schema::{MethodSchema, Schema},
 };
-use rpcnet_cluster::{ResilientClient, Selector, WorkerRegistry};
+use rpcnet_cluster::{CallReport, ResilientClient, Selector, WorkerRegistry};
 use serde::de::IgnoredAny;
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::{
@@ -73,6 +75,7 @@ pub(crate) struct Invocation {
     payload: Bytes,
     options: CallOptions,
     cluster: Cluster,
+    arguments: ArgMatches,
 }
 
 impl Invocation {
@@ -101,7 +104,7 @@ impl Invocation {
         }
 
         let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
-        Ok(Self { name, method, workers, is_direct, payload, options, cluster })
+        Ok(Self { name, method, workers, is_direct, payload, options, cluster, arguments: arguments.clone() })
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -131,12 +134,55 @@ impl Invocation {
             return Route::Direct(self.workers[0].channel.clone());
         }
 
-        let nodes =
-            self.workers.iter().filter_map(|worker| Some(worker.member.as_ref()?.to_node())).collect();
-        Route::Balanced(ResilientClient::new(WorkerRegistry::of_nodes(
-            nodes,
-            self.cluster.connector.transport(),
-        )))
+        Route::Balanced(balanced_client(&self.workers, &self.cluster))
+    }
+}
+
+fn balanced_client(workers: &[Worker], cluster: &Cluster) -> ResilientClient {
+    let nodes = workers.iter().filter_map(|worker| Some(worker.member.as_ref()?.to_node())).collect();
+    ResilientClient::new(WorkerRegistry::of_nodes(nodes, cluster.connector.transport()))
+}
+
+/// Reads the workers again before each call but the first. A resumable stream can outlive all workers of its start.
+#[derive(Clone)]
+pub(crate) struct CurrentWorkers {
+    state: Arc<Mutex<(Cluster, Option<ResilientClient>)>>,
+    arguments: ArgMatches,
+    on_report: Option<fn(&CallReport)>,
+}
+
+impl CurrentWorkers {
+    pub(crate) fn new(
+        invocation: &Invocation,
+        first: ResilientClient,
+        on_report: Option<fn(&CallReport)>,
+    ) -> Self {
+        let state = Arc::new(Mutex::new((invocation.cluster.clone(), Some(first))));
+        Self { state, arguments: invocation.arguments.clone(), on_report }
+    }
+
+    async fn client(&self, method: &str) -> rpcnet::Result<ResilientClient> {
+        let (cluster, first) = &mut *self.state.lock().await;
+        if let Some(first) = first.take() {
+            return Ok(first);
+        }
+
+        // The last view can still have a running worker.
+        let _ = cluster.refresh().await;
+        Ok(balanced_client(&select_workers(cluster, &self.arguments, method)?, cluster))
+    }
+}
+
+impl CallInvoker for CurrentWorkers {
+    async fn invoke(&self, request: Request) -> Result<Response, Status> {
+        let client = self.client(&request.name).await;
+        let client = client
+            .map_err(|error| Status::new(rpcnet::Reason::ConnectFailed, Executed::No, error.to_string()))?;
+
+        match self.on_report {
+            Some(on_report) => client.on_call_report(on_report).invoke(request).await,
+            None => client.invoke(request).await,
+        }
     }
 }
 

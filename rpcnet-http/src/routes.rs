@@ -113,7 +113,7 @@ impl Routes {
         };
 
         let name = plain_method_name(&head.uri).expect("the path was checked above");
-        self.gateway.call(caller, name, Dialect::Plain, &head.headers, body).await
+        self.gateway.call(caller, name, Dialect::Plain, &head.headers, body, source.shutdown()).await
     }
 }
 

@@ -1,6 +1,8 @@
-//! Checks that `values.json` has calls for all methods. The script `run` has the tests in other languages.
+//! Checks that `values.json` has calls for all methods, and resumes a stream in Rust. The script `run` has the tests in other
+//! languages.
 
 mod model;
+mod resume;
 
 use rpcnet::{CallKind, schema::Schema};
 use rpcnet_callers::samples::{BasicsClient, SamplesClient};

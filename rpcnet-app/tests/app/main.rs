@@ -10,6 +10,7 @@ mod keys;
 mod mistakes;
 mod partitions;
 mod readiness;
+mod resume;
 mod separate_builders;
 mod shutdown;
 #[cfg(unix)]

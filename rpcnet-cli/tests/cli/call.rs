@@ -174,3 +174,21 @@ fn sends_metadata_beside_the_token() {
         assert!(!call(&["--metadata", invalid]).expect(2, &["NAME=VALUE"]).stderr.contains("hunter2"));
     }
 }
+
+#[test]
+fn resumes_a_stream_on_a_worker_that_has_joined_since_its_start() {
+    let mut cluster = TestCluster::new();
+    let (_seed, first) = (cluster.start("shop", "worker"), cluster.start("first", "clock"));
+    let call = Running::start(&mut cluster.command(&["call", "Ticks/follow"]));
+    assert_eq!(call.wait_for_line(|_| true), r#"[0,"first"]"#);
+
+    let _second = cluster.start("second", "clock");
+    drop(first);
+    for tick in 1.. {
+        let line = call.wait_for_line(|_| true);
+        if line == format!(r#"[{tick},"second"]"#) {
+            break;
+        }
+        assert_eq!(line, format!(r#"[{tick},"first"]"#));
+    }
+}

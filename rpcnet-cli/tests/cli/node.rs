@@ -68,6 +68,30 @@ trait NextOrders {
 
 impl NextOrders for () {}
 
+#[rpc_trait]
+trait Ticks {
+    /// Counts forever.
+    #[rpc(read, resume = "after")]
+    async fn follow(&self, after: Option<(u64, String)>) -> rpcnet::Result<Streaming<(u64, String)>>;
+}
+
+/// Has the label of its worker.
+struct Clock(String);
+
+impl Ticks for Clock {
+    async fn follow(&self, after: Option<(u64, String)>) -> rpcnet::Result<Streaming<(u64, String)>> {
+        let ((sender, ticks), label) = (Streaming::channel(1), self.0.clone());
+        tokio::spawn(async move {
+            let mut tick = after.map_or(0, |(tick, _)| tick + 1);
+            while sender.send((tick, label.clone())).await.is_ok() {
+                tick += 1;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        Ok(ticks)
+    }
+}
+
 struct Desk {
     label: String,
     is_broken: bool,
@@ -173,6 +197,7 @@ async fn wait_for_end_of_test() {
 }
 
 fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
+    let ticks = TicksServer::new(Clock(label.clone()));
     let desk = OrdersServer::new(Desk { label, is_broken: kind == "broken", orders: AtomicU64::new(0) });
     let secured = Server::builder().transport(security.tls());
 
@@ -180,6 +205,7 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
         "plaintext" => Server::builder().service(desk),
         "no service" | "no service without status" => secured.serve_schema(),
         "next version" => secured.serve_schema().service(NextOrdersServer::new(())),
+        "clock" => secured.serve_schema().service(ticks),
         "bare without status" => secured.service(desk),
         "denies all" => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/client/*"]),
         "denies orders" => secured.serve_schema().service(desk).allow("Orders/*", ["spiffe://prod/client/*"]),

@@ -5,7 +5,7 @@ use std::{borrow::Cow, time::Duration};
 use axum::http::{HeaderMap, header::AsHeaderName};
 use rpcnet::{
     CallOptions, Code, Executed, Metadata, Reason, Status, TraceContext,
-    private::{TRACE_STATE, TraceParent, parse_trace_state},
+    private::{ResumeMark, TRACE_STATE, TraceParent, parse_trace_state},
 };
 
 use crate::dialect::Dialect;
@@ -50,7 +50,13 @@ pub(super) fn call_options(headers: &HeaderMap, dialect: Dialect) -> Result<Call
         return Err(invalid_request(format!("unsupported `Connect-Protocol-Version: {version}`; use 1")));
     }
 
-    let mut options = CallOptions::new().metadata(metadata(headers, dialect)?);
+    let metadata = metadata(headers, dialect)?;
+    let mark = ResumeMark::of(&metadata);
+
+    let mut options = CallOptions::new().metadata(metadata);
+    if let Some(mark) = mark {
+        options = options.resume_mark(mark);
+    }
     if let Some(timeout) = timeout(headers, dialect)? {
         options = options.timeout(timeout);
     }
@@ -88,7 +94,7 @@ fn metadata(headers: &HeaderMap, dialect: Dialect) -> Result<Metadata, Status> {
     let is_transport = |name| {
         TRANSPORT_HEADERS.contains(&name)
             || TRANSPORT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            || dialect == Dialect::Plain && name.starts_with(OWN_PREFIX)
+            || dialect == Dialect::Plain && name.starts_with(OWN_PREFIX) && name != ResumeMark::NAME
     };
     for name in headers.keys().filter(|name| !is_transport(name.as_str())) {
         let value = joined_values(headers, name);

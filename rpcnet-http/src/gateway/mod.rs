@@ -27,10 +27,12 @@ use rpcnet_cluster::status::{CLIENT_METHOD, MEMBERS_METHOD, STATUS_METHOD};
 use self::body::Bodies;
 use crate::{
     access::{Caller, Insight},
+    connection::ShutdownSignal,
     dialect::Dialect,
     failure::Failure,
     limits::HttpLimits,
     process::Process,
+    source::Source,
 };
 
 /// The maximum length of a method's name. Logs and spans contain the names of forwarded methods.
@@ -45,6 +47,7 @@ pub(crate) struct Gateway {
 pub(crate) async fn call(
     State(gateway): State<Arc<Gateway>>,
     Extension(caller): Extension<Caller>,
+    Extension(source): Extension<Source>,
     path: Result<Path<(String, String)>, PathRejection>,
     dialect: Dialect,
     headers: HeaderMap,
@@ -52,7 +55,9 @@ pub(crate) async fn call(
 ) -> Response {
     match path {
         Ok(Path((service, method))) => {
-            gateway.call(caller, &format!("{service}/{method}"), dialect, &headers, body).await
+            gateway
+                .call(caller, &format!("{service}/{method}"), dialect, &headers, body, source.shutdown())
+                .await
         }
         Err(rejection) if dialect == Dialect::Connect => rejection.into_response(),
         Err(rejection) => {
@@ -74,8 +79,9 @@ impl Gateway {
         dialect: Dialect,
         headers: &HeaderMap,
         body: Body,
+        shutdown: &ShutdownSignal,
     ) -> Response {
-        let response = self.respond(caller, name, dialect, headers, body).await;
+        let response = self.respond(caller, name, dialect, headers, body, shutdown).await;
         response.unwrap_or_else(|failure| failure.into_response(dialect))
     }
 
@@ -86,6 +92,7 @@ impl Gateway {
         dialect: Dialect,
         headers: &HeaderMap,
         body: Body,
+        shutdown: &ShutdownSignal,
     ) -> Result<Response, Failure> {
         if !caller.may_call {
             let identity = caller.identity.as_ref().map_or("none", Identity::as_str);
@@ -110,10 +117,12 @@ impl Gateway {
         self.check_rules(&caller, name).await?;
 
         let (payload, _permit) = self.bodies.read_arguments(dialect, headers, body).await?;
+        let is_resumed = options.get_resume_mark().is_some();
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
 
         match (response.items, response.kind) {
+            (Some(items), _) if is_resumed => Ok(events::resumed_response(items, encoding, shutdown.clone())),
             (Some(items), _) => Ok(events::response(items, encoding)),
             (None, ResponseKind::Ok) => {
                 let mut json = Response::new(encoding.json_body(&response.payload)?.into());

@@ -107,6 +107,9 @@ fn operation(types: &Types<'_>, name: &str, method: &PlainMethod) -> Value {
     if let Some(timeout_ms) = method.timeout_ms {
         operation["x-rpcnet-timeout-ms"] = timeout_ms.into();
     }
+    if let Some(argument) = &method.resume {
+        operation["x-rpcnet-resume"] = json!({ "argument": argument, "cursor": method.cursor });
+    }
     operation
 }
 

@@ -1,5 +1,6 @@
 """The rules for retries and streams, as tests against scripted servers. Each kind of client runs them."""
 
+import signal
 import threading
 import time
 import uuid
@@ -15,6 +16,7 @@ from scripted import (
     freeze,
     hang,
     ok,
+    real_node,
     respond,
     steps,
     stop,
@@ -28,6 +30,11 @@ READ = {"method": "echo_nullable", "args": {"value": None}}
 KEYED = {"method": "pay", "args": {"cents": 5}}
 TYPED = {"method": "find", "args": {"id": 1}}
 STREAM = {"method": "watch_and_fail", "args": {"count": 1}}
+TOKENS = {"method": "watch_tokens", "args": {"count": 6, "so_far": [1]}}
+PAGES = {"method": "watch_pages", "args": {}}
+ACCEPTED = {"Rpcnet-Resume": "accepted"}
+END = "event: end\ndata: {}\n\n"
+HANDOVER = 'event: error\ndata: {"code":"unavailable","reason":"Draining"}\n\n'
 ORDER = KEYED | {"request_id": "order-7"}
 NOT_SOON = {"Retry-After": 3600}
 REFUSED = fail(401, "Unauthenticated", "no")
@@ -285,6 +292,8 @@ class Rules(Scenario):
 
 
 class StreamRules(Scenario):
+    origins = ()
+
     def test_reads_items_between_comments(self):
         text = ': alive\n\ndata: {"type":"uploaded","name":"é\u2028☕","content":""}\r\n\r\nevent: end\ndata: {}\n\n'
         node = self.node(fail(503, "Draining", "no"), events(text))
@@ -307,3 +316,51 @@ class StreamRules(Scenario):
         node.script.append(lambda handler: ok(None if node.cancelled.wait(PATIENCE) else "running")(handler))
         outcomes = self.calls([node], [STREAM | {"take": 1}, ONCE], timeout=2 * PATIENCE)
         self.assertEqual(outcomes, [{"items": [1]}, {"result": None}])
+
+    def test_tokens_continue_after_sigkill(self):
+        nodes = [self.enterContext(real_node(self.origins, stall_after)) for stall_after in [3, 5, None]]
+        self.check(nodes, TOKENS, {"items": [2, 4, 8, 16, 32], "error": "absent"})
+        self.assertEqual([node.process.wait(PATIENCE) for node in nodes[:2]], [-signal.SIGKILL] * 2)
+
+    def test_resumes_with_the_cursor_of_the_last_item(self):
+        page = 'data: {{"name":"{}","endOffset":{}}}\n\n'.format
+        first = self.node(events(page("a", 1) + page("b", 2**63 + 1) + 'data: {"name":"cut', ACCEPTED))
+        second = self.node(events(page("c", 7) + END, ACCEPTED))
+
+        self.check([first, second], PAGES, {"items": ["a", "b", "c"], "error": "absent"}, token="secret")
+        self.assertEqual((first.header("Rpcnet-Resume"), second.header("Rpcnet-Resume")), (["*"], ["after.end_offset"]))
+        self.assertEqual((second.requests[0].body, second.header("Authorization")), ({"after": 2**63 + 1}, ["Bearer secret"]))
+
+    def test_items_reset_the_attempts_of_a_stream(self):
+        breaks = [events(f"data: {token}\n\n" + end, ACCEPTED) for token, end in enumerate(["", "", "", HANDOVER, END])]
+        node = self.node(*breaks)
+        self.check([node], TOKENS, {"items": [0, 1, 2, 3, 4], "error": "absent"})
+        self.assertEqual(node.requests[-1].body, {"count": 6, "so_far": [1, 0, 1, 2, 3]})
+
+    def test_gives_up_after_three_lost_connections_without_an_item(self):
+        node = self.node(events("data: 2\n\n", ACCEPTED), events("", ACCEPTED), events("", ACCEPTED))
+        outcome = self.check([node], TOKENS, {"items": [2], "reason": "StreamAborted", "executed": "yes"})
+        self.assertEqual((len(node.requests), outcome["error"]), (3, "RpcError"))
+
+    def test_does_not_resume_after_an_error_of_the_handler(self):
+        node = self.node(events('data: 2\n\nevent: error\ndata: {"reason":"Panicked"}\n\n', ACCEPTED))
+        self.check([node], TOKENS, {"items": [2], "reason": "Panicked"})
+
+        node = self.node(events("data: 2\n\n", ACCEPTED), REFUSED)
+        self.check([node], TOKENS, {"items": [2], "reason": "Unauthenticated", "executed": "yes"})
+
+    def test_does_not_continue_on_a_node_that_ignores_the_position(self):
+        first, old = self.node(events("data: 2\n\n" + HANDOVER, ACCEPTED)), self.node(events("data: 2\n\n" + END))
+        nodes = [first, old, self.node(events("data: 4\n\n" + END, ACCEPTED))]
+        self.check(nodes, TOKENS, {"items": [2, 4], "error": "absent"})
+        self.assertEqual(len(old.requests), 1)
+
+    def test_leaves_a_silent_node(self):
+        nodes = [self.node(steps(events("data: 2\n\n", ACCEPTED), hang)), self.node(events("data: 4\n\n" + END, ACCEPTED))]
+        self.check(nodes, TOKENS, {"items": [2, 4], "error": "absent"}, timeout=50)
+
+    def test_the_deadline_covers_all_calls_of_a_stream(self):
+        node = self.node(events("data: 2\n\n", ACCEPTED), steps(events("", ACCEPTED), hang))
+        self.check([node], TOKENS, {"items": [2], "reason": "DeadlineExceeded"}, timeout=2)
+        first, second = map(int, node.header("Rpcnet-Timeout-Ms"))
+        self.assertLess(second, first)

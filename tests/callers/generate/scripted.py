@@ -3,6 +3,7 @@
 import contextlib
 import http.server
 import json
+import os
 import pathlib
 import socket
 import subprocess
@@ -70,11 +71,11 @@ def await_probes(handler):
             return
 
 
-def events(text):
+def events(text, headers=None):
     """Starts a stream, which ends with the connection. Sends single bytes, to split characters and lines."""
 
     def step(handler):
-        handler.start(200, {"Content-Type": "text/event-stream", "Connection": "close"})
+        handler.start(200, {"Content-Type": "text/event-stream", "Connection": "close", **(headers or {})})
         with contextlib.suppress(ConnectionError):
             for byte in text.encode():
                 handler.wfile.write(bytes([byte]))
@@ -138,6 +139,23 @@ class Node(http.server.ThreadingHTTPServer):
 
     def header(self, name):
         return [request.headers[name] for request in self.requests]
+
+
+@contextlib.contextmanager
+def real_node(origins, stall_after=None):
+    """Runs `samples-server`, and kills it with SIGKILL when its stream of tokens stalls."""
+    command = [f"{os.environ['RPCNET_BIN_DIR']}/samples-server", *origins]
+    variables = {} if stall_after is None else {"STALL_AFTER": str(stall_after)}
+
+    with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
+        url = server.stdout.readline().split()[0].replace("http=", "http://")
+        killer = threading.Thread(target=lambda: server.stdout.readline() and server.kill())
+        killer.start()
+        try:
+            yield types.SimpleNamespace(url=url, process=server)
+        finally:
+            server.terminate()
+            killer.join()
 
 
 @contextlib.contextmanager

@@ -40,6 +40,7 @@ class Chromium(StreamRules, unittest.TestCase):
         threading.Thread(target=files.serve_forever, args=[0.01], daemon=True).start()
         cls.addClassCleanup(files.shutdown)
         cls.origin = f"http://127.0.0.1:{files.server_port}"
+        cls.origins = [cls.origin]
 
         browser = cls.enterClassContext(sync_playwright()).chromium.launch(executable_path=shutil.which("chromium"))
         cls.page = browser.new_page()

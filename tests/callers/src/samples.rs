@@ -82,6 +82,12 @@ pub trait Samples {
     async fn watch_and_fail(&self, count: u8) -> Result<Streaming<u32>>;
     /// Streams `first`, and then waits until the client cancels the call.
     async fn watch_and_wait(&self, first: u32) -> Result<Streaming<u32>>;
+    /// Streams tokens until there are `count`. Each one is the sum of the earlier ones plus one.
+    #[rpc(read, resume = "so_far")]
+    async fn watch_tokens(&self, count: u8, so_far: Vec<u32>) -> Result<Streaming<u32>>;
+    /// Streams the two pages after an offset.
+    #[rpc(read, resume = "after", cursor = "end_offset")]
+    async fn watch_pages(&self, after: Option<u64>) -> Result<Streaming<PageOfText>>;
     /// Takes a stream, so HTTP clients cannot call it.
     async fn sum(&self, numbers: Streaming<u32>) -> Result<u64>;
 }
@@ -103,6 +109,23 @@ pub trait Basics {
 #[derive(Debug, Default)]
 pub struct SampleService {
     receipts: AtomicU64,
+    /// The number of tokens after which a stream waits forever.
+    stall_after: Option<usize>,
+}
+
+impl SampleService {
+    /// Creates a service whose streams of tokens stall, so that a test can kill it in the middle of one.
+    pub fn stalling_after(tokens: Option<usize>) -> Self {
+        Self { stall_after: tokens, ..Self::default() }
+    }
+}
+
+/// An item whose cursor has another name in JSON.
+#[derive(Debug, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PageOfText {
+    pub name: String,
+    pub end_offset: u64,
 }
 
 macro_rules! echoes {
@@ -176,6 +199,36 @@ impl Samples for SampleService {
         let aborted = || Status::new(Reason::StreamAborted, Executed::Yes, "the sensor is offline");
         let check = move |number| if number < count { Ok(number) } else { Err(aborted()) };
         Ok(Streaming::iter(0..=count).try_map(check))
+    }
+
+    async fn watch_tokens(&self, count: u8, mut so_far: Vec<u32>) -> Result<Streaming<u32>> {
+        let ((sender, tokens), stall_after) = (Streaming::channel(1), self.stall_after);
+        tokio::spawn(async move {
+            while so_far.len() < count.into() {
+                if stall_after == Some(so_far.len()) {
+                    // The tokens are on their way by then. A kill before that would only resume the stream earlier.
+                    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+                    println!("stalled");
+                    return sender.closed().await;
+                }
+
+                let token = so_far.iter().copied().fold(1, u32::wrapping_add);
+                so_far.push(token);
+                if sender.send(token).await.is_err() {
+                    return;
+                }
+            }
+            sender.finish();
+        });
+        Ok(tokens)
+    }
+
+    async fn watch_pages(&self, after: Option<u64>) -> Result<Streaming<PageOfText>> {
+        let page = move |number| PageOfText {
+            name: format!("page {number}"),
+            end_offset: after.unwrap_or_default().saturating_add(number),
+        };
+        Ok(Streaming::iter([1, 2].map(page)))
     }
 
     async fn watch_and_wait(&self, first: u32) -> Result<Streaming<u32>> {

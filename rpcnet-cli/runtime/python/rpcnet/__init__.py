@@ -4,6 +4,7 @@ from .blocking import Client
 from .call import KeyedOptions, Method, Options
 from .channel import AsyncClient
 from .errors import MethodError, OutcomeUnknown, RpcError
+from .resume import Resume
 
 __all__ = [
     "AsyncClient",
@@ -13,5 +14,6 @@ __all__ = [
     "MethodError",
     "Options",
     "OutcomeUnknown",
+    "Resume",
     "RpcError",
 ]

@@ -68,4 +68,4 @@ class Client(BaseClient):
     def _stream(
         self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]
     ) -> Generator[T, None, None]:
-        return _iterate(self._items(self._prepare(method, arguments, options)))
+        return _iterate(self._items(self._prepare(method, arguments, options), options))

@@ -13,11 +13,12 @@ from typing import Any, Generic, Literal, TypedDict, TypeVar
 from .codec import Codec, Mismatch, to_json
 from .errors import Executed, MethodError, RpcError
 from .history import History
+from .resume import HEADER, START, Resume
 
 T = TypeVar("T")
 
 _EXECUTED: dict[object, Executed] = {"no": "no", "yes": "yes"}
-_OWN_HEADERS = {"content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms"}
+_OWN_HEADERS = {"content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms", HEADER}
 _CLOCK_SKEW_MAX = 60
 
 
@@ -49,6 +50,7 @@ class Method(Generic[T]):
     retry: Literal["read", "idempotent", "keyed"] | None = None
     timeout_ms: int | None = None
     error: tuple[type[MethodError], Codec] | None = None
+    resume: Resume | None = None
 
 
 def check_headers(headers: Mapping[str, str]) -> dict[str, str]:
@@ -92,6 +94,9 @@ class Call(Generic[T]):
         if own := _OWN_HEADERS & self.headers.keys():
             raise ValueError(f"the client sets {sorted(own)}: use `timeout` or `request_id`")
 
+        if method.resume:
+            self.headers[HEADER] = START
+
         self.request_id = None
         if method.retry == "keyed":
             self.request_id = str(uuid.uuid4() if request_id is None else request_id).strip(" ")
@@ -113,6 +118,9 @@ class Call(Generic[T]):
 
     def error(self, message: str, code: str, reason: str, executed: Executed) -> RpcError:
         return self._identify(RpcError(f"{self.method.path}: {message}", code, reason, executed))
+
+    def timed_out(self) -> RpcError:
+        return self.error("the timeout of the stream has passed", "deadline_exceeded", "DeadlineExceeded", "yes")
 
     def decode_result(self, body: bytes) -> T:
         try:

@@ -13,9 +13,10 @@ from typing import Any, Literal, Self, TypeVar
 import httpx
 
 from .call import Call, Method, check_headers, check_timeout
-from .errors import RpcError
+from .errors import MethodError, RpcError
 from .events import read_items
 from .history import Histories
+from .resume import HEADER, IDLE_PROGRESS_TIME, START, CannotResume, Resumption
 from .retries import Retries, is_transient
 
 T = TypeVar("T")
@@ -85,13 +86,14 @@ class BaseClient:
         self._tls = tls or (httpx.create_ssl_context() if has_https else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
 
     def _prepare(self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]) -> Call[T]:
-        token = self._token() if callable(self._token) else self._token
-        authorization = {} if token is None else {"authorization": f"Bearer {token.strip()}"}
-        headers = self._headers | authorization | check_headers(options.get("headers") or {})
-
-        call = Call(method, arguments, **{**options, "headers": headers})
+        call = Call(method, arguments, **{**options, "headers": self._call_headers(options)})
         call.timeout = call.timeout or self._timeout
         return call
+
+    def _call_headers(self, options: Mapping[str, Any]) -> dict[str, str]:
+        token = self._token() if callable(self._token) else self._token
+        authorization = {} if token is None else {"authorization": f"Bearer {token.strip()}"}
+        return check_headers(self._headers | authorization | check_headers(options.get("headers") or {}))
 
     def _pool(self) -> httpx.AsyncClient:
         # A forked process must not use the connections of its parent.
@@ -109,13 +111,57 @@ class BaseClient:
         response = await self._respond(call, "application/json")
         return call.decode_result(response.content)
 
-    async def _items(self, call: Call[T]) -> AsyncGenerator[T, None]:
+    async def _items(self, call: Call[T], options: Mapping[str, Any]) -> AsyncGenerator[T, None]:
         deadline = time.monotonic() + (call.timeout or math.inf)
+        resumption = call.method.resume and Resumption(call.method.resume, call.body, random.random)
         response = await self._respond(call, "text/event-stream")
 
-        async with aclosing(response), aclosing(read_items(call, response, deadline)) as items:
-            async for item in items:
-                yield item
+        while True:
+            url, opened_at = self._preferred[call.method.path], time.monotonic()
+            try:
+                async with aclosing(response), aclosing(read_items(call, response, deadline)) as items:
+                    async for item in items:
+                        if resumption:
+                            resumption.handle_item(item)
+                        yield call.decode_result(item)
+                return
+            except RpcError as error:
+                if not resumption:
+                    raise
+                if time.monotonic() - opened_at >= IDLE_PROGRESS_TIME:
+                    resumption.handle_progress()
+                if error.reason in ("ConnectionLost", "Draining"):
+                    self._avoid(url, call.method.path)
+                response = await self._resume(call, options, resumption, error, deadline)
+
+    async def _resume(
+        self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, error: RpcError, deadline: float
+    ) -> httpx.Response:
+        """Makes calls until one continues the stream that `error` has ended."""
+        broken_by = error
+        try:
+            while (delay := resumption.handle_failure(error, time.monotonic())) is not None:
+                call.headers[HEADER], call.body = resumption.next_call()
+                await asyncio.sleep(min(delay, deadline - time.monotonic()))
+
+                if call.timeout:
+                    call.timeout = deadline - time.monotonic()
+                    if call.timeout <= 0:
+                        raise call.timed_out()
+                # The token can have expired.
+                call.headers |= self._call_headers(options)
+
+                try:
+                    return await self._respond(call, "text/event-stream")
+                except RpcError as failure:
+                    error = failure
+        except CannotResume as why:
+            message = f"cannot resume the stream: {why}; last error: {error}"
+            raise call.error(message, "cancelled", "StreamAborted", "yes") from error
+
+        if error is broken_by or isinstance(error, MethodError):
+            raise error
+        raise call.error(f"cannot resume the stream: {error}", error.code, error.reason, "yes") from error
 
     async def _respond(self, call: Call[T], accept: str) -> httpx.Response:
         with self._histories.open(call.method.path, call.request_id) as history:
@@ -252,6 +298,14 @@ class BaseClient:
             self._responded_at[url] = time.monotonic()
 
             is_result = response.status_code == 200 and accept in response.headers.get("content-type", "")
+            if is_result and call.headers.get(HEADER, START) != START and HEADER not in response.headers:
+                # The node has not checked the position, and may send the stream from its start.
+                await response.aclose()
+                message = f"{url} cannot resume streams: upgrade it, and let proxies pass the header {HEADER}"
+                error = call.error(message, "unimplemented", "IncompatibleMethod", "no")
+                error.status = 501
+                return error, 0
+
             if not is_result or accept == "application/json":
                 async with aclosing(response):
                     await response.aread()
@@ -309,4 +363,4 @@ class AsyncClient(BaseClient):
     def _stream(
         self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]
     ) -> AsyncGenerator[T, None]:
-        return self._items(self._prepare(method, arguments, options))
+        return self._items(self._prepare(method, arguments, options), options)

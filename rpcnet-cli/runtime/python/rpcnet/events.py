@@ -9,14 +9,18 @@ from typing import TypeVar
 import httpx
 
 from .call import Call
+from .resume import HEADER, IDLE_PROGRESS_TIME
 
 T = TypeVar("T")
 
 # The server sends a comment every 15 s, so a longer silence means that it is gone.
 _SILENCE_MAX = 60.0
+# A stream that can be resumed gets one every 2 s.
+_RESUMED_SILENCE_MAX = 6.0
 
 
-async def read_items(call: Call[T], response: httpx.Response, deadline: float) -> AsyncGenerator[T, None]:
+async def read_items(call: Call[T], response: httpx.Response, deadline: float) -> AsyncGenerator[bytes, None]:
+    """Returns the JSON of each item."""
     event = b""
     data: list[bytes] = []
 
@@ -34,14 +38,14 @@ async def read_items(call: Call[T], response: httpx.Response, deadline: float) -
                     if event == b"error":
                         raise call.decode_error(b"\n".join(data), None, "yes")
                     if data and event in (b"", b"message"):
-                        yield call.decode_result(b"\n".join(data))
+                        yield b"\n".join(data)
                     event, data = b"", []
         cause = "the response ended early"
     except (httpx.RequestError, OSError) as error:
         cause = repr(error)
 
     if time.monotonic() >= deadline:
-        raise call.error("the timeout of the stream has passed", "deadline_exceeded", "DeadlineExceeded", "yes")
+        raise call.timed_out()
     raise call.error(f"the stream is incomplete: {cause}", "unavailable", "ConnectionLost", "yes")
 
 
@@ -49,12 +53,18 @@ async def _read_lines(response: httpx.Response, deadline: float) -> AsyncGenerat
     # `aiter_lines` would also split at characters that JSON strings can contain, such as U+2028.
     chunks = response.aiter_bytes()
     unfinished = bytearray()
+    # A server can block while it prepares the first item.
+    patient_until = time.monotonic() + IDLE_PROGRESS_TIME
 
     while (remaining := deadline - time.monotonic()) > 0:
-        async with asyncio.timeout(min(remaining, _SILENCE_MAX)):
+        is_patient = HEADER not in response.headers or time.monotonic() < patient_until
+        async with asyncio.timeout(min(remaining, _SILENCE_MAX if is_patient else _RESUMED_SILENCE_MAX)):
             chunk = await anext(chunks, None)
         if chunk is None:
             return
+
+        if b"data:" in chunk:
+            patient_until = 0
 
         *ends, rest = chunk.split(b"\n")
         for end in ends:

@@ -104,7 +104,7 @@ class Retries:
 
         # During a rolling upgrade, another node may know the method or the argument.
         may_retry = error.executed == "no" or is_repeatable
-        is_refusal = may_retry and error.reason in ("UnknownMethod", "UndecodableArguments")
+        is_refusal = may_retry and error.reason in ("UnknownMethod", "UndecodableArguments", "IncompatibleMethod")
         if is_refusal and not is_transient(error):
             self._refusal = error
             node.ready_at = math.inf

@@ -4,8 +4,9 @@ import { type Codec, unknown } from "./codec.js";
 import { type Details, type Executed, MethodError, RpcError } from "./errors.js";
 import { History } from "./history.js";
 import { parse, stringify } from "./json.js";
+import { HEADER, type Resume, START } from "./resume.js";
 
-const OWN_HEADERS = ["content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms"];
+const OWN_HEADERS = ["content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms", HEADER];
 const CLOCK_SKEW_MAX = 60_000;
 
 /** The options of a call. */
@@ -34,6 +35,7 @@ export interface Method {
   retry?: "read" | "idempotent" | "keyed";
   timeoutMs?: number;
   error?: [new (message: string, details: Details, error: never) => MethodError, Codec];
+  resume?: Resume;
 }
 
 export function checkTimeout(milliseconds: number | undefined): number | undefined {
@@ -67,11 +69,13 @@ function toMonotonic(firstSentAt: number): number {
 
 export class Call {
   readonly method: Method;
-  readonly body: string;
   readonly headers = new Headers();
   readonly requestId: string | undefined;
   readonly signal: AbortSignal | undefined;
   readonly sentElsewhereAt: number;
+  /** Whether the program has passed the header `Authorization`. */
+  readonly hasOwnAuthorization: boolean;
+  body: string;
   timeoutMs: number | undefined;
   history = new History();
 
@@ -87,6 +91,9 @@ export class Call {
       }
       setHeader(this.headers, name, value);
     }
+
+    this.hasOwnAuthorization = this.headers.has("authorization");
+    if (method.resume) this.headers.set(HEADER, START);
 
     if (method.retry === "keyed") {
       this.requestId = options.requestId ?? randomUuid();
@@ -120,6 +127,19 @@ export class Call {
   notFound(url: string): RpcError {
     const details = this.#identify({ code: "unimplemented", reason: "UnknownMethod", executed: "unknown", status: 404 });
     const message = `status 404 from ${url}: check the port and the prefix of the node, and its proxy`;
+    return new RpcError(`${this.method.path}: ${message}`, details);
+  }
+
+  timedOut(): RpcError {
+    return this.error("the timeout of the stream has passed", "deadline_exceeded", "DeadlineExceeded", "yes");
+  }
+
+  /** Returns an error if the node has not checked the position of a continuation. It may send the stream from its start. */
+  checkContinuation(response: Response): RpcError | undefined {
+    if ((this.headers.get(HEADER) ?? START) === START || response.headers.has(HEADER)) return undefined;
+
+    const message = `${response.url} cannot resume streams: upgrade it, and let proxies pass the header ${HEADER}`;
+    const details = { code: "unimplemented", reason: "IncompatibleMethod", executed: "no", status: 501 } as const;
     return new RpcError(`${this.method.path}: ${message}`, details);
   }
 

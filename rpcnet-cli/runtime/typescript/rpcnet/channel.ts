@@ -1,9 +1,10 @@
 // Sends calls to a list of nodes.
 
 import { Call, checkTimeout, type KeyedOptions, type Method, setHeader } from "./call.js";
-import type { RpcError } from "./errors.js";
+import { MethodError, RpcError } from "./errors.js";
 import { readItems } from "./events.js";
 import { Histories } from "./history.js";
+import { CannotResume, HEADER, IDLE_PROGRESS_TIME, Resumption } from "./resume.js";
 import { isTransient, type Node, Retries } from "./retries.js";
 import { firstWithin, noticeClosedConnections, patienceFor } from "./wait.js";
 
@@ -91,30 +92,92 @@ export class Channel {
     const call = await this.#prepare(method, args, options);
     const deadline = performance.now() + (call.timeoutMs ?? Infinity);
 
-    const { attempt, response } = await this.#respond(call, "text/event-stream");
+    const resumption = method.resume && new Resumption(method.resume, call.body, Math.random);
+    let success = await this.#respond(call, "text/event-stream");
+
+    for (;;) {
+      const openedAt = performance.now();
+      try {
+        for await (const item of this.#read(call, success, deadline)) {
+          resumption?.handleItem(item);
+          yield call.decodeResult(item) as T;
+        }
+        return;
+      } catch (error) {
+        call.signal?.throwIfAborted();
+        if (!resumption || !(error instanceof RpcError)) throw error;
+
+        if (performance.now() - openedAt >= IDLE_PROGRESS_TIME) resumption.handleProgress();
+        if (["ConnectionLost", "Draining"].includes(error.reason)) this.#avoid(success.attempt.node, method.path);
+        success = await this.#resume(call, resumption, error, deadline);
+      }
+    }
+  }
+
+  /** Returns the JSON of the items of one response, and cancels its request at the end. */
+  async *#read(call: Call, { attempt, response }: Success, deadline: number): AsyncGenerator<string, void> {
     const cancel = () => attempt.controller.abort();
     call.signal?.addEventListener("abort", cancel);
     try {
-      yield* readItems(call, response, deadline) as AsyncGenerator<T, void>;
-    } catch (error) {
-      call.signal?.throwIfAborted();
-      throw error;
+      yield* readItems(call, response, deadline);
     } finally {
       call.signal?.removeEventListener("abort", cancel);
       cancel();
     }
   }
 
+  /** Makes calls until one continues the stream that `brokenBy` has ended. */
+  async #resume(call: Call, resumption: Resumption, brokenBy: RpcError, deadline: number): Promise<Success> {
+    let error = brokenBy;
+    try {
+      for (;;) {
+        const delay = resumption.handleFailure(error, performance.now());
+        if (delay === undefined) break;
+
+        const [mark, body] = resumption.nextCall();
+        call.headers.set(HEADER, mark);
+        call.body = body;
+        if (delay > 0) await firstWithin([], Math.min(delay, deadline - performance.now()), call.signal);
+
+        if (call.timeoutMs) {
+          call.timeoutMs = deadline - performance.now();
+          if (call.timeoutMs <= 0) throw call.timedOut();
+        }
+        // The token can have expired.
+        await this.#authorize(call);
+
+        try {
+          return await this.#respond(call, "text/event-stream");
+        } catch (failure) {
+          if (!(failure instanceof RpcError)) throw failure;
+          error = failure;
+        }
+      }
+    } catch (why) {
+      if (!(why instanceof CannotResume)) throw why;
+      const message = `cannot resume the stream: ${why.message}; last error: ${error.message}`;
+      throw call.error(message, "cancelled", "StreamAborted", "yes", error);
+    }
+
+    if (error === brokenBy || error instanceof MethodError) throw error;
+    throw call.error(`cannot resume the stream: ${error.message}`, error.code, error.reason, "yes", error);
+  }
+
   async #prepare(method: Method, args: object, options: KeyedOptions): Promise<Call> {
-    const { token, headers, timeoutMs } = this.#options;
+    const { headers, timeoutMs } = this.#options;
     const call = new Call(method, args, { ...options, headers: { ...headers, ...options.headers } });
     call.timeoutMs ??= timeoutMs;
 
-    if (token !== undefined && !call.headers.has("authorization")) {
-      const value = typeof token === "string" ? token : await token();
-      setHeader(call.headers, "authorization", `Bearer ${value.trim()}`);
-    }
+    await this.#authorize(call);
     return call;
+  }
+
+  async #authorize(call: Call): Promise<void> {
+    const { token } = this.#options;
+    if (token === undefined || call.hasOwnAuthorization) return;
+
+    const value = typeof token === "string" ? token : await token();
+    setHeader(call.headers, "authorization", `Bearer ${value.trim()}`);
   }
 
   #respond(call: Call, accept: Attempt["accept"]): Promise<Success> {
@@ -288,7 +351,11 @@ export class Channel {
 
       const isResult = response.status === 200 && response.headers.get("content-type")?.includes(accept);
       const body = isResult && accept === "text/event-stream" ? "" : await response.text();
-      if (isResult) return { attempt, response, body };
+      if (isResult) {
+        const error = call.checkContinuation(response);
+        if (error) controller.abort();
+        return error ? { attempt, error, retryAfter: 0 } : { attempt, response, body };
+      }
 
       const executed = response.headers.get("rpcnet-executed");
       const decoded = call.decodeError(body, response.status, executed);

@@ -1,12 +1,16 @@
 // Reads the items of a stream from server-sent events.
 
 import type { Call } from "./call.js";
+import { HEADER, IDLE_PROGRESS_TIME } from "./resume.js";
 import { firstWithin } from "./wait.js";
 
 /** The server sends a comment every 15 s, so a longer silence means that it is gone. */
 const SILENCE_MAX = 60_000;
+/** A stream that can be resumed gets one every 2 s. */
+const RESUMED_SILENCE_MAX = 6000;
 
-export async function* readItems(call: Call, response: Response, deadline: number): AsyncGenerator<unknown, void> {
+/** Returns the JSON of each item. */
+export async function* readItems(call: Call, response: Response, deadline: number): AsyncGenerator<string, void> {
   let event = "message";
   let data: string[] = [];
 
@@ -19,7 +23,7 @@ export async function* readItems(call: Call, response: Response, deadline: numbe
 
     if (event === "end") return;
     if (event === "error") throw call.decodeError(data.join("\n"), undefined, "yes");
-    if (event === "message" && data.length > 0) yield call.decodeResult(data.join("\n"));
+    if (event === "message" && data.length > 0) yield data.join("\n");
     event = "message";
     data = [];
   }
@@ -31,15 +35,19 @@ async function* readLines(call: Call, response: Response, deadline: number): Asy
   const decoder = new TextDecoder();
   let unfinished = "";
   let cause: unknown = "the response ended early";
+  // A server can block while it prepares the first item.
+  let patientUntil = performance.now() + IDLE_PROGRESS_TIME;
 
   while (reader && performance.now() < deadline) {
-    const isLastWait = deadline - performance.now() < SILENCE_MAX;
+    const isPatient = !response.headers.has(HEADER) || performance.now() < patientUntil;
+    const silenceMax = isPatient ? SILENCE_MAX : RESUMED_SILENCE_MAX;
+    const isLastWait = deadline - performance.now() < silenceMax;
     const read = reader.read().catch((error: unknown) => {
       cause = error;
       return { done: true } as const;
     });
 
-    const chunk = await firstWithin([read], isLastWait ? deadline - performance.now() : SILENCE_MAX, call.signal);
+    const chunk = await firstWithin([read], isLastWait ? deadline - performance.now() : silenceMax, call.signal);
     if (!chunk && isLastWait) break;
     if (!chunk || chunk.done) {
       const message = `the stream is incomplete: ${chunk ? cause : "the server is silent"}`;
@@ -49,7 +57,8 @@ async function* readLines(call: Call, response: Response, deadline: number): Asy
     const lines = decoder.decode(chunk.value, { stream: true }).split("\n");
     lines[0] = unfinished + lines[0];
     unfinished = lines.pop() ?? "";
+    if (lines.some((line) => line.startsWith("data:"))) patientUntil = 0;
     yield* lines;
   }
-  throw call.error("the timeout of the stream has passed", "deadline_exceeded", "DeadlineExceeded", "yes");
+  throw call.timedOut();
 }

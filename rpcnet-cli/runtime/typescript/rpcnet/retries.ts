@@ -99,7 +99,7 @@ export class Retries {
 
     // During a rolling upgrade, another node may know the method or the argument.
     const mayRetry = error.executed === "no" || isRepeatable;
-    const isRefusal = mayRetry && ["UnknownMethod", "UndecodableArguments"].includes(error.reason);
+    const isRefusal = mayRetry && ["UnknownMethod", "UndecodableArguments", "IncompatibleMethod"].includes(error.reason);
     if (isRefusal && !isTransient(error)) {
       this.#refusal = error;
       node.readyAt = Infinity;

@@ -1,12 +1,13 @@
 //! The command `rpcnet call`.
 
 mod input;
+mod resume;
 
 use std::{process::ExitCode, time::Duration};
 
 use clap::{ArgMatches, Command, arg, value_parser};
 use futures_util::{StreamExt, stream};
-use rpcnet::{Executed, Reason, Request, Response, ResponseKind, Status};
+use rpcnet::{AnyChannel, CallInvoker, Executed, Reason, Request, Response, ResponseKind, Status};
 use rpcnet_cluster::{AttemptEnd, CallReport};
 use serde_json::json;
 use tokio::time::Instant;
@@ -15,12 +16,13 @@ use uuid::Uuid;
 use crate::{
     cluster::{self, CONCURRENT_READS_MAX, Worker},
     connection::value,
-    invocation::{self, Invocation, Route, error_text, to_json},
+    invocation::{self, CurrentWorkers, Invocation, Route, error_text, to_json},
     output::{self, Text, Tone, json::one_line, plain, units},
 };
 
 const HELP: &str = "\
 The items of a stream are lines of JSON: on standard input if the method takes one, on standard output if it returns one.
+A resumable stream continues on another worker if its own one stops.
 
 Exit status: 0 if the method succeeded, 1 if it returned an error, 2 if it did not run, 3 if the call failed but may have run.";
 
@@ -122,9 +124,21 @@ impl Call<'_> {
     }
 
     async fn invoke(self, route: Route, request: Request) -> Result<Response, Status> {
+        let on_report = self.is_verbose.then_some(print_attempts as fn(&CallReport));
+
+        if let Some(resumption) = self.invocation.method.as_ref().and_then(resume::resumption) {
+            let invoker = match route {
+                Route::Direct(channel) => AnyChannel::new(channel),
+                Route::Balanced(client) => {
+                    AnyChannel::new(CurrentWorkers::new(self.invocation, client, on_report))
+                }
+            };
+            return resumption.invoke(invoker, request).await;
+        }
+
         match route {
             Route::Balanced(client) if self.is_verbose => {
-                Route::Balanced(client.on_call_report(print_attempts)).invoke(request).await
+                client.on_call_report(print_attempts).invoke(request).await
             }
             Route::Direct(_) if self.is_verbose => {
                 let started_at = Instant::now();

@@ -84,6 +84,9 @@ fn print_method(service: &str, version: &Version, version_count: usize) {
     if let Some(millis) = method.timeout_ms {
         property("timeout", units::duration(Duration::from_millis(millis)));
     }
+    if let Some(argument) = &method.resume {
+        property("resumable", format!("a broken stream continues at the position in `{argument}`"));
+    }
     if !method.aliases.is_empty() {
         property("former names", units::list(&method.aliases));
     }

@@ -26,6 +26,7 @@ pub(super) const LANGUAGE: Language = Language {
         ("errors", include_str!("../../../runtime/python/rpcnet/errors.py")),
         ("events", include_str!("../../../runtime/python/rpcnet/events.py")),
         ("history", include_str!("../../../runtime/python/rpcnet/history.py")),
+        ("resume", include_str!("../../../runtime/python/rpcnet/resume.py")),
         ("retries", include_str!("../../../runtime/python/rpcnet/retries.py")),
     ],
     package_file: Some("__init__.py"),
@@ -305,6 +306,12 @@ impl<'s> Module<'s> {
             vec![quoted(&path), list("codec.record(", &members, ")", INDENT), self.codec(&method.result)];
         fields.extend(retry_rule(method).map(|rule| format!("retry=\"{rule}\"")));
         fields.extend(method.timeout_ms.map(|timeout| format!("timeout_ms={timeout}")));
+        if let Some(resume) = self.service.resume(method) {
+            let keeps_all = if resume.keeps_all { "keeps_all=True" } else { "keeps_all=False" };
+            let mut parts = vec![quoted(resume.mark.as_str()), quoted(resume.argument), keeps_all.to_owned()];
+            parts.extend(resume.cursor.map(|cursor| format!("cursor={}", quoted(cursor))));
+            fields.push(format!("resume=rpcnet.Resume({})", parts.join(", ")));
+        }
         if let Some(error) = &method.error {
             fields.push(format!("error=({}, {})", self.names.exceptions[error], self.codec(error)));
         }

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rpcnet::{
     CallKind, Idempotency,
+    private::ResumeMark,
     schema::plain::{Form, Member, NamedType, PlainMethod, PlainService, Shape},
 };
 
 use super::syntax::{pascal_case, path_segment, unique_names};
+use crate::catalog::is_json_name_of;
 
 pub(super) struct Service {
     pub(super) name: String,
@@ -15,8 +17,16 @@ pub(super) struct Service {
     pub(super) methods: BTreeMap<String, PlainMethod>,
     /// The types that the methods use.
     pub(super) types: BTreeMap<String, NamedType>,
-    /// A message for each method that a client cannot call.
+    /// A message for each method that a client cannot call, or whose stream it cannot resume.
     pub(super) left_out: Vec<String>,
+}
+
+/// The `#[rpc(resume)]` of a method, with the names in JSON.
+pub(super) struct Resume<'s> {
+    pub(super) mark: ResumeMark,
+    pub(super) argument: &'s str,
+    pub(super) keeps_all: bool,
+    pub(super) cursor: Option<&'s str>,
 }
 
 /// The identifiers of the types and exceptions of a module. All start with a capital letter, and no other identifier does.
@@ -47,7 +57,46 @@ impl Service {
         let used = visit(&types, roots.collect(), |_| {});
         types.retain(|name, _| used.contains(name));
 
-        Self { name: name.to_owned(), docs, methods, types, left_out }
+        let mut service = Self { name: name.to_owned(), docs, methods, types, left_out: Vec::new() };
+        for (method_name, method) in &service.methods {
+            if method.resume.is_some() && service.resume(method).is_none() {
+                left_out.push(format!(
+                    "the stream of {name}/{method_name} is not resumed: its position is a `Vec<u8>`, or serde renames or hides its cursor"
+                ));
+            }
+        }
+        service.left_out = left_out;
+        service
+    }
+
+    /// Returns how the stream of a method continues, or `None` if a client cannot resume it.
+    pub(super) fn resume<'s>(&'s self, method: &'s PlainMethod) -> Option<Resume<'s>> {
+        let name = method.resume.as_deref()?;
+        let argument = method.arguments.iter().find(|argument| argument.name == name)?;
+
+        let keeps_all = match self.resolve(&argument.shape) {
+            Shape::List(_) => true,
+            Shape::Binary => return None,
+            _ => false,
+        };
+        let cursor = match &method.cursor {
+            Some(field) => Some(self.member_name(&method.result, field)?),
+            None => None,
+        };
+        Some(Resume {
+            mark: ResumeMark::continuation(name, method.cursor.as_deref()),
+            argument: name,
+            keeps_all,
+            cursor,
+        })
+    }
+
+    /// Returns the name in JSON of a field of a struct.
+    fn member_name<'s>(&'s self, shape: &'s Shape, field: &str) -> Option<&'s str> {
+        let Shape::Named(name) = self.resolve(shape) else { return None };
+        let Form::Object { members, .. } = &self.types[name].form else { return None };
+
+        members.iter().map(|member| member.name.as_str()).find(|name| is_json_name_of(name, field))
     }
 
     pub(super) fn client_name(&self) -> String {

@@ -24,6 +24,7 @@ pub(super) const LANGUAGE: Language = Language {
         ("history", include_str!("../../../runtime/typescript/rpcnet/history.ts")),
         ("index", include_str!("../../../runtime/typescript/rpcnet/index.ts")),
         ("json", include_str!("../../../runtime/typescript/rpcnet/json.ts")),
+        ("resume", include_str!("../../../runtime/typescript/rpcnet/resume.ts")),
         ("retries", include_str!("../../../runtime/typescript/rpcnet/retries.ts")),
         ("wait", include_str!("../../../runtime/typescript/rpcnet/wait.ts")),
     ],
@@ -215,6 +216,15 @@ constructor(nodes: string | readonly string[], options?: rpcnet.ClientOptions) {
         ];
         fields.extend(retry_rule(method).map(|rule| format!("retry: \"{rule}\"")));
         fields.extend(method.timeout_ms.map(|timeout| format!("timeoutMs: {timeout}")));
+        if let Some(resume) = self.service.resume(method) {
+            let (mark, argument) = (quoted(resume.mark.as_str()), quoted(resume.argument));
+            let cursor =
+                resume.cursor.map(|cursor| format!(", cursor: {}", quoted(cursor))).unwrap_or_default();
+            fields.push(format!(
+                "resume: {{ mark: {mark}, argument: {argument}, keepsAll: {}{cursor} }}",
+                resume.keeps_all
+            ));
+        }
         if let Some(error) = &method.error {
             fields.push(format!("error: [{}, {}]", self.names.exceptions[error], self.codec(error)));
         }

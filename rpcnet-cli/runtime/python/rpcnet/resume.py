@@ -1,0 +1,115 @@
+"""Decides whether a broken stream is resumed, and with which arguments. Contains no I/O."""
+
+import json
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from .codec import to_json
+from .errors import MethodError, RpcError
+
+HEADER = "rpcnet-resume"
+START = "*"
+
+IDLE_PROGRESS_TIME = 10.0
+"""The time after which an open stream without items counts as making progress."""
+
+_BYTES_MAX = 16 << 20
+_LOSSES_MAX = 3
+_BREAKS_MAX = 20
+_WAIT_MAX = 30.0
+_DELAY_MIN = 0.02
+_DELAY_MAX = 1.0
+
+
+@dataclass(frozen=True)
+class Resume:
+    """The `#[rpc(resume)]` of a method, with the names in JSON."""
+
+    mark: str
+    """The header of a continuation. A server whose method has another position rejects it."""
+    argument: str
+    keeps_all: bool
+    cursor: str | None = None
+
+
+class CannotResume(Exception):
+    """The stream has to end, although its failure is temporary."""
+
+
+class Resumption:
+    """The items and the failures of one stream. Times are in seconds."""
+
+    def __init__(self, resume: Resume, body: bytes, random: Callable[[], float]) -> None:
+        self._resume = resume
+        self._body = body
+        self._random = random
+        self._items: list[bytes] = []
+        self._size = 0
+        self.handle_progress()
+
+    def handle_progress(self) -> None:
+        self._breaks = self._losses = self._waits = 0
+        self._unavailable_since = math.inf
+
+    def handle_item(self, item: bytes) -> None:
+        self.handle_progress()
+
+        if not self._resume.keeps_all:
+            self._items = [item]
+        elif self._size <= _BYTES_MAX:
+            self._size += len(item) + 1
+            self._items.append(item)
+        else:
+            self._items.clear()
+
+    def handle_failure(self, error: RpcError, now: float) -> float | None:
+        """Returns the delay of the next call, or `None` if the error is the result."""
+        if isinstance(error, MethodError):
+            return None
+
+        is_unavailable = error.reason in ("ConnectFailed", "ConnectionLost", "Draining", "NoWorkers")
+        is_other_version = error.reason in ("IncompatibleMethod", "UnknownMethod")
+        # A proxy without a node responds with 502 to 504.
+        is_lost = error.reason == "ConnectionLost" or (error.reason == "Unspecified" and error.status in (502, 503, 504))
+
+        if error.executed == "no" and (is_unavailable or is_other_version):
+            self._unavailable_since = min(self._unavailable_since, now)
+            if now - self._unavailable_since >= _WAIT_MAX:
+                raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
+            self._waits += 1
+            return self._delay(self._waits - 1)
+
+        # After an attempt that may have run, the last failure can be that of a stopped node.
+        if not is_lost and not (is_unavailable and (error.executed == "unknown" or error.reason == "Draining")):
+            return None
+
+        self._unavailable_since, self._waits = math.inf, 0
+        self._breaks += 1
+        self._losses += error.reason != "Draining"
+        if self._breaks >= _BREAKS_MAX or self._losses >= _LOSSES_MAX:
+            raise CannotResume(f"it broke {self._breaks} times without a new item")
+        return 0 if self._breaks == 1 else self._delay(self._breaks - 2)
+
+    def next_call(self) -> tuple[str, bytes]:
+        """Returns the header and the body of the next call."""
+        resume = self._resume
+        if self._size > _BYTES_MAX:
+            raise CannotResume(f"its items have more than {_BYTES_MAX} bytes")
+        if not self._items:
+            return START, self._body
+
+        arguments = json.loads(self._body)
+        cursors = [self._cursor(json.loads(item)) for item in self._items]
+        arguments[resume.argument] = arguments.get(resume.argument, []) + cursors if resume.keeps_all else cursors[-1]
+        return resume.mark, to_json(arguments).encode()
+
+    def _cursor(self, item: Any) -> Any:
+        name = self._resume.cursor
+        if name is not None and name not in item:
+            raise CannotResume(f"an item lacks the cursor {name!r}")
+        return item if name is None else item[name]
+
+    def _delay(self, doublings: int) -> float:
+        return min(_DELAY_MIN * (1 << min(doublings, 16)), _DELAY_MAX) * (1 - self._random() / 2)

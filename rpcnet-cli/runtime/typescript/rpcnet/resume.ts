@@ -1,0 +1,121 @@
+// Decides whether a broken stream is resumed, and with which arguments. Contains no I/O.
+
+import { MethodError, type RpcError } from "./errors.js";
+import { parse, stringify } from "./json.js";
+
+export const HEADER = "rpcnet-resume";
+export const START = "*";
+
+/** The time after which an open stream without items counts as making progress. */
+export const IDLE_PROGRESS_TIME = 10_000;
+
+const LENGTH_MAX = 16 << 20;
+const LOSSES_MAX = 3;
+const BREAKS_MAX = 20;
+const WAIT_MAX = 30_000;
+const DELAY_MIN = 20;
+const DELAY_MAX = 1000;
+
+/** The `#[rpc(resume)]` of a method, with the names in JSON. */
+export interface Resume {
+  /** The header of a continuation. A server whose method has another position rejects it. */
+  mark: string;
+  argument: string;
+  keepsAll: boolean;
+  cursor?: string;
+}
+
+/** The stream has to end, although its failure is temporary. */
+export class CannotResume extends Error {}
+
+/** The items and the failures of one stream. Times are in milliseconds. */
+export class Resumption {
+  readonly #resume: Resume;
+  readonly #body: string;
+  readonly #random: () => number;
+  #items: string[] = [];
+  #length = 0;
+  #breaks = 0;
+  #losses = 0;
+  #waits = 0;
+  #unavailableSince = Infinity;
+
+  constructor(resume: Resume, body: string, random: () => number) {
+    this.#resume = resume;
+    this.#body = body;
+    this.#random = random;
+  }
+
+  handleProgress(): void {
+    this.#breaks = this.#losses = this.#waits = 0;
+    this.#unavailableSince = Infinity;
+  }
+
+  handleItem(item: string): void {
+    this.handleProgress();
+
+    if (!this.#resume.keepsAll) {
+      this.#items = [item];
+    } else if (this.#length <= LENGTH_MAX) {
+      this.#length += item.length + 1;
+      this.#items.push(item);
+    } else {
+      this.#items = [];
+    }
+  }
+
+  /** Returns the delay of the next call, or `undefined` if the error is the result. */
+  handleFailure(error: RpcError, now: number): number | undefined {
+    if (error instanceof MethodError) return undefined;
+
+    const { reason, executed, status } = error;
+    const isUnavailable = ["ConnectFailed", "ConnectionLost", "Draining", "NoWorkers"].includes(reason);
+    const isOtherVersion = ["IncompatibleMethod", "UnknownMethod"].includes(reason);
+    // A proxy without a node responds with 502 to 504.
+    const isLost = reason === "ConnectionLost" || (reason === "Unspecified" && [502, 503, 504].includes(status ?? 0));
+
+    if (executed === "no" && (isUnavailable || isOtherVersion)) {
+      this.#unavailableSince = Math.min(this.#unavailableSince, now);
+      if (now - this.#unavailableSince >= WAIT_MAX) {
+        throw new CannotResume(`no server could continue it for ${WAIT_MAX / 1000} s`);
+      }
+      return this.#delay(this.#waits++);
+    }
+
+    // After an attempt that may have run, the last failure can be that of a stopped node.
+    if (!isLost && !(isUnavailable && (executed === "unknown" || reason === "Draining"))) return undefined;
+
+    this.#unavailableSince = Infinity;
+    this.#waits = 0;
+    this.#breaks += 1;
+    if (reason !== "Draining") this.#losses += 1;
+    if (this.#breaks >= BREAKS_MAX || this.#losses >= LOSSES_MAX) {
+      throw new CannotResume(`it broke ${this.#breaks} times without a new item`);
+    }
+    return this.#breaks === 1 ? 0 : this.#delay(this.#breaks - 2);
+  }
+
+  /** Returns the header and the body of the next call. */
+  nextCall(): [string, string] {
+    const { mark, argument, keepsAll } = this.#resume;
+    if (this.#length > LENGTH_MAX) throw new CannotResume(`its items have more than ${LENGTH_MAX} characters`);
+    if (this.#items.length === 0) return [START, this.#body];
+
+    const given = new Map(Object.entries(Object(parse(this.#body))));
+    const cursors = this.#items.map((item) => this.#cursor(parse(item)));
+    given.set(argument, keepsAll ? ((given.get(argument) ?? []) as unknown[]).concat(cursors) : cursors[0]);
+    return [mark, stringify(Object.fromEntries(given))];
+  }
+
+  #cursor(item: unknown): unknown {
+    const name = this.#resume.cursor;
+    if (name === undefined) return item;
+
+    if (!Object.hasOwn(Object(item), name)) throw new CannotResume(`an item lacks the cursor ${stringify(name)}`);
+    return Object(item)[name];
+  }
+
+  #delay(doublings: number): number {
+    return Math.min(DELAY_MIN * 2 ** doublings, DELAY_MAX) * (1 - this.#random() / 2);
+  }
+}

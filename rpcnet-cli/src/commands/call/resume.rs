@@ -1,0 +1,136 @@
+//! Resumes the stream of a method with `#[rpc(resume)]`, without its Rust types.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rpcnet::{
+    Codec,
+    private::{ResumeMark, Resumption},
+    schema::{MethodSchema, Type},
+};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::catalog::is_json_name_of;
+
+/// The members of an object. Their text stays as it is, so that no number is rounded.
+type Members = BTreeMap<String, Box<RawValue>>;
+
+/// Returns how the stream of the method continues, or `None` if it is not resumable.
+pub(super) fn resumption(method: &MethodSchema) -> Option<Resumption> {
+    let name = method.resume.as_ref()?;
+    let index = method.arguments.iter().position(|argument| argument.name == *name)?;
+    let keeps_all = !matches!(method.arguments[index].value, Type::Optional(_));
+
+    let position = Position { method: method.clone(), index, keeps_all };
+    Some(Resumption {
+        mark: ResumeMark::continuation(name, method.cursor.as_deref()),
+        keeps_all,
+        arguments: Box::new(move |first, items| {
+            position.arguments(first, items).map_err(|error| error.to_string())
+        }),
+    })
+}
+
+struct Position {
+    method: MethodSchema,
+    /// The index of the argument.
+    index: usize,
+    keeps_all: bool,
+}
+
+impl Position {
+    fn arguments(&self, first: &[u8], items: &mut dyn Iterator<Item = &[u8]>) -> rpcnet::Result<Bytes> {
+        let argument = &self.method.arguments[self.index];
+        let mut arguments = self.by_name(first)?;
+        let given =
+            [&argument.name].into_iter().chain(&argument.aliases).find_map(|name| arguments.remove(name));
+
+        let mut cursors: Vec<Box<RawValue>> = match given {
+            Some(given) if self.keeps_all => serde_json::from_str(given.get())?,
+            _ => Vec::new(),
+        };
+        for item in items {
+            cursors.push(self.cursor(item)?);
+        }
+
+        let position = if self.keeps_all { to_raw_value(&cursors)? } else { to_raw_value(&cursors.last())? };
+        arguments.insert(argument.name.clone(), position);
+        Ok([Codec::JSON_PREFIX, &serde_json::to_vec(&arguments)?].concat().into())
+    }
+
+    /// Reads arguments, which can also be an array.
+    fn by_name(&self, message: &[u8]) -> serde_json::Result<Members> {
+        let Ok(values) = serde_json::from_slice::<Vec<Box<RawValue>>>(json(message)) else {
+            return serde_json::from_slice(json(message));
+        };
+        Ok(self.method.arguments.iter().map(|argument| argument.name.clone()).zip(values).collect())
+    }
+
+    fn cursor(&self, item: &[u8]) -> rpcnet::Result<Box<RawValue>> {
+        let Some(field) = &self.method.cursor else { return Ok(serde_json::from_slice(json(item))?) };
+
+        let members: Members = serde_json::from_slice(json(item))?;
+        let member = members.into_iter().find(|(name, _)| is_json_name_of(name, field));
+        Ok(member.ok_or_else(|| format!("the JSON of its items has no member for the cursor `{field}`"))?.1)
+    }
+}
+
+fn json(message: &[u8]) -> &[u8] {
+    message.strip_prefix(Codec::JSON_PREFIX).unwrap_or(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet::{prelude::*, schema::Schema};
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Chunk {
+        end_offset: u128,
+    }
+
+    #[rpc_trait]
+    trait Files {
+        #[rpc(read, resume = "after", cursor = "end_offset")]
+        async fn download(&self, path: String, after: Option<u128>) -> rpcnet::Result<Streaming<Chunk>>;
+
+        #[rpc(read, resume = "so_far")]
+        async fn lines(
+            &self,
+            #[rpc(alias = "seen")] so_far: Vec<String>,
+        ) -> rpcnet::Result<Streaming<String>>;
+    }
+
+    fn continuation(method: &str, first: &str, items: &[&str]) -> Result<String, String> {
+        let resumption = resumption(&Schema::of::<FilesClient>().services["Files"].methods[method]).unwrap();
+        let message =
+            (resumption.arguments)(first.as_bytes(), &mut items.iter().map(|item| item.as_bytes()))?;
+        Ok(crate::invocation::to_json(&message))
+    }
+
+    #[test]
+    fn the_cursor_of_the_last_item_replaces_the_argument() {
+        let expected = r#"{"after":18446744073709551617,"path":"a"}"#;
+        for first in [r#"{"path":"a"}"#, r#"{"path":"a","after":1}"#, r#"["a",null]"#] {
+            assert_eq!(
+                continuation("download", first, &[r#"{"endOffset":18446744073709551617}"#]).unwrap(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn all_items_follow_those_of_the_caller() {
+        let arguments = continuation("lines", r#"{"seen":["a"]}"#, &[r#""b""#, r#""c""#]);
+        assert_eq!(arguments.unwrap(), r#"{"so_far":["a","b","c"]}"#);
+    }
+
+    #[test]
+    fn an_item_without_the_cursor_is_an_error() {
+        let error = continuation("download", r#"{"path":"a"}"#, &[r#"{"end":1}"#]).unwrap_err();
+        assert_eq!(error, "the JSON of its items has no member for the cursor `end_offset`");
+    }
+}
