@@ -45,6 +45,7 @@ mod readme;
 mod recipes;
 mod registries;
 mod renaming;
+mod resume;
 mod return_types;
 mod streams;
 mod tenants;
