@@ -222,8 +222,12 @@ pub(crate) fn retry_rule(method: &MethodSchema) -> (&'static str, &'static str) 
     }
 }
 
-/// Returns whether `name` is that of a Rust field in JSON, with any `#[serde(rename_all)]`.
-pub(crate) fn is_json_name_of(name: &str, field: &str) -> bool {
+/// Returns the name of a Rust field in JSON, with any `#[serde(rename_all)]`. Returns `None` unless exactly one of `names` fits.
+pub(crate) fn find_json_name<'n>(names: impl Iterator<Item = &'n str>, field: &str) -> Option<&'n str> {
     let letters = |name: &str| name.replace(['_', '-'], "").to_lowercase();
-    letters(name) == letters(field)
+
+    match Vec::from_iter(names.filter(|name| letters(name) == letters(field)))[..] {
+        [only] => Some(only),
+        ref several => several.iter().copied().find(|name| *name == field),
+    }
 }

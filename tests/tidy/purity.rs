@@ -3,7 +3,7 @@
 use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
-const PURE_PATHS: [&str; 31] = [
+const PURE_PATHS: [&str; 32] = [
     "rpcnet/src/idempotency/table/",
     "rpcnet/src/client/resume/schedule.rs",
     "rpcnet/src/idempotency/notes.rs",

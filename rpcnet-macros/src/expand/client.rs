@@ -1,10 +1,10 @@
 //! Generates the client `XClient` of a trait `X`.
 
 use proc_macro2::TokenStream;
-use quote::{ToTokens, quote};
+use quote::quote;
 use syn::parse_quote;
 
-use super::{Expansion, argument_values, hygienic_ident, nested_tuple, with_span_of};
+use super::{Expansion, argument_values, hygienic_ident, nested_tuple};
 use crate::{
     ast::{self, Method, Parameter, ParameterRole},
     check, names,
@@ -193,14 +193,14 @@ impl Expansion<'_> {
         let pattern = nested_tuple(pattern.collect());
         let field = method.options.cursor.as_ref().and_then(names::parse_name).map(|field| quote!(.#field));
 
-        let mut position = with_span_of(&argument.ty.to_token_stream(), quote!(#private::Position));
-        let mut fields = proc_macro2::Group::new(
-            proc_macro2::Delimiter::Brace,
-            quote!(argument: |#pattern| #ident, cursor: |#item| #item #field),
-        );
-        fields.set_span(position.clone().into_iter().last().map_or(fields.span(), |token| token.span()));
-        fields.to_tokens(&mut position);
-        position
+        let ty = &argument.ty;
+        quote! {
+            #private::Position {
+                argument: |#pattern| #ident,
+                cursor: |#item| #item #field,
+                rule: #private::position_rule::<#ty, _>(),
+            }
+        }
     }
 
     /// The request id for `Stub::call`: the `request_id` parameter, or a new id if the method is keyed without one.

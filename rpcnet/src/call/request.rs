@@ -369,3 +369,24 @@ impl fmt::Display for MethodName {
         f.write_str(self)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_start_of_a_resumable_stream_is_sent_to_an_earlier_release() {
+        let send = |mark| {
+            let mut request = Request::untyped("Log/follow", "", CallOptions::new().resume_mark(mark));
+            request
+                .adapt_to(&MethodVersions::default())
+                .map_err(|status| (status.reason(), status.executed()))
+        };
+
+        assert_eq!(send(ResumeMark::start()), Ok(()));
+        assert_eq!(
+            send(ResumeMark::continuation("after", None)),
+            Err((Reason::IncompatibleMethod, Executed::No))
+        );
+    }
+}

@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 
 pub use sender::{SendError, StreamSender};
 pub(crate) use source::{ItemSource, PollFill};
@@ -159,13 +160,14 @@ impl<T> Streaming<T> {
         Streaming::from_source(TryMap { items: self, map_item })
     }
 
-    /// Aborts the stream with the status of `failure`, which is polled only while no item is ready. For `rpcnet-cluster`.
+    /// Aborts the stream with the status of `failure`, which is polled only while no item is ready. It uses the current runtime, also
+    /// if the reader has none. For `rpcnet-cluster`.
     #[doc(hidden)]
     pub fn abort_on(self, failure: impl Future<Output = Status> + Send + 'static) -> Self
     where
         T: 'static,
     {
-        Self::from_results(AbortOn { items: self, failure: Box::pin(failure) })
+        Self::from_results(AbortOn { items: self, failure: Box::pin(failure), runtime: Handle::current() })
     }
 }
 
@@ -249,16 +251,20 @@ impl<T, U, F: FnMut(T) -> Result<U, Status> + Send + Unpin> ItemSource<U> for Tr
 struct AbortOn<T, F> {
     items: Streaming<T>,
     failure: Pin<Box<F>>,
+    runtime: Handle,
 }
 
 impl<T, F: Future<Output = Status>> Stream for AbortOn<T, F> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match Pin::new(&mut self.items).poll_next(cx) {
-            Poll::Pending => self.failure.as_mut().poll(cx).map(|status| Some(Err(status))),
-            item => item,
+        if let item @ Poll::Ready(_) = Pin::new(&mut self.items).poll_next(cx) {
+            return item;
         }
+
+        let Self { failure, runtime, .. } = &mut *self;
+        let _entered = runtime.enter();
+        failure.as_mut().poll(cx).map(|status| Some(Err(status)))
     }
 }
 

@@ -331,6 +331,11 @@ class StreamRules(Scenario):
         self.assertEqual((first.header("Rpcnet-Resume"), second.header("Rpcnet-Resume")), (["*"], ["after.end_offset"]))
         self.assertEqual((second.requests[0].body, second.header("Authorization")), ({"after": 2**63 + 1}, ["Bearer secret"]))
 
+    def test_waits_while_a_proxy_has_no_node_for_a_stream(self):
+        page = events('data: {"name":"a","endOffset":1}\n\n', ACCEPTED)
+        node = self.node(page, *[respond(502, "<html>")] * 4, events(END, ACCEPTED))
+        self.check([node], PAGES, {"items": ["a"], "error": "absent"})
+
     def test_items_reset_the_attempts_of_a_stream(self):
         breaks = [events(f"data: {token}\n\n" + end, ACCEPTED) for token, end in enumerate(["", "", "", HANDOVER, END])]
         node = self.node(*breaks)

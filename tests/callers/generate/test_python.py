@@ -15,9 +15,10 @@ import urllib.parse
 import httpx
 import names
 from clients import rpcnet
+from clients.rpcnet.resume import CannotResume, Resumption
 from clients.samples import AsyncSamplesClient, SamplesClient
-from rules import ORDER, REFUSED, Rules, Scenario, StreamRules
-from scripted import PATIENCE, echo, fail, hang, ok
+from rules import ACCEPTED, END, ORDER, REFUSED, Rules, Scenario, StreamRules
+from scripted import PATIENCE, echo, events, fail, hang, ok
 
 
 def start(client, call):
@@ -61,6 +62,19 @@ class Blocking(Rules, StreamRules, unittest.TestCase):
         except (rpcnet.RpcError, TypeError, ValueError) as error:
             outcome |= describe(error)
         return outcome
+
+    def test_the_function_for_the_token_of_a_continuation_can_make_a_call(self):
+        issuer = self.enterContext(SamplesClient(self.node(ok("first"), ok("second")).url, timeout=PATIENCE))
+        node = self.node(events("data: 1\n\n", ACCEPTED), events(END, ACCEPTED))
+
+        with SamplesClient(node.url, token=lambda: issuer.echo_nullable(value=None)) as client:
+            self.assertEqual(list(client.watch_tokens(count=2, so_far=[])), [1])
+        self.assertEqual(node.header("Authorization"), ["Bearer first", "Bearer second"])
+
+    def test_a_position_that_is_null_is_not_sent(self):
+        resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
+        resumption.handle_item(b"null")
+        self.assertRaises(CannotResume, resumption.next_call)
 
     def test_works_in_a_forked_process(self):
         with SamplesClient(self.node(ok(None), ok(None), ok(None)).url, timeout=PATIENCE) as client:

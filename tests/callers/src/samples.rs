@@ -86,7 +86,7 @@ pub trait Samples {
     #[rpc(read, resume = "so_far")]
     async fn watch_tokens(&self, count: u8, so_far: Vec<u32>) -> Result<Streaming<u32>>;
     /// Streams the two pages after an offset.
-    #[rpc(read, resume = "after", cursor = "end_offset")]
+    #[rpc(idempotent, resume = "after", cursor = "end_offset")]
     async fn watch_pages(&self, after: Option<u64>) -> Result<Streaming<PageOfText>>;
     /// Takes a stream, so HTTP clients cannot call it.
     async fn sum(&self, numbers: Streaming<u32>) -> Result<u64>;

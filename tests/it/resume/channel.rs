@@ -135,3 +135,36 @@ async fn disconnect_closes_the_further_connections() {
     wait_for_delivery().await;
     assert_eq!(server.handle.load().connections(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn disconnect_ends_a_resumable_stream() {
+    let (server, _) = feed_server(|server| server).await;
+    let channel = server.channel().await;
+    let events = FeedClient::new(channel.clone()).follow(Plan::ENDLESS, None).await.unwrap();
+
+    channel.disconnect();
+    let status = tokio::time::timeout(GRACE, read_error(events)).await.expect("the stream continues");
+    assert_eq!(status.reason(), Reason::ConnectionLost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_stream_gets_the_room_of_a_further_connection() {
+    let (_server, feed) = feed_server(|server| server.connections_max(2)).await;
+    let (_own, mut further) = (open_streams(&feed, 256).await, open_streams(&feed, 256).await);
+
+    let end_one = async {
+        sleep(Duration::from_secs(1)).await;
+        further.pop()
+    };
+    let (waiting, ()) = tokio::join!(open_streams(&feed, 1), async { drop(end_one.await) });
+    assert_eq!(failures(&waiting), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thread_without_a_runtime_can_read_the_stream() {
+    let (_server, feed) = feed_server(|server| server).await;
+    let mut events = feed.follow(Plan::IDLE, None).await.unwrap();
+
+    let poll = move || futures_util::FutureExt::now_or_never(events.next()).is_none();
+    assert!(std::thread::spawn(poll).join().unwrap());
+}

@@ -61,14 +61,27 @@ async fn moves_before_its_first_item_when_its_worker_is_reported_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stays_with_the_only_worker_if_only_gossip_fails() {
-    let test = FeedCluster::new(1, FeedHandler::default()).await;
-    let mut events = test.feed.download(None, Plan::ENDLESS).await.unwrap();
+async fn leaves_a_reachable_worker_that_is_reported_as_failed_unless_it_is_the_only_one() {
+    for has_successor in [true, false] {
+        let (cluster, handler) = (TestCluster::new(7), FeedHandler::default());
+        // The calls come from another address than gossip, so that only gossip fails.
+        let call_host = cluster.network().host([10, 9, 9, 9]);
+        let client = cluster.node("client").call_transport(|_| call_host).start().await;
+        let (first, observer) =
+            (start_worker(&cluster, "first", &handler).await, cluster.node("observer").start().await);
+        cluster.converged().await;
 
-    test.cluster.set_loss(1.0);
-    assert!(read_ids(&mut events, 0..6000).await <= GAP_MAX);
-    assert_eq!(test.client_node.registry().worker_count(), 0);
-    assert_eq!(test.handler.download_count(), 1);
+        let feed = FeedClient::new(ResilientClient::new(client.registry()));
+        let mut events = feed.download(None, Plan::ENDLESS).await.unwrap();
+        let successor =
+            if has_successor { Some(start_worker(&cluster, "second", &handler).await) } else { None };
+        cluster.converged().await;
+
+        cluster.partition(&[&first], &Vec::from_iter([&client, &observer].into_iter().chain(&successor)));
+        assert!(read_ids(&mut events, 0..3000).await <= GAP_MAX);
+        assert_eq!(client.registry().worker_count(), usize::from(has_successor));
+        assert_eq!(handler.download_count(), 1 + usize::from(has_successor));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -62,6 +62,10 @@ class Client(BaseClient):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    async def _renew_headers(self, options: Mapping[str, Any]) -> dict[str, str]:
+        # The function for the token can block, and can make a call that needs this loop.
+        return await asyncio.to_thread(self._call_headers, options)
+
     def _call(self, method: Method[T], arguments: dict[str, Any], options: Mapping[str, Any]) -> T:
         return _wait(self._result(self._prepare(method, arguments, options)))
 

@@ -95,6 +95,9 @@ class BaseClient:
         authorization = {} if token is None else {"authorization": f"Bearer {token.strip()}"}
         return check_headers(self._headers | authorization | check_headers(options.get("headers") or {}))
 
+    async def _renew_headers(self, options: Mapping[str, Any]) -> dict[str, str]:
+        return self._call_headers(options)
+
     def _pool(self) -> httpx.AsyncClient:
         # A forked process must not use the connections of its parent.
         if os.getpid() not in self._pools:
@@ -140,7 +143,8 @@ class BaseClient:
         """Makes calls until one continues the stream that `error` has ended."""
         broken_by = error
         try:
-            while (delay := resumption.handle_failure(error, time.monotonic())) is not None:
+            delay = resumption.handle_break(error)
+            while delay is not None:
                 call.headers[HEADER], call.body = resumption.next_call()
                 await asyncio.sleep(min(delay, deadline - time.monotonic()))
 
@@ -149,12 +153,13 @@ class BaseClient:
                     if call.timeout <= 0:
                         raise call.timed_out()
                 # The token can have expired.
-                call.headers |= self._call_headers(options)
+                call.headers |= await self._renew_headers(options)
 
                 try:
                     return await self._respond(call, "text/event-stream")
                 except RpcError as failure:
                     error = failure
+                delay = resumption.handle_failed_call(error, time.monotonic())
         except CannotResume as why:
             message = f"cannot resume the stream: {why}; last error: {error}"
             raise call.error(message, "cancelled", "StreamAborted", "yes") from error

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .codec import to_json
-from .errors import MethodError, RpcError
+from .errors import RpcError
 
 HEADER = "rpcnet-resume"
 START = "*"
@@ -21,6 +21,7 @@ _BREAKS_MAX = 20
 _WAIT_MAX = 30.0
 _DELAY_MIN = 0.02
 _DELAY_MAX = 1.0
+_UNAVAILABLE = {"ConnectFailed", "ConnectionLost", "Draining", "IncompatibleMethod", "NoWorkers", "UnknownMethod"}
 
 
 @dataclass(frozen=True)
@@ -64,33 +65,30 @@ class Resumption:
         else:
             self._items.clear()
 
-    def handle_failure(self, error: RpcError, now: float) -> float | None:
-        """Returns the delay of the next call, or `None` if the error is the result."""
-        if isinstance(error, MethodError):
-            return None
-
-        is_unavailable = error.reason in ("ConnectFailed", "ConnectionLost", "Draining", "NoWorkers")
-        is_other_version = error.reason in ("IncompatibleMethod", "UnknownMethod")
-        # A proxy without a node responds with 502 to 504.
-        is_lost = error.reason == "ConnectionLost" or (error.reason == "Unspecified" and error.status in (502, 503, 504))
-
-        if error.executed == "no" and (is_unavailable or is_other_version):
-            self._unavailable_since = min(self._unavailable_since, now)
-            if now - self._unavailable_since >= _WAIT_MAX:
-                raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
-            self._waits += 1
-            return self._delay(self._waits - 1)
-
-        # After an attempt that may have run, the last failure can be that of a stopped node.
-        if not is_lost and not (is_unavailable and (error.executed == "unknown" or error.reason == "Draining")):
+    def handle_break(self, error: RpcError) -> float | None:
+        """Returns the delay of the next call after an error of the stream, or `None` if the error is the result."""
+        if error.reason not in ("ConnectionLost", "Draining"):
             return None
 
         self._unavailable_since, self._waits = math.inf, 0
         self._breaks += 1
-        self._losses += error.reason != "Draining"
+        self._losses += error.reason == "ConnectionLost"
         if self._breaks >= _BREAKS_MAX or self._losses >= _LOSSES_MAX:
             raise CannotResume(f"it broke {self._breaks} times without a new item")
         return 0 if self._breaks == 1 else self._delay(self._breaks - 2)
+
+    def handle_failed_call(self, error: RpcError, now: float) -> float | None:
+        """Like `handle_break`, for a call that has not continued the stream."""
+        # A proxy without a node responds with 502 to 504.
+        is_of_proxy = error.reason == "Unspecified" and error.status in (502, 503, 504)
+        if error.reason not in _UNAVAILABLE and not is_of_proxy:
+            return None
+
+        self._unavailable_since = min(self._unavailable_since, now)
+        if now - self._unavailable_since >= _WAIT_MAX:
+            raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
+        self._waits += 1
+        return self._delay(self._waits - 1)
 
     def next_call(self) -> tuple[str, bytes]:
         """Returns the header and the body of the next call."""
@@ -102,6 +100,9 @@ class Resumption:
 
         arguments = json.loads(self._body)
         cursors = [self._cursor(json.loads(item)) for item in self._items]
+        if not resume.keeps_all and cursors[-1] is None:
+            raise CannotResume("its position is `null`, which would start it again")
+
         arguments[resume.argument] = arguments.get(resume.argument, []) + cursors if resume.keeps_all else cursors[-1]
         return resume.mark, to_json(arguments).encode()
 

@@ -130,10 +130,8 @@ export class Channel {
   async #resume(call: Call, resumption: Resumption, brokenBy: RpcError, deadline: number): Promise<Success> {
     let error = brokenBy;
     try {
-      for (;;) {
-        const delay = resumption.handleFailure(error, performance.now());
-        if (delay === undefined) break;
-
+      let delay = resumption.handleBreak(error);
+      while (delay !== undefined) {
         const [mark, body] = resumption.nextCall();
         call.headers.set(HEADER, mark);
         call.body = body;
@@ -152,6 +150,7 @@ export class Channel {
           if (!(failure instanceof RpcError)) throw failure;
           error = failure;
         }
+        delay = resumption.handleFailedCall(error, performance.now());
       }
     } catch (why) {
       if (!(why instanceof CannotResume)) throw why;

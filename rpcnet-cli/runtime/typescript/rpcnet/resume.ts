@@ -1,6 +1,6 @@
 // Decides whether a broken stream is resumed, and with which arguments. Contains no I/O.
 
-import { MethodError, type RpcError } from "./errors.js";
+import type { RpcError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 
 export const HEADER = "rpcnet-resume";
@@ -15,6 +15,7 @@ const BREAKS_MAX = 20;
 const WAIT_MAX = 30_000;
 const DELAY_MIN = 20;
 const DELAY_MAX = 1000;
+const UNAVAILABLE = ["ConnectFailed", "ConnectionLost", "Draining", "IncompatibleMethod", "NoWorkers", "UnknownMethod"];
 
 /** The `#[rpc(resume)]` of a method, with the names in JSON. */
 export interface Resume {
@@ -64,35 +65,31 @@ export class Resumption {
     }
   }
 
-  /** Returns the delay of the next call, or `undefined` if the error is the result. */
-  handleFailure(error: RpcError, now: number): number | undefined {
-    if (error instanceof MethodError) return undefined;
-
-    const { reason, executed, status } = error;
-    const isUnavailable = ["ConnectFailed", "ConnectionLost", "Draining", "NoWorkers"].includes(reason);
-    const isOtherVersion = ["IncompatibleMethod", "UnknownMethod"].includes(reason);
-    // A proxy without a node responds with 502 to 504.
-    const isLost = reason === "ConnectionLost" || (reason === "Unspecified" && [502, 503, 504].includes(status ?? 0));
-
-    if (executed === "no" && (isUnavailable || isOtherVersion)) {
-      this.#unavailableSince = Math.min(this.#unavailableSince, now);
-      if (now - this.#unavailableSince >= WAIT_MAX) {
-        throw new CannotResume(`no server could continue it for ${WAIT_MAX / 1000} s`);
-      }
-      return this.#delay(this.#waits++);
-    }
-
-    // After an attempt that may have run, the last failure can be that of a stopped node.
-    if (!isLost && !(isUnavailable && (executed === "unknown" || reason === "Draining"))) return undefined;
+  /** Returns the delay of the next call after an error of the stream, or `undefined` if the error is the result. */
+  handleBreak({ reason }: RpcError): number | undefined {
+    if (reason !== "ConnectionLost" && reason !== "Draining") return undefined;
 
     this.#unavailableSince = Infinity;
     this.#waits = 0;
     this.#breaks += 1;
-    if (reason !== "Draining") this.#losses += 1;
+    if (reason === "ConnectionLost") this.#losses += 1;
     if (this.#breaks >= BREAKS_MAX || this.#losses >= LOSSES_MAX) {
       throw new CannotResume(`it broke ${this.#breaks} times without a new item`);
     }
     return this.#breaks === 1 ? 0 : this.#delay(this.#breaks - 2);
+  }
+
+  /** Like `handleBreak`, for a call that has not continued the stream. */
+  handleFailedCall({ reason, status }: RpcError, now: number): number | undefined {
+    // A proxy without a node responds with 502 to 504.
+    const isOfProxy = reason === "Unspecified" && [502, 503, 504].includes(status ?? 0);
+    if (!UNAVAILABLE.includes(reason) && !isOfProxy) return undefined;
+
+    this.#unavailableSince = Math.min(this.#unavailableSince, now);
+    if (now - this.#unavailableSince >= WAIT_MAX) {
+      throw new CannotResume(`no server could continue it for ${WAIT_MAX / 1000} s`);
+    }
+    return this.#delay(this.#waits++);
   }
 
   /** Returns the header and the body of the next call. */
@@ -103,6 +100,8 @@ export class Resumption {
 
     const given = new Map(Object.entries(Object(parse(this.#body))));
     const cursors = this.#items.map((item) => this.#cursor(parse(item)));
+    if (!keepsAll && cursors[0] === null) throw new CannotResume("its position is `null`, which would start it again");
+
     given.set(argument, keepsAll ? ((given.get(argument) ?? []) as unknown[]).concat(cursors) : cursors[0]);
     return [mark, stringify(Object.fromEntries(given))];
   }

@@ -10,7 +10,7 @@ use rpcnet::{
 };
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::catalog::is_json_name_of;
+use crate::catalog::find_json_name;
 
 /// The members of an object. Their text stays as it is, so that no number is rounded.
 type Members = BTreeMap<String, Box<RawValue>>;
@@ -54,6 +54,10 @@ impl Position {
         }
 
         let position = if self.keeps_all { to_raw_value(&cursors)? } else { to_raw_value(&cursors.last())? };
+        if position.get() == "null" {
+            return Err("its position is `null`, which would start it again".into());
+        }
+
         arguments.insert(argument.name.clone(), position);
         Ok([Codec::JSON_PREFIX, &serde_json::to_vec(&arguments)?].concat().into())
     }
@@ -70,8 +74,10 @@ impl Position {
         let Some(field) = &self.method.cursor else { return Ok(serde_json::from_slice(json(item))?) };
 
         let members: Members = serde_json::from_slice(json(item))?;
-        let member = members.into_iter().find(|(name, _)| is_json_name_of(name, field));
-        Ok(member.ok_or_else(|| format!("the JSON of its items has no member for the cursor `{field}`"))?.1)
+        let name = find_json_name(members.keys().map(String::as_str), field);
+        let name =
+            name.ok_or_else(|| format!("the JSON of its items has no member for the cursor `{field}`"))?;
+        Ok(members[name].clone())
     }
 }
 
@@ -126,6 +132,13 @@ mod tests {
     fn all_items_follow_those_of_the_caller() {
         let arguments = continuation("lines", r#"{"seen":["a"]}"#, &[r#""b""#, r#""c""#]);
         assert_eq!(arguments.unwrap(), r#"{"so_far":["a","b","c"]}"#);
+    }
+
+    #[test]
+    fn a_position_that_is_null_or_ambiguous_is_an_error() {
+        for item in [r#"{"endOffset":null}"#, r#"{"endOffset":1,"EndOffset":2}"#] {
+            continuation("download", r#"{"path":"a"}"#, &[item]).unwrap_err();
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use rpcnet::{
 };
 
 use super::syntax::{pascal_case, path_segment, unique_names};
-use crate::catalog::is_json_name_of;
+use crate::catalog::find_json_name;
 
 pub(super) struct Service {
     pub(super) name: String,
@@ -96,7 +96,7 @@ impl Service {
         let Shape::Named(name) = self.resolve(shape) else { return None };
         let Form::Object { members, .. } = &self.types[name].form else { return None };
 
-        members.iter().map(|member| member.name.as_str()).find(|name| is_json_name_of(name, field))
+        find_json_name(members.iter().map(|member| member.name.as_str()), field)
     }
 
     pub(super) fn client_name(&self) -> String {

@@ -30,6 +30,8 @@ use crate::{
 /// the new connection can lead to another server that is shutting down.
 const RETRIES_MAX: u8 = 3;
 
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
 /// A call of a channel.
 #[derive(Debug)]
 struct ChannelCall<'a> {
@@ -121,12 +123,16 @@ impl Channel {
             let mut attempt_at = now;
             let result = loop {
                 let result = match call.start(attempt_at).await {
-                    // Boxed, because it is rare and needs memory for a timer.
+                    // Boxed, because they are rare and need memory for a timer.
+                    Ok(sent) if call.request.options.get_resume_mark().is_some() => {
+                        Box::pin(silence::await_response(
+                            sent,
+                            call.deadline.filter(|_| call.is_in_other_runtime),
+                        ))
+                        .await
+                    }
                     Ok(sent) if call.is_in_other_runtime => {
                         Box::pin(other_runtime::await_response(sent, call.deadline)).await
-                    }
-                    Ok(sent) if call.request.options.get_resume_mark().is_some() => {
-                        Box::pin(silence::await_response(sent)).await
                     }
                     Ok(sent) => sent.await,
                     Err(status) => Err(status),
@@ -220,8 +226,8 @@ impl ChannelCall<'_> {
         let give_up_at = self.deadline.unwrap_or(started_at + CallOptions::TIMEOUT_DEFAULT);
         loop {
             let current = self.wait_for_connection(connection).await?;
-            if self.request.streaming
-                && current.needs_room_for_streams()
+            let needs_room = self.request.streaming && current.needs_room_for_streams();
+            if needs_room
                 && let Ok(Some(call)) =
                     tokio::time::timeout_at(give_up_at, self.start_on_further_connection()).await
             {
@@ -248,7 +254,10 @@ impl ChannelCall<'_> {
             if !self.request.wait_for_capacity {
                 return Err(status);
             }
-            if tokio::time::timeout_at(give_up_at, freed).await.is_err() {
+
+            // The end of a stream on a further connection does not wake this call.
+            let wake_at = if needs_room { give_up_at.min(now + ROOM_CHECK_INTERVAL) } else { give_up_at };
+            if tokio::time::timeout_at(wake_at, freed).await.is_err() && wake_at == give_up_at {
                 let waited = started_at.elapsed();
                 return Err(status.with_context(format_args!("no capacity within {waited:?}")));
             }

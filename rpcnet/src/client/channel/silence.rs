@@ -7,7 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::{in_flight::InFlightCall, probe::ConnectionProbe, resume::schedule::IDLE_PROGRESS_TIME};
+use super::{
+    super::{in_flight::InFlightCall, probe::ConnectionProbe, resume::schedule::IDLE_PROGRESS_TIME},
+    other_runtime,
+};
 use crate::{
     base::{Executed, Reason, Status},
     call::Response,
@@ -19,10 +22,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits for the response, and watches its stream.
-pub(super) async fn await_response(call: InFlightCall) -> Result<Response, Status> {
+/// Waits for the response, and watches its stream. `own_deadline` is that of a call whose connection is in another runtime.
+pub(super) async fn await_response(
+    call: InFlightCall,
+    own_deadline: Option<Instant>,
+) -> Result<Response, Status> {
     let connection = call.probe();
-    let response = call.await?;
+    let response = other_runtime::await_response(call, own_deadline).await?;
 
     Ok(Response { items: response.items.map(|items| end_after_silence(items, connection)), ..response })
 }

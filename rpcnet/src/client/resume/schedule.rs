@@ -5,7 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::base::{Code, Executed, Reason, Status};
+use crate::{
+    base::{Code, Executed, Reason, Status},
+    wire::CloseReason,
+};
 
 /// The time after which an open stream without items counts as making progress. A subscription can be idle for hours.
 pub(crate) const IDLE_PROGRESS_TIME: Duration = Duration::from_secs(10);
@@ -51,9 +54,9 @@ impl ResumeSchedule {
     pub(super) fn handle_failure(&mut self, now: Instant, status: &Status, random: f64) -> Step {
         match (status.reason(), status.executed()) {
             // In a rolling upgrade, the workers that can continue the stream may be restarting.
-            (Reason::IncompatibleMethod | Reason::UnknownMethod, Executed::No) => {
-                self.handle_unavailable(now, random)
-            }
+            (Reason::IncompatibleMethod | Reason::UnknownMethod, Executed::No | Executed::Unknown)
+            | (Reason::TooManyCalls, Executed::No) => self.handle_unavailable(now, random),
+            _ if is_closed_by_program(status) => Step::Fail,
             _ if status.code() != Code::Unavailable => Step::Fail,
 
             // `Other` is the reason with which a cluster client reports that it has no workers.
@@ -92,6 +95,10 @@ impl ResumeSchedule {
         *calls += 1;
         Step::CallAfter(delay(*calls - 1, random))
     }
+}
+
+fn is_closed_by_program(status: &Status) -> bool {
+    status.cause().and_then(|cause| cause.downcast_ref()) == Some(&CloseReason::ShutDown)
 }
 
 fn delay(doublings: u32, random: f64) -> Duration {
