@@ -132,50 +132,6 @@ trait Search {
 }
 // ANCHOR_END: hedge
 
-// ANCHOR: draining
-#[rpc_trait]
-trait Prices {
-    #[rpc(read)]
-    async fn watch(&self, ctx: Context) -> rpcnet::Result<Streaming<u64>>;
-}
-
-struct PriceService;
-
-impl Prices for PriceService {
-    async fn watch(&self, ctx: Context) -> rpcnet::Result<Streaming<u64>> {
-        let (sender, prices) = Streaming::channel(8);
-        tokio::spawn(async move {
-            let send_prices = async { while sender.send(next_price().await).await.is_ok() {} };
-            tokio::select! {
-                () = send_prices => {}
-                () = ctx.draining() => {}
-            }
-            sender.finish();
-        });
-        Ok(prices)
-    }
-}
-// ANCHOR_END: draining
-
-async fn next_price() -> u64 {
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    100
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_endless_stream_does_not_use_up_the_drain_timeout() -> rpcnet::Result<()> {
-    let app = apps::settings(&MemoryNetwork::new(1), 1).bind().await?;
-    let client = PricesClient::new(app.client());
-    let worker = tokio::spawn(app.service(PricesServer::new(PriceService)).run_until(apps::settle()));
-
-    let mut prices = client.watch().await?;
-    while let Some(price) = prices.next().await {
-        assert_eq!(price?, 100);
-    }
-    assert_eq!(worker.await??.calls_aborted, 0);
-    Ok(())
-}
-
 // ANCHOR: breaker
 async fn query_stock(breaker: &CircuitBreaker, query: impl Future<Output = io::Result<u64>>) -> Option<u64> {
     // "Not found" is a valid result. It does not count as a failure of the database.
