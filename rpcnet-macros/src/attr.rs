@@ -131,10 +131,10 @@ impl MethodOptions {
                     set_once(&mut self.priority, parse_priority(&meta, errors), &meta, errors);
                 }
                 Some("resume") => {
-                    set_once(&mut self.resume, parse_identifier(&meta, "parameter", errors), &meta, errors)
+                    set_once(&mut self.resume, parse_identifier(&meta, "parameter", errors), &meta, errors);
                 }
                 Some("cursor") => {
-                    set_once(&mut self.cursor, parse_identifier(&meta, "field", errors), &meta, errors)
+                    set_once(&mut self.cursor, parse_identifier(&meta, "field", errors), &meta, errors);
                 }
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),
