@@ -21,7 +21,10 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
     ("ChannelBuilder", &[]),
-    ("CallOptions", &["handover", "new", "or", "origin", "parent", "unverified_name", "wait_limit"]),
+    (
+        "CallOptions",
+        &["handover", "new", "or", "origin", "parent", "unverified_name", "wait_limit", "resume_mark"],
+    ),
     ("ResilientClient", &["new", "with_own_budgets"]),
     ("Resilience", &[]),
     ("CircuitBreakerBuilder", &[]),
