@@ -37,26 +37,31 @@ fn an_app_serves_all_that_the_command_reads() {
 
 #[tokio::test]
 async fn members_reads_all_pages_of_a_large_cluster() {
-    let first = ClusterMembership::builder().join().await.unwrap();
+    // The node of another test can get the port of a stopped one.
+    let node = || ClusterMembership::builder().cluster_name("large");
+    let first = node().join().await.unwrap();
+
     let mut nodes = Vec::new();
     for number in 1..=41 {
-        let node =
-            ClusterMembership::builder().label(format!("node-{number}")).tag("padding", "\x01".repeat(600));
+        let node = node().label(format!("node-{number}")).tag("padding", "\x01".repeat(600));
         nodes.push(node.seeds([first.local_addr()]).join().await.unwrap());
     }
-    let mut events = first.subscribe();
-    while first.visible_nodes().len() < 42 {
-        events.recv().await;
+    while first.members().await.len() < 42 {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
 
-    let mut command = rpcnet(&["members", "--json", &first.local_addr().to_string()]);
-    let output = tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap();
-    let names = Vec::from_iter(
-        output.json()["members"].as_array().unwrap().iter().map(|member| member["name"].to_string()),
-    );
+    // They stay in the list. Their gossip shares one thread with the responses, which a busy machine would delay past their deadline.
+    drop(nodes);
 
-    let labelled = Vec::from_iter(names.into_iter().filter(|name| name.contains("node-")));
-    assert_eq!(labelled, Vec::from_iter((1..=41).map(|number| format!("\"node-{number}\""))));
+    let mut command = rpcnet(&["members", "--json", "--cluster", "large", &first.local_addr().to_string()]);
+    let output = tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap();
+    output.expect(0, &[]);
+
+    let json = output.json();
+    let padded =
+        json["members"].as_array().unwrap().iter().filter(|member| member["tags"]["padding"].is_string());
+    let names = Vec::from_iter(padded.map(|member| member["name"].as_str().unwrap()));
+    assert_eq!(names, Vec::from_iter((1..=41).map(|number| format!("node-{number}"))));
 }
 
 #[tokio::test]
