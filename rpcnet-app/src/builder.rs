@@ -256,20 +256,25 @@ impl AppBuilder {
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
         let store = server.configured_store();
-        let server = server.http(&http).bind(&self.environment.rpc_address).await?;
+        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?;
 
         // Before the join, so that a worker that fails at each start does not disturb the cluster.
         if let Some(security) = &self.security {
-            check_certificate(security, server.local_addr(), &self.environment).await?;
+            check_certificate(security, server.local_addr(), &self.environment, self.source.is_none())
+                .await?;
         }
 
         // Clients of all releases send no calls to a node with this tag.
-        let node = self.node_builder().tag(DRAINING_TAG, "starting").advertise(server.local_addr());
+        let node = self.node_builder().tag(DRAINING_TAG, discovery::STARTING).advertise(server.local_addr());
+        let shares_records = store.as_ref().is_some_and(|store| store.renew_interval().is_some());
         if let Some(store) = store {
             let cluster = node.configured_cluster_name().to_owned();
             store::warn_if_shared(&*store, &cluster).await;
         }
         let node = node.http(&http).join().await?;
+        if let Some(security) = self.security.as_ref().filter(|_| node.has_gossip()) {
+            discovery::accept_lookups(&mut server, &node, security);
+        }
 
         let is_local = [server.local_addr(), http.local_addr()].iter().all(is_loopback);
         let clients = if requires_certificates || server.identity().is_some() {
@@ -282,7 +287,7 @@ impl AppBuilder {
             Clients::Anonymous
         };
 
-        let worker = Worker::new(server, &node, clients);
+        let worker = Worker::new(server, &node, clients, shares_records);
         let has_fixed_id = self.environment.node_id.is_some();
 
         let mut app = self.into_app(Some(worker), node.clone(), http)?;
@@ -307,16 +312,18 @@ impl AppBuilder {
     /// # Errors
     ///
     /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
-    /// of release 0.2.1 do not.
+    /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
     pub async fn connect(mut self) -> Result<ResilientClient, StartError> {
         self.start_logs()?;
-        let transport = self.node_builder().configured_transport();
+        let node = self.node_builder();
+        let transport = node.configured_transport();
 
         if let Some(source) = self.source {
             return Ok(ResilientClient::new(source(transport, self.balancer)));
         }
 
         let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
+        let seeds = seeds.cluster_name(node.configured_cluster_name());
         let registry = seeds.transport(transport).balancing(self.balancer).connect().await;
         registry.map(ResilientClient::new).map_err(StartError::Connect)
     }
@@ -374,7 +381,6 @@ impl AppBuilder {
 
         if let Some(security) = &self.security {
             server = server.transport(security.tls());
-            server.set_workers(security.tls().worker_identities());
         } else if self.environment.allow_plaintext {
             server = server.allow_plaintext();
         }
@@ -466,23 +472,24 @@ async fn check_certificate(
     security: &Security,
     bound: Address,
     environment: &Environment,
+    has_gossip: bool,
 ) -> Result<(), StartError> {
-    // Without an address, the node reports the problem.
-    let Some(advertised) = advertised_address(bound, environment).await else { return Ok(()) };
+    let Some(mut addr) = bound.socket_addr() else { return Ok(()) };
 
-    security.tls().check_own_certificate(&advertised).map_err(|cause| StartError::Certificate { cause })
-}
-
-/// Returns the address at which clients connect to a server. The node replaces a wildcard by its own IP address.
-async fn advertised_address(bound: Address, environment: &Environment) -> Option<Address> {
-    let mut addr = bound.socket_addr()?;
-
+    // A node replaces a wildcard by its own IP address. A list can have any address of the host, so the wildcard then stays.
     if addr.ip().is_unspecified() {
-        let gossip_addrs = Address::from(&environment.gossip_address).resolve().await.ok()?;
-        addr.set_ip(environment.reachable_at.unwrap_or(gossip_addrs.first()?.ip()));
+        let gossip_ip = async {
+            let addrs = Address::from(&environment.gossip_address).resolve().await.ok()?;
+            Some(addrs.first()?.ip())
+        };
+        let ip = match environment.reachable_at {
+            None if has_gossip => gossip_ip.await,
+            ip => ip,
+        };
+        addr.set_ip(ip.unwrap_or(addr.ip()));
     }
 
-    (!addr.ip().is_unspecified()).then(|| addr.into())
+    security.tls().check_own_certificate(&addr.into()).map_err(|cause| StartError::Certificate { cause })
 }
 
 fn is_loopback(address: &Address) -> bool {

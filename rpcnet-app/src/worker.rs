@@ -1,6 +1,6 @@
 //! The RPC server of an app: its slots, its access rules and its announcement.
 
-use rpcnet::{DrainReport, Server, ServerHandle};
+use rpcnet::{DrainReport, Idempotency, Server, ServerHandle, schema::Schema};
 use rpcnet_cluster::{ClusterMembership, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;
 use tracing::{info, warn};
@@ -12,6 +12,8 @@ use crate::error::StartError;
 pub(crate) struct Worker {
     pub(crate) server: Server,
     clients: Clients,
+    /// Whether its store is one for several workers.
+    shares_records: bool,
     _membership: LeaveOnDrop,
 }
 
@@ -32,13 +34,18 @@ pub(crate) enum Clients {
 struct LeaveOnDrop(ClusterMembership);
 
 impl Worker {
-    pub(crate) fn new(mut server: Server, node: &ClusterMembership, clients: Clients) -> Self {
+    pub(crate) fn new(
+        mut server: Server,
+        node: &ClusterMembership,
+        clients: Clients,
+        shares_records: bool,
+    ) -> Self {
         // Each program on this host can call all methods anyway.
         if matches!(clients, Clients::AnonymousOnThisHost) {
             server.trust_anonymous_on_behalf();
         }
 
-        Self { server, clients, _membership: LeaveOnDrop(node.clone()) }
+        Self { server, clients, shares_records, _membership: LeaveOnDrop(node.clone()) }
     }
 
     pub(crate) fn add_slots(&mut self, slots: &[(String, usize, Vec<String>)]) -> Result<(), StartError> {
@@ -78,7 +85,11 @@ impl Worker {
         http: &HttpServer,
         lifetime: impl FnOnce(ServerHandle) -> F,
     ) -> (DrainReport, T) {
-        let Self { mut server, clients, _membership } = self;
+        let Self { mut server, clients, shares_records, _membership } = self;
+
+        if !node.has_gossip() && !shares_records {
+            warn_about_unrouted_keys(&server.handle().schema());
+        }
 
         // The workers have no identity with which they could vouch for the clients of the application.
         if matches!(clients, Clients::AnonymousOnThisHost) && http.has_authenticated_service() {
@@ -100,6 +111,22 @@ impl Worker {
         let ((), output) = tokio::join!(server.serve(), lifetime);
         info!(calls_aborted = output.0.calls_aborted, "worker has stopped");
         output
+    }
+}
+
+fn warn_about_unrouted_keys(schema: &Schema) {
+    let keyed = schema.services.iter().flat_map(|(service, schema)| {
+        let methods = schema.methods.iter().filter(|(_, method)| method.idempotency == Idempotency::Keyed);
+        methods.map(move |(method, _)| format!("{service}/{method}"))
+    });
+
+    let methods = Vec::from_iter(keyed);
+    if !methods.is_empty() {
+        warn!(
+            ?methods,
+            "without gossip, keyed HTTP calls run on the worker that receives them, so a retry at another worker runs again; set \
+             RPCNET_STORE to a store that all workers share"
+        );
     }
 }
 

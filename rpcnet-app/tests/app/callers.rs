@@ -217,6 +217,77 @@ async fn a_layer_that_lets_only_reads_pass_does_not_open_the_feed() {
     assert!(error.to_string().contains("a token is required"), "{error}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_layer_that_guards_the_members_by_name_guards_the_feed() {
+    let guard = rpcnet::layer::AuthorizeLayer::new(|call| match call.method() {
+        "rpcnet/members" => {
+            Err(rpcnet::Status::new(Reason::PermissionDenied, Executed::No, "operators only"))
+        }
+        _ => Ok(()),
+    });
+
+    let network = TestNetwork::new();
+    let app = network.app(1, &[]).with_server(|server| server.layer(guard)).bind().await.unwrap();
+    let _worker = RunningApp::start(app.service(SearchServer::new(Indexer(1)))).await;
+
+    assert_contains(
+        network.app(CALLER_HOST, &FIRST_ADDRESS).connect().await.unwrap_err(),
+        &["operators only"],
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_refuses_a_cluster_of_another_name() {
+    let network = TestNetwork::new();
+    let app = network.app(1, &[("RPCNET_CLUSTER", "staging")]).bind().await.unwrap();
+    let _worker = RunningApp::start(app.service(SearchServer::new(Indexer(1)))).await;
+    let connect = |name| network.app(CALLER_HOST, &[FIRST_ADDRESS[0], ("RPCNET_CLUSTER", name)]).connect();
+
+    let started_at = Instant::now();
+    assert_contains(connect("prod").await.unwrap_err(), &["`staging`", "`prod`", "RPCNET_CLUSTER"]);
+    assert_contains(connect("").await.unwrap_err(), &["`staging`", "`rpcnet`"]);
+    assert!(started_at.elapsed() < Duration::from_secs(1));
+
+    assert_eq!(SearchClient::new(connect("staging").await.unwrap()).index().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_leaves_a_worker_that_is_cut_off_from_the_others() {
+    let network = TestNetwork::new();
+    let (_workers, calls) = start_calls(&network).await;
+
+    network.0.partition(&[TestNetwork::ip(1)], &[2, 3].map(TestNetwork::ip));
+    sleep(Duration::from_secs(30)).await;
+    calls.assert_move_to(&[2, 3]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_starts_during_a_partition_finds_the_larger_side_by_its_seeds() {
+    let network = TestNetwork::new();
+    let (_workers, _) = start_calls(&network).await;
+    network.0.partition(&[TestNetwork::ip(1)], &[2, 3].map(TestNetwork::ip));
+    sleep(Duration::from_secs(30)).await;
+
+    // Each one starts at a random seed.
+    let mut callers = Vec::new();
+    for _ in 0..16 {
+        let seeds = [("RPCNET_SEEDS", "10.0.0.1:7001,10.0.0.2:7001")];
+        callers.push(network.app(CALLER_HOST, &seeds).connect().await.unwrap());
+    }
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(Vec::from_iter(callers.iter().map(|caller| caller.registry().worker_count())), [2; 16]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_stays_with_the_last_worker_if_the_others_have_crashed() {
+    let network = TestNetwork::new();
+    let (_workers, calls) = start_calls(&network).await;
+
+    network.0.kill(TestNetwork::ip(2));
+    network.0.kill(TestNetwork::ip(3));
+    calls.assert_move_to(&[1]).await;
+}
+
 /// Starts a worker without the feed, as those of release 0.2.1 are.
 async fn start_earlier_worker(network: &TestNetwork, host: u8) -> ClusterMembership {
     let (ip, memory) = (TestNetwork::ip(host), network.0.host(TestNetwork::ip(host)));
@@ -323,6 +394,10 @@ async fn a_file_without_a_gossip_key_cannot_join() {
     for result in [app(&vars).join().await, app(&vars).bind().await] {
         assert_contains(result.unwrap_err(), &["no section `[gossip]`", "use `connect`"]);
     }
+
+    let security = rpcnet_cluster::Security::from_file(vars[0].1).unwrap();
+    let node = ClusterMembership::builder().keyring(security.keyring()).transport(security.tls());
+    assert_contains(node.join().await.unwrap_err(), &["no section `[gossip]`"]);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use rpcnet::{
     AnyChannel, CallInvoker, Idempotency, Identity, Reason, Request, ServerBuilder, Status,
     layer::AuthorizeLayer,
     prelude::*,
-    private::{Handover, HandoverNote, HttpCaller, KeyRoute},
+    private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute},
 };
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
@@ -23,6 +23,8 @@ struct TestCluster {
     workers: Vec<RunningApp>,
     clients: Vec<ResilientClient>,
     configure: Option<Configure>,
+    /// The URL of the store. `{}` stands for the number of the worker.
+    store: String,
 }
 
 impl TestCluster {
@@ -35,7 +37,8 @@ impl TestCluster {
     ) -> String {
         let configure = self.configure.unwrap_or(|server| server);
         let seed = self.workers.first().map_or("", |worker| &worker.seed);
-        let builder = app(&[("RPCNET_SEEDS", seed), ("RPCNET_SECURITY", security)]);
+        let store = self.store.replace("{}", &self.workers.len().to_string());
+        let builder = app(&[("RPCNET_SEEDS", seed), ("RPCNET_SECURITY", security), ("RPCNET_STORE", &store)]);
         let app = builder
             .with_server(move |server| configure(server).trust_gateways(trusted.iter().copied()))
             .bind()
@@ -165,6 +168,7 @@ fn payments_for_clients(app: App) -> App {
 
 const REFUND: &str = "POST /api/Payments/refund";
 const WORKERS: &[&str] = &["spiffe://test/workers/*"];
+const NO_RECORD: &str = "only the worker that has authenticated it";
 const HIDDEN: &[&str] = &["rpcnet-executed: unknown", "trust_gateways"];
 
 fn payments_for_workers_too(app: App) -> App {
@@ -194,19 +198,117 @@ async fn workers_with_a_certificate_each_run_a_key_once_and_keep_its_response() 
     }
 }
 
+/// Adds a layer that replaces the caller by a tenant.
+fn with_tenants(server: ServerBuilder) -> ServerBuilder {
+    server.layer(AuthorizeLayer::new(|request| {
+        request.set_identity(Identity::new("tenants/acme"));
+        Ok(())
+    }))
+}
+
 #[tokio::test]
 async fn workers_with_a_certificate_each_run_a_key_once_if_a_layer_replaces_its_caller() {
     let secrets = Secrets::new();
-    let configure: Configure = |server| {
-        server.layer(AuthorizeLayer::new(|request| {
-            request.set_identity(Identity::new("tenants/acme"));
-            Ok(())
-        }))
-    };
 
-    let cluster = TestCluster { configure: Some(configure), ..TestCluster::default() };
+    let cluster = TestCluster { configure: Some(with_tenants), ..TestCluster::default() };
     let cluster = cluster.start_zones(&secrets, "workers/*", &[], payments).await;
     assert_keys_stay_at_their_port(&cluster, &secrets, "tenants/acme").await;
+}
+
+/// Calls `pay` at the RPC port of the first worker, with the certificate of `group` and in the name of an HTTP client.
+async fn pay_as(cluster: &TestCluster, secrets: &Secrets, group: &str, id: Uuid) -> Result<(), CallError> {
+    let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
+    let payments = PaymentsClient::new(channel.connect_lazy()).with(naming("spiffe://test/clients/1"));
+    payments.pay(id).await.map(drop)
+}
+
+#[tokio::test]
+async fn workers_with_a_certificate_each_a_layer_and_a_file_run_a_key_once_and_find_it_after_a_restart() {
+    let (secrets, folder) = (Secrets::new(), tempfile::tempdir().unwrap());
+    let start = async || {
+        let store = format!("redb:{}/{{}}.redb", folder.path().display());
+        let cluster = TestCluster { configure: Some(with_tenants), store, ..TestCluster::default() };
+        cluster.start_zones(&secrets, "workers/*", &[], payments).await
+    };
+
+    let (cluster, id) = (start().await, Uuid::new_v4());
+    assert_keys_stay_at_their_port(&cluster, &secrets, "tenants/acme").await;
+    pay_as(&cluster, &secrets, "clients", id).await.unwrap();
+
+    let stops = cluster.workers.into_iter().map(|worker| tokio::spawn(worker.stop()));
+    for stop in Vec::from_iter(stops) {
+        stop.await.unwrap();
+    }
+
+    let cluster = start().await;
+    let lookup = async |id| pay_as(&cluster, &secrets, "workers/us", id).await.unwrap_err();
+    assert_eq!(lookup(id).await.reason(), Some(Reason::OutcomeUnknown));
+    assert_contains(lookup(Uuid::new_v4()).await, &[NO_RECORD]);
+}
+
+#[tokio::test]
+async fn a_tenant_that_exceeds_its_share_of_the_records_does_not_block_other_keys() {
+    let secrets = Secrets::new();
+    let store = "memory?entries_max=8".to_owned();
+    let cluster = TestCluster { configure: Some(with_tenants), store, ..TestCluster::default() };
+    let cluster = cluster.start_zones(&secrets, "workers/*", &[], payments).await;
+
+    let ids = [(); 3].map(|()| Uuid::new_v4());
+    let mut reasons = Vec::new();
+    for id in ids {
+        reasons.push(pay_as(&cluster, &secrets, "clients", id).await.err().and_then(|error| error.reason()));
+    }
+    assert_eq!(reasons, [None, None, Some(Reason::Overloaded)]);
+
+    // The rejected request can run at another port too.
+    for id in [ids[2], Uuid::new_v4()] {
+        assert_contains(pay_as(&cluster, &secrets, "workers/us", id).await.unwrap_err(), &[NO_RECORD]);
+    }
+}
+
+#[tokio::test]
+async fn only_a_running_worker_of_the_service_can_look_up_or_block_a_key() {
+    let secrets = Secrets::new();
+    let mut cluster = TestCluster::default();
+    cluster.start(&secrets.file("workers/eu"), &[], payments).await;
+    cluster.start(&secrets.file("workers/thumbnails"), &[], inventory).await;
+
+    let (paid, unpaid) = (Uuid::new_v4(), Uuid::new_v4());
+    pay_as(&cluster, &secrets, "clients", paid).await.unwrap();
+
+    let assert_rejected = async |group: &str| {
+        let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
+        let step = HandoverStep::Query { target: 1, is_note_optional: false };
+        let query = naming("spiffe://test/clients/1").handover(Handover { turn: 1, step });
+        let payments = PaymentsClient::new(channel.connect_lazy()).with(query);
+
+        let results = tokio::join!(pay_as(&cluster, &secrets, group, paid), payments.pay(unpaid));
+        assert_contains(results.0.unwrap_err(), &["it does not trust"]);
+        assert_contains(results.1.unwrap_err(), &["it does not trust"]);
+    };
+    tokio::join!(assert_rejected("workers/thumbnails"), assert_rejected("workers/retired"));
+
+    pay_as(&cluster, &secrets, "clients", unpaid).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_whose_id_is_in_use_rejects_keyed_calls() {
+    let first = app(&[]).bind().await.unwrap();
+    let id = first.node().local_node_id();
+    let first = RunningApp::start(inventory(first)).await;
+
+    // An id from the code has no readiness check, unlike `RPCNET_NODE_ID`.
+    let second = app(&[("RPCNET_SEEDS", &first.seed)]).with_node(move |node| node.node_id(id));
+    let second = second.bind().await.unwrap();
+    let node = second.node().clone();
+    let second = RunningApp::start(inventory(second)).await;
+    wait_until(async || node.is_id_in_use()).await;
+
+    for request in [RESERVE, "POST /Inventory/reserve"] {
+        let response = http_with(&second.http, request, &key(0).replace("order-0", &id.to_string())).await;
+        assert_contains(response, &["503", "another node with the id of this one"]);
+    }
+    assert!(http(&second.http, "POST /api/Inventory/count").await.starts_with("200"));
 }
 
 #[tokio::test]
@@ -283,17 +385,15 @@ async fn a_worker_cannot_run_a_call_as_a_client_or_read_its_response() {
     for add_services in [payments, payments_for_clients, payments_for_workers_too] {
         let mut cluster = TestCluster::default();
         cluster.start(&secrets.file("workers/eu"), &[], add_services).await;
-        let pay = async |group, id| {
-            let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
-            PaymentsClient::new(channel.connect_lazy()).with(naming("spiffe://test/clients/1")).pay(id).await
-        };
+        cluster.start(&secrets.file("workers/us"), &[], add_services).await;
+        let pay = async |group, id| pay_as(&cluster, &secrets, group, id).await;
 
         let id = Uuid::new_v4();
-        let error = pay("workers/thumbnails", id).await.unwrap_err();
+        let error = pay("workers/us", id).await.unwrap_err();
         assert_eq!((error.reason(), error.executed()), (Some(Reason::PermissionDenied), Executed::No));
 
         pay("clients", id).await.unwrap();
-        assert_eq!(pay("workers/thumbnails", id).await.unwrap_err().reason(), Some(Reason::OutcomeUnknown));
+        assert_eq!(pay("workers/us", id).await.unwrap_err().reason(), Some(Reason::OutcomeUnknown));
         assert_eq!(pay("clients/eu", id).await.unwrap_err().reason(), Some(Reason::PermissionDenied));
     }
 }
@@ -309,6 +409,7 @@ async fn no_layer_runs_for_a_client_that_the_worker_cannot_verify() {
     };
     let mut cluster = TestCluster { configure: Some(configure), ..TestCluster::default() };
     cluster.start(&secrets.file("workers/eu"), &[], inventory).await;
+    cluster.start(&secrets.file("workers/us"), &[], inventory).await;
 
     let error_of = async |group: &str, method: &str, options: CallOptions| {
         let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
@@ -320,14 +421,14 @@ async fn no_layer_runs_for_a_client_that_the_worker_cannot_verify() {
     let named = naming("spiffe://test/clients/1");
     for (method, options, expected) in [
         ("Inventory/count", named.clone(), "it does not trust"),
-        ("Inventory/reserve", named.clone(), "only the worker that has authenticated it"),
+        ("Inventory/reserve", named.clone(), NO_RECORD),
     ] {
-        assert_contains(error_of("workers/thumbnails", method, options.clone()).await, &[expected]);
+        assert_contains(error_of("workers/us", method, options.clone()).await, &[expected]);
         assert_contains(error_of("clients", method, options).await, &[IN_LAYER]);
     }
 
     let query = named.handover(Handover::LOOKUP);
-    let reply = error_of("workers/thumbnails", "Inventory/reserve", query).await;
+    let reply = error_of("workers/us", "Inventory/reserve", query).await;
     assert!(HandoverNote::of(&reply).is_some(), "{reply}");
 }
 

@@ -1,12 +1,19 @@
 //! Apps that take their workers from a DNS name.
 
-use std::time::Duration;
+use std::{io, task::Poll, time::Duration};
 
-use rpcnet::AnyChannel;
+use rpcnet::{
+    Address, AnyChannel,
+    prelude::*,
+    transport::{AcceptedConnection, BoxFuture, BoxStream, Listener, Transport},
+};
 use rpcnet_app::App;
-use rpcnet_cluster::reason::QUORUM_LOST;
+use rpcnet_cluster::{ResilientClient, reason::QUORUM_LOST};
 
 use crate::support::*;
+
+/// With this many request ids, two rankings of three workers differ for some.
+const KEY_COUNT: usize = 24;
 
 #[tokio::test]
 async fn workers_and_callers_find_their_workers_by_a_dns_name() {
@@ -51,13 +58,15 @@ async fn there_is_no_quorum_and_no_leader() {
 
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(InventoryClient::new(client).count().await.unwrap(), 3);
-    assert_eq!(warnings.text(), "");
+    assert_contains(warnings.text(), &["keyed HTTP calls", "Inventory/reserve", "RPCNET_STORE"]);
+    assert_eq!(warnings.text().lines().count(), 1);
 
     let error = node.require_quorum().unwrap_err();
     assert_eq!(error.reason(), QUORUM_LOST);
     assert_contains(error, &["no gossip"]);
     assert!(!node.quorum().borrow().held);
 
+    assert_contains(node.try_leader("role=shop").await.unwrap_err(), &["no gossip"]);
     assert_eq!([node.leader("role=shop").await, node.leader("role=shop").await], [None, None]);
     assert_eq!(warnings.text().matches("no gossip").count(), 1);
     assert_eq!(worker.stop().await.calls_aborted, 0);
@@ -88,4 +97,117 @@ fn rejects_an_invalid_list_and_a_list_with_seeds() {
     assert_contains(error(&[("RPCNET_WORKERS", ",")]), &["RPCNET_WORKERS", "no address"]);
     let both = [("RPCNET_WORKERS", "shop:7001"), ("RPCNET_SEEDS", "shop:7946")];
     assert_contains(error(&both), &["RPCNET_WORKERS", "seeds"]);
+}
+
+#[tokio::test]
+async fn a_worker_at_a_wildcard_address_checks_its_certificate_except_for_the_address() {
+    let secrets = Secrets::new();
+    let bind = async |file: &str, gossip: &str, reachable_at: &str| {
+        let vars = [
+            ("RPCNET_SECURITY", file),
+            ("RPCNET_WORKERS", "127.0.0.1:1"),
+            ("RPCNET_RPC_ADDRESS", "0.0.0.0:0"),
+            ("RPCNET_GOSSIP_ADDRESS", gossip),
+            ("RPCNET_REACHABLE_AT", reachable_at),
+        ];
+        let server = |server: rpcnet::ServerBuilder| server.transport(Wildcard);
+        app(&vars).with_server(server).bind().await.map(drop)
+    };
+
+    // Without `servers`, clients compare the certificate with the address in their list.
+    let by_address = secrets.file_without_key("workers");
+    let text = std::fs::read_to_string(&by_address).unwrap();
+    std::fs::write(&by_address, text.split_once("servers").unwrap().0).unwrap();
+
+    for gossip in ["", "0.0.0.0:7946"] {
+        let error = bind(&secrets.file_without_key("clients"), gossip, "").await.unwrap_err();
+        assert_contains(error, &["clients would reject this worker"]);
+
+        bind(&by_address, gossip, "").await.unwrap();
+        assert_contains(bind(&by_address, gossip, "10.0.0.5").await.unwrap_err(), &["10.0.0.5"]);
+    }
+}
+
+/// A transport whose listeners report a wildcard address, and accept no connections.
+#[derive(Debug)]
+struct Wildcard;
+
+impl Transport for Wildcard {
+    fn connect<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(std::future::pending())
+    }
+
+    fn listen<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async { Ok(Box::new(Self) as Box<dyn Listener>) })
+    }
+}
+
+impl Listener for Wildcard {
+    fn address(&self) -> Address {
+        "0.0.0.0:7001".into()
+    }
+
+    fn poll_accept(&mut self, _: &mut std::task::Context<'_>) -> Poll<io::Result<AcceptedConnection>> {
+        Poll::Pending
+    }
+}
+
+/// Starts three workers with gossip. Returns them, a caller that follows them, and one that lists their addresses.
+async fn start_mix(network: &TestNetwork) -> (Vec<RunningApp>, [InventoryClient<ResilientClient>; 2]) {
+    let mut workers = Vec::new();
+    for host in 1..=3 {
+        let worker = network.app(host, &[("RPCNET_STORE", "memory?window=20s")]).bind().await.unwrap();
+        workers.push(RunningApp::start(worker.service(InventoryServer::new(Stock(1)))).await);
+    }
+
+    let follower = network.app(200, &[("RPCNET_SEEDS", "10.0.0.1:7001")]);
+    let list = [("RPCNET_SEEDS", ""), ("RPCNET_WORKERS", "10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001")];
+    let callers = [follower.connect().await, network.app(201, &list).connect().await];
+
+    // Clients ask further workers while the owner is new.
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    (workers, callers.map(|caller| InventoryClient::new(caller.unwrap())))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_id_runs_once_if_callers_with_a_list_and_with_seeds_share_workers() {
+    let network = TestNetwork::new();
+    let (_workers, callers) = start_mix(&network).await;
+
+    for (first, second) in [(0, 1), (1, 0)] {
+        for _ in 0..KEY_COUNT {
+            let id = Uuid::new_v4();
+            let reservation = callers[first].reserve(id).await.unwrap();
+            assert_eq!(callers[second].reserve(id).await.unwrap(), reservation);
+            assert_eq!(callers[first].reserve(id).await.unwrap(), reservation);
+        }
+    }
+
+    for _ in 0..KEY_COUNT {
+        let id = Uuid::new_v4();
+        let (one, other) = tokio::join!(callers[0].reserve(id), callers[1].reserve(id));
+        assert_eq!(one.unwrap(), other.unwrap());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_of_such_a_mix_run_once_while_a_worker_stops_or_after_it_has_crashed() {
+    for is_crash in [false, true] {
+        let network = TestNetwork::new();
+        let (mut workers, [follower, lister]) = start_mix(&network).await;
+
+        if is_crash {
+            network.0.kill(TestNetwork::ip(3));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        } else {
+            tokio::spawn(workers.pop().unwrap().stop());
+        }
+
+        for _ in 0..KEY_COUNT {
+            let id = Uuid::new_v4();
+            let reservation = lister.reserve(id).await.unwrap();
+            assert_eq!(follower.reserve(id).await.unwrap(), reservation);
+            tokio::time::sleep(Duration::from_millis(170)).await;
+        }
+    }
 }

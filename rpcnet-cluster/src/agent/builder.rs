@@ -69,8 +69,6 @@ pub struct ClusterMembershipBuilder {
     rpc_addr: Option<Address>,
     config: MembershipConfig,
     keyring: Option<Keyring>,
-    /// Whether the keyring is from a security file without gossip keys.
-    lacks_gossip_key: bool,
     has_gossip: bool,
     /// The transport for calls to workers. `None` for the default transport of the network.
     call_transport: Option<Arc<dyn Transport>>,
@@ -104,7 +102,6 @@ impl ClusterMembershipBuilder {
             rpc_addr: None,
             config: MembershipConfig::new("rpcnet"),
             keyring: None,
-            lacks_gossip_key: false,
             has_gossip: true,
             call_transport: None,
             allow_plaintext: false,
@@ -231,7 +228,6 @@ impl ClusterMembershipBuilder {
             bind_addr: SocketAddr::new(ip, 0).to_string(),
             seeds: Vec::new(),
             keyring: None,
-            lacks_gossip_key: false,
             has_gossip: false,
             ..self
         }
@@ -251,7 +247,6 @@ impl ClusterMembershipBuilder {
     /// The keyring does not encrypt calls between nodes; see [`transport`](Self::transport).
     pub fn keyring(mut self, keyring: impl Into<Keyring>) -> Self {
         self.keyring = Some(keyring.into());
-        self.lacks_gossip_key = false;
         self
     }
 
@@ -260,8 +255,7 @@ impl ClusterMembershipBuilder {
     /// Servers of this process are configured separately: pass [`Security::tls`](super::Security::tls) to their builder.
     #[cfg(feature = "tls")]
     pub fn security(self, security: &super::Security) -> Self {
-        let builder = self.keyring(security.keyring()).transport(security.tls());
-        Self { lacks_gossip_key: !security.has_gossip_key(), ..builder }
+        self.keyring(security.keyring()).transport(security.tls())
     }
 
     /// Sets the transport for calls to workers, such as [`Tls`](rpcnet::transport::tls::Tls).
@@ -343,7 +337,7 @@ impl ClusterMembershipBuilder {
     /// Panics if it is called outside of a tokio runtime.
     pub async fn join(self) -> Result<ClusterMembership, JoinError> {
         metrics::describe();
-        if self.lacks_gossip_key {
+        if self.keyring.as_ref().is_some_and(Keyring::is_placeholder) {
             return Err(JoinError::NoGossipKey);
         }
         for seed in &self.seeds {
@@ -375,6 +369,7 @@ impl ClusterMembershipBuilder {
         let now = self.start_time.unwrap_or_else(SystemTime::now);
         let (state, state_persister) = load_and_advance_state(self.state_file.clone(), self.id, now).await?;
         let identity = self.identity(state, addr, rpc_addr)?;
+        let cluster_name = self.config.cluster_name().to_owned();
         let membership = Membership::new(
             identity,
             self.config.requires_reconciliation(self.reconcile.is_some()),
@@ -392,6 +387,7 @@ impl ClusterMembershipBuilder {
             gossip_transport,
             call_transport,
             counters,
+            cluster_name,
             has_gossip: self.has_gossip,
             reconcile: self.reconcile.map(|hook| hook.0),
         };

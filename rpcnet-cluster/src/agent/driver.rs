@@ -56,6 +56,7 @@ pub(super) struct DriverParts {
     pub(super) gossip_transport: GossipTransport,
     /// The transport for calls to workers.
     pub(super) call_transport: Arc<dyn Transport>,
+    pub(super) cluster_name: String,
     pub(super) has_gossip: bool,
     pub(super) counters: Arc<AtomicCounters>,
     pub(super) reconcile: Option<ReconcileFn>,
@@ -137,6 +138,7 @@ impl Driver {
                 id_rejected_by: join_progress.watch_id_rejection(),
                 not_ready_reason,
                 call_transport: parts.call_transport,
+                cluster_name: parts.cluster_name,
                 has_gossip: parts.has_gossip,
                 missing_gossip_logged: std::sync::Once::new(),
                 clients: Default::default(),

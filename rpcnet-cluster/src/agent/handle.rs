@@ -55,6 +55,7 @@ pub(super) struct Inner {
     pub(super) id_rejected_by: watch::Receiver<Option<SocketAddr>>,
     pub(super) not_ready_reason: watch::Sender<Option<String>>,
     pub(super) call_transport: Arc<dyn Transport>,
+    pub(super) cluster_name: String,
     pub(super) has_gossip: bool,
     pub(super) missing_gossip_logged: std::sync::Once,
     /// The registries that were created from this node.
@@ -162,6 +163,10 @@ impl ClusterMembership {
     #[doc(hidden)]
     pub fn is_id_in_use(&self) -> bool {
         !*self.inner.joined.borrow() && self.inner.id_rejected_by.borrow().is_some()
+    }
+
+    pub(crate) fn cluster_name(&self) -> &str {
+        &self.inner.cluster_name
     }
 
     /// Returns a receiver for the state that [`joined`](Self::joined) waits for.

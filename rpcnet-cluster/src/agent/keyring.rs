@@ -44,6 +44,8 @@ const FORMAT_VERSION: u32 = 1;
 #[derive(Clone)]
 pub struct Keyring {
     key_set: Arc<RwLock<KeySet>>,
+    /// The random key of a security file without gossip keys.
+    placeholder: Option<KeyId>,
     /// The file from which the keys of a [`Security`](super::Security) are reloaded.
     #[cfg(feature = "tls")]
     file: Option<Arc<KeyFile>>,
@@ -110,9 +112,21 @@ impl Keyring {
         self.key_set.read().ids()
     }
 
+    /// Creates a keyring with which no node can start.
+    #[cfg(feature = "tls")]
+    pub(super) fn placeholder() -> Result<Self, KeyError> {
+        let key = Key::generate()?;
+        Ok(Self { placeholder: Some(key.id()), ..Self::new(key) })
+    }
+
+    pub(super) fn is_placeholder(&self) -> bool {
+        self.placeholder == Some(self.primary())
+    }
+
     fn from_key_set(key_set: KeySet) -> Self {
         Self {
             key_set: Arc::new(RwLock::new(key_set)),
+            placeholder: None,
             #[cfg(feature = "tls")]
             file: None,
         }

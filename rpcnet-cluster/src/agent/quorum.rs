@@ -93,7 +93,7 @@ impl ClusterMembership {
     ///
     /// Returns `None` if no node matches, if this node's side does not hold the quorum, or if fewer than two thirds of
     /// the nodes that this node monitors see the same members. Also returns `None` after this node has left. A node
-    /// [without gossip](Self::has_gossip) always returns `None`, and logs an error once.
+    /// [without gossip](Self::has_gossip) always returns `None`, and logs an error once: see [`try_leader`](Self::try_leader).
     ///
     /// The leader is advisory and not a lock: for several seconds after a partition starts, two nodes can get different
     /// leaders. The answer can also be outdated when you use it. Call this method again before each write.
@@ -105,6 +105,18 @@ impl ClusterMembership {
 
         let query = LeaderQuery::new(selector);
         self.send_command(|response| Command::Leader { query, response }).await.flatten()
+    }
+
+    /// Like [`leader`](Self::leader), but fails on a node that will never have one.
+    ///
+    /// # Errors
+    ///
+    /// Returns the status of [`require_quorum`](Self::require_quorum) if the node has [no gossip](Self::has_gossip).
+    pub async fn try_leader(&self, selector: &str) -> Result<Option<Node>, Status> {
+        if !self.has_gossip() {
+            return Err(quorum_error(NO_GOSSIP));
+        }
+        Ok(self.leader(selector).await)
     }
 
     /// Returns whether `node` is a member and, as far as known, responds to this node.

@@ -13,11 +13,7 @@ use rpcnet::transport::{
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::{
-    key_file::KeyFile,
-    keyring::Keyring,
-    seal::{Key, KeyError},
-};
+use super::{key_file::KeyFile, keyring::Keyring, seal::KeyError};
 
 /// The newest version of the format of the configuration file that this release reads.
 const FORMAT_VERSION: u32 = 1;
@@ -64,7 +60,6 @@ const FORMAT_VERSION: u32 = 1;
 pub struct Security {
     tls: Tls,
     keyring: Keyring,
-    has_gossip_key: bool,
 }
 
 /// An error in the security configuration.
@@ -216,14 +211,14 @@ impl Security {
         }
         let keyring = match &file.gossip {
             Some(gossip) => KeyFile::load(resolve(&gossip.keys))?,
-            None => Keyring::new(Key::generate()?),
+            None => Keyring::placeholder()?,
         };
-        Ok(Self { tls: tls.build()?, keyring, has_gossip_key: file.gossip.is_some() })
+        Ok(Self { tls: tls.build()?, keyring })
     }
 
     /// Creates a configuration without a file.
     pub fn new(tls: Tls, keyring: Keyring) -> Self {
-        Self { tls, keyring, has_gossip_key: true }
+        Self { tls, keyring }
     }
 
     /// Returns the TLS transport for the servers and clients of this process.
@@ -233,11 +228,11 @@ impl Security {
 
     /// Returns `false` if the file has no section `[gossip]`.
     pub fn has_gossip_key(&self) -> bool {
-        self.has_gossip_key
+        !self.keyring.is_placeholder()
     }
 
-    /// Returns the keyring for the gossip of this process. Without a [gossip key](Self::has_gossip_key), it has a random one,
-    /// which no other process accepts.
+    /// Returns the keyring for the gossip of this process. Without a [gossip key](Self::has_gossip_key), no node
+    /// starts with it.
     pub fn keyring(&self) -> Keyring {
         self.keyring.clone()
     }

@@ -34,6 +34,7 @@ impl ClusterMembership {
     pub fn announce_services(&self, server: &Server) -> impl Future<Output = ()> + Send + use<'_> {
         // A server is not `Sync`, so the future must not borrow it.
         let names = server.service_names();
+        self.announce_to_clients_of(server);
 
         async move {
             if !self.announce(SERVICES_TAG, join_names(&names)).await {
@@ -47,6 +48,13 @@ impl ClusterMembership {
             }
 
             self.announce(VERSION_TAG, Some(env!("CARGO_PKG_VERSION").to_owned())).await;
+        }
+    }
+
+    /// Lets clients with a list of addresses find out that other clients know this server by the id of its node.
+    pub(super) fn announce_to_clients_of(&self, server: &Server) {
+        if self.has_gossip() {
+            server.set_node_id(*self.local_node_id().as_uuid());
         }
     }
 

@@ -55,6 +55,7 @@ impl ClusterMembership {
     /// Returns an error if the server has these methods already.
     pub fn serve_status(&self, server: &mut Server) -> Result<(), BindError> {
         rpcnet::metrics::enable();
+        self.announce_to_clients_of(server);
 
         let handle = server.handle();
         self.register(server, STATUS_METHOD, move |_, ()| std::future::ready(ServerStatus::of(&handle)))?;

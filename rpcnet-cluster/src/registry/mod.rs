@@ -32,3 +32,4 @@ pub use worker::Worker;
 pub(crate) use failed_workers::FailedWorker;
 pub(crate) use handle::{MissedWorkers, MovingIds};
 pub(crate) use state::Snapshot;
+pub(crate) use static_list::listed_node_id;

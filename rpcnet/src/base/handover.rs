@@ -166,20 +166,26 @@ pub struct HandoverTerms {
     pub uptime: Duration,
     /// The time for which the server keeps a record.
     pub window: Duration,
+    /// The id of the server's node, if it is a member of a cluster.
+    pub node: Option<Uuid>,
 }
 
 impl HandoverTerms {
-    pub(crate) const BYTES: usize = 16;
+    pub(crate) fn encoded_len(self) -> usize {
+        if self.node.is_some() { 32 } else { 16 }
+    }
 
     pub(crate) fn encode(self, out: &mut impl BufMut) {
         for duration in [self.uptime, self.window] {
             out.put_u64_le(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
         }
+        self.node.iter().for_each(|node| out.put_slice(node.as_bytes()));
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let uptime = Duration::from_micros(bytes.try_get_u64_le().ok()?);
         let window = Duration::from_micros(bytes.try_get_u64_le().ok()?);
-        Some(Self { uptime, window })
+        let node = bytes.try_get_u128().ok().map(Uuid::from_u128).filter(|node| !node.is_nil());
+        Some(Self { uptime, window, node })
     }
 }

@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use uuid::Uuid;
+
 use super::{
+    alias::stored_caller,
     cache::{CacheState, IdempotencyCache, KeyedCall},
     key::{RecordId, RequestKey},
     limits::WhenFull,
@@ -64,9 +67,8 @@ impl CacheState {
         Some(MovedRequest { note: call.turn.map(|_| note), rerun_on_unknown: call.rerun_on_unknown })
     }
 
-    fn may_have_alias(&self, now: Instant, record: RecordId) -> bool {
-        let alias = self.aliases.reply(now, record, 0);
-        alias.was_missed || !alias.targets.is_empty()
+    fn has_alias(&self, now: Instant, record: RecordId) -> bool {
+        !self.aliases.reply(now, record, 0).targets.is_empty()
     }
 
     /// Returns whether this process has the request in memory.
@@ -76,9 +78,9 @@ impl CacheState {
 }
 
 impl IdempotencyCache {
-    pub(crate) fn handover_terms(&self, now: Instant) -> HandoverTerms {
+    pub(crate) fn handover_terms(&self, now: Instant, node: Option<Uuid>) -> HandoverTerms {
         let uptime = now.saturating_duration_since(self.started_at);
-        HandoverTerms { uptime, window: self.limits.window }
+        HandoverTerms { uptime, window: self.limits.window, node }
     }
 
     /// Records that a call with this timeout has gone to another server without a note here.
@@ -108,7 +110,7 @@ impl IdempotencyCache {
         let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, timeout));
 
         let mut state = self.state.lock();
-        let is_in_memory = state.has_record(record) || worker.is_some() && state.may_have_alias(now, record);
+        let is_in_memory = state.has_record(record) || worker.is_some() && state.has_alias(now, record);
         // A running request can end without a record, and its note must then block the next call.
         let is_optional = is_note_optional && !is_in_memory;
         let noted = if turn == Handover::LOOKUP.turn {
@@ -119,15 +121,20 @@ impl IdempotencyCache {
         let note = state.notes.reply(now, record, turn);
         drop(state);
 
-        let claim = (self.has_store() && !is_in_memory).then(|| self.store_claim(now, &probe(key, now)));
+        let alias = worker.map(|_| stored_caller(key.caller));
+        let keys = [Some(key), alias.as_ref().map(|alias| RequestKey { caller: Some(alias), ..key })];
+        let stored_keys = keys.into_iter().flatten().filter(|_| self.has_store() && !is_in_memory);
+        let claims = Vec::from_iter(stored_keys.map(|key| self.store_claim(now, &probe(key, now))));
+
         let may_omit_note = is_note_optional || self.limits.when_full == WhenFull::BestEffort;
         let (cache, id) = (Arc::clone(self), key.request_id);
 
         async move {
-            let has_record = match claim {
-                Some(claim) => cache.is_in_store(&claim).await?,
-                None => is_in_memory,
-            };
+            let mut has_record = is_in_memory;
+            for claim in &claims {
+                has_record = has_record || cache.is_in_store(claim).await?;
+            }
+
             match noted {
                 Err(limit) if !(has_record || limit == NoteLimit::Notes && may_omit_note) => {
                     Err(statuses::not_noted(id, limit))
@@ -135,34 +142,6 @@ impl IdempotencyCache {
                 _ => Ok(HandoverNote { has_record, ..note }),
             }
         }
-    }
-
-    /// Makes lookups for the caller `alias` find this request. Returns false if it has no record here, and such a lookup has already
-    /// released it to another worker.
-    pub(crate) fn try_add_alias(
-        &self,
-        now: Instant,
-        key: RequestKey<'_>,
-        alias: Option<&Identity>,
-        timeout: Duration,
-    ) -> bool {
-        let secret = self.secret();
-        let record =
-            secret.record_id(RequestKey { caller: alias, method: key.method, request_id: key.request_id });
-        let caller = secret.caller_id(key.caller);
-        let expires_at = saturating_add(now, Handover::record_lifetime(self.limits.window, timeout));
-
-        let mut state = self.state.lock();
-        if state.notes.find_blocking(now, record, None).is_some() {
-            return state.has_record(secret.record_id(key));
-        }
-
-        // Without room, each lookup counts as a hit until this alias would have expired.
-        let moved = Move { record, caller, turn: 0, target: 0, expires_at, is_optional: false };
-        if state.aliases.handle_query(now, moved).is_err() {
-            state.aliases.handle_missed(expires_at);
-        }
-        true
     }
 
     /// Returns whether this process runs the request, has its record, or has a note that keeps this call from running it.

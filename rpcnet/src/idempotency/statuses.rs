@@ -84,6 +84,14 @@ pub(super) fn not_noted(id: Uuid, limit: NoteLimit) -> Status {
     Status::new(Reason::Overloaded, Executed::No, message)
 }
 
+pub(super) fn no_room_for_alias(id: Uuid) -> Status {
+    let message = format!(
+        "call rejected: this worker has no room to record request {id} for the other workers (limits: `CacheLimits::entries_max`, \
+         `caller_percent`); retry later with the same request id"
+    );
+    Status::new(Reason::Overloaded, Executed::No, message)
+}
+
 pub(super) fn request_id_reused(id: Uuid) -> Status {
     let message = format!(
         "request id {id} was already used with different arguments or another version of their types; this call was not run, but \

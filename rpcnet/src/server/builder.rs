@@ -211,6 +211,17 @@ impl Server {
         self.settings.gateways.trusts_anonymous_workers = true;
     }
 
+    /// Lets other workers look for the records of their HTTP clients, for `rpcnet-app`. Their certificate must match one of
+    /// `patterns`, and `check` must accept its identity for the name of the method.
+    #[doc(hidden)]
+    pub fn set_workers(
+        &mut self,
+        patterns: Vec<IdentityPattern>,
+        check: impl Fn(Identity, String) -> crate::transport::BoxFuture<'static, bool> + Send + Sync + 'static,
+    ) {
+        self.settings.gateways.workers = (!patterns.is_empty()).then(|| (patterns, Box::new(check) as _));
+    }
+
     /// Applies the access rules to the identity from a layer if a call arrives without one, for `rpcnet-app` without TLS. A call
     /// that also gets none from the layers runs only with `accepts_anonymous`.
     #[doc(hidden)]
@@ -229,8 +240,19 @@ impl Server {
 
     /// Adds the only method of a service under the name of a method of RpcNet, for `rpcnet-app`. Clients call it as before.
     #[doc(hidden)]
-    pub fn add_built_in(&mut self, name: &'static str, service: impl Service) -> Result<(), BindError> {
-        Ok(self.router.add_built_in(name, service)?)
+    pub fn add_built_in(
+        &mut self,
+        name: &'static str,
+        name_in_layers: &'static str,
+        service: impl Service,
+    ) -> Result<(), BindError> {
+        Ok(self.router.add_built_in(name, name_in_layers, service)?)
+    }
+
+    /// Sets the id of the server's node, which it announces to its clients. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn set_node_id(&self, id: uuid::Uuid) {
+        self.settings.node_id.get_or_init(|| id);
     }
 
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.
@@ -598,12 +620,6 @@ impl ServerBuilder {
     #[doc(hidden)]
     pub fn requires_credentials(&self) -> bool {
         self.transport.requires_credentials()
-    }
-
-    /// Sets the other workers, which may look for the records of their HTTP clients. For `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn set_workers(&mut self, workers: Vec<IdentityPattern>) {
-        self.settings.gateways.workers = workers;
     }
 
     /// Sets the function that finds the HTTP client of a token, for `rpcnet-http`.

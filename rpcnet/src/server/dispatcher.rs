@@ -46,6 +46,7 @@ pub(crate) struct RequestDispatcher {
     pub(crate) compression: bool,
     /// The ids that the server announces on each connection.
     process_id: Uuid,
+    node_id: Option<Uuid>,
     pub(crate) methods: MethodVersions,
     pub(crate) admission: Arc<Admission>,
     /// The tower layers around every method, if the server has any.
@@ -74,6 +75,7 @@ impl RequestDispatcher {
             limits: settings.limits,
             compression: settings.compression,
             process_id: Uuid::new_v4(),
+            node_id: settings.node_id.get().copied(),
             admission: settings.admission(),
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
@@ -92,7 +94,7 @@ impl RequestDispatcher {
 
     /// Returns the methods for the hello of a new connection.
     pub(crate) fn methods_for_hello(&self) -> MethodVersions {
-        let terms = self.cache.handover_terms(Instant::now().into_std());
+        let terms = self.cache.handover_terms(Instant::now().into_std(), self.node_id);
         let methods = self.methods.clone().with_on_behalf(self.gateways.on_behalf.is_some());
         methods.with_handover(terms).with_shared_records(self.cache.is_shared())
     }
@@ -152,7 +154,7 @@ impl RequestDispatcher {
         let route =
             route.ok_or_else(|| self.router.unknown_method_error(method, caller, self.has_layers()))?;
 
-        // `gateways` has checked the rules for the HTTP client of a lookup.
+        // The rules apply to the HTTP client of a lookup, after its sender was verified.
         if !context.is_lookup_only() {
             route.check_access(caller).inspect_err(|_| route.record_denied_call(caller))?;
         }
@@ -162,7 +164,7 @@ impl RequestDispatcher {
     /// Passes a call to the layers, or to its handler. Takes `self`, so that a running call does not keep all services alive.
     fn start(self: Arc<Self>, route: &Arc<Route>, request: ReceivedRequest) -> Result<HandlerFuture, Status> {
         if request.context.is_lookup_only() {
-            return self.dispatch_lookup(route, &request.context);
+            return Ok(Box::pin(self.dispatch_lookup(Arc::clone(route), request.context)));
         }
 
         #[cfg(feature = "tower")]

@@ -5,16 +5,17 @@
 //! server needs a reason to believe it. Without one it rejects the call: a second record would run the request twice.
 //!
 //! Another worker of the cluster needs no such trust. It runs the call itself, for the client that it has authenticated, and uses
-//! this server only to find out whether there is a record. Such a lookup reaches no layer, and gets no response.
+//! this server only to find out whether there is a record. Such a lookup reaches no layer, and gets no response. It can keep the
+//! request from running, so it needs a running member with the same service: the worker that could also get the call itself.
 
 use std::{fmt, sync::Arc};
 
-use super::router::Router;
+use super::router::{Route, Router};
 use crate::{
     base::{Code, Executed, Metadata, Reason, Status},
     call::{Context, HttpCaller, KeyRoute, PeerInfo},
     descriptor::Idempotency,
-    transport::{Identity, IdentityPattern},
+    transport::{BoxFuture, Identity, IdentityPattern},
     wire::CallHead,
 };
 
@@ -24,14 +25,17 @@ const RUNS_AT_PORT: &str = "only the worker that has authenticated it can run th
 /// Returns the caller whose token is in the metadata, if the HTTP port of this server accepts its calls.
 pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + Sync>;
 
+/// Returns whether the cluster has a worker with this identity that serves the method with this name.
+pub(super) type WorkerCheck = Box<dyn Fn(Identity, String) -> BoxFuture<'static, bool> + Send + Sync>;
+
 /// The nodes that may name other callers.
 #[derive(Default)]
 pub(crate) struct TrustedGateways {
     /// The identity of this server, which its replicas have too.
     pub(super) own_identity: Option<Identity>,
     pub(super) patterns: Vec<IdentityPattern>,
-    /// The other workers of the cluster.
-    pub(super) workers: Vec<IdentityPattern>,
+    /// The certificates that other workers can have, and the check of their membership.
+    pub(super) workers: Option<(Vec<IdentityPattern>, WorkerCheck)>,
     /// The clients that may call all methods on behalf of others, or `None` if the program has not set any.
     pub(super) on_behalf: Option<Vec<IdentityPattern>>,
     /// Whether clients without an identity count as listed in `on_behalf`.
@@ -101,8 +105,7 @@ impl TrustedGateways {
             if self.may_act_as(caller.identity.as_ref(), &peer, metadata) {
                 peer.identity.clone_from(&caller.identity);
                 peer.subject = None;
-            } else if route.idempotency == Idempotency::Keyed && self.is_worker(peer.identity.as_ref()) {
-                route.check_access(caller.identity.as_ref())?;
+            } else if route.idempotency == Idempotency::Keyed && self.may_be_worker(peer.identity.as_ref()) {
                 peer.is_lookup_only = true;
             } else {
                 return Err(untrusted_error(peer.identity.as_ref()));
@@ -143,8 +146,22 @@ impl TrustedGateways {
         Ok(owner.map(http_record_owner))
     }
 
-    fn is_worker(&self, node: Option<&Identity>) -> bool {
-        node.is_some_and(|node| self.workers.iter().any(|pattern| pattern.matches(node)))
+    fn may_be_worker(&self, node: Option<&Identity>) -> bool {
+        let patterns = self.workers.iter().flat_map(|(patterns, _)| patterns);
+        node.is_some_and(|node| patterns.into_iter().any(|pattern| pattern.matches(node)))
+    }
+
+    /// Returns an error unless the sender of a lookup is a worker of its method, and its HTTP client may call that method.
+    pub(super) async fn check_lookup(&self, route: &Route, context: &Context) -> Result<(), Status> {
+        let is_worker = match (&self.workers, context.identity()) {
+            (Some((_, check)), Some(sender)) => check(sender.clone(), route.name.to_string()).await,
+            _ => false,
+        };
+        if !is_worker {
+            return Err(untrusted_error(context.identity()));
+        }
+
+        route.check_access(context.http_caller().and_then(|caller| caller.identity.as_ref()))
     }
 
     fn trusts(&self, node: Option<&Identity>) -> bool {
@@ -184,7 +201,7 @@ pub(super) fn hidden_record_error() -> Status {
     Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
 }
 
-pub(super) fn untrusted_error(node: Option<&Identity>) -> Status {
+fn untrusted_error(node: Option<&Identity>) -> Status {
     let problem = match node {
         Some(node) => format!("it does not trust {node}; add this identity to `ServerBuilder::trust_gateways`"),
         None => "the sending node has no identity; give the nodes certificates with a URI or DNS name, or give the HTTP ports \

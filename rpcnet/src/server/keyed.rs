@@ -11,7 +11,7 @@ use super::{
     admission::{Admission, RunPermit},
     dispatcher::{RequestDispatcher, remove_deadline},
     execution::Execution,
-    gateways::{hidden_record_error, http_record_owner, runs_at_port_error, untrusted_error},
+    gateways::{hidden_record_error, http_record_owner, runs_at_port_error},
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
     scheduling::requeue,
@@ -22,7 +22,7 @@ use crate::{
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
-        AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Turn,
+        Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Turn,
         store::StoredResponse,
     },
     wire::Reservation,
@@ -39,7 +39,7 @@ impl RequestDispatcher {
         let request_id = require_request_id(context)?;
         let owner = self.gateways.record_owner(context)?;
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
-        self.add_alias(key, context)?;
+        let alias = self.alias_of(key, context);
 
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
@@ -63,7 +63,7 @@ impl RequestDispatcher {
                     // A call that waits for another process must not keep others from running.
                     let claimed = claim.resolve_with(|| request.permits.server = None).await;
                     match claimed {
-                        Ok(lease) => execute(claimed_route, request, admission, lease).await,
+                        Ok(lease) => execute(claimed_route, request, admission, lease, alias).await,
                         Err(recorded) => replay(&recorded?, &request.context, None),
                     }
                 })
@@ -73,7 +73,7 @@ impl RequestDispatcher {
                 self.detach(
                     route,
                     context,
-                    execute(Arc::clone(route), request, Arc::clone(&self.admission), lease),
+                    execute(Arc::clone(route), request, Arc::clone(&self.admission), lease, alias),
                 )
             }
             KeyedCallAction::Wait(response) => Box::pin(await_attached(
@@ -100,13 +100,15 @@ impl RequestDispatcher {
 
     /// Replies to a worker whose HTTP client this server cannot verify. The reply shows only whether the request has a record.
     #[cold]
-    pub(super) fn dispatch_lookup(&self, route: &Route, context: &Context) -> Result<HandlerFuture, Status> {
-        // A layer can have given a record another owner, and its alias does not survive a restart.
-        if self.has_layers() && self.cache.has_store() {
-            return Err(untrusted_error(context.identity()));
-        }
+    pub(super) async fn dispatch_lookup(
+        self: Arc<Self>,
+        route: Arc<Route>,
+        context: Context,
+    ) -> Result<Response, Status> {
+        let (route, context) = (&route, &context);
+        self.gateways.check_lookup(route, context).await?;
         if context.head().is_query() {
-            return self.dispatch_query(route, context, false);
+            return self.dispatch_query(route, context, false)?.await;
         }
 
         let owner = self.gateways.record_owner(context)?;
@@ -121,23 +123,18 @@ impl RequestDispatcher {
             worker: context.identity(),
             timeout: Duration::ZERO,
         };
-        let note = self.cache.handle_query(Instant::now().into_std(), query);
+        let note = self.cache.handle_query(Instant::now().into_std(), query).await?;
 
-        Ok(Box::pin(async move {
-            Err(if note.await?.has_record { hidden_record_error() } else { runs_at_port_error() })
-        }))
+        Err(if note.has_record { hidden_record_error() } else { runs_at_port_error() })
     }
 
-    /// Lets lookups find a request for which a layer has replaced the HTTP client. They use the name that the port has given it.
-    fn add_alias(&self, key: RequestKey<'_>, context: &Context) -> Result<(), Status> {
-        let gets_lookups = !self.gateways.workers.is_empty() && !self.cache.has_store();
-        let Some(client) = context.http_caller().filter(|_| gets_lookups) else { return Ok(()) };
-
-        let alias = client.identity.as_ref().map(http_record_owner);
+    /// Returns the name under which lookups must find a request, if a layer has replaced its HTTP client.
+    fn alias_of(&self, key: RequestKey<'_>, context: &Context) -> Option<Box<Alias>> {
+        let gets_lookups = self.gateways.workers.is_some() && !self.cache.is_shared();
+        let client = context.http_caller().filter(|_| gets_lookups)?.identity.as_ref().map(http_record_owner);
         let timeout = context.head().timeout.unwrap_or(Duration::MAX);
-        let may_run = alias.as_ref() == key.caller
-            || self.cache.try_add_alias(Instant::now().into_std(), key, alias.as_ref(), timeout);
-        if may_run { Ok(()) } else { Err(hidden_record_error()) }
+
+        (client.as_ref() != key.caller).then(|| Box::new(Alias::new(&self.cache, key, client, timeout)))
     }
 
     /// Waits until a keyed call may run, unless it has a record. Returns its permit, or the refusal for which it must not run.
@@ -305,6 +302,7 @@ async fn execute(
     request: ReceivedRequest,
     admission: Arc<Admission>,
     mut lease: ExecutionLease,
+    alias: Option<Box<Alias>>,
 ) -> Result<Response, Status> {
     let mut execution = Execution::new(&route, request);
     execution.request.context.set_running_request(lease.running_request());
@@ -312,6 +310,12 @@ async fn execute(
 
     let run = async {
         confirm_admission(&route, &mut execution.request, &admission).await?;
+        // Only now, so that a request which this server has refused can run at another port.
+        if let Some(alias) = alias
+            && !Box::pin(alias.try_add(Instant::now().into_std())).await?
+        {
+            return Err(hidden_record_error());
+        }
         if lease.is_in_store() {
             // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
             requeue().await;

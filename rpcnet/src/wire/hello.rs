@@ -19,7 +19,7 @@
 //! +------------+------------+--------------+-------+-----------------+----------------+
 //! | process id | records id | buffered max | count | method versions | handover terms |   unknown bytes at the end are skipped
 //! +------------+------------+--------------+-------+-----------------+----------------+
-//!   16 bytes     16 bytes     u32            u16     u32 each          16 bytes
+//!   16 bytes     16 bytes     u32            u16     u32 each          16 or 32 bytes
 //! ```
 
 use std::sync::Arc;
@@ -164,7 +164,7 @@ impl MethodVersions {
     }
 
     fn encoded_len(&self) -> usize {
-        2 + 4 * self.entries.len() + self.handover.map_or(0, |_| HandoverTerms::BYTES)
+        2 + 4 * self.entries.len() + self.handover.map_or(0, HandoverTerms::encoded_len)
     }
 
     fn encode(&self, out: &mut BytesMut) {

@@ -23,7 +23,11 @@ mod missed;
 mod owners;
 mod query;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
@@ -40,7 +44,7 @@ use super::{
 use crate::{
     base::{NodeId, jittered_backoff},
     endpoint::Endpoint,
-    registry::{FailedWorker, Snapshot},
+    registry::{FailedWorker, Snapshot, listed_node_id},
 };
 
 /// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new
@@ -59,6 +63,8 @@ struct Turn<'a> {
     records: ServerRecords,
     /// The workers that can have run the request according to a note.
     named: BTreeSet<u64>,
+    /// The names that this client has for the connected workers, by the names of their nodes. They differ in a list of addresses.
+    own_names: BTreeMap<u64, u64>,
     asked: BTreeSet<u64>,
     /// The asked workers whose note can be missing. The workers after them can then have owned the request id.
     skipped: BTreeSet<u64>,
@@ -211,6 +217,7 @@ impl ResilientCall<'_> {
             records,
             asked: BTreeSet::new(),
             named: BTreeSet::new(),
+            own_names: BTreeMap::new(),
             skipped: BTreeSet::new(),
             preceding: BTreeSet::new(),
             reached: BTreeSet::new(),
@@ -317,7 +324,9 @@ impl ResilientCall<'_> {
                         turn.skipped.insert(name_of(id));
                     }
                     // The attempt itself finds a note on its target.
-                    turn.named.extend(note.targets.into_iter().filter(|name| *name != target_name));
+                    let names =
+                        Vec::from_iter(note.targets.into_iter().map(|name| self.own_name(name, turn)));
+                    turn.named.extend(names.into_iter().filter(|name| *name != target_name));
                 }
                 Ok(Reply::SameRecords) => {}
                 Ok(Reply::NoHandover | Reply::Rejected | Reply::Denied | Reply::Unreachable) => {
@@ -327,6 +336,20 @@ impl ResilientCall<'_> {
             }
         }
         end
+    }
+
+    /// Translates a name in a note. Clients with a list name a worker after its address, and other clients after its node.
+    fn own_name(&self, name: u64, turn: &Turn<'_>) -> u64 {
+        if let Some(own) = turn.own_names.get(&name) {
+            return *own;
+        }
+
+        let workers = &self.shared.registry.snapshot().workers;
+        if workers.iter().any(|worker| name_of(worker.id) == name) {
+            return name;
+        }
+        let listed = workers.iter().find(|worker| name_of(listed_node_id(worker.endpoint().addr())) == name);
+        listed.map_or(name, |worker| name_of(worker.id))
     }
 
     /// Returns the named workers that were not asked yet. Waits briefly if the registry has none of them: they can have just joined.

@@ -11,6 +11,7 @@ use rpcnet::private::{Handover, ServerRecords};
 use super::{Failure, Turn, name_of};
 use crate::{
     balance::request_id_score,
+    base::NodeId,
     dispatch::resilient_call::{ResilientCall, now},
     endpoint::Endpoint,
 };
@@ -28,6 +29,8 @@ impl ResilientCall<'_> {
     /// - each worker before the target, because a later call can go there;
     /// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
     /// - each further worker that is older than all before it, while those are new. These are about ln n of n workers.
+    ///
+    /// A list of addresses has its own ranking. Each member of a cluster can come before the target in that of other clients.
     pub(super) async fn possible_owners(&self, turn: &mut Turn<'_>) -> Result<Vec<Arc<Endpoint>>, Failure> {
         let target = turn.target;
         let mut ranking = self.ranking();
@@ -40,15 +43,16 @@ impl ResilientCall<'_> {
         turn.allows_optional_notes &=
             is_before_target && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
 
+        let asks_all_members = self.shared.registry.balancer().shares_request_ids
+            && !turn.records.is_shared
+            && node_of(&turn.records).is_some();
+
         let mut search = Search::Start;
         let mut owners = Vec::new();
 
         for (index, worker) in ranking.iter().enumerate() {
             let is_target = Arc::ptr_eq(worker, target);
             is_before_target &= !is_target;
-            if is_before_target {
-                turn.preceding.insert(worker.instance().id);
-            }
 
             let records = if is_target {
                 Some(turn.records)
@@ -58,15 +62,25 @@ impl ResilientCall<'_> {
                     .await
                     .map_err(|status| (Arc::clone(worker), status))?
             };
+
+            let may_be_member = records.is_none_or(|records| node_of(&records).is_some());
+            let precedes = is_before_target || asks_all_members && may_be_member && !is_target;
+            if precedes {
+                turn.preceding.insert(worker.instance().id);
+            }
+
             let Some(records) = records else { continue };
+            if let Some(node) = node_of(&records) {
+                turn.own_names.insert(name_of(node), name_of(worker.instance().id));
+            }
 
             // A target that was missed can lack the request ids of any time.
             let can_have_owned = !(is_target && turn.has_searched)
                 && search.pass(Tenure::of(worker, &records, self.timeout()), now());
-            if !is_target && (is_before_target || can_have_owned) {
+            if !is_target && (precedes || can_have_owned) {
                 owners.push(Arc::clone(worker));
             }
-            if !is_before_target && search == Search::Done {
+            if !asks_all_members && !is_before_target && search == Search::Done {
                 break;
             }
         }
@@ -93,6 +107,11 @@ impl ResilientCall<'_> {
         ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance())));
         ranking
     }
+}
+
+/// Returns the id by which the members of its cluster know a worker.
+fn node_of(records: &ServerRecords) -> Option<NodeId> {
+    records.terms?.node.map(NodeId::new)
 }
 
 /// Since when a worker can have got request ids.

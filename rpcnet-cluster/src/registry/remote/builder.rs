@@ -11,9 +11,11 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::{
     super::WorkerRegistry,
-    client::{FeedEnds, RemoteSource, feed_error},
+    access::{FeedAccess, feed_error},
+    client::{FeedEnds, RemoteSource},
+    protocol::OTHER_CLUSTER,
 };
-use crate::balance::Balancer;
+use crate::{agent::resolver::SystemResolver, balance::Balancer};
 
 /// The time in which `connect` retries. A node that has just started has its list within this time.
 const CONNECT_RETRY_TIME: Duration = Duration::from_secs(5);
@@ -33,7 +35,7 @@ const CONNECT_RETRY_TIME: Duration = Duration::from_secs(5);
 pub struct RemoteRegistryBuilder {
     addresses: Vec<Address>,
     follows_workers: bool,
-    transport: Arc<dyn Transport>,
+    pub(super) access: FeedAccess,
     balancer: Balancer,
 }
 
@@ -41,19 +43,29 @@ impl RemoteRegistryBuilder {
     pub(in crate::registry) fn new(addresses: Vec<Address>) -> Self {
         let addresses = addresses.into_iter().flat_map(split_address_list).collect();
         let transport = Arc::new(Tcp::loopback());
-        Self { addresses, follows_workers: false, transport, balancer: Balancer::default() }
+        let access = FeedAccess { transport, cluster_name: None, resolver: Arc::new(SystemResolver) };
+        Self { addresses, follows_workers: false, access, balancer: Balancer::default() }
     }
 
     /// Also follows the workers in the last list when a node fails, so that one address is enough. Use it if the workers serve
     /// the feed, as those of `App` do. Default: only the configured addresses.
+    ///
+    /// In a network partition, the registry then moves to the side with more workers, if it can reach that side.
     pub fn follow_workers(self) -> Self {
         Self { follows_workers: true, ..self }
+    }
+
+    /// Accepts only nodes with this [cluster name](crate::ClusterMembershipBuilder::cluster_name). Default: any name. Nodes of release
+    /// 0.2.1 and earlier do not check it.
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.access.cluster_name = Some(name.into());
+        self
     }
 
     /// Sets the transport for connections to the nodes and the workers, such as TLS. Default: plain TCP, restricted to the
     /// loopback interface.
     pub fn transport(mut self, transport: impl Transport) -> Self {
-        self.transport = Arc::new(transport);
+        self.access.transport = Arc::new(transport);
         self
     }
 
@@ -99,8 +111,8 @@ impl RemoteRegistryBuilder {
     ///
     /// # Errors
     ///
-    /// Returns the cause for each address if none provides the list: at once if they all deny access or serve no feed, and
-    /// otherwise after retries for about 5 s. An address that does not respond takes 5 s.
+    /// Returns the cause for each address if none provides the list: at once if they all deny access, belong to another
+    /// cluster, or are IP addresses without a feed, and otherwise after retries for about 5 s. An address that does not respond takes 5 s.
     ///
     /// # Panics
     ///
@@ -114,6 +126,8 @@ impl RemoteRegistryBuilder {
             return Err(feed_error("cannot get the list of workers: there is no address of a node"));
         }
 
+        // A name can lead to a load balancer, and so to another node each time.
+        let has_names = self.addresses.iter().any(|address| address.host().is_some());
         let (feed_ends, mut ended) = mpsc::channel(address_count);
         let registry = self.spawn(feed_ends);
         let retry_until = Instant::now() + CONNECT_RETRY_TIME;
@@ -126,7 +140,9 @@ impl RemoteRegistryBuilder {
                 Some((address, error)) = ended.recv() => errors.insert(address.to_string(), error),
             };
 
-            let is_final = errors.values().all(|error| advice_for_rejection(error).is_some());
+            let may_change = |error: &Status| has_names && error.reason() == Reason::UnknownMethod;
+            let is_final =
+                errors.values().all(|error| advice_for_rejection(error).is_some() && !may_change(error));
             if errors.len() >= address_count && (is_final || Instant::now() >= retry_until) {
                 return Err(connect_error(&errors));
             }
@@ -134,9 +150,9 @@ impl RemoteRegistryBuilder {
     }
 
     fn spawn(self, feed_ends: FeedEnds) -> WorkerRegistry {
-        let transport = Arc::clone(&self.transport);
-        let source = RemoteSource::start(self.addresses, self.follows_workers, transport, feed_ends);
-        WorkerRegistry::from_source(source, self.transport, self.balancer)
+        let transport = Arc::clone(&self.access.transport);
+        let source = RemoteSource::start(self.addresses, self.follows_workers, self.access, feed_ends);
+        WorkerRegistry::from_source(source, transport, self.balancer)
     }
 }
 
@@ -149,6 +165,9 @@ fn advice_for_rejection(error: &Status) -> Option<&'static str> {
         ),
         Reason::PermissionDenied | Reason::Unauthenticated => {
             Some("An `App` shows its list to the callers that may call `rpcnet/feed`")
+        }
+        _ if error.message().contains(OTHER_CLUSTER) => {
+            Some("Correct the address, or the name of the cluster: for an `App`, RPCNET_CLUSTER")
         }
         _ => None,
     }

@@ -1,26 +1,28 @@
 //! The subscribing end of the registry feed: follows one node at a time.
 
-use std::{collections::VecDeque, fmt::Display, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use rpcnet::{Address, Channel, Codec, Executed, Identity, Reason, Status, Streaming, transport::Transport};
+use rpcnet::{Address, Reason, Status, Streaming};
 use tokio::{
     sync::{Notify, mpsc},
+    task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{
     super::source::{EventSource, SourceEvent},
+    access::{Candidate, FeedAccess, SNAPSHOT_TIMEOUT, decode_item, feed_error},
     delta_applier::DeltaApplier,
-    protocol::{FeedUpdate, RegistryFeedClient},
 };
-use crate::base::{Backoff, ClusterEvent, IDENTITY_TAG, Interface, Node, NodeId};
+use crate::base::{Backoff, ClusterEvent, Interface, Node, NodeId};
 
 /// The maximum number of events that wait for the registry. When it is reached, the client stops reading from the stream.
 const EVENTS_BUFFERED_MAX: usize = 1_024;
-
-/// The time limit for connecting to a node and receiving its complete snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// If a node was followed for this time, its failure does not count as a repeated failure.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -39,6 +41,14 @@ const WORKERS_PER_ROUND: usize = 3;
 /// The number of failed workers that are remembered.
 const FAILED_WORKERS_MAX: usize = 8;
 
+/// The pauses before the searches for the larger side of a partition. They start with a feed, and again when a worker fails.
+const SEARCH_DELAYS: [Duration; 6] = {
+    const fn secs(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+    [secs(1), secs(2), secs(4), secs(8), secs(16), secs(32)]
+};
+
 /// Receives the address of each node whose feed has ended, with the reason.
 pub(super) type FeedEnds = mpsc::Sender<(Address, Status)>;
 
@@ -54,7 +64,7 @@ impl RemoteSource {
     pub(super) fn start(
         addresses: Vec<Address>,
         follows_workers: bool,
-        transport: Arc<dyn Transport>,
+        access: FeedAccess,
         feed_ends: FeedEnds,
     ) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_BUFFERED_MAX);
@@ -64,7 +74,10 @@ impl RemoteSource {
 
         let worker_failed = Arc::default();
         let follower = Follower {
-            transport,
+            access,
+            addresses,
+            search: SideSearch::default(),
+            found: None,
             workers_per_round: if follows_workers { WORKERS_PER_ROUND } else { 0 },
             failed_workers: VecDeque::new(),
             feed_ends,
@@ -74,7 +87,7 @@ impl RemoteSource {
             interface: Interface::default(),
             worker_failed: Arc::clone(&worker_failed),
         };
-        tokio::spawn(follower.run(addresses));
+        tokio::spawn(follower.run());
 
         Self { events, worker_failed }
     }
@@ -91,8 +104,26 @@ impl EventSource for RemoteSource {
     }
 }
 
+/// The search for a node that sees more workers than the followed one, which can be cut off from its cluster.
+#[derive(Default)]
+struct SideSearch {
+    /// The time and the number of the next round.
+    next: Option<(Instant, usize)>,
+    running: JoinSet<Option<Candidate>>,
+}
+
+impl SideSearch {
+    fn schedule(&mut self, round: usize) {
+        self.next = SEARCH_DELAYS.get(round).map(|delay| (Instant::now() + *delay, round));
+    }
+}
+
 struct Follower {
-    transport: Arc<dyn Transport>,
+    access: FeedAccess,
+    addresses: Vec<Address>,
+    search: SideSearch,
+    /// The node that a search has found. It is followed next.
+    found: Option<Candidate>,
     workers_per_round: usize,
     /// The workers that have failed last. They may be running: a node that is cut off reports all others as failed.
     failed_workers: VecDeque<Node>,
@@ -107,17 +138,18 @@ struct Follower {
 }
 
 impl Follower {
-    async fn run(mut self, addresses: Vec<Address>) {
+    async fn run(mut self) {
         let events = self.events.clone();
         tokio::select! {
-            () = self.follow_nodes(addresses) => {}
+            () = self.follow_nodes() => {}
             () = events.closed() => {}
         }
     }
 
     /// Follows one node after the other: some known workers, and then each address. Starts at a random address, so that clients
     /// are spread over the nodes.
-    async fn follow_nodes(&mut self, addresses: Vec<Address>) {
+    async fn follow_nodes(&mut self) {
+        let addresses = self.addresses.clone();
         if addresses.is_empty() {
             return;
         }
@@ -126,14 +158,26 @@ impl Follower {
         let mut failures = 0_usize;
 
         loop {
-            let (address, worker) = untried_workers.pop().unwrap_or_else(|| {
+            let node = self.found.take().or_else(|| untried_workers.pop()).unwrap_or_else(|| {
                 index = (index + 1) % addresses.len();
-                (addresses[index].clone(), None)
+                Candidate { address: addresses[index].clone(), worker: None }
             });
 
             let started_at = Instant::now();
-            let reason = self.follow_node(&address, worker.as_ref()).await;
+            let reason = self.follow_node(&node).await;
+            let Candidate { address, worker } = node;
             tracing::info!(%address, %reason, "registry feed ended, trying the next node");
+
+            // A connection uses the first address of a name. During an upgrade, only the other ones can have a feed.
+            if reason.reason() == Reason::UnknownMethod && address.host().is_some() {
+                let addrs = self.access.resolve(std::slice::from_ref(&address)).await;
+                let nodes = addrs.into_iter().map(Candidate::from).collect();
+
+                self.found = self.access.find(nodes, &BTreeSet::new(), 0).await;
+                if self.found.is_some() {
+                    continue;
+                }
+            }
 
             if self.is_fresh || (worker.is_none() && index == 0) {
                 untried_workers = self.pick_workers(&address);
@@ -156,15 +200,18 @@ impl Follower {
     ///
     /// After a round without success, they include one that was starting or suspected, and one that has failed. The list is outdated, and
     /// these can be the only ones that run.
-    fn pick_workers(&self, ended: &Address) -> Vec<(Address, Option<Node>)> {
+    fn pick_workers(&self, ended: &Address) -> Vec<Candidate> {
         let pick = |nodes: Vec<&Node>, count| {
             let workers =
                 nodes.into_iter().filter_map(|node| Some((self.interface.add_to(node.rpc_addr?), node)));
             let mut workers = Vec::from_iter(workers.filter(|(addr, _)| Some(*addr) != ended.socket_addr()));
 
             fastrand::shuffle(&mut workers);
+            workers.truncate(count);
             Vec::from_iter(
-                workers.into_iter().take(count).map(|(addr, node)| (addr.into(), Some(node.clone()))),
+                workers
+                    .into_iter()
+                    .map(|(addr, node)| Candidate { worker: Some(node.clone()), ..addr.into() }),
             )
         };
 
@@ -184,21 +231,24 @@ impl Follower {
         self.worker_failed.notified().await;
     }
 
-    /// Follows one node until the stream ends. Returns the reason. `worker` is the node that an earlier list had at `address`.
-    async fn follow_node(&mut self, address: &Address, worker: Option<&Node>) -> Status {
+    /// Follows one node until the stream ends. Returns the reason.
+    async fn follow_node(&mut self, node: &Candidate) -> Status {
+        self.search = SideSearch::default();
         self.applier.handle_reconnected();
-        match worker {
+        match &node.worker {
             Some(worker) => self.applier.expect_node(worker.id),
-            None => self.interface = interface_of(address).await,
+            None => self.interface = interface_of(&node.address).await,
         }
 
-        let identity = worker.and_then(|worker| worker.tag(IDENTITY_TAG)).map(Identity::new);
-        let restricted = identity.and_then(|identity| self.transport.with_expected_server(identity));
-        let transport = restricted.unwrap_or_else(|| Arc::clone(&self.transport));
-
-        let feed = RegistryFeedClient::new(Channel::builder(address).transport(transport).connect_lazy());
-        let mut stream = match timeout(SNAPSHOT_TIMEOUT, self.receive_snapshot(&feed)).await {
-            Ok(Ok(stream)) => stream,
+        let receive_snapshot = async {
+            let (feed, mut stream) = self.access.open(node).await?;
+            while !self.applier.has_snapshot() {
+                self.receive_update(&mut stream).await?;
+            }
+            Ok((feed, stream))
+        };
+        let (_feed, mut stream) = match timeout(SNAPSHOT_TIMEOUT, receive_snapshot).await {
+            Ok(Ok(opened)) => opened,
             Ok(Err(reason)) => return reason,
             Err(_) => return feed_error(format_args!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}")),
         };
@@ -206,6 +256,7 @@ impl Follower {
             return reason;
         }
         self.is_fresh = true;
+        self.search.schedule(0);
 
         loop {
             if let Err(reason) = self.receive_update(&mut stream).await {
@@ -214,29 +265,30 @@ impl Follower {
         }
     }
 
-    /// Opens the stream and receives the snapshot at its start.
-    async fn receive_snapshot(
-        &mut self,
-        feed: &RegistryFeedClient<Channel>,
-    ) -> Result<Streaming<Bytes>, Status> {
-        let mut stream = feed.follow().await.map_err(|error| {
-            Status::new(error.reason().unwrap_or(Reason::ConnectFailed), Executed::No, error.to_string())
-        })?;
-
-        while !self.applier.has_snapshot() {
-            self.receive_update(&mut stream).await?;
-        }
-        Ok(stream)
-    }
-
-    /// Applies the next message, or removes the nodes that the followed node has not confirmed in time.
+    /// Applies the next message, removes the nodes that the followed node has not confirmed in time, or continues the search.
     async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<(), Status> {
         let expires_at = self.applier.next_timeout().map(Instant::from_std);
+        let searches = self.workers_per_round > 0 && self.search.running.is_empty();
+        let search_at = self.search.next.filter(|_| searches).map(|(at, _)| at);
+
         let events = tokio::select! {
             biased;
-            item = stream.next() => self.handle_item(item)?,
+            item = stream.next() => {
+                self.applier.handle_update(Instant::now().into_std(), decode_item(item)?).map_err(feed_error)?
+            }
             () = sleep_until(expires_at.unwrap_or_else(Instant::now)), if expires_at.is_some() => {
                 self.applier.handle_timeout()
+            }
+            () = sleep_until(search_at.unwrap_or_else(Instant::now)), if search_at.is_some() => {
+                self.start_search();
+                Vec::new()
+            }
+            Some(found) = self.search.running.join_next() => {
+                self.found = found.ok().flatten();
+                if self.found.is_some() {
+                    return Err(feed_error("the node is cut off from the larger part of its cluster"));
+                }
+                Vec::new()
             }
         };
 
@@ -246,6 +298,7 @@ impl Follower {
             {
                 self.failed_workers.truncate(FAILED_WORKERS_MAX - 1);
                 self.failed_workers.push_front(node.clone());
+                self.search.schedule(0);
             }
 
             self.interface.add_to_event(&mut event);
@@ -254,20 +307,35 @@ impl Follower {
         Ok(())
     }
 
-    fn handle_item(&mut self, item: Option<Result<Bytes, Status>>) -> Result<Vec<ClusterEvent>, Status> {
-        let bytes = item.ok_or_else(|| feed_error("the node is shutting down or has left its cluster"))??;
-        let update: FeedUpdate = Codec::Bincode.decode(&bytes).map_err(feed_error)?;
+    /// Asks the workers that have failed last, and the configured addresses that the list lacks.
+    ///
+    /// Only the workers that this list lacks count for them. A node that is cut off may not have noticed it yet.
+    fn start_search(&mut self) {
+        let round = self.search.next.map_or(0, |(_, round)| round);
+        self.search.schedule(round + 1);
 
-        self.applier.handle_update(Instant::now().into_std(), update).map_err(feed_error)
+        let addr_of = |worker: &Node| Some(self.interface.add_to(worker.rpc_addr?));
+        let known = BTreeSet::from_iter(self.applier.workers().map(|worker| worker.id));
+        let known_addrs = BTreeSet::from_iter(self.applier.workers().filter_map(addr_of));
+
+        let failed = self.failed_workers.iter().filter(|worker| !known.contains(&worker.id));
+        let failed = failed
+            .filter_map(|worker| Some(Candidate { worker: Some(worker.clone()), ..addr_of(worker)?.into() }));
+        let mut nodes = Vec::from_iter(failed.take(WORKERS_PER_ROUND));
+
+        let (access, addresses) = (self.access.clone(), self.addresses.clone());
+        self.search.running.spawn(async move {
+            let missing =
+                access.resolve(&addresses).await.into_iter().filter(|addr| !known_addrs.contains(addr));
+            nodes.extend(missing.take(WORKERS_PER_ROUND).map(Candidate::from));
+
+            access.find(nodes, &known, known.len() + 1).await
+        });
     }
 
     async fn send(&self, event: SourceEvent) -> Result<(), Status> {
         self.events.send(event).await.map_err(|_| feed_error("the registry was dropped"))
     }
-}
-
-pub(super) fn feed_error(cause: impl Display) -> Status {
-    Status::new(Reason::ConnectFailed, Executed::No, cause.to_string())
 }
 
 /// Returns the interface in an address. Resolving the name of an interface needs no DNS.

@@ -64,6 +64,11 @@ impl DeltaApplier {
         self.expected_node = Some(id);
     }
 
+    /// Returns the nodes that serve calls.
+    pub(super) fn workers(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().map(|entry| &entry.node).filter(|node| node.rpc_addr.is_some())
+    }
+
     /// Returns the nodes that are not suspected, starting or draining.
     pub(super) fn running_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes_by_state(true)

@@ -8,6 +8,7 @@
 //!
 //! A remote registry gets the full list after each reconnect, because the versions of two members are not comparable.
 
+mod access;
 mod builder;
 mod client;
 mod delta_applier;

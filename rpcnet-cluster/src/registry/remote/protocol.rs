@@ -11,6 +11,17 @@ use crate::base::{Generation, Incarnation, Node, NodeId};
 /// The maximum number of nodes per message. This is at most about 30 KB, because the texts of a node fit into a datagram.
 pub(super) const NODES_PER_MESSAGE_MAX: usize = 32;
 
+/// The metadata in which a client names the cluster that it expects. Earlier releases ignore it.
+pub(super) const CLUSTER_METADATA: &str = "rpcnet-cluster";
+
+/// The part of a message by which a client recognizes the refusal of another cluster.
+pub(super) const OTHER_CLUSTER: &str = "the node belongs to the cluster";
+
+/// Returns the name of a cluster as a valid value of metadata.
+pub(super) fn cluster_value(name: &str) -> String {
+    name.escape_debug().take(512).collect()
+}
+
 /// The service that sends the nodes known to a member to remote registries.
 #[rpc_trait]
 pub(super) trait RegistryFeed {

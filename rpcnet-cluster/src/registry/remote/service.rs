@@ -9,7 +9,7 @@ use tokio::sync::{broadcast::error::RecvError, watch};
 use super::{
     super::source::NodeEvents,
     feed::FeedPublisher,
-    protocol::{RegistryFeed, RegistryFeedServer},
+    protocol::{CLUSTER_METADATA, OTHER_CLUSTER, RegistryFeed, RegistryFeedServer, cluster_value},
 };
 use crate::agent::ClusterMembership;
 
@@ -19,17 +19,24 @@ const STREAM_BUFFER: usize = 1;
 /// Creates the feed service of a member. Does not keep the node running.
 pub(in crate::registry) fn feed_service(cluster: &ClusterMembership) -> impl Service + use<> {
     let feed = FeedPublisher::start(NodeEvents::new(cluster));
-    RegistryFeedServer::new(FeedService { feed, is_joined: cluster.watch_joined() })
+    let cluster_name = cluster_value(cluster.cluster_name());
+    RegistryFeedServer::new(FeedService { feed, cluster_name, is_joined: cluster.watch_joined() })
 }
 
 #[derive(Debug)]
 struct FeedService {
     feed: Arc<FeedPublisher>,
+    cluster_name: String,
     is_joined: watch::Receiver<bool>,
 }
 
 impl RegistryFeed for FeedService {
     async fn follow(&self, ctx: Context) -> Result<Streaming<Bytes>, AppError> {
+        let own = &self.cluster_name;
+        if let Some(expected) = ctx.metadata().get(CLUSTER_METADATA).filter(|expected| expected != own) {
+            return Err(AppError::msg(format!("{OTHER_CLUSTER} `{own}`, and not to `{expected}`")));
+        }
+
         // A node that has just started knows only some nodes, and the registry would take them for the whole cluster.
         if !*self.is_joined.borrow() || self.feed.is_loading() {
             return Err(AppError::msg("this node has not joined its cluster yet"));

@@ -1,15 +1,19 @@
 //! Tests of registries in processes that are not members of the cluster.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use rpcnet::{CallOptions, Codec, Server, ServerHandle, Streaming};
+use rpcnet::{
+    Address, CallOptions, Codec, Server, ServerHandle, Streaming,
+    transport::{BoxFuture, BoxStream, Listener, Transport, memory::MemoryHost},
+};
 
 use super::{
     delta_applier::DeltaApplier, feed::FeedPublisher, protocol::FeedUpdate, service::stream_updates,
 };
 use crate::{
     ClusterEvent, ResilientClient, WorkerRegistry,
+    agent::resolver::{ResolveFuture, Resolver},
     registry::testing::{TestSource, TestSourceHandle, node},
     testkit::{TestCluster, TestNode},
 };
@@ -308,4 +312,46 @@ async fn after_a_lag_only_differences_are_published() {
         Codec::Bincode.decode(&change).expect("the message is valid"),
     );
     assert_eq!(events, Ok(vec![ClusterEvent::NodeJoined(node(2, 1))]));
+}
+
+/// A DNS name with several addresses, and a transport that connects to the first one.
+#[derive(Debug, Clone)]
+struct TestName(MemoryHost, Vec<SocketAddr>);
+
+impl Resolver for TestName {
+    fn resolve(&self, _: String) -> ResolveFuture {
+        Box::pin(std::future::ready(Ok(self.1.clone())))
+    }
+}
+
+impl Transport for TestName {
+    fn connect<'a>(&'a self, to: &'a Address) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move { self.0.connect(&to.socket_addr().unwrap_or(self.1[0]).into()).await })
+    }
+
+    fn listen<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        self.0.listen(at)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_provides_the_list_if_any_of_its_addresses_has_a_feed() {
+    let (cluster, first, second) = start_cluster().await;
+    let without_feed = Server::builder().transport(cluster.network().host(second.ip()));
+    tokio::spawn(without_feed.bind(feed_addr(&second)).await.expect("the port is free").serve());
+
+    let connect = |nodes: &[&TestNode]| {
+        let addrs = nodes.iter().map(|node| feed_addr(node)).collect();
+        let name = TestName(cluster.network().host([10, 9, 0, 1]), addrs);
+
+        let mut registry = WorkerRegistry::remote(["workers.example:7100"]).transport(name.clone());
+        registry.access.resolver = Arc::new(name);
+        registry.connect()
+    };
+
+    let registry = connect(&[&second, &first]).await.expect("the second address has a feed");
+    assert_eq!(worker_labels(&registry), ["a", "b"]);
+
+    let error = connect(&[&second]).await.expect_err("no address has a feed");
+    assert!(error.message().contains("serves no list of workers"), "{error}");
 }

@@ -16,6 +16,7 @@ use rpcnet::{
 use self::static_source::StaticSource;
 pub use self::stream_source::ListedWorker;
 pub(super) use self::stream_source::StreamSource;
+pub(crate) use self::worker_list::listed_node_id;
 use super::WorkerRegistry;
 use crate::{
     agent::resolver::{Resolver, SystemResolver},
@@ -40,6 +41,7 @@ pub struct StaticRegistryBuilder {
     capacity: Option<u32>,
     transport: Arc<dyn Transport>,
     balancer: Balancer,
+    shares_request_ids: bool,
     resolver: Arc<dyn Resolver>,
 }
 
@@ -51,6 +53,7 @@ impl StaticRegistryBuilder {
             capacity: None,
             transport: Arc::new(Tcp::loopback()),
             balancer: Balancer::default(),
+            shares_request_ids: false,
             resolver: Arc::new(SystemResolver),
         }
     }
@@ -97,6 +100,16 @@ impl StaticRegistryBuilder {
         self
     }
 
+    /// Lets a request id run once even if a client with gossip or a remote registry repeats it. Default: off, but on for an `App`
+    /// and for [`WorkerRegistry::from_lists`].
+    ///
+    /// Such clients select another worker for the same request id. If the workers are members of a cluster and share no store, **each
+    /// keyed call therefore first asks all of them**, and counts against the `CacheLimits::entries_max` of each one. They must call
+    /// `announce_services` or `serve_status`, as an `App` does.
+    pub fn share_request_ids(self) -> Self {
+        Self { shares_request_ids: true, ..self }
+    }
+
     #[cfg(test)]
     fn resolver(mut self, resolver: impl Resolver) -> Self {
         self.resolver = Arc::new(resolver);
@@ -111,11 +124,12 @@ impl StaticRegistryBuilder {
     /// # Panics
     ///
     /// Panics outside of a tokio runtime.
-    pub fn build(self) -> WorkerRegistry {
+    pub fn build(mut self) -> WorkerRegistry {
         if self.names.is_empty() {
             tracing::warn!("the static list of workers is empty, so each call will fail");
         }
 
+        self.balancer.shares_request_ids = self.shares_request_ids;
         let source = StaticSource::new(self.names, self.tags, self.capacity, self.resolver);
         WorkerRegistry::from_source(source, self.transport, self.balancer)
     }

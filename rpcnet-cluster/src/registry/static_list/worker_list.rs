@@ -99,7 +99,7 @@ impl WorkerList {
 /// Returns the node for an address. A list contains no information about the process, so the address identifies it.
 pub(super) fn node_at(addr: SocketAddr, label: String, tags: Arc<BTreeMap<String, String>>) -> Node {
     Node {
-        id: node_id(addr),
+        id: listed_node_id(addr),
         label: label.into(),
         addr,
         rpc_addr: Some(addr),
@@ -112,7 +112,7 @@ pub(super) fn node_at(addr: SocketAddr, label: String, tags: Arc<BTreeMap<String
 }
 
 /// Derives the node id from the address, so that all clients with the same list agree on the worker of a key.
-fn node_id(addr: SocketAddr) -> NodeId {
+pub(crate) fn listed_node_id(addr: SocketAddr) -> NodeId {
     /// A random namespace for node ids that are derived from addresses (RFC 9562, section 5.5).
     const NAMESPACE: Uuid = Uuid::from_u128(0x8f14_7e1b_5a0c_4c55_9f0b_27d3_6a41_90ce);
     NodeId::new(Uuid::new_v5(&NAMESPACE, addr.to_string().as_bytes()))
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn the_ids_of_static_workers_are_fixed() {
         for addr in ["10.1.2.3:7001", "[2001:db8::4]:7001"] {
-            let id = node_id(addr.parse().unwrap());
+            let id = listed_node_id(addr.parse().unwrap());
             Fixture("92f950c/registry.txt").assert_bytes(&format!("static_worker.{addr}"), &id.to_bytes());
         }
     }

@@ -62,9 +62,9 @@ impl ServerRequest {
     }
 
     /// Returns the full name of the method: `Orders/count`, or the name of an untyped handler. If the client called the method by
-    /// an alias, this is still the current name.
+    /// an alias, this is still the current name. The registry feed of an `App` has the name `rpcnet/members`, whose data it returns.
     pub fn method(&self) -> &str {
-        &self.route.name
+        self.route.name_in_layers.unwrap_or(&self.route.name)
     }
 
     /// Returns the description of the method, or `None` for an untyped handler and for the methods `rpcnet/*`.

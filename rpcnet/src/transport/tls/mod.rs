@@ -384,6 +384,11 @@ impl Transport for Tls {
         let name = self.inner.server_name(address).map_err(|error| error.to_string())?;
         match verifier.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()) {
             Ok(_) => Ok(()),
+            // The name is checked last. Clients reach a server at a wildcard address under a name that it does not know.
+            Err(rustls::Error::InvalidCertificate(
+                rustls::CertificateError::NotValidForName
+                | rustls::CertificateError::NotValidForNameContext { .. },
+            )) if matches!(name, ServerName::IpAddress(ip) if IpAddr::from(ip).is_unspecified()) => Ok(()),
             Err(error) => Err(error::describe(&error).1),
         }
     }

@@ -1,0 +1,129 @@
+//! The second name of a request whose HTTP client a layer has replaced.
+//!
+//! The lookup of another worker passes no layer, so it has only the name that the HTTP port has given the client. The alias is in the
+//! same place as the record: in memory, or as an empty record in the store.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+
+use super::{
+    cache::{CacheState, IdempotencyCache, KeyedCall},
+    key::{CallerId, RecordId, RequestKey},
+    limits::WhenFull,
+    notes::Move,
+    outcome::{RequestOutcome, StoredResponse},
+    statuses,
+    store::{ClaimResult, RecordStore},
+};
+use crate::{
+    base::{Executed, Handover, MethodId, ResponseKind, Status, time::saturating_add},
+    call::Response,
+    transport::Identity,
+};
+
+/// An alias that its request adds before it runs.
+#[derive(Debug)]
+pub(crate) struct Alias {
+    cache: Arc<IdempotencyCache>,
+    /// The name of the client at its HTTP port.
+    client: Option<Identity>,
+    method: MethodId,
+    request_id: uuid::Uuid,
+    /// The owner of the record. The alias counts against its share.
+    owner: CallerId,
+    timeout: Duration,
+}
+
+impl Alias {
+    pub(crate) fn new(
+        cache: &Arc<IdempotencyCache>,
+        key: RequestKey<'_>,
+        client: Option<Identity>,
+        timeout: Duration,
+    ) -> Self {
+        let owner = cache.secret().caller_id(key.caller);
+        Self {
+            cache: Arc::clone(cache),
+            client,
+            method: key.method,
+            request_id: key.request_id,
+            owner,
+            timeout,
+        }
+    }
+
+    /// Makes lookups find the request. Returns false if one has already released it to another worker.
+    pub(crate) async fn try_add(self: Box<Self>, now: Instant) -> Result<bool, Status> {
+        let cache = &self.cache;
+        let record = cache.secret().record_id(self.key());
+        let is_free = |state: &mut CacheState| state.notes.find_blocking(now, record, None).is_none();
+
+        let Some(store) = &cache.store else {
+            let mut state = cache.state.lock();
+            return if is_free(&mut state) { self.add_in_memory(now, record, &mut state) } else { Ok(false) };
+        };
+        if !is_free(&mut cache.state.lock()) {
+            return Ok(false);
+        }
+
+        // A lookup writes its note before it reads the store, so at least one of the two finds the other.
+        self.add_to_store(now, &**store).await?;
+        Ok(is_free(&mut cache.state.lock()))
+    }
+
+    fn add_in_memory(&self, now: Instant, record: RecordId, state: &mut CacheState) -> Result<bool, Status> {
+        let limits = self.cache.limits;
+        let expires_at = saturating_add(now, Handover::record_lifetime(limits.window, self.timeout));
+        let moved = Move { record, caller: self.owner, turn: 0, target: 0, expires_at, is_optional: false };
+
+        match state.aliases.handle_query(now, moved) {
+            Err(_) if limits.when_full != WhenFull::BestEffort => {
+                Err(statuses::no_room_for_alias(self.request_id))
+            }
+            _ => Ok(true),
+        }
+    }
+
+    async fn add_to_store(&self, now: Instant, store: &dyn RecordStore) -> Result<(), Status> {
+        let caller = stored_caller(self.client.as_ref());
+        let call = KeyedCall {
+            key: RequestKey { caller: Some(&caller), ..self.key() },
+            arguments: &[],
+            canonical_arguments: None,
+            retry: None,
+            rerun_on_unknown: false,
+            turn: None,
+        };
+        let mut claim = self.cache.store_claim(now, &call);
+        claim.caller = self.owner;
+
+        let unavailable = |error| statuses::records_unavailable(&error, Executed::No, false);
+        match store.claim(&claim).await.map_err(unavailable)? {
+            ClaimResult::Run { fence, .. } => {
+                let empty = StoredResponse::new(&Response::new(ResponseKind::Ok, Bytes::new()));
+                store
+                    .finish(claim.record, fence, &RequestOutcome::Responded(empty))
+                    .await
+                    .map_err(unavailable)
+            }
+            full @ ClaimResult::Full { .. } => {
+                statuses::without_running(full, self.request_id, None).map(drop)
+            }
+            // An earlier attempt has added it, or another owner with the same name at the port.
+            _ => Ok(()),
+        }
+    }
+
+    fn key(&self) -> RequestKey<'_> {
+        RequestKey { caller: self.client.as_ref(), method: self.method, request_id: self.request_id }
+    }
+}
+
+/// Returns the caller of an alias in a store. It must stay the same in all releases. Names in certificates contain no space.
+pub(super) fn stored_caller(client: Option<&Identity>) -> Identity {
+    Identity::new(format!("alias of {}", client.map_or("", Identity::as_str)))
+}
