@@ -6,9 +6,10 @@ use futures_util::{Stream, StreamExt, stream};
 use rpcnet::prelude::*;
 use rpcnet_app::{
     App, AppBuilder,
-    cluster::{ListedWorker, ResilientClient},
+    cluster::{ListedWorker, LoadBalancing, ResilientClient},
 };
 
+// ANCHOR: worker
 #[rpc_trait]
 trait Greeter {
     #[rpc(idempotent)]
@@ -23,15 +24,20 @@ impl Greeter for GreeterService {
     }
 }
 
+async fn bind_greeter(settings: AppBuilder) -> rpcnet::Result<App> {
+    Ok(settings.bind().await?.service(GreeterServer::new(GreeterService)))
+}
+// ANCHOR_END: worker
+
 /// Starts a worker, and returns its RPC address.
 async fn start_worker() -> rpcnet::Result<String> {
     // Otherwise the app would print its logs.
     let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
 
-    let app = App::from_vars([("RPCNET_LABEL", "greeter")])?.bind().await?;
+    let app = bind_greeter(App::from_vars([("RPCNET_TAGS", "zone=eu-1")])?).await?;
     let address = app.server().expect("a worker has a server").local_addr().to_string();
 
-    tokio::spawn(app.service(GreeterServer::new(GreeterService)).run_until(std::future::pending()));
+    tokio::spawn(app.run_until(std::future::pending()));
     Ok(address)
 }
 
@@ -41,6 +47,79 @@ async fn a_caller_needs_one_address() -> rpcnet::Result<()> {
     let greeter = GreeterClient::new(settings.connect().await?);
 
     assert_eq!(greeter.hello("world".to_owned()).await?, "Hello, world!");
+    Ok(())
+}
+
+// ANCHOR: options
+async fn greet(settings: AppBuilder) -> rpcnet::Result<String> {
+    let client = settings.balancing(LoadBalancing::LeastConnections).connect().await?;
+    let nearby = client.select("zone=eu-1")?.with(CallOptions::new().timeout(Duration::from_secs(30)));
+
+    Ok(GreeterClient::new(nearby).hello("world".to_owned()).await?)
+}
+// ANCHOR_END: options
+
+// ANCHOR: stale
+fn check_list(client: &ResilientClient) -> Result<(), String> {
+    match client.registry().staleness() {
+        Some(age) if age > Duration::from_secs(60) => Err(format!("no worker has sent its list for {age:?}")),
+        _ => Ok(()),
+    }
+}
+// ANCHOR_END: stale
+
+#[tokio::test]
+async fn a_caller_has_the_settings_of_a_member() -> rpcnet::Result<()> {
+    let vars = [("RPCNET_SEEDS", start_worker().await?)];
+
+    assert_eq!(greet(App::from_vars(vars.clone())?).await?, "Hello, world!");
+    Ok(check_list(&App::from_vars(vars)?.connect().await?)?)
+}
+
+#[tokio::test]
+async fn the_rules_for_the_list_are_valid() -> rpcnet::Result<()> {
+    crate::jobs::discard_logs();
+    let settings = App::from_vars([("RPCNET_LABEL", "greeter")])?;
+
+    // ANCHOR: restrict
+    let app = (settings.bind().await?)
+        .service(GreeterServer::new(GreeterService))
+        .allow("rpcnet/*", ["spiffe://prod/operators/*"])
+        .allow("rpcnet/feed", ["spiffe://prod/clients/*"]);
+    // ANCHOR_END: restrict
+    app.run_until(async {}).await?;
+    Ok(())
+}
+
+// ANCHOR: join
+async fn greet_as_member(settings: AppBuilder) -> rpcnet::Result<String> {
+    let app = settings.join().await?;
+    let greeting = GreeterClient::new(app.client()).hello("world".to_owned()).await;
+
+    app.node().leave().await; // otherwise the end of the program counts as a crash
+    Ok(greeting?)
+}
+// ANCHOR_END: join
+
+// ANCHOR: leader
+async fn is_leader(app: &App) -> rpcnet::Result<bool> {
+    let leader = app.node().try_leader("role=shop").await?; // fails without gossip
+    Ok(leader.is_some_and(|leader| leader.id == app.node().local_node_id()))
+}
+// ANCHOR_END: leader
+
+#[tokio::test]
+async fn a_member_calls_a_worker_and_an_app_without_gossip_has_no_leader() -> rpcnet::Result<()> {
+    crate::jobs::discard_logs();
+    let worker = App::from_vars([("RPCNET_LABEL", "greeter")])?.bind().await?;
+    let seed = worker.node().local_addr().to_string();
+    assert!(!is_leader(&worker).await?);
+
+    tokio::spawn(worker.service(GreeterServer::new(GreeterService)).run_until(std::future::pending()));
+    assert_eq!(greet_as_member(App::from_vars([("RPCNET_SEEDS", seed)])?).await?, "Hello, world!");
+
+    let without_gossip = App::from_vars([("RPCNET_WORKERS", "127.0.0.1:1")])?.join().await?;
+    assert!(is_leader(&without_gossip).await.is_err());
     Ok(())
 }
 

@@ -50,6 +50,7 @@ mod return_types;
 mod streams;
 mod tenants;
 mod testing;
+mod threats;
 mod tls;
 mod transports;
 mod tuning;

@@ -23,24 +23,24 @@ trait Videos {
     async fn folder(&self, ctx: Context) -> rpcnet::Result<String>;
 }
 
-#[rpc_trait]
-trait Storage {
-    #[rpc(read)]
-    async fn folder(&self, ctx: Context) -> rpcnet::Result<String>;
-}
-
 struct Library {
     storage: StorageClient<AnyChannel>,
 }
 
+// ANCHOR: nested
 impl Videos for Library {
     async fn folder(&self, ctx: Context) -> rpcnet::Result<String> {
-        // ANCHOR: nested
         let tenant = ctx.identity().ok_or("the call has no tenant")?;
-        let folder = self.storage.with(CallOptions::new().on_behalf_of(tenant)).folder().await?;
-        // ANCHOR_END: nested
-        Ok(folder)
+        Ok(self.storage.with(CallOptions::new().on_behalf_of(tenant)).folder().await?)
     }
+}
+// ANCHOR_END: nested
+
+// ANCHOR: handler
+#[rpc_trait]
+trait Storage {
+    #[rpc(read)]
+    async fn folder(&self, ctx: Context) -> rpcnet::Result<String>;
 }
 
 struct Disk;
@@ -50,6 +50,7 @@ impl Storage for Disk {
         Ok(format!("folder of {}", ctx.identity().ok_or("the call has no tenant")?))
     }
 }
+// ANCHOR_END: handler
 
 async fn start_gateway(settings: AppBuilder, tokens: [&'static str; 2]) -> rpcnet::Result<App> {
     let [acme_token, globex_token] = tokens;
@@ -125,7 +126,7 @@ impl TestCluster {
         Ok(gateway)
     }
 
-    fn settings(&self, name: &str) -> rpcnet::Result<AppBuilder> {
+    pub(crate) fn settings(&self, name: &str) -> rpcnet::Result<AppBuilder> {
         let issued = self.authority.issue([format!("spiffe://prod/{name}").as_str()])?;
         let folder = self.folder.path().join(name);
         fs::create_dir_all(&folder)?;
@@ -204,3 +205,15 @@ async fn each_tenant_has_its_own_rate() -> rpcnet::Result<()> {
     assert!(acme.folder().await.is_err());
     Ok(())
 }
+
+// ANCHOR: test
+#[tokio::test]
+async fn each_tenant_has_its_own_folder() -> rpcnet::Result<()> {
+    let storage = StorageClient::new(Server::builder().service(StorageServer::new(Disk)).in_process()?);
+    let acme = storage.with(CallOptions::new().on_behalf_of(&Identity::new("tenants/acme")));
+
+    assert_eq!(acme.folder().await?, "folder of tenants/acme");
+    assert!(storage.folder().await.is_err());
+    Ok(())
+}
+// ANCHOR_END: test
