@@ -1,7 +1,8 @@
 //! The second name of a request whose HTTP client a layer has replaced.
 //!
-//! The lookup of another worker passes no layer, so it has only the name that the HTTP port has given the client. The alias is in the
-//! same place as the record: in memory, or as an empty record in the store.
+//! The lookup of another worker passes no layer, so it has only the name that the HTTP port has given the client. The alias is in memory.
+//! With a store, it is also an empty record there, which survives a restart. Its window starts before the handler runs, so only the
+//! alias in memory lasts as long as the record.
 
 use std::{
     sync::Arc,
@@ -72,20 +73,31 @@ impl Alias {
 
         // A lookup writes its note before it reads the store, so at least one of the two finds the other.
         self.add_to_store(now, &**store).await?;
-        Ok(is_free(&mut cache.state.lock()))
+
+        let mut state = cache.state.lock();
+        let is_added = is_free(&mut state);
+        if is_added {
+            // Without room, the store still has it.
+            let _ = state.aliases.handle_query(now, self.as_note(now, record));
+        }
+        Ok(is_added)
     }
 
     fn add_in_memory(&self, now: Instant, record: RecordId, state: &mut CacheState) -> Result<bool, Status> {
-        let limits = self.cache.limits;
-        let expires_at = saturating_add(now, Handover::record_lifetime(limits.window, self.timeout));
-        let moved = Move { record, caller: self.owner, turn: 0, target: 0, expires_at, is_optional: false };
+        let note = self.as_note(now, record);
 
-        match state.aliases.handle_query(now, moved) {
-            Err(_) if limits.when_full != WhenFull::BestEffort => {
-                Err(statuses::no_room_for_alias(self.request_id))
-            }
-            _ => Ok(true),
+        let mut added = state.aliases.handle_query(now, note);
+        if added.is_err() && self.cache.limits.when_full == WhenFull::BestEffort {
+            state.aliases.make_room(&note);
+            added = state.aliases.handle_query(now, note);
         }
+        added.map(|()| true).map_err(|_| statuses::no_room_for_alias(self.request_id))
+    }
+
+    fn as_note(&self, now: Instant, record: RecordId) -> Move {
+        let expires_at =
+            saturating_add(now, Handover::record_lifetime(self.cache.limits.window, self.timeout));
+        Move { record, caller: self.owner, turn: 0, target: 0, expires_at, is_optional: false }
     }
 
     async fn add_to_store(&self, now: Instant, store: &dyn RecordStore) -> Result<(), Status> {
@@ -126,4 +138,46 @@ impl Alias {
 /// Returns the caller of an alias in a store. It must stay the same in all releases. Names in certificates contain no space.
 pub(super) fn stored_caller(client: Option<&Identity>) -> Identity {
     Identity::new(format!("alias of {}", client.map_or("", Identity::as_str)))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::{super::limits::CacheLimits, *};
+
+    /// Adds the aliases of four requests to a table for three. Returns for each whether it was added, and whether it still exists.
+    async fn add_aliases(when_full: WhenFull) -> Vec<(bool, bool)> {
+        let (start, client) = (Instant::now(), Identity::new("port"));
+        let limits = CacheLimits { entries_max: 3, caller_percent: 100, when_full, ..CacheLimits::default() };
+        let cache = IdempotencyCache::new(limits, None, start);
+
+        let mut added = Vec::new();
+        for number in 1..=4 {
+            let key = RequestKey {
+                caller: None,
+                method: MethodId::from_name("Shop/pay"),
+                request_id: Uuid::from_u128(number),
+            };
+            let alias = Box::new(Alias::new(&cache, key, Some(client.clone()), Duration::from_secs(10)));
+
+            let record = cache.secret().record_id(alias.key());
+            added.push((alias.try_add(start + Duration::from_secs(number as u64)).await.is_ok(), record));
+        }
+
+        let exists = |record| !cache.state.lock().aliases.reply(start, record, 0).targets.is_empty();
+        added.into_iter().map(|(is_added, record)| (is_added, exists(record))).collect()
+    }
+
+    #[tokio::test]
+    async fn no_request_runs_without_its_alias() {
+        assert_eq!(
+            add_aliases(WhenFull::BestEffort).await,
+            [(true, false), (true, true), (true, true), (true, true)]
+        );
+        assert_eq!(
+            add_aliases(WhenFull::Strict).await,
+            [(true, true), (true, true), (true, true), (false, false)]
+        );
+    }
 }

@@ -91,6 +91,19 @@ impl NoteTable {
         Ok(())
     }
 
+    /// Makes room for a note by removing the one that expires first: of its own caller, if that has used up its share. Only for
+    /// aliases, whose records are removed in the same way.
+    pub(super) fn make_room(&mut self, moved: &Move) {
+        let max = self.limits.entries_max;
+        let has_share =
+            self.counts.get(&moved.caller).is_none_or(|count| *count < self.limits.caller_share(max));
+
+        let mut records = self.by_expiry.iter().map(|(_, record)| *record);
+        if let Some(oldest) = records.find(|record| has_share || self.notes[record].caller == moved.caller) {
+            self.remove(oldest);
+        }
+    }
+
     /// Records that requests without a note here can have records on other servers until this time.
     pub(super) fn handle_missed(&mut self, until: Instant) {
         self.missed_until = self.missed_until.max(Some(until));

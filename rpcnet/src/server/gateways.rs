@@ -203,7 +203,10 @@ pub(super) fn hidden_record_error() -> Status {
 
 fn untrusted_error(node: Option<&Identity>) -> Status {
     let problem = match node {
-        Some(node) => format!("it does not trust {node}; add this identity to `ServerBuilder::trust_gateways`"),
+        Some(node) => format!(
+            "it does not trust {node}; if that is a worker of the same service, check that both are alive in `rpcnet members`; \
+             otherwise add this identity to `ServerBuilder::trust_gateways`"
+        ),
         None => "the sending node has no identity; give the nodes certificates with a URI or DNS name, or give the HTTP ports \
                  of all workers the same `bearer_tokens`, or use a shared store"
             .to_owned(),

@@ -308,13 +308,15 @@ async fn execute(
     execution.request.context.set_running_request(lease.running_request());
     lease.start_renewal();
 
+    let mut is_released = false;
     let run = async {
         confirm_admission(&route, &mut execution.request, &admission).await?;
         // Only now, so that a request which this server has refused can run at another port.
         if let Some(alias) = alias
             && !Box::pin(alias.try_add(Instant::now().into_std())).await?
         {
-            return Err(hidden_record_error());
+            is_released = true;
+            return Err(hidden_record_error().with_executed(Executed::No));
         }
         if lease.is_in_store() {
             // The store has woken this task, and the handler can block the only thread that polls sockets and timers.
@@ -336,7 +338,9 @@ async fn execute(
         _ => lease.rejected_status(status),
     });
     lease.finish(result.as_ref().map(StoredResponse::new)).await;
-    result
+
+    // It has left no record here, but may have run at another port.
+    if is_released { Err(hidden_record_error()) } else { result }
 }
 
 /// Waits for the response of a request that another call has started.
