@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::join_all;
 use rpcnet::private::{Handover, ServerRecords};
 
 use super::{Failure, Turn, name_of};
@@ -47,6 +48,12 @@ impl ResilientCall<'_> {
             && !turn.records.is_shared
             && node_of(&turn.records).is_some();
 
+        // One after the other, each silent address would add its wait.
+        let of_target = turn.records;
+        let all_members = ranking.iter().filter(|worker| asks_all_members && !Arc::ptr_eq(worker, target));
+        let mut reached =
+            join_all(all_members.map(|worker| self.reach(worker, Some(&of_target)))).await.into_iter();
+
         let mut search = Search::Start;
         let mut owners = Vec::new();
 
@@ -56,6 +63,8 @@ impl ResilientCall<'_> {
 
             let records = if is_target {
                 Some(turn.records)
+            } else if let Some(records) = reached.next() {
+                records.map_err(|status| (Arc::clone(worker), status))?
             } else {
                 ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
                 self.reach(worker, Some(&turn.records))
