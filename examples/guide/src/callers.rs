@@ -76,11 +76,8 @@ async fn a_caller_has_the_settings_of_a_member() -> rpcnet::Result<()> {
     Ok(check_list(&App::from_vars(vars)?.connect().await?)?)
 }
 
-#[tokio::test]
-async fn the_rules_for_the_list_are_valid() -> rpcnet::Result<()> {
-    crate::jobs::discard_logs();
-    let settings = App::from_vars([("RPCNET_LABEL", "greeter")])?;
-
+#[expect(dead_code, reason = "the tests of `rpcnet-app` check these rules with certificates")]
+async fn restrict_the_list(settings: AppBuilder) -> rpcnet::Result<()> {
     // ANCHOR: restrict
     let app = (settings.bind().await?)
         .service(GreeterServer::new(GreeterService))
