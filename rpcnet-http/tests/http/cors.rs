@@ -37,7 +37,9 @@ async fn scripts_can_read_responses_and_rejections() {
         ("POST /api/Files/upload", TOKEN, r#"{"text":"abc"}"#, 413),
     ] {
         let response = request(http, line, &[SHOP, JSON, header], body.as_bytes()).await;
-        response.assert(status, ALLOWED).assert(status, "expose-headers: rpcnet-executed,retry-after");
+        response
+            .assert(status, ALLOWED)
+            .assert(status, "expose-headers: rpcnet-executed,rpcnet-resume,retry-after");
     }
 }
 
