@@ -2,7 +2,9 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
+use quote::quote_spanned;
 use syn::parse_quote;
+use syn::spanned::Spanned;
 
 use super::{Expansion, argument_values, hygienic_ident, nested_tuple};
 use crate::{
@@ -193,12 +195,12 @@ impl Expansion<'_> {
         let pattern = nested_tuple(pattern.collect());
         let field = method.options.cursor.as_ref().and_then(names::parse_name).map(|field| quote!(.#field));
 
-        let ty = &argument.ty;
+        let (ty, cursor_type) = (&argument.ty, quote_spanned!(argument.ty.span()=> _));
         quote! {
             #private::Position {
                 argument: |#pattern| #ident,
                 cursor: |#item| #item #field,
-                rule: #private::position_rule::<#ty, _>(),
+                rule: #private::position_rule::<#ty, #cursor_type>(),
             }
         }
     }

@@ -17,7 +17,7 @@ use futures_core::Stream;
 use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use tracing::debug;
 
-pub use self::position::ResumePosition;
+pub use self::position::PartOfPosition;
 use self::{
     position::ReceivedItems,
     schedule::{IDLE_PROGRESS_TIME, ResumeSchedule, Step},

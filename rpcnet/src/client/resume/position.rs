@@ -4,35 +4,37 @@ use bytes::{Bytes, BytesMut};
 
 use crate::wire::Limits;
 
-/// The type of the parameter that `#[rpc(resume = "…")]` names.
+/// An item or a cursor that fits into `P`, the type of the parameter that `#[rpc(resume = "…")]` names.
+///
+/// If `P` implemented the trait, the compiler would infer the item from it, and report a mismatch in generated code.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot hold the position of this stream",
-    label = "expected `Option<{T}>` or `Vec<{T}>`",
+    message = "`{P}` cannot hold the position of this stream",
+    label = "expected `Option<{Self}>` or `Vec<{Self}>`",
     note = "`Option` gets the last item and `Vec` all items; with `#[rpc(cursor = \"field\")]`, they get this field of the items"
 )]
-pub trait ResumePosition<T> {
+pub trait PartOfPosition<P> {
     /// Whether the position consists of all items.
     const KEEPS_ALL: bool;
 
-    /// Moves the position behind `item`.
-    fn advance(&mut self, item: T);
+    /// Moves `position` behind `item`.
+    fn advance(position: &mut P, item: Self);
 }
 
 #[diagnostic::do_not_recommend]
-impl<T> ResumePosition<T> for Option<T> {
+impl<T> PartOfPosition<Option<T>> for T {
     const KEEPS_ALL: bool = false;
 
-    fn advance(&mut self, item: T) {
-        *self = Some(item);
+    fn advance(position: &mut Option<T>, item: T) {
+        *position = Some(item);
     }
 }
 
 #[diagnostic::do_not_recommend]
-impl<T> ResumePosition<T> for Vec<T> {
+impl<T> PartOfPosition<Vec<T>> for T {
     const KEEPS_ALL: bool = true;
 
-    fn advance(&mut self, item: T) {
-        self.push(item);
+    fn advance(position: &mut Vec<T>, item: T) {
+        position.push(item);
     }
 }
 
