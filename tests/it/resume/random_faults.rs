@@ -1,5 +1,7 @@
 //! Numbered items pass through random faults. `RPCNET_LONG_TESTS=1` runs 1000 seeds.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use fastrand::Rng;
 use rpcnet_cluster::testkit::for_each_seed;
 use tokio::task::JoinSet;
@@ -26,9 +28,9 @@ async fn run(seed: u64) {
     cluster.converged().await;
 
     let feed = FeedClient::new(ResilientClient::new(client_node.registry()));
-    let mut readers = JoinSet::new();
+    let (mut readers, losses) = (JoinSet::new(), Arc::<AtomicUsize>::default());
     for kind in 0..6 {
-        readers.spawn(read_stream(feed.clone(), kind % 3, random.fork()));
+        readers.spawn(read_stream(feed.clone(), kind % 3, Arc::clone(&losses), random.fork()));
     }
 
     for _ in 0..FAULT_COUNT {
@@ -36,7 +38,10 @@ async fn run(seed: u64) {
         let worker = workers.swap_remove(random.usize(..workers.len()));
         let duration = Duration::from_millis(random.u64(100..12_000));
 
-        let has_stopped = match random.u8(..5) {
+        let fault = random.u8(..5);
+        losses.fetch_add(usize::from(fault != 1), Ordering::Relaxed);
+
+        let has_stopped = match fault {
             0 => {
                 worker.kill();
                 true
@@ -51,7 +56,7 @@ async fn run(seed: u64) {
                 worker.resume();
                 false
             }
-            fault => {
+            _ => {
                 let others = workers.iter().filter(|_| fault == 3).chain([&client_node]);
                 cluster.partition(&[&worker], &Vec::from_iter(others));
                 sleep(duration).await;
@@ -75,8 +80,8 @@ async fn start_any_version(cluster: &TestCluster, label: &str, random: &mut Rng)
     cluster.node(label).serve(|server| server.service(newer::FeedServer::new(newer::Handler))).start().await
 }
 
-/// Reads a whole stream, with pauses.
-async fn read_stream(feed: FeedClient<ResilientClient>, kind: u8, mut random: Rng) {
+/// Reads a whole stream, with pauses. `losses` counts the faults other than drains.
+async fn read_stream(feed: FeedClient<ResilientClient>, kind: u8, losses: Arc<AtomicUsize>, mut random: Rng) {
     // A fast writer of large items fills the window of its stream.
     let plan = match random.u8(..4) {
         0 => Plan { count: 12, interval: Duration::ZERO, bytes: 80 << 10 },
@@ -93,8 +98,21 @@ async fn read_stream(feed: FeedClient<ResilientClient>, kind: u8, mut random: Rn
     };
 
     let mut received = Vec::new();
+    let mut losses_at_item = 0;
     while let Some(item) = items.next().await {
-        received.push(item.unwrap());
+        let losses = losses.load(Ordering::Relaxed);
+        match item {
+            Ok(item) => received.push(item),
+            // Three workers have failed before the next item, as if it crashed them. The first can have failed before the last item
+            // was read.
+            Err(status) if losses >= 3.max(losses_at_item + 2) => {
+                assert!(status.message().contains("times without a new item"), "{status}");
+                return assert_eq!(received, expected[..received.len()]);
+            }
+            Err(status) => panic!("{status}"),
+        }
+        losses_at_item = losses;
+
         if plan.interval.is_zero() || random.u8(..10) == 0 {
             sleep(Duration::from_millis(random.u64(..4000))).await;
         }
