@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::Read,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -33,6 +33,9 @@ pub(crate) const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// The number of workers that are asked for a method's schema at once. Usually the first one has it.
 const CONCURRENT_SCHEMAS_MAX: usize = 3;
+
+/// The time between two reads of the members while a resumable stream runs. A drain takes longer.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn arguments() -> [Arg; 7] {
     [
@@ -143,7 +146,7 @@ fn balanced_client(workers: &[Worker], cluster: &Cluster) -> ResilientClient {
     ResilientClient::new(WorkerRegistry::of_nodes(nodes, cluster.connector.transport()))
 }
 
-/// Reads the workers again before each call but the first. A resumable stream can outlive all workers of its start.
+/// Follows the workers of the cluster. A resumable stream can outlive all workers of its start, and all their addresses.
 #[derive(Clone)]
 pub(crate) struct CurrentWorkers {
     state: Arc<Mutex<(Cluster, Option<ResilientClient>)>>,
@@ -158,7 +161,22 @@ impl CurrentWorkers {
         on_report: Option<fn(&CallReport)>,
     ) -> Self {
         let state = Arc::new(Mutex::new((invocation.cluster.clone(), Some(first))));
+        tokio::spawn(Self::follow(Arc::downgrade(&state)));
         Self { state, arguments: invocation.arguments.clone(), on_report }
+    }
+
+    /// Learns of new workers while the old ones can still name them.
+    async fn follow(state: Weak<Mutex<(Cluster, Option<ResilientClient>)>>) {
+        loop {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            let Some(state) = state.upgrade() else { return };
+
+            // A silent node must not hold the lock.
+            let mut cluster = state.lock().await.0.clone();
+            if cluster.refresh().await.is_ok() {
+                state.lock().await.0 = cluster;
+            }
+        }
     }
 
     async fn client(&self, method: &str) -> rpcnet::Result<ResilientClient> {

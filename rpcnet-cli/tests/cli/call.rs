@@ -178,11 +178,13 @@ fn sends_metadata_beside_the_token() {
 #[test]
 fn resumes_a_stream_on_a_worker_that_has_joined_since_its_start() {
     let mut cluster = TestCluster::new();
-    let (_seed, first) = (cluster.start("shop", "worker"), cluster.start("first", "clock"));
+    let first = cluster.start("first", "clock");
     let call = Running::start(&mut cluster.command(&["call", "Ticks/follow"]));
     assert_eq!(call.wait_for_line(|_| true), r#"[0,"first"]"#);
 
+    // The command reads the members each second. After that, it needs no node that it knew at its start.
     let _second = cluster.start("second", "clock");
+    std::thread::sleep(std::time::Duration::from_secs(4));
     drop(first);
     for tick in 1.. {
         let line = call.wait_for_line(|_| true);
