@@ -336,6 +336,15 @@ class StreamRules(Scenario):
         node = self.node(page, *[respond(502, "<html>")] * 4, events(END, ACCEPTED))
         self.check([node], PAGES, {"items": ["a"], "error": "absent"})
 
+    def test_waits_while_a_gateway_has_no_worker_for_a_stream(self):
+        page = events('data: {"name":"a","endOffset":1}\n\n', ACCEPTED)
+        node = self.node(page, respond(504, '{"code":"deadline_exceeded","reason":"DeadlineExceeded"}'), events(END, ACCEPTED))
+        self.assertEqual(self.calls([node], [PAGES]), [{"items": ["a"]}])
+
+    def test_waits_for_a_version_that_reads_the_position(self):
+        first, rest = events("data: 2\n\n" + HANDOVER, ACCEPTED), events("data: 4\n\n" + END, ACCEPTED)
+        self.check([self.node(first, fail(400, "UndecodableArguments", "no"), rest)], TOKENS, {"items": [2, 4], "error": "absent"})
+
     def test_items_reset_the_attempts_of_a_stream(self):
         breaks = [events(f"data: {token}\n\n" + end, ACCEPTED) for token, end in enumerate(["", "", "", HANDOVER, END])]
         node = self.node(*breaks)

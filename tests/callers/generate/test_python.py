@@ -15,6 +15,7 @@ import urllib.parse
 import httpx
 import names
 from clients import rpcnet
+from clients.rpcnet import codec
 from clients.rpcnet.resume import CannotResume, Resumption
 from clients.samples import AsyncSamplesClient, SamplesClient
 from rules import ACCEPTED, END, ORDER, REFUSED, Rules, Scenario, StreamRules
@@ -74,7 +75,13 @@ class Blocking(Rules, StreamRules, unittest.TestCase):
     def test_a_position_that_is_null_is_not_sent(self):
         resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
         resumption.handle_item(b"null")
-        self.assertRaises(CannotResume, resumption.next_call)
+        self.assertRaises(CannotResume, resumption.next_call, codec.nullable(codec.text))
+
+    def test_a_position_omits_the_fields_of_a_newer_worker(self):
+        resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
+        resumption.handle_item(b'{"id":7,"shard":1}')
+        event = codec.record(dict, codec.Member("id", codec.integer))
+        self.assertEqual(resumption.next_call(event), ("after", b'{"after":{"id":7}}'))
 
     def test_works_in_a_forked_process(self):
         with SamplesClient(self.node(ok(None), ok(None), ok(None)).url, timeout=PATIENCE) as client:

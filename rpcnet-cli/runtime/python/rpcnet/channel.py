@@ -145,7 +145,7 @@ class BaseClient:
         try:
             delay = resumption.handle_break(error)
             while delay is not None:
-                call.headers[HEADER], call.body = resumption.next_call()
+                call.headers[HEADER], call.body = resumption.next_call(call.method.result)
                 await asyncio.sleep(min(delay, deadline - time.monotonic()))
 
                 if call.timeout:
@@ -159,7 +159,7 @@ class BaseClient:
                     return await self._respond(call, "text/event-stream")
                 except RpcError as failure:
                     error = failure
-                delay = resumption.handle_failed_call(error, time.monotonic())
+                delay = resumption.handle_failed_call(error, time.monotonic(), has_timeout=bool(call.timeout))
         except CannotResume as why:
             message = f"cannot resume the stream: {why}; last error: {error}"
             raise call.error(message, "cancelled", "StreamAborted", "yes") from error

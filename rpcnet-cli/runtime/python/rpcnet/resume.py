@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from .codec import to_json
+from .codec import Codec, Mismatch, to_json
 from .errors import RpcError
 
 HEADER = "rpcnet-resume"
@@ -21,7 +21,8 @@ _BREAKS_MAX = 20
 _WAIT_MAX = 30.0
 _DELAY_MIN = 0.02
 _DELAY_MAX = 1.0
-_UNAVAILABLE = {"ConnectFailed", "ConnectionLost", "Draining", "IncompatibleMethod", "NoWorkers", "UnknownMethod"}
+_UNAVAILABLE = {"ConnectFailed", "ConnectionLost", "Draining", "NoWorkers"}
+_OF_OTHER_VERSION = {"IncompatibleMethod", "UndecodableArguments", "UnknownMethod"}
 
 
 @dataclass(frozen=True)
@@ -77,11 +78,13 @@ class Resumption:
             raise CannotResume(f"it broke {self._breaks} times without a new item")
         return 0 if self._breaks == 1 else self._delay(self._breaks - 2)
 
-    def handle_failed_call(self, error: RpcError, now: float) -> float | None:
+    def handle_failed_call(self, error: RpcError, now: float, *, has_timeout: bool) -> float | None:
         """Like `handle_break`, for a call that has not continued the stream."""
         # A proxy without a node responds with 502 to 504.
         is_of_proxy = error.reason == "Unspecified" and error.status in (502, 503, 504)
-        if error.reason not in _UNAVAILABLE and not is_of_proxy:
+        # A gateway without workers waits for one, longer than the client waits for a response.
+        is_unanswered = error.reason == "DeadlineExceeded" and not has_timeout
+        if error.reason not in _UNAVAILABLE | _OF_OTHER_VERSION and not is_of_proxy and not is_unanswered:
             return None
 
         self._unavailable_since = min(self._unavailable_since, now)
@@ -90,7 +93,7 @@ class Resumption:
         self._waits += 1
         return self._delay(self._waits - 1)
 
-    def next_call(self) -> tuple[str, bytes]:
+    def next_call(self, items: Codec) -> tuple[str, bytes]:
         """Returns the header and the body of the next call."""
         resume = self._resume
         if self._size > _BYTES_MAX:
@@ -99,14 +102,20 @@ class Resumption:
             return START, self._body
 
         arguments = json.loads(self._body)
-        cursors = [self._cursor(json.loads(item)) for item in self._items]
+        cursors = [self._cursor(json.loads(item), items) for item in self._items]
         if not resume.keeps_all and cursors[-1] is None:
             raise CannotResume("its position is `null`, which would start it again")
 
         arguments[resume.argument] = arguments.get(resume.argument, []) + cursors if resume.keeps_all else cursors[-1]
         return resume.mark, to_json(arguments).encode()
 
-    def _cursor(self, item: Any) -> Any:
+    def _cursor(self, item: Any, codec: Codec) -> Any:
+        # An older worker would reject the fields that a newer one has added.
+        try:
+            item = codec.encode(codec.decode(item))
+        except Mismatch as cause:
+            raise CannotResume(f"cannot encode its position: {cause}") from cause
+
         name = self._resume.cursor
         if name is not None and name not in item:
             raise CannotResume(f"an item lacks the cursor {name!r}")

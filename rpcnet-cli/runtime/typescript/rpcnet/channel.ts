@@ -132,7 +132,7 @@ export class Channel {
     try {
       let delay = resumption.handleBreak(error);
       while (delay !== undefined) {
-        const [mark, body] = resumption.nextCall();
+        const [mark, body] = resumption.nextCall(call.method.result);
         call.headers.set(HEADER, mark);
         call.body = body;
         if (delay > 0) await firstWithin([], Math.min(delay, deadline - performance.now()), call.signal);
@@ -150,7 +150,7 @@ export class Channel {
           if (!(failure instanceof RpcError)) throw failure;
           error = failure;
         }
-        delay = resumption.handleFailedCall(error, performance.now());
+        delay = resumption.handleFailedCall(error, performance.now(), Boolean(call.timeoutMs));
       }
     } catch (why) {
       if (!(why instanceof CannotResume)) throw why;

@@ -1,5 +1,6 @@
 // Decides whether a broken stream is resumed, and with which arguments. Contains no I/O.
 
+import type { Codec } from "./codec.js";
 import type { RpcError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 
@@ -15,7 +16,8 @@ const BREAKS_MAX = 20;
 const WAIT_MAX = 30_000;
 const DELAY_MIN = 20;
 const DELAY_MAX = 1000;
-const UNAVAILABLE = ["ConnectFailed", "ConnectionLost", "Draining", "IncompatibleMethod", "NoWorkers", "UnknownMethod"];
+const UNAVAILABLE = ["ConnectFailed", "ConnectionLost", "Draining", "NoWorkers"];
+const OF_OTHER_VERSION = ["IncompatibleMethod", "UndecodableArguments", "UnknownMethod"];
 
 /** The `#[rpc(resume)]` of a method, with the names in JSON. */
 export interface Resume {
@@ -80,10 +82,12 @@ export class Resumption {
   }
 
   /** Like `handleBreak`, for a call that has not continued the stream. */
-  handleFailedCall({ reason, status }: RpcError, now: number): number | undefined {
+  handleFailedCall({ reason, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
     // A proxy without a node responds with 502 to 504.
     const isOfProxy = reason === "Unspecified" && [502, 503, 504].includes(status ?? 0);
-    if (!UNAVAILABLE.includes(reason) && !isOfProxy) return undefined;
+    // A gateway without workers waits for one, longer than the client waits for a response.
+    const isUnanswered = reason === "DeadlineExceeded" && !hasTimeout;
+    if (![...UNAVAILABLE, ...OF_OTHER_VERSION].includes(reason) && !isOfProxy && !isUnanswered) return undefined;
 
     this.#unavailableSince = Math.min(this.#unavailableSince, now);
     if (now - this.#unavailableSince >= WAIT_MAX) {
@@ -93,20 +97,28 @@ export class Resumption {
   }
 
   /** Returns the header and the body of the next call. */
-  nextCall(): [string, string] {
+  nextCall(items: Codec): [string, string] {
     const { mark, argument, keepsAll } = this.#resume;
     if (this.#length > LENGTH_MAX) throw new CannotResume(`its items have more than ${LENGTH_MAX} characters`);
     if (this.#items.length === 0) return [START, this.#body];
 
     const given = new Map(Object.entries(Object(parse(this.#body))));
-    const cursors = this.#items.map((item) => this.#cursor(parse(item)));
+    const cursors = this.#items.map((item) => this.#cursor(parse(item), items));
     if (!keepsAll && cursors[0] === null) throw new CannotResume("its position is `null`, which would start it again");
 
     given.set(argument, keepsAll ? ((given.get(argument) ?? []) as unknown[]).concat(cursors) : cursors[0]);
     return [mark, stringify(Object.fromEntries(given))];
   }
 
-  #cursor(item: unknown): unknown {
+  #cursor(received: unknown, codec: Codec): unknown {
+    // An older worker would reject the fields that a newer one has added.
+    let item: unknown;
+    try {
+      item = codec.encode(codec.decode(received));
+    } catch (cause) {
+      throw new CannotResume(`cannot encode its position: ${cause}`);
+    }
+
     const name = this.#resume.cursor;
     if (name === undefined) return item;
 
