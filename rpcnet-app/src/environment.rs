@@ -141,7 +141,10 @@ impl Variables {
     /// Rejects a secret here, because the errors of the ports and of the node quote an invalid address.
     fn addresses(&mut self, name: &'static str) -> Result<Option<String>, StartError> {
         match self.text(name)? {
-            Some(text) if may_be_secret(&text) => Err(invalid(name, &text, HOST_AND_PORT)),
+            Some(text) if may_be_secret(&text) => {
+                let is_gossip = matches!(name, "RPCNET_GOSSIP_ADDRESS" | "RPCNET_SEEDS");
+                Err(invalid(name, &text, if is_gossip { HOST_AND_PORT } else { "a host and a port" }))
+            }
             text => Ok(text),
         }
     }

@@ -116,7 +116,7 @@ fn node_hint(error: &JoinError) -> &'static str {
         }
         JoinError::PlaintextNotAllowed { .. } => SECURITY_HINT,
         JoinError::NoGossipKey => {
-            "; to call workers, use `connect`; to be a member, set RPCNET_SECURITY to the file of a worker or client"
+            "; set RPCNET_SECURITY to the file of a worker, or of a client for `join`; to only call workers, use `connect`"
         }
         JoinError::WildcardAddr { .. } => " (see RPCNET_REACHABLE_AT)",
         JoinError::InvalidSeed { .. } => " (see RPCNET_SEEDS)",

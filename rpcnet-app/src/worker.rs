@@ -102,7 +102,7 @@ impl Worker {
         info!(
             services = ?server.service_names(),
             rpc = %server.local_addr(),
-            gossip = %node.local_addr(),
+            gossip = %if node.has_gossip() { node.local_addr().to_string() } else { "off".to_owned() },
             http = %http.local_addr(),
             "worker is ready"
         );

@@ -284,8 +284,9 @@ async fn open(seed: &Address, connector: &Connector) -> Result<(Channel, Result<
             ));
         }
         Err(error) if is_unknown_method(&error) => format!(
-            "the server at {seed} does not serve its members: it is in no cluster, runs an earlier release of RpcNet, or does not call \
-             `ClusterMembership::serve_status`\nUse the gossip address of an upgraded node."
+            "the server at {seed} does not serve its members: it is in no cluster, has no gossip, runs an earlier release of RpcNet, or \
+             does not call `ClusterMembership::serve_status`\nUse the gossip address of an upgraded node. Workers without gossip \
+             have no members, but `call` and `describe` work with their RPC addresses."
         ),
         Err(error) if is_denied(&error) => error.to_string(),
         Err(error) => return Err(error.to_string()),

@@ -84,6 +84,11 @@ fn rate_limit() -> AuthorizeLayer {
     let rested_at = Mutex::new(HashMap::<Option<Identity>, Instant>::new());
 
     AuthorizeLayer::new(move |request| {
+        // RpcNet's own methods, such as the list of workers, use no quota.
+        if request.method().starts_with("rpcnet/") {
+            return Ok(());
+        }
+
         let (now, mut rested_at) = (Instant::now(), rested_at.lock().expect("no call panics here"));
         if rested_at.len() == rested_at.capacity() {
             rested_at.retain(|_, time| *time > now);
@@ -203,6 +208,24 @@ async fn each_tenant_has_its_own_rate() -> rpcnet::Result<()> {
     tokio::time::sleep(error.status().and_then(Status::retry_after).ok_or("no delay")?).await;
     acme.folder().await?;
     assert!(acme.folder().await.is_err());
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_list_of_workers_uses_no_quota() -> rpcnet::Result<()> {
+    discard_logs();
+    let settings = App::from_vars([("RPCNET_SEEDS", "")])?.with_server(|server| server.layer(rate_limit()));
+    let worker = settings.bind().await?.service(StorageServer::new(Disk));
+    let address = worker.server().ok_or("no server")?.local_addr().to_string();
+    tokio::spawn(worker.run_until(pending()));
+
+    let client = App::from_vars([("RPCNET_SEEDS", &address)])?.connect().await?;
+    assert_eq!(client.registry().worker_count(), 1);
+
+    let channel = rpcnet::Channel::builder(&address).connect().await?;
+    for _ in 0..30 {
+        rpcnet::CallInvoker::call(&channel, "rpcnet/members", b"null".to_vec()).await?;
+    }
     Ok(())
 }
 

@@ -24,6 +24,8 @@ async fn an_invalid_value_is_an_error_that_names_the_variable_and_the_cause() {
         ("RPCNET_GOSSIP_ADDRESS", "7946", "a host and a port"),
         ("RPCNET_RPC_ADDRESS", "127.0.0.1", "port"),
         ("RPCNET_HTTP_ADDRESS", "127.0.0.1:99999", "port"),
+        ("RPCNET_HTTP_ADDRESS", "9090", "`127.0.0.1:9090`"),
+        ("RPCNET_SECURITY", ".", "`security.toml`"),
         ("RPCNET_REACHABLE_AT", "127.0.0.1:7946", "without a port"),
         ("RPCNET_LABEL", &"x".repeat(65), "65 bytes"),
         ("RPCNET_TAGS", "role:shop", "got `role:shop`"),

@@ -229,8 +229,12 @@ fn the_steps_in_the_book_lock_out_a_stolen_folder() {
     assert_eq!([thief(&worker.gossip), thief(&worker.rpc)], [2, 2]);
 
     // A thief can also get the new root, which is public.
-    shell("cp secrets/ca.crt stolen");
+    shell(page.split("```bash\n").nth(1).unwrap().lines().next().unwrap());
     assert_eq!([thief(&worker.gossip), thief(&worker.rpc)], [2, 2]);
+
+    let arguments = ["call", "Orders/worker", "--security", "stolen/security.toml", "--seeds", &worker.rpc];
+    Output::of(rpcnet(&arguments).current_dir(&home))
+        .expect(2, &["the peer does not trust the issuer of the local certificate"]);
 }
 
 #[test]

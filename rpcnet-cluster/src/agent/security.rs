@@ -200,6 +200,11 @@ impl Security {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
         let read = |cause| SecurityError::Read { path: text::redact_path(path), cause };
+        if path.is_dir() {
+            let problem = "it is a folder; use the path of the file `security.toml` in it";
+            return Err(read(io::Error::new(io::ErrorKind::IsADirectory, problem)));
+        }
+
         let text = text::read(path).map_err(read)?;
         let file = SecurityFile::parse(path, &text)?;
         let resolve = |relative: &Path| path.parent().unwrap_or(Path::new("")).join(relative);

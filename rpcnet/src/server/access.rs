@@ -109,8 +109,9 @@ pub(crate) fn check_access(
     if allowed.iter().any(|pattern| pattern.matches(caller)) {
         return Ok(());
     }
-    let message =
-        format!("{caller} may not call {method}: allow it on the server with `ServerBuilder::allow`");
+    let message = format!(
+        "{caller} may not call {method}: allow it on the server with `App::allow` or `ServerBuilder::allow`"
+    );
     Err(Status::new(Reason::PermissionDenied, Executed::No, message))
 }
 

@@ -185,6 +185,7 @@ fn find_problem(text: &str) -> Option<(&'static str, String)> {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !text.ends_with(']') => (host, port),
         _ if text.is_empty() => return Some(("it is empty", with_port("127.0.0.1"))),
+        _ if text.parse::<u16>().is_ok() => return Some(("it has no host", format!("127.0.0.1:{text}"))),
         _ => return Some(("it has no port", with_port(text))),
     };
     if host.is_empty() {

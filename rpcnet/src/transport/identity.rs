@@ -66,8 +66,8 @@ enum PatternKind {
 /// The error for text that is not a valid [`IdentityPattern`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{pattern}` is not a valid identity pattern: use `*` alone, at the end of a URI with a host (`spiffe://prod/*`), or at the \
-     start of a domain (`*.internal`)"
+    "`{pattern}` is not a valid identity pattern: use an exact name, `*` alone, `*` after a slash (`spiffe://prod/*`, \
+     `tenants/*`), or `*` at the start of a domain (`*.internal`)"
 )]
 pub struct InvalidIdentityPattern {
     pattern: String,

@@ -65,7 +65,9 @@ impl FeedAccess {
         let channel = Channel::builder(&node.address).transport(transport).connect_lazy();
         let feed = RegistryFeedClient::new(channel).with(CallOptions::new().metadata(metadata));
         let stream = feed.follow().await.map_err(|error| {
-            Status::new(error.reason().unwrap_or(Reason::ConnectFailed), Executed::No, error.to_string())
+            let message =
+                error.status().map_or_else(|| error.to_string(), |status| status.message().to_owned());
+            Status::new(error.reason().unwrap_or(Reason::ConnectFailed), Executed::No, message)
         })?;
         Ok((feed, stream))
     }

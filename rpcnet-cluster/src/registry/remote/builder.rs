@@ -161,7 +161,7 @@ fn advice_for_rejection(error: &Status) -> Option<&'static str> {
     match error.reason() {
         Reason::UnknownMethod => Some(
             "It serves no list of workers: it runs RpcNet 0.2.1 or earlier, has no gossip, is no `App`, or is a gossip port. Use \
-             the RPC address of an upgraded worker, or join the cluster",
+             the RPC address of an upgraded worker, or join the cluster. For workers without gossip, set RPCNET_WORKERS instead",
         ),
         Reason::PermissionDenied | Reason::Unauthenticated => {
             Some("An `App` shows its list to the callers that may call `rpcnet/feed`")
@@ -173,9 +173,20 @@ fn advice_for_rejection(error: &Status) -> Option<&'static str> {
     }
 }
 
+/// Returns the fix for an error that can end by itself.
+fn advice_for_failure(error: &Status) -> &'static str {
+    if error.message().contains("has not joined its cluster") {
+        "The worker runs, but has reached none of its own seeds. Start one of them, or use the address of another worker"
+    } else if error.message().contains("does not speak the RpcNet protocol") {
+        "If the worker uses TLS, the caller needs a security file too. It must be the RPC address of a running worker"
+    } else {
+        "It must be the RPC address of a running worker"
+    }
+}
+
 fn connect_error(errors: &BTreeMap<String, Status>) -> Status {
     let describe = |(address, error): (&String, &Status)| {
-        let advice = advice_for_rejection(error).unwrap_or("It must be the RPC address of a running worker");
+        let advice = advice_for_rejection(error).unwrap_or_else(|| advice_for_failure(error));
         format!("cannot get the list of workers from {address}: {}. {advice}", error.message())
     };
 
