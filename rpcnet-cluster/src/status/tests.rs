@@ -28,6 +28,21 @@ fn kinds(evidence: &Evidence) -> Vec<&'static str> {
     diagnose(evidence).iter().map(|problem| problem.kind).collect()
 }
 
+#[tokio::test]
+async fn a_gateway_counts_as_a_client_of_the_methods_that_it_calls_for_others() {
+    let server = rpcnet::Server::builder().register("echo", |bytes| async move { Ok(bytes) });
+    let server = server.allow("*", ["tenants/*"]).allow_on_behalf(["gateway"]);
+    let server = server.bind("127.0.0.1:0").await.unwrap();
+    let handle = server.handle();
+    tokio::spawn(server.serve());
+    while !handle.is_serving() {
+        tokio::task::yield_now().await;
+    }
+
+    let clients = ["tenants/*", "gateway"].map(str::to_owned).to_vec();
+    assert_eq!(ServerStatus::of(&handle).methods["echo"], Some(clients));
+}
+
 #[test]
 fn a_summary_has_only_the_calls_between_two_readings() {
     let earlier = counts(&[("OK", &[1_000])]);

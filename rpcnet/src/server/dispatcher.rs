@@ -63,7 +63,7 @@ pub(crate) struct RequestDispatcher {
 
 impl RequestDispatcher {
     pub(crate) fn new(router: Router, settings: ServerSettings, started_at: std::time::Instant) -> Arc<Self> {
-        router.resolve_access_rules();
+        router.resolve_access_rules(settings.gateways.on_behalf.as_deref().unwrap_or_default());
         settings.admission().add_methods(&router);
 
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
