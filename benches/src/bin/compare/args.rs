@@ -46,7 +46,8 @@ pub(crate) enum Command {
         #[arg(value_parser = Workload::from_name)]
         workload: Workload,
         framework: Framework,
-        address: SocketAddr,
+        #[arg(required = true)]
+        servers: Vec<SocketAddr>,
     },
 }
 
@@ -82,12 +83,32 @@ pub(crate) struct Args {
     #[arg(long, value_name = "POINTS", action = ArgAction::Set, value_delimiter = ',')]
     #[arg(value_parser = Point::parse)]
     points: Vec<Point>,
+    /// The settings of glibc's allocator in all measured processes
+    #[arg(long, default_value = "keep")]
+    pub(crate) malloc: Malloc,
     /// A file to write the echo table to as CSV, in addition to the standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) table: Option<PathBuf>,
     /// A file for the data of a plot: calls per second by number of callers
     #[arg(long, value_name = "FILE")]
     pub(crate) plot: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Malloc {
+    /// Keep freed memory, so that no system pays for page faults
+    Keep,
+    /// The defaults, with which a system is faster if it raises the trim threshold, as RpcNet does
+    Default,
+}
+
+impl Malloc {
+    pub(crate) fn variables(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Keep => &[("MALLOC_TRIM_THRESHOLD_", "268435456"), ("MALLOC_MMAP_THRESHOLD_", "33554432")],
+            Self::Default => &[],
+        }
+    }
 }
 
 const DEFAULT_POINTS: [(usize, usize); 6] =

@@ -75,6 +75,38 @@ pub(crate) async fn drive<C: Caller>(
     Ok(LoadResult { elapsed, latencies: all })
 }
 
+/// Starts a call each millisecond. The callers take turns, so a slow call delays the next one only after a turn of all callers.
+pub(crate) async fn drive_paced<C: Caller>(
+    callers: &mut Vec<C>,
+    length: Duration,
+) -> Result<LoadResult, BoxError> {
+    let (start, turn) = (Instant::now(), Duration::from_millis(callers.len() as u64));
+    let mut tasks = JoinSet::new();
+
+    for (number, mut caller) in (0..).zip(callers.drain(..)) {
+        tasks.spawn(async move {
+            let (mut due, mut latencies) = (start + Duration::from_millis(number), Vec::new());
+            while due < start + length {
+                tokio::time::sleep_until(due.into()).await;
+                let sent_at = Instant::now();
+                caller.call(&Bytes::new()).await?;
+
+                latencies.push(u64::try_from(sent_at.elapsed().as_nanos())?);
+                due += turn;
+            }
+            Ok::<_, BoxError>((caller, latencies))
+        });
+    }
+
+    let mut all = new_histogram()?;
+    while let Some(result) = tasks.join_next().await {
+        let (caller, latencies) = result??;
+        latencies.into_iter().for_each(|nanos| all.saturating_record(nanos));
+        callers.push(caller);
+    }
+    Ok(LoadResult { elapsed: start.elapsed(), latencies: all })
+}
+
 async fn call_until_stopped<C: Caller>(
     mut caller: C,
     payload: Bytes,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p rpcnet-bench --features peers -- compare [rounds=5] [millis=1000] [workloads=waiting,lines20-newer]
-//!     [systems=mux,rpcnet] [points=64x512,1024x64] [table=FILE] [plot=FILE]
+//!     [systems=mux,rpcnet] [points=64x512,1024x64] [malloc=default] [table=FILE] [plot=FILE]
 //! ```
 //!
 //! `workloads` selects rows of the main table, `systems` and `points` rows of the echo table. A point is the payload size in bytes
@@ -36,7 +36,7 @@ use std::{collections::BTreeSet, error::Error};
 use self::{
     args::{Args, Command, Point},
     net::Certificates,
-    process::{ProcessPair, Role},
+    process::{ProcessGroup, Role},
     report::Report,
 };
 
@@ -49,10 +49,8 @@ fn main() -> Result<(), BoxError> {
         Command::Workers(args) => workers::run(&args),
         Command::Serve { subject, certificates } => subject.run(Role::Server, &certificates),
         Command::Call { subject, certificates, address } => subject.run(Role::Client(address), &certificates),
-        Command::ServeWorkload { workload, framework } => services::run(workload, framework, Role::Server),
-        Command::CallWorkload { workload, framework, address } => {
-            services::run(workload, framework, Role::Client(address))
-        }
+        Command::ServeWorkload { workload, framework } => services::run(workload, framework, Vec::new()),
+        Command::CallWorkload { workload, framework, servers } => services::run(workload, framework, servers),
     }
 }
 
@@ -83,7 +81,7 @@ fn compare_echoes(args: &Args) -> Result<Report, BoxError> {
     let mut pairs = Vec::new();
     for subject in args.subjects() {
         let words = [subject.to_string(), folder.to_owned()];
-        pairs.push((*subject, ProcessPair::start(["serve", "call"], &words, Ok)?));
+        pairs.push((*subject, ProcessGroup::start(["serve", "call"], &words, 1, args.malloc, Ok)?));
     }
 
     let mut report = Report::default();

@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 
 use crate::{
     BoxError,
-    args::Point,
+    args::{Malloc, Point},
     load::{self, Caller, LoadResult},
 };
 
@@ -48,13 +48,16 @@ pub(crate) enum Role {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Measurement {
     pub(crate) calls_per_second: f64,
-    /// The processor time of both processes per call, in microseconds.
+    /// The processor time of all processes per call, in microseconds.
     pub(crate) cpu_per_call: f64,
     /// The 50th, 99th and 99.9th percentile of the latency, in microseconds.
     pub(crate) latencies: [f64; 3],
     /// The growth of the server's memory since its start, per caller.
     pub(crate) bytes_per_caller: f64,
 }
+
+/// The default level of an `App`, without its events about starts and stops.
+const LOG_FILTER: &str = "info,rpcnet_app=error,rpcnet_cluster::agent=error,rpcnet_http=error";
 
 const QUANTILES: [f64; 3] = [0.5, 0.99, 0.999];
 
@@ -119,43 +122,64 @@ fn resident_bytes() -> Result<u64, BoxError> {
     Ok(kib.trim().parse::<u64>()? << 10)
 }
 
-/// The two processes of a system, controlled by the main process.
-pub(crate) struct ProcessPair {
+/// The client and the servers of a system, controlled by the main process.
+pub(crate) struct ProcessGroup {
     client: BenchProcess,
-    server: BenchProcess,
-    /// The server's resident memory after its start.
+    servers: Vec<BenchProcess>,
+    /// The resident memory of the servers after their start.
     initial_resident_bytes: f64,
 }
 
-/// The resource usage of a server process.
+/// The resource usage of server processes.
+#[derive(Default)]
 struct ResourceUsage {
     cpu_nanos: f64,
     resident_bytes: f64,
 }
 
-impl ProcessPair {
-    /// Starts the server and the client, each with its subcommand and `words`. `route` gets the address of the server, and
-    /// returns the one for the client.
+impl ResourceUsage {
+    fn of(servers: &mut [BenchProcess]) -> Result<Self, BoxError> {
+        servers.iter_mut().try_fold(Self::default(), |sum, server| {
+            let usage = server.resource_usage()?;
+            Ok(Self {
+                cpu_nanos: sum.cpu_nanos + usage.cpu_nanos,
+                resident_bytes: sum.resident_bytes + usage.resident_bytes,
+            })
+        })
+    }
+}
+
+impl ProcessGroup {
+    /// Starts the servers and the client, each with its subcommand and `words`. `route` gets the address of a server, and returns
+    /// the one for the client. The later processes have the earlier servers as their seeds.
     pub(crate) fn start(
         [serve, call]: [&str; 2],
         [first, second]: &[String; 2],
-        route: impl FnOnce(SocketAddr) -> std::io::Result<SocketAddr>,
+        server_count: usize,
+        malloc: Malloc,
+        route: impl Fn(SocketAddr) -> std::io::Result<SocketAddr>,
     ) -> Result<Self, BoxError> {
-        let mut server = BenchProcess::start(&[serve, first, second])?;
-        let address = route(server.read_line()?.parse()?)?;
-        let initial_resident_bytes = server.resource_usage()?.resident_bytes;
+        let (mut servers, mut addresses) = (Vec::new(), Vec::new());
+        for _ in 0..server_count {
+            let mut server = BenchProcess::start(&[serve, first, second], &addresses, malloc)?;
+            addresses.push(route(server.read_line()?.parse()?)?.to_string());
+            servers.push(server);
+        }
+        let initial_resident_bytes = ResourceUsage::of(&mut servers)?.resident_bytes;
 
-        let client = BenchProcess::start(&[call, first, second, &address.to_string()])?;
-        Ok(Self { client, server, initial_resident_bytes })
+        let mut words = vec![call, first, second];
+        words.extend(addresses.iter().map(String::as_str));
+        let client = BenchProcess::start(&words, &addresses, malloc)?;
+        Ok(Self { client, servers, initial_resident_bytes })
     }
 
     pub(crate) fn measure(&mut self, point: Point, length: Duration) -> Result<Measurement, BoxError> {
         self.client.send_line(format_args!("{} {} {}", point.bytes, point.callers, length.as_millis()))?;
         self.client.read_line()?;
-        let before = self.server.resource_usage()?;
+        let before = ResourceUsage::of(&mut self.servers)?;
         self.client.send_line(format_args!("go"))?;
         let response = self.client.read_line()?;
-        let server_cpu = self.server.resource_usage()?.cpu_nanos - before.cpu_nanos;
+        let server_cpu = ResourceUsage::of(&mut self.servers)?.cpu_nanos - before.cpu_nanos;
         let numbers = response.split(' ').map(str::parse).collect::<Result<Vec<f64>, _>>()?;
         let [calls, nanos, cpu, p50, p99, p999] = numbers[..] else {
             return Err(format!("unexpected output of the client: {response}").into());
@@ -178,10 +202,12 @@ struct BenchProcess {
 }
 
 impl BenchProcess {
-    fn start(words: &[&str]) -> Result<Self, BoxError> {
-        let program = std::env::current_exe()?;
-        let mut process =
-            Command::new(program).args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    fn start(words: &[&str], seeds: &[String], malloc: Malloc) -> Result<Self, BoxError> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(words).envs(malloc.variables().iter().copied());
+        command.env("RPCNET_SEEDS", seeds.join(",")).env("RUST_LOG", LOG_FILTER);
+
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = process.stdout.take().ok_or("the process has no standard output")?;
         Ok(Self { input: process.stdin.take(), process, output: BufReader::new(output).lines() })
     }

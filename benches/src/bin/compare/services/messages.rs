@@ -1,5 +1,7 @@
 //! The messages and the work of the handlers, which are the same in all frameworks.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -48,6 +50,8 @@ pub(crate) enum Content {
     Floats,
     /// 1 MiB of `Bytes`.
     Blob,
+    /// 3 MiB of `Bytes`.
+    LargeBlob,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize, prost::Message)]
@@ -67,9 +71,23 @@ impl Message {
             Content::Lines(count) => message.lines = (0..count).map(Line::new).collect(),
             Content::Floats => message.floats = (0..1536u16).map(|at| f32::from(at).sin()).collect(),
             Content::Blob => message.blob = noise(1 << 20),
+            Content::LargeBlob => message.blob = noise(3 << 20),
         }
         message
     }
+}
+
+/// The number of items in a stream of 16 MiB.
+pub(crate) const FILE_ITEMS: usize = 256;
+
+/// Blocks the thread of a handler.
+pub(crate) fn block() {
+    std::thread::sleep(Duration::from_millis(20));
+}
+
+/// Waits between two blocking calls, so that there are four per second.
+pub(crate) async fn pause() {
+    tokio::time::sleep(Duration::from_millis(230)).await;
 }
 
 /// Returns an item of a stream.

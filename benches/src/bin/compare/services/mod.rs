@@ -2,7 +2,7 @@
 //!
 //! Each measurement gets new processes, so that it does not depend on the memory that earlier ones left behind.
 
-mod delay;
+mod link;
 mod messages;
 pub(crate) mod report;
 mod rpc;
@@ -12,7 +12,9 @@ mod tarpc;
 mod tonic;
 pub(crate) mod workload;
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+
+use bytes::Bytes;
 
 use self::{
     report::Report,
@@ -21,7 +23,8 @@ use self::{
 use crate::{
     BoxError,
     args::{Args, Point},
-    process::{self, Measurement, ProcessPair, Role},
+    load::{self, Caller, LoadResult},
+    process::{self, Measurement, ProcessGroup, Role},
 };
 
 /// Measures the workloads. The frameworks alternate within each round.
@@ -39,23 +42,47 @@ pub(crate) fn compare(workloads: &[Workload], args: &Args) -> Result<Report, Box
 
 fn measure(workload: Workload, framework: Framework, args: &Args) -> Result<Measurement, BoxError> {
     let words = [workload.to_string(), framework.to_string()];
-    let route = |server: SocketAddr| match workload.pattern {
-        Pattern::Stream { round_trip } => delay::start(server, round_trip / 2),
-        _ => Ok(server),
-    };
-    let mut pair = ProcessPair::start(["serve-workload", "call-workload"], &words, route)?;
+    let route = |server: SocketAddr| workload.pattern.link().map_or(Ok(server), |link| link.start(server));
+    let commands = ["serve-workload", "call-workload"];
+    let mut group = ProcessGroup::start(commands, &words, workload.servers(), args.malloc, route)?;
 
-    // The callers bring their own messages.
-    pair.measure(Point { bytes: 0, callers: workload.pattern.callers() }, args.duration)
+    // A percentile needs more calls than a rate. The callers bring their own messages.
+    let length = if workload.pattern.is_paced() { args.duration * 4 } else { args.duration };
+    group.measure(Point { bytes: 0, callers: workload.pattern.callers() }, length)
 }
 
-/// Runs one of the two processes until its standard input is closed.
-pub(crate) fn run(workload: Workload, framework: Framework, role: Role) -> Result<(), BoxError> {
+/// Runs a client of `servers`, or without them a server, until its standard input is closed.
+pub(crate) fn run(
+    workload: Workload,
+    framework: Framework,
+    servers: Vec<SocketAddr>,
+) -> Result<(), BoxError> {
+    let role = servers.first().map_or(Role::Server, |first| Role::Client(*first));
+
     match framework {
+        Framework::RpcNet if workload.is_cluster => process::run(rpc::RpcNetApp(workload), role),
         Framework::RpcNet => process::run(rpc::RpcNet(workload), role),
         #[cfg(feature = "peers")]
-        Framework::Tarpc => process::run(tarpc::Tarpc(workload.pattern), role),
+        Framework::Tarpc => process::run(tarpc::Tarpc(workload.pattern, servers), role),
         #[cfg(feature = "peers")]
-        Framework::Tonic => process::run(tonic::Tonic(workload.pattern), role),
+        Framework::Tonic => process::run(tonic::Tonic(workload.pattern, servers), role),
     }
+}
+
+/// Lets the callers make the calls of a pattern for `length`. Where it has a disturbance, the first caller makes that.
+async fn drive<C: Caller>(
+    pattern: Pattern,
+    callers: &mut Vec<C>,
+    length: Duration,
+) -> Result<LoadResult, BoxError> {
+    if !pattern.is_paced() {
+        return load::drive(callers, &Bytes::new(), length).await;
+    }
+
+    let mut disturber = vec![callers.remove(0)];
+    let payload = Bytes::new();
+    let (_, result) =
+        tokio::try_join!(load::drive(&mut disturber, &payload, length), load::drive_paced(callers, length))?;
+    callers.splice(..0, disturber);
+    Ok(result)
 }

@@ -39,26 +39,31 @@ impl Report {
         self.measurements.get(&(workload, framework)).into_iter().flatten()
     }
 
-    /// Returns RpcNet's calls per second relative to those of `peer` in the same round.
+    /// Returns RpcNet's calls per second relative to those of `peer` in the same round. For a fixed rate, returns the p99 of `peer`
+    /// relative to that of RpcNet.
     fn ratio(&self, workload: Workload, peer: Framework) -> Option<Spread> {
         let rounds =
             self.rounds(workload, Framework::RpcNet).zip(self.rounds(workload.for_peer(peer)?, peer));
-        Some(Spread::of(rounds.map(|(own, other)| own.calls_per_second / other.calls_per_second)))
+        Some(Spread::of(rounds.map(|(own, other)| match workload.pattern.is_paced() {
+            true => other.latencies[1] / own.latencies[1],
+            false => own.calls_per_second / other.calls_per_second,
+        })))
     }
 }
 
 impl fmt::Display for Report {
     /// Writes a Markdown table.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "| workload | callers | RpcNet: calls/s | CPU µs per call |")?;
+        write!(f, "| workload | callers | RpcNet: calls/s | CPU µs per call | p99 ms |")?;
         Framework::PEERS.iter().try_for_each(|peer| write!(f, " × {peer} |"))?;
-        writeln!(f, "\n|---|{}", "---:|".repeat(3 + Framework::PEERS.len()))?;
+        writeln!(f, "\n|---|{}", "---:|".repeat(4 + Framework::PEERS.len()))?;
 
         for &workload in &self.rows {
             let rounds = || self.rounds(workload, Framework::RpcNet);
             let rate = Spread::of(rounds().map(|measured| measured.calls_per_second));
             let cpu = Spread::of(rounds().map(|measured| measured.cpu_per_call));
             write!(f, "| {workload} | {} | {rate:.0} | {:.1} |", workload.pattern.callers(), cpu.median)?;
+            write!(f, " {:.1} |", Spread::of(rounds().map(|measured| measured.latencies[1] / 1e3)))?;
 
             for &peer in Framework::PEERS {
                 match self.ratio(workload, peer) {

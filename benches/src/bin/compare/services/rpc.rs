@@ -1,17 +1,23 @@
 //! The workloads in RpcNet.
 
-use std::net::SocketAddr;
+use std::{future::pending, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use rpcnet::{CacheLimits, Channel, Server, prelude::*};
+use rpcnet::{CacheLimits, CallInvoker, Channel, Server, prelude::*};
+use rpcnet_app::App;
+use rpcnet_cluster::ResilientClient;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
     messages::{self, Backend, Echoed, Line, Message},
-    workload::{Pattern, Types, Workload},
+    workload::{Task, Types, Workload},
 };
-use crate::{BoxError, load::Caller, process::System};
+use crate::{
+    BoxError,
+    load::{Caller, LoadResult},
+    process::System,
+};
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Versioned {
@@ -66,6 +72,12 @@ pub(crate) trait Shop {
 
     /// Streams items until the client stops reading.
     async fn download(&self) -> rpcnet::Result<Streaming<Bytes>>;
+
+    /// Streams 16 MiB.
+    async fn file(&self) -> rpcnet::Result<Streaming<Bytes>>;
+
+    /// Blocks its thread.
+    async fn block(&self) -> rpcnet::Result<()>;
 }
 
 /// The next version of the service.
@@ -117,29 +129,43 @@ impl Shop for Backend {
     async fn download(&self) -> rpcnet::Result<Streaming<Bytes>> {
         Ok(Streaming::iter(std::iter::repeat(messages::stream_item())))
     }
+
+    async fn file(&self) -> rpcnet::Result<Streaming<Bytes>> {
+        Ok(Streaming::iter(std::iter::repeat_n(messages::stream_item(), messages::FILE_ITEMS)))
+    }
+
+    async fn block(&self) -> rpcnet::Result<()> {
+        messages::block();
+        Ok(())
+    }
 }
 
 /// RpcNet with default settings, except for the number of records.
 pub(crate) struct RpcNet(pub(crate) Workload);
 
-pub(crate) struct ShopCaller {
-    client: ShopClient<Channel>,
-    call: Call,
+/// Workers and a client of `App`, with default settings.
+pub(crate) struct RpcNetApp(pub(crate) Workload);
+
+pub(crate) struct ShopCaller<C> {
+    client: ShopClient<C>,
+    call: Call<C>,
 }
 
-enum Call {
+enum Call<C> {
     Query(Echoed<Line>),
     Line(Echoed<Line>),
     Keyed(Echoed<Line>),
     Plain(Echoed<Message>),
-    Newer(newer::ShopClient<Channel>, Echoed<newer::Versioned>),
+    Newer(newer::ShopClient<C>, Echoed<newer::Versioned>),
     Sparse(Echoed<Sparse>),
     Tagged(Echoed<Tagged>),
     Download(Streaming<Bytes>),
+    File,
+    Block,
 }
 
 impl System for RpcNet {
-    type Caller = ShopCaller;
+    type Caller = ShopCaller<Channel>;
 
     async fn serve(&self) -> Result<SocketAddr, BoxError> {
         // The default would be reached within a second.
@@ -154,28 +180,72 @@ impl System for RpcNet {
         Ok(address)
     }
 
-    async fn connect(&self, to: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
-        let Workload { pattern, types } = self.0;
-        let channels = pattern.connect(callers, async || Ok(Channel::connect(to).await?)).await?;
+    async fn connect(&self, to: SocketAddr, callers: usize) -> Result<Vec<Self::Caller>, BoxError> {
+        let channels = self.0.pattern.connect(callers, async || Ok(Channel::connect(to).await?)).await?;
+        create_callers(self.0, channels).await
+    }
 
-        let mut callers = Vec::new();
-        for channel in channels {
-            let client = ShopClient::new(channel.clone());
-            let call = match pattern {
-                Pattern::Waiting => Call::Query(Echoed::new(Line::new(1))),
-                Pattern::Connections => Call::Line(Echoed::new(Line::new(1))),
-                Pattern::Keyed => Call::Keyed(Echoed::new(Line::new(1))),
-                Pattern::Echo(content) => Call::echo(Message::new(content), types, channel),
-                Pattern::Stream { .. } => Call::Download(client.download().await?),
-            };
-            callers.push(ShopCaller { client, call });
-        }
-        Ok(callers)
+    async fn drive(
+        &self,
+        callers: &mut Vec<Self::Caller>,
+        _: &Bytes,
+        length: Duration,
+    ) -> Result<LoadResult, BoxError> {
+        super::drive(self.0.pattern, callers, length).await
     }
 }
 
-impl Call {
-    fn echo(message: Message, types: Types, channel: Channel) -> Self {
+impl System for RpcNetApp {
+    type Caller = ShopCaller<ResilientClient>;
+
+    /// Returns the gossip address.
+    async fn serve(&self) -> Result<SocketAddr, BoxError> {
+        let app = App::from_env()?.bind().await?.service(ShopServer::new(Backend::spawn()));
+        let address = app.node().local_addr();
+        tokio::spawn(app.run_until(pending()));
+        Ok(address)
+    }
+
+    async fn connect(&self, _: SocketAddr, callers: usize) -> Result<Vec<Self::Caller>, BoxError> {
+        let app = App::from_env()?.join().await?;
+        let client = app.client();
+        tokio::spawn(app.run_until(pending()));
+
+        let has_all_workers = async {
+            while client.registry().workers().iter().filter(|worker| worker.is_ready()).count()
+                < self.0.servers()
+            {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), has_all_workers).await?;
+        create_callers(self.0, vec![client; callers]).await
+    }
+}
+
+async fn create_callers<C: CallInvoker + Clone>(
+    workload: Workload,
+    channels: Vec<C>,
+) -> Result<Vec<ShopCaller<C>>, BoxError> {
+    let mut callers = Vec::new();
+    for channel in channels {
+        let client = ShopClient::new(channel.clone());
+        let call = match workload.pattern.task(callers.len()) {
+            Task::Query => Call::Query(Echoed::new(Line::new(1))),
+            Task::Line => Call::Line(Echoed::new(Line::new(1))),
+            Task::Keyed => Call::Keyed(Echoed::new(Line::new(1))),
+            Task::Echo(content) => Call::echo(Message::new(content), workload.types, channel),
+            Task::Download => Call::Download(client.download().await?),
+            Task::File => Call::File,
+            Task::Block => Call::Block,
+        };
+        callers.push(ShopCaller { client, call });
+    }
+    Ok(callers)
+}
+
+impl<C: CallInvoker> Call<C> {
+    fn echo(message: Message, types: Types, channel: C) -> Self {
         match types {
             Types::Plain => Self::Plain(Echoed::new(message)),
             Types::Newer => {
@@ -190,7 +260,7 @@ impl Call {
     }
 }
 
-impl Caller for ShopCaller {
+impl<C: CallInvoker> Caller for ShopCaller<C> {
     async fn call(&mut self, payload: &Bytes) -> Result<usize, BoxError> {
         let client = &self.client;
         match &mut self.call {
@@ -202,6 +272,16 @@ impl Caller for ShopCaller {
             Call::Sparse(message) => message.echo(|message| client.sparse(message)).await?,
             Call::Tagged(message) => message.echo(|message| client.tagged(message)).await?,
             Call::Download(items) => drop(items.next().await.ok_or("the stream ended")??),
+            Call::File => {
+                let mut items = client.file().await?;
+                for _ in 0..messages::FILE_ITEMS {
+                    items.next().await.ok_or("the stream ended")??;
+                }
+            }
+            Call::Block => {
+                client.block().await?;
+                messages::pause().await;
+            }
         }
         Ok(payload.len())
     }

@@ -1,6 +1,6 @@
 //! The workloads in tarpc, with bincode over TCP.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -13,10 +13,14 @@ use tarpc::{
 };
 
 use super::{
-    messages::{Backend, Echoed, Line, Message},
-    workload::Pattern,
+    messages::{self, Backend, Echoed, Line, Message},
+    workload::{Pattern, Task},
 };
-use crate::{BoxError, load::Caller, process::System};
+use crate::{
+    BoxError,
+    load::{Caller, LoadResult},
+    process::System,
+};
 
 #[tarpc::service]
 pub(crate) trait Shop {
@@ -26,6 +30,8 @@ pub(crate) trait Shop {
     async fn line(line: Line) -> Line;
     /// Returns `message`.
     async fn plain(message: Message) -> Message;
+    /// Blocks its thread.
+    async fn block();
 }
 
 impl Shop for Backend {
@@ -40,14 +46,26 @@ impl Shop for Backend {
     async fn plain(self, _: Context, message: Message) -> Message {
         message
     }
+
+    async fn block(self, _: Context) {
+        messages::block();
+    }
 }
 
-pub(crate) struct Tarpc(pub(crate) Pattern);
+/// The pattern, and the servers that each caller calls in turn.
+pub(crate) struct Tarpc(pub(crate) Pattern, pub(crate) Vec<SocketAddr>);
 
-pub(crate) enum ShopCaller {
-    Query(ShopClient, Echoed<Line>),
-    Line(ShopClient, Echoed<Line>),
-    Plain(ShopClient, Echoed<Message>),
+pub(crate) struct ShopCaller {
+    clients: Vec<ShopClient>,
+    turn: usize,
+    call: Call,
+}
+
+enum Call {
+    Query(Echoed<Line>),
+    Line(Echoed<Line>),
+    Plain(Echoed<Message>),
+    Block,
 }
 
 impl System for Tarpc {
@@ -71,29 +89,52 @@ impl System for Tarpc {
         Ok(address)
     }
 
-    async fn connect(&self, to: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
+    async fn connect(&self, _: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
         let connect = async || {
-            let transport = tcp::connect(to, Bincode::default).await?;
-            transport.get_ref().set_nodelay(true)?;
-            Ok(ShopClient::new(client::Config::default(), transport).spawn())
+            let mut clients = Vec::new();
+            for server in &self.1 {
+                let transport = tcp::connect(server, Bincode::default).await?;
+                transport.get_ref().set_nodelay(true)?;
+                clients.push(ShopClient::new(client::Config::default(), transport).spawn());
+            }
+            Ok(clients)
         };
-        let caller = |client| match self.0 {
-            Pattern::Waiting => Ok(ShopCaller::Query(client, Echoed::new(Line::new(1)))),
-            Pattern::Connections | Pattern::Keyed => Ok(ShopCaller::Line(client, Echoed::new(Line::new(1)))),
-            Pattern::Echo(content) => Ok(ShopCaller::Plain(client, Echoed::new(Message::new(content)))),
-            Pattern::Stream { .. } => Err("tarpc has no streams".into()),
+        let caller = |(turn, clients)| {
+            let call = match self.0.task(turn) {
+                Task::Query => Call::Query(Echoed::new(Line::new(1))),
+                Task::Line | Task::Keyed => Call::Line(Echoed::new(Line::new(1))),
+                Task::Echo(content) => Call::Plain(Echoed::new(Message::new(content))),
+                Task::Block => Call::Block,
+                Task::Download | Task::File => return Err("tarpc has no streams".into()),
+            };
+            Ok(ShopCaller { clients, turn, call })
         };
-        self.0.connect(callers, connect).await?.into_iter().map(caller).collect()
+        self.0.connect(callers, connect).await?.into_iter().enumerate().map(caller).collect()
+    }
+
+    async fn drive(
+        &self,
+        callers: &mut Vec<Self::Caller>,
+        _: &Bytes,
+        length: Duration,
+    ) -> Result<LoadResult, BoxError> {
+        super::drive(self.0, callers, length).await
     }
 }
 
 impl Caller for ShopCaller {
     async fn call(&mut self, payload: &Bytes) -> Result<usize, BoxError> {
-        let context = context::current();
-        match self {
-            Self::Query(client, line) => line.echo(|line| client.query(context, line)).await?,
-            Self::Line(client, line) => line.echo(|line| client.line(context, line)).await?,
-            Self::Plain(client, message) => message.echo(|message| client.plain(context, message)).await?,
+        self.turn += 1;
+        let (client, context) = (&self.clients[self.turn % self.clients.len()], context::current());
+
+        match &mut self.call {
+            Call::Query(line) => line.echo(|line| client.query(context, line)).await?,
+            Call::Line(line) => line.echo(|line| client.line(context, line)).await?,
+            Call::Plain(message) => message.echo(|message| client.plain(context, message)).await?,
+            Call::Block => {
+                client.block(context).await?;
+                messages::pause().await;
+            }
         }
         Ok(payload.len())
     }

@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     net::SocketAddr,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -24,14 +25,20 @@ use tower::{Service, service_fn};
 
 use super::{
     messages::{self, Backend, Echoed, Line, Message},
-    workload::Pattern,
+    workload::{Pattern, Task},
 };
-use crate::{BoxError, load::Caller, process::System};
+use crate::{
+    BoxError,
+    load::{Caller, LoadResult},
+    process::System,
+};
 
 const QUERY: &str = "/bench.Shop/Query";
 const LINE: &str = "/bench.Shop/Line";
 const PLAIN: &str = "/bench.Shop/Plain";
 const DOWNLOAD: &str = "/bench.Shop/Download";
+const FILE: &str = "/bench.Shop/File";
+const BLOCK: &str = "/bench.Shop/Block";
 
 #[derive(Clone)]
 struct Shop(Backend);
@@ -54,7 +61,9 @@ impl Service<http::Request<Body>> for Shop {
             QUERY => Box::pin(serve_query(self.0.clone(), request)),
             LINE => Box::pin(serve_echo::<Line>(request)),
             PLAIN => Box::pin(serve_echo::<Message>(request)),
-            DOWNLOAD => Box::pin(serve_download(request)),
+            DOWNLOAD => Box::pin(serve_items(usize::MAX, request)),
+            FILE => Box::pin(serve_items(messages::FILE_ITEMS, request)),
+            BLOCK => Box::pin(serve_block(request)),
             _ => Box::pin(async { Ok(Status::unimplemented("unknown method").into_http()) }),
         }
     }
@@ -76,19 +85,31 @@ async fn serve_echo<T: prost::Message + Default + 'static>(request: http::Reques
     Ok(Grpc::new(ProstCodec::<T, T>::default()).unary(handler, request).await)
 }
 
-async fn serve_download(request: http::Request<Body>) -> Served {
+async fn serve_block(request: http::Request<Body>) -> Served {
     let handler = service_fn(|_: Request<()>| async {
-        Ok::<_, Status>(Response::new(stream::repeat(Ok::<_, Status>(messages::stream_item()))))
+        messages::block();
+        Ok::<_, Status>(Response::new(()))
+    });
+    Ok(Grpc::new(ProstCodec::<(), ()>::default()).unary(handler, request).await)
+}
+
+async fn serve_items(count: usize, request: http::Request<Body>) -> Served {
+    let handler = service_fn(move |_: Request<()>| async move {
+        let items = std::iter::repeat_n(Ok::<_, Status>(messages::stream_item()), count);
+        Ok::<_, Status>(Response::new(stream::iter(items)))
     });
     Ok(Grpc::new(ProstCodec::<Bytes, ()>::default()).server_streaming(handler, request).await)
 }
 
-pub(crate) struct Tonic(pub(crate) Pattern);
+/// The pattern, and the servers.
+pub(crate) struct Tonic(pub(crate) Pattern, pub(crate) Vec<SocketAddr>);
 
 pub(crate) enum ShopCaller {
     Line(Client<Channel>, &'static str, Echoed<Line>),
     Plain(Client<Channel>, Echoed<Message>),
     Download(Box<Streaming<Bytes>>),
+    File(Client<Channel>),
+    Block(Client<Channel>),
 }
 
 impl System for Tonic {
@@ -101,28 +122,45 @@ impl System for Tonic {
         Ok(address)
     }
 
-    async fn connect(&self, to: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
-        let endpoint = Endpoint::from_shared(format!("http://{to}"))?.tcp_nodelay(true);
-        let clients = self.0.connect(callers, async || Ok(Client::new(endpoint.connect().await?))).await?;
+    async fn connect(&self, _: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
+        let endpoints = self
+            .1
+            .iter()
+            .map(|server| Ok(Endpoint::from_shared(format!("http://{server}"))?.tcp_nodelay(true)));
+        let endpoints = endpoints.collect::<Result<Vec<_>, BoxError>>()?;
+        let connect = async || match &endpoints[..] {
+            [only] => Ok(Client::new(only.connect().await?)),
+            all => Ok(Client::new(Channel::balance_list(all.iter().cloned()))),
+        };
+        let clients = self.0.connect(callers, connect).await?;
 
         let mut callers = Vec::new();
-        for client in clients {
-            callers.push(match self.0 {
-                Pattern::Waiting => ShopCaller::Line(client, QUERY, Echoed::new(Line::new(1))),
-                Pattern::Connections | Pattern::Keyed => {
-                    ShopCaller::Line(client, LINE, Echoed::new(Line::new(1)))
-                }
-                Pattern::Echo(content) => ShopCaller::Plain(client, Echoed::new(Message::new(content))),
-                Pattern::Stream { .. } => ShopCaller::Download(Box::new(download(client).await?)),
+        for mut client in clients {
+            callers.push(match self.0.task(callers.len()) {
+                Task::Query => ShopCaller::Line(client, QUERY, Echoed::new(Line::new(1))),
+                Task::Line | Task::Keyed => ShopCaller::Line(client, LINE, Echoed::new(Line::new(1))),
+                Task::Echo(content) => ShopCaller::Plain(client, Echoed::new(Message::new(content))),
+                Task::Download => ShopCaller::Download(Box::new(open(&mut client, DOWNLOAD).await?)),
+                Task::File => ShopCaller::File(client),
+                Task::Block => ShopCaller::Block(client),
             });
         }
         Ok(callers)
     }
+
+    async fn drive(
+        &self,
+        callers: &mut Vec<Self::Caller>,
+        _: &Bytes,
+        length: Duration,
+    ) -> Result<LoadResult, BoxError> {
+        super::drive(self.0, callers, length).await
+    }
 }
 
-async fn download(mut client: Client<Channel>) -> Result<Streaming<Bytes>, BoxError> {
+async fn open(client: &mut Client<Channel>, path: &'static str) -> Result<Streaming<Bytes>, BoxError> {
     client.ready().await?;
-    let path = PathAndQuery::from_static(DOWNLOAD);
+    let path = PathAndQuery::from_static(path);
     Ok(client.server_streaming(Request::new(()), path, ProstCodec::default()).await?.into_inner())
 }
 
@@ -141,6 +179,16 @@ impl Caller for ShopCaller {
             Self::Line(client, path, line) => line.echo(|line| unary(client, path, line)).await?,
             Self::Plain(client, message) => message.echo(|message| unary(client, PLAIN, message)).await?,
             Self::Download(items) => drop(items.message().await?.ok_or("the stream ended")?),
+            Self::File(client) => {
+                let mut items = open(client, FILE).await?;
+                for _ in 0..messages::FILE_ITEMS {
+                    items.message().await?.ok_or("the stream ended")?;
+                }
+            }
+            Self::Block(client) => {
+                unary(client, BLOCK, ()).await?;
+                messages::pause().await;
+            }
         }
         Ok(payload.len())
     }

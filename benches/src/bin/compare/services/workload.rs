@@ -2,12 +2,14 @@
 
 use std::{fmt, time::Duration};
 
-use super::messages::Content;
+use super::{link::Link, messages::Content};
 use crate::BoxError;
 
 /// A row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Workload {
+    /// Whether the client spreads its calls over three servers, in RpcNet with `App`.
+    pub(crate) is_cluster: bool,
     pub(crate) pattern: Pattern,
     pub(crate) types: Types,
 }
@@ -25,6 +27,24 @@ pub(crate) enum Pattern {
     Connections,
     /// A line is echoed, with a new request id for each call. The peers have no keyed calls, and make plain ones.
     Keyed,
+    /// Each call is a new stream of 16 MiB, with a round trip of 20 ms.
+    Files,
+    /// 1000 lines per second are echoed beside echoes of 3 MiB, on a link of 400 Mbit/s.
+    BesideLarge,
+    /// 1000 lines per second are echoed beside four calls per second that block their thread for 20 ms.
+    BesideBlocking,
+}
+
+/// The calls of one caller.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Task {
+    Query,
+    Line,
+    Keyed,
+    Echo(Content),
+    Block,
+    Download,
+    File,
 }
 
 /// The types of an echoed message. RpcNet can use bincode only for the first.
@@ -63,13 +83,26 @@ impl Workload {
         let echoes = [Content::Lines(20), Content::Lines(1000), Content::Floats, Content::Blob];
         let echoes = echoes.map(Pattern::Echo);
         let streams = [2, 20].map(|millis| Pattern::Stream { round_trip: Duration::from_millis(millis) });
-        let patterns = [&[Pattern::Waiting][..], &echoes, &streams, &[Pattern::Connections, Pattern::Keyed]];
+        let rest = [
+            Pattern::Files,
+            Pattern::Connections,
+            Pattern::Keyed,
+            Pattern::BesideLarge,
+            Pattern::BesideBlocking,
+        ];
+        let patterns = [&[Pattern::Waiting][..], &echoes, &streams, &rest].concat();
 
-        let plain = patterns.concat().into_iter().map(|pattern| Self { pattern, types: Types::Plain });
+        let plain = |pattern| Self { is_cluster: false, pattern, types: Types::Plain };
+        let clusters = [Pattern::Waiting, echoes[0], echoes[1], echoes[3]]
+            .map(|pattern| Self { is_cluster: true, ..plain(pattern) });
         let others = echoes.into_iter().flat_map(|pattern| {
-            [Types::Newer, Types::Sparse, Types::Tagged].map(|types| Self { pattern, types })
+            [Types::Newer, Types::Sparse, Types::Tagged].map(|types| Self { types, ..plain(pattern) })
         });
-        plain.chain(others).collect()
+        clusters.into_iter().chain(patterns.into_iter().map(plain)).chain(others).collect()
+    }
+
+    pub(crate) fn servers(self) -> usize {
+        if self.is_cluster { 3 } else { 1 }
     }
 
     pub(crate) fn from_name(name: &str) -> Result<Self, BoxError> {
@@ -84,7 +117,9 @@ impl Workload {
     pub(crate) fn for_peer(self, peer: Framework) -> Option<Self> {
         let is_supported = match peer {
             #[cfg(feature = "peers")]
-            Framework::Tarpc => self.types == Types::Plain && !matches!(self.pattern, Pattern::Stream { .. }),
+            Framework::Tarpc => {
+                self.types == Types::Plain && !matches!(self.pattern, Pattern::Stream { .. } | Pattern::Files)
+            }
             _ => true,
         };
         is_supported.then_some(Self { types: Types::Plain, ..self })
@@ -100,11 +135,39 @@ impl Workload {
 impl Pattern {
     pub(crate) fn callers(self) -> usize {
         match self {
-            Self::Stream { .. } => 1,
+            Self::Stream { .. } | Self::Files => 1,
             Self::Echo(Content::Blob) => 4,
             Self::Echo(Content::Lines(1000..)) => 16,
             Self::Waiting | Self::Echo(_) | Self::Keyed => 64,
-            Self::Connections => 256,
+            Self::Connections | Self::BesideLarge | Self::BesideBlocking => 256,
+        }
+    }
+
+    /// Returns whether the calls have a fixed rate, so that their latency is the result.
+    pub(crate) fn is_paced(self) -> bool {
+        matches!(self, Self::BesideLarge | Self::BesideBlocking)
+    }
+
+    pub(crate) fn link(self) -> Option<Link> {
+        match self {
+            Self::Stream { round_trip } => Some(Link::Long { round_trip }),
+            Self::Files => Some(Link::Long { round_trip: Duration::from_millis(20) }),
+            Self::BesideLarge => Some(Link::Narrow { bits_per_second: 400_000_000 }),
+            _ => None,
+        }
+    }
+
+    /// Returns the work of the caller with this number.
+    pub(crate) fn task(self, caller: usize) -> Task {
+        match self {
+            Self::Waiting => Task::Query,
+            Self::Echo(content) => Task::Echo(content),
+            Self::Stream { .. } => Task::Download,
+            Self::Files => Task::File,
+            Self::Keyed => Task::Keyed,
+            Self::BesideLarge if caller == 0 => Task::Echo(Content::LargeBlob),
+            Self::BesideBlocking if caller == 0 => Task::Block,
+            Self::Connections | Self::BesideLarge | Self::BesideBlocking => Task::Line,
         }
     }
 
@@ -128,14 +191,18 @@ impl Pattern {
 
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_cluster { "app-" } else { "" })?;
         match self.pattern {
             Pattern::Waiting => f.write_str("waiting"),
             Pattern::Echo(Content::Lines(count)) => write!(f, "lines{count}"),
             Pattern::Echo(Content::Floats) => f.write_str("floats"),
-            Pattern::Echo(Content::Blob) => f.write_str("blob"),
+            Pattern::Echo(Content::Blob | Content::LargeBlob) => f.write_str("blob"),
             Pattern::Stream { round_trip } => write!(f, "stream{}ms", round_trip.as_millis()),
             Pattern::Connections => f.write_str("connections"),
             Pattern::Keyed => f.write_str("keyed"),
+            Pattern::Files => f.write_str("files"),
+            Pattern::BesideLarge => f.write_str("beside-large"),
+            Pattern::BesideBlocking => f.write_str("beside-blocking"),
         }?;
         f.write_str(match self.types {
             Types::Plain => "",
