@@ -19,7 +19,7 @@ use tracing::{debug, trace};
 pub(crate) use self::audit::ConnectionUsage;
 pub(crate) use self::streams::WriteStatus;
 use super::{
-    flow_control::RoundTrip,
+    flow_control::{LearnedWindow, RoundTrip},
     frame::FrameKind,
     hello::{Hello, MethodVersions, ServerIds},
     inbound_calls::InboundCalls,
@@ -76,6 +76,7 @@ pub(crate) struct Connection {
     ping_number: u64,
     pong_number: u64,
     round_trip: RoundTrip,
+    learned_window: LearnedWindow,
     /// See [`let_windows_grow`](Self::let_windows_grow).
     #[cfg(any(test, fuzzing))]
     all_windows_grow: bool,
@@ -140,6 +141,7 @@ impl Connection {
             ping_number: 0,
             pong_number: 0,
             round_trip: RoundTrip::default(),
+            learned_window: LearnedWindow::default(),
             #[cfg(any(test, fuzzing))]
             all_windows_grow: false,
             outputs: VecDeque::new(),

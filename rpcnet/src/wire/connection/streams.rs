@@ -150,6 +150,10 @@ impl Connection {
             return ReadStatus::Ended(Err(call_ended_status()));
         };
         let status = streams.receiving.read(items);
+
+        if streams.receiving.take_jump(self.learned_window.size()) {
+            self.grow_window(id, self.learned_window.size());
+        }
         self.grant_credit(id);
         status
     }
@@ -190,11 +194,16 @@ impl Connection {
         let Some(round_trip) = self.round_trip.shortest() else { return };
         let Some(needed) = streams.receiving.measure_window(now, round_trip) else { return };
 
+        self.learned_window.record(needed);
+        self.grow_window(id, needed);
+        self.grant_credit(id);
+    }
+
+    fn grow_window(&mut self, id: StreamId, size: usize) {
         let budget = WindowGrowth::new(self.inbound_calls.memory.streams(&self.limits));
         if let Some(streams) = call_streams_mut(&mut self.outbound_calls, &mut self.inbound_calls, id) {
-            streams.receiving.grow_window(needed, budget);
+            streams.receiving.grow_window(size, budget);
         }
-        self.grant_credit(id);
     }
 
     /// Discards the stream that the peer sends with a call, and tells the peer to stop.

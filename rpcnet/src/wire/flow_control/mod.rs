@@ -22,6 +22,7 @@ pub(crate) use item_queue::ItemQueue;
 pub(crate) use receiving_stream::{ReadStatus, ReceivingStream};
 pub(super) use round_trip::RoundTrip;
 pub(crate) use sending_stream::SendingStream;
+pub(super) use window::LearnedWindow;
 
 use super::frame::HEADER_BYTES;
 

@@ -112,6 +112,7 @@ impl ReceivingStream {
         let (id, payload, cost) = (frame.header.stream_id, frame.payload, credit_cost(frame.payload.len()));
         self.credit = self.credit.checked_sub(cost).ok_or_else(|| credit_exceeded(id))?;
         self.cost_until_probe = self.cost_until_probe.map(|rest| rest.saturating_sub(cost));
+        self.window.record_received(cost);
         if !self.items_fit(frame, message_bytes_max as usize)? {
             return Ok(Some(item_too_large(message_bytes_max)));
         }
@@ -216,7 +217,20 @@ impl ReceivingStream {
         (self.is_reader_waiting && needed > self.window.initial()).then_some(needed)
     }
 
-    /// Grows the window to a size from `measure_window`, as far as the budget allows.
+    /// Returns true once if both the writer and the reader have proved to be faster than the initial window, which should then
+    /// grow to `learned`.
+    pub(in crate::wire) fn take_jump(&mut self, learned: usize) -> bool {
+        let jumps = self.is_open()
+            && self.is_reader_waiting
+            && learned > self.window.size()
+            && self.window.take_fast_start();
+        if jumps {
+            self.window.restart_measurement();
+        }
+        jumps
+    }
+
+    /// Grows the window to a size from `measure_window` or `take_jump`, as far as the budget allows.
     pub(in crate::wire) fn grow_window(&mut self, needed: usize, budget: WindowGrowth) {
         self.ungranted_credit += self.window.grow_towards(needed, budget);
     }

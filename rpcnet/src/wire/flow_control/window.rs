@@ -4,6 +4,8 @@
 //! what its reader has read in that time. Linux sizes the receive buffer of a TCP socket in the same way ("dynamic right-sizing").
 //! If the window was the limit, it grows by almost this factor. If the link or the writer is the limit, it settles.
 //!
+//! That takes several round trips. A later stream of the connection skips them if its initial window proves to be the limit.
+//!
 //! The sender needs no support for this: it only gets more or less credit than the reader has used.
 
 use std::time::{Duration, Instant};
@@ -28,11 +30,28 @@ pub(super) struct Window {
     /// The start of the current measurement, and the credit that reading has freed since then.
     measured_since: Option<Instant>,
     read_bytes: usize,
+    /// The credit that the peer has used in the first round trip of the stream, until that is over.
+    first_cost: Option<usize>,
+}
+
+/// The size that the recent streams of a connection have needed.
+#[derive(Debug, Default)]
+pub(crate) struct LearnedWindow(u32);
+
+impl LearnedWindow {
+    pub(crate) fn size(&self) -> usize {
+        self.0 as usize
+    }
+
+    /// Like a window, it shrinks by at most a quarter per measurement.
+    pub(crate) fn record(&mut self, needed: usize) {
+        self.0 = u32::try_from(needed).unwrap_or(u32::MAX).max(self.0 - self.0 / 4);
+    }
 }
 
 impl Window {
     pub(super) fn new(initial: usize) -> Self {
-        Self { initial, ..Self::default() }
+        Self { initial, first_cost: Some(0), ..Self::default() }
     }
 
     pub(super) fn initial(&self) -> usize {
@@ -41,6 +60,21 @@ impl Window {
 
     pub(super) fn size(&self) -> usize {
         self.initial + self.growth.as_ref().map_or(0, WindowGrowth::bytes)
+    }
+
+    /// Records that the peer has used `credit`.
+    pub(super) fn record_received(&mut self, credit: usize) {
+        self.first_cost = self.first_cost.map(|cost| cost.saturating_add(credit));
+    }
+
+    /// Returns true once if the peer has used most of the initial window in the first round trip.
+    pub(super) fn take_fast_start(&mut self) -> bool {
+        self.first_cost.take_if(|cost| *cost >= self.initial - self.initial / 4).is_some()
+    }
+
+    /// Lets the measurement start with the next frame, so that the wait for new credit does not count.
+    pub(super) fn restart_measurement(&mut self) {
+        (self.measured_since, self.read_bytes) = (None, 0);
     }
 
     /// Records that the reader has freed `credit`. Returns the part of it that the peer gets again.
@@ -64,7 +98,7 @@ impl Window {
             return None;
         }
 
-        self.measured_since = Some(now);
+        (self.measured_since, self.first_cost) = (Some(now), None);
         let read_bytes = std::mem::take(&mut self.read_bytes) as u128;
         let needed = GAIN * read_bytes * round_trip.as_nanos() / elapsed.as_nanos();
         let max = self.initial.saturating_mul(GROWTH_FACTOR_MAX);

@@ -187,6 +187,54 @@ fn a_stream_fills_the_link_after_five_round_trips() {
     }
 }
 
+/// Returns a connection on which a fast stream has ended.
+fn after_a_fast_stream(direction: Direction) -> Transfer {
+    let mut transfer = Transfer::new(direction, LONG_PATH, 1);
+    transfer.run(300);
+    transfer.close_calls();
+    transfer
+}
+
+#[test]
+fn a_later_stream_fills_the_link_after_two_round_trips() {
+    for direction in DIRECTIONS {
+        let mut transfer = after_a_fast_stream(direction);
+        transfer.open_streams(1);
+        transfer.run(45);
+
+        let read_bytes = transfer.run(40);
+        assert!(read_bytes > 7 * MIB / 2, "{direction:?}: {read_bytes}");
+        assert!(transfer.growth() <= 9 * MIB, "{direction:?}: {}", transfer.growth());
+    }
+}
+
+#[test]
+fn a_later_stream_with_a_slow_or_paused_reader_gets_no_growth() {
+    for direction in DIRECTIONS {
+        for (ticks_per_item, paused_streams) in [(Some(10), 0), (Some(100), 0), (None, 1)] {
+            let mut transfer = Transfer { ticks_per_item, paused_streams, ..after_a_fast_stream(direction) };
+            transfer.open_streams(1);
+            for _ in 0..300 {
+                transfer.tick();
+                assert_eq!(transfer.growth(), 0, "{direction:?}, {ticks_per_item:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_later_stream_with_few_items_gets_no_growth() {
+    for direction in DIRECTIONS {
+        let mut transfer = after_a_fast_stream(direction);
+        transfer.path.bytes_per_tick = 2 << 10;
+        transfer.open_streams(1);
+        for _ in 0..500 {
+            transfer.tick();
+            assert_eq!(transfer.growth(), 0, "{direction:?}");
+        }
+    }
+}
+
 #[test]
 fn a_configured_window_does_not_grow() {
     for direction in DIRECTIONS {
