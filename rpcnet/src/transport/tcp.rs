@@ -122,13 +122,26 @@ fn open_listener(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Disables Nagle's algorithm: the connection driver already combines small frames into one write.
+/// The data that may wait in the kernel without being sent. A small call can overtake a large message only before that point, and
+/// the send buffer alone grows to megabytes. Data in flight does not count, so this does not limit a long link.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
+
 fn configure_stream(stream: TcpStream) -> BoxStream {
     // Fails on some systems if the peer has already reset the connection. The first read then returns the reason.
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "cannot disable Nagle's algorithm");
+    if let Err(error) = set_options(&stream) {
+        tracing::debug!(%error, "cannot set the options of a TCP socket");
     }
     Box::new(stream)
+}
+
+fn set_options(stream: &TcpStream) -> io::Result<()> {
+    // The connection driver already combines small frames into one write.
+    stream.set_nodelay(true)?;
+
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    Ok(())
 }
 
 #[derive(Debug)]
@@ -153,6 +166,20 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_kernel_takes_little_data_that_it_cannot_send() {
+        let listener = open_listener(([127, 0, 0, 1], 0).into()).unwrap();
+        socket2::SockRef::from(&listener).set_recv_buffer_size(16 << 10).unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        socket2::SockRef::from(&stream).set_send_buffer_size(4 << 20).unwrap();
+        set_options(&stream).unwrap();
+
+        stream.writable().await.unwrap();
+        let taken: usize = std::iter::from_fn(|| stream.try_write(&[0; 4096]).ok()).sum();
+        assert!(taken < 3 * UNSENT_BYTES_MAX as usize, "{taken}");
+    }
 
     #[tokio::test]
     async fn a_connection_of_a_socket_to_itself_is_refused_and_frees_its_port() {
