@@ -224,7 +224,7 @@ async fn the_list_of_workers_uses_no_quota() -> rpcnet::Result<()> {
 
     let channel = rpcnet::Channel::builder(&address).connect().await?;
     for _ in 0..30 {
-        rpcnet::CallInvoker::call(&channel, "rpcnet/members", b"null".to_vec()).await?;
+        channel.call("rpcnet/members", b"null".to_vec()).await?;
     }
     Ok(())
 }
