@@ -51,7 +51,8 @@ pub struct Limits {
     /// least 4 KiB.
     ///
     /// **With the default value, this is the initial window.** For a reader that keeps up, it grows to four times the bytes that are
-    /// read per round trip, and at most to 16 MiB. The windows of a connection together grow by at most twice `buffered_bytes_max`,
+    /// read per round trip, or to what earlier streams have needed, and at most to 16 MiB.
+    /// The windows of a connection together grow by at most twice `buffered_bytes_max`,
     /// and each takes at most a quarter of what the others leave.
     /// With any other value, the window is fixed.
     ///

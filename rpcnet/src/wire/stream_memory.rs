@@ -47,7 +47,6 @@ impl StreamMemory {
     }
 
     /// Returns the number of bytes by which the windows of the connection have grown.
-    #[cfg(any(test, fuzzing))]
     pub(super) fn window_growth(&self) -> usize {
         self.connection.window_growth.load(Relaxed)
     }

@@ -152,7 +152,7 @@ impl Connection {
         let status = streams.receiving.read(items);
 
         if streams.receiving.take_jump(self.learned_window.size()) {
-            self.grow_window(id, self.learned_window.size());
+            self.jump_to_learned_window(id);
         }
         self.grant_credit(id);
         status
@@ -191,12 +191,25 @@ impl Connection {
             self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
         }
 
+        // The parts of a large item do not wake the reader.
+        if streams.receiving.take_jump(self.learned_window.size()) {
+            self.jump_to_learned_window(id);
+            return self.grant_credit(id);
+        }
+
         let Some(round_trip) = self.round_trip.shortest() else { return };
         let Some(needed) = streams.receiving.measure_window(now, round_trip) else { return };
 
         self.learned_window.record(needed);
         self.grow_window(id, needed);
         self.grant_credit(id);
+    }
+
+    /// The learned size is that of the link, so the streams share it. Otherwise, streams that start fast and then become idle would
+    /// use up the budget.
+    fn jump_to_learned_window(&mut self, id: StreamId) {
+        let growth = self.inbound_calls.memory.streams(&self.limits).window_growth();
+        self.grow_window(id, self.learned_window.size().saturating_sub(growth));
     }
 
     fn grow_window(&mut self, id: StreamId, size: usize) {

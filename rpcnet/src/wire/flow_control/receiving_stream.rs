@@ -217,11 +217,12 @@ impl ReceivingStream {
         (self.is_reader_waiting && needed > self.window.initial()).then_some(needed)
     }
 
-    /// Returns true once if both the writer and the reader have proved to be faster than the initial window, which should then
-    /// grow to `learned`.
+    /// Returns true once if the writer has filled the initial window at once, and the reader waits for more. The window should
+    /// then grow to `learned`.
     pub(in crate::wire) fn take_jump(&mut self, learned: usize) -> bool {
         let jumps = self.is_open()
             && self.is_reader_waiting
+            && self.ready_batches.is_empty()
             && learned > self.window.size()
             && self.window.take_fast_start();
         if jumps {

@@ -9,7 +9,7 @@ use crate::wire::flow_control::{ItemQueue, ReadStatus};
 
 const MIB: usize = 1 << 20;
 const TICK: Duration = Duration::from_millis(1);
-static ITEM: [u8; 64 << 10] = [7; 64 << 10];
+static ITEM: [u8; MIB] = [7; MIB];
 
 /// One direction of a link. Like a socket with a large buffer, it accepts all data at once.
 #[derive(Default)]
@@ -58,6 +58,9 @@ struct Transfer {
     ticks_per_item: Option<usize>,
     /// The first streams, whose readers take nothing.
     paused_streams: usize,
+    item_bytes: usize,
+    /// Whether the writers have stopped.
+    is_quiet: bool,
     ticks: usize,
 }
 
@@ -94,6 +97,8 @@ impl Transfer {
             streams: Vec::new(),
             ticks_per_item: None,
             paused_streams: 0,
+            item_bytes: 64 << 10,
+            is_quiet: false,
             ticks: 0,
         };
         transfer.run(path.round_trip_ticks);
@@ -139,7 +144,7 @@ impl Transfer {
         };
         let mut read_bytes = 0;
         for (index, (id, unsent)) in self.streams.iter_mut().enumerate() {
-            while write_item(writer, *id, unsent) == WriteStatus::Done {
+            while !self.is_quiet && write_item(writer, *id, unsent, self.item_bytes) == WriteStatus::Done {
                 link.queued.unsplit(writer.transmit());
             }
             let batches = if index < self.paused_streams { 0 } else { batches };
@@ -159,9 +164,9 @@ impl Transfer {
     }
 }
 
-fn write_item(writer: &mut TestEndpoint, id: StreamId, unsent: &mut ItemQueue) -> WriteStatus {
+fn write_item(writer: &mut TestEndpoint, id: StreamId, unsent: &mut ItemQueue, bytes: usize) -> WriteStatus {
     if unsent.is_empty() {
-        unsent.push(Bytes::from_static(&ITEM));
+        unsent.push(Bytes::from_static(&ITEM[..bytes]));
     }
     writer.connection.write_items(id, unsent)
 }
@@ -197,13 +202,28 @@ fn after_a_fast_stream(direction: Direction) -> Transfer {
 
 #[test]
 fn a_later_stream_fills_the_link_after_two_round_trips() {
+    for (direction, item_bytes) in
+        DIRECTIONS.into_iter().flat_map(|direction| [(direction, 64 << 10), (direction, MIB)])
+    {
+        let mut transfer = Transfer { item_bytes, ..after_a_fast_stream(direction) };
+        transfer.open_streams(1);
+
+        let read_bytes = transfer.run(85);
+        assert!(read_bytes >= 4 * MIB, "{direction:?}, {item_bytes}: {read_bytes}");
+        assert!(transfer.growth() <= 9 * MIB, "{direction:?}: {}", transfer.growth());
+    }
+}
+
+#[test]
+fn streams_that_start_fast_and_become_idle_share_the_learned_window() {
     for direction in DIRECTIONS {
         let mut transfer = after_a_fast_stream(direction);
-        transfer.open_streams(1);
-        transfer.run(45);
+        transfer.path.bytes_per_tick = 4 * MIB;
+        transfer.open_streams(20);
+        transfer.run(15);
 
-        let read_bytes = transfer.run(40);
-        assert!(read_bytes > 7 * MIB / 2, "{direction:?}: {read_bytes}");
+        transfer.is_quiet = true;
+        assert!(transfer.run(200) > 3 * MIB);
         assert!(transfer.growth() <= 9 * MIB, "{direction:?}: {}", transfer.growth());
     }
 }
