@@ -258,9 +258,9 @@ impl HttpServerBuilder {
         let listener = match &tls {
             Some(tls) => tls.listen_without_handshakes(&address).await,
             None if self.allow_plaintext || self.access.is_local_only() => {
-                Tcp::plaintext().listen(&address).await
+                Tcp::plaintext().listen_for_http(&address).await
             }
-            None => Tcp::loopback().listen(&address).await,
+            None => Tcp::loopback().listen_for_http(&address).await,
         };
         let listener = listener.map_err(|cause| HttpError::Listen { address, cause })?;
 

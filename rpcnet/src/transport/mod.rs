@@ -58,6 +58,12 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// Starts to listen for connections. With port 0 the system chooses a free port.
     fn listen<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
+    /// Like [`listen`](Self::listen), without the tuning for RpcNet's protocol. For `rpcnet-http`.
+    #[doc(hidden)]
+    fn listen_for_http<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        self.listen(at)
+    }
+
     /// Returns the identity in the certificate of this process. `None` by default, for a transport without certificates.
     fn identity(&self) -> Option<Identity> {
         None
@@ -125,6 +131,10 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
     fn listen<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         (**self).listen(at)
+    }
+
+    fn listen_for_http<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        (**self).listen_for_http(at)
     }
 
     fn identity(&self) -> Option<Identity> {

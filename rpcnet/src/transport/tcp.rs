@@ -34,6 +34,13 @@ impl Tcp {
         Self { allow_non_loopback: true }
     }
 
+    async fn open(self, at: &Address, send_buffer: SendBuffer) -> io::Result<Box<dyn Listener>> {
+        let listen = |addr| open_listener(self.check_addr_allowed(addr)?);
+        let listener = listen_on_any(with_ipv4_fallback(at.resolve().await?), listen)?;
+        let local_addr = listener.local_addr()?;
+        Ok(Box::new(TcpSocketListener { listener, local_addr, send_buffer }))
+    }
+
     fn check_addr_allowed(self, addr: SocketAddr) -> io::Result<SocketAddr> {
         if self.allow_non_loopback || addr.ip().is_loopback() {
             return check_interface(addr);
@@ -54,17 +61,16 @@ impl Transport for Tcp {
                 tcp.check_addr_allowed(addr)?;
                 connect_socket(new_socket(addr)?, addr).await
             };
-            Ok(configure_stream(connect_to_any(to.resolve().await?, connect).await?))
+            Ok(configure_stream(connect_to_any(to.resolve().await?, connect).await?, SendBuffer::Short))
         })
     }
 
     fn listen<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move {
-            let listen = |addr| open_listener(self.check_addr_allowed(addr)?);
-            let listener = listen_on_any(with_ipv4_fallback(at.resolve().await?), listen)?;
-            let local_addr = listener.local_addr()?;
-            Ok(Box::new(TcpSocketListener { listener, local_addr }) as Box<dyn Listener>)
-        })
+        Box::pin(self.open(at, SendBuffer::Short))
+    }
+
+    fn listen_for_http<'a>(&'a self, at: &'a Address) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(self.open(at, SendBuffer::Whole))
     }
 }
 
@@ -122,25 +128,31 @@ fn open_listener(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// The data that may wait in the kernel without being sent. A small call can overtake a large message only before that point, and
-/// the send buffer alone grows to megabytes. Data in flight does not count, so this does not limit a long link.
-#[cfg(target_os = "linux")]
-const UNSENT_BYTES_MAX: u32 = 64 << 10;
+/// The amount of unsent data that the kernel takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SendBuffer {
+    /// 64 KiB on Linux, because a small call cannot overtake this data. Data in flight does not count, so a long link stays full.
+    Short,
+    /// Up to megabytes, which gives a slow reader more time.
+    Whole,
+}
 
-fn configure_stream(stream: TcpStream) -> BoxStream {
+fn configure_stream(stream: TcpStream, send_buffer: SendBuffer) -> BoxStream {
     // Fails on some systems if the peer has already reset the connection. The first read then returns the reason.
-    if let Err(error) = set_options(&stream) {
+    if let Err(error) = set_options(&stream, send_buffer) {
         tracing::debug!(%error, "cannot set the options of a TCP socket");
     }
     Box::new(stream)
 }
 
-fn set_options(stream: &TcpStream) -> io::Result<()> {
+fn set_options(stream: &TcpStream, send_buffer: SendBuffer) -> io::Result<()> {
     // The connection driver already combines small frames into one write.
     stream.set_nodelay(true)?;
 
-    #[cfg(target_os = "linux")]
-    socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    if send_buffer == SendBuffer::Short {
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(stream).set_tcp_notsent_lowat(64 << 10)?;
+    }
     Ok(())
 }
 
@@ -148,6 +160,7 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
 struct TcpSocketListener {
     listener: TcpListener,
     local_addr: SocketAddr,
+    send_buffer: SendBuffer,
 }
 
 impl Listener for TcpSocketListener {
@@ -157,7 +170,7 @@ impl Listener for TcpSocketListener {
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AcceptedConnection>> {
         let (stream, peer) = ready!(self.listener.poll_accept(cx))?;
-        Poll::Ready(Ok(AcceptedConnection::new(configure_stream(stream), peer)))
+        Poll::Ready(Ok(AcceptedConnection::new(configure_stream(stream, self.send_buffer), peer)))
     }
 }
 
@@ -169,16 +182,18 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn the_kernel_takes_little_data_that_it_cannot_send() {
-        let listener = open_listener(([127, 0, 0, 1], 0).into()).unwrap();
-        socket2::SockRef::from(&listener).set_recv_buffer_size(16 << 10).unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        socket2::SockRef::from(&stream).set_send_buffer_size(4 << 20).unwrap();
-        set_options(&stream).unwrap();
+    async fn the_kernel_takes_little_data_that_it_cannot_send_except_for_http() {
+        for (send_buffer, is_little) in [(SendBuffer::Short, true), (SendBuffer::Whole, false)] {
+            let listener = open_listener(([127, 0, 0, 1], 0).into()).unwrap();
+            socket2::SockRef::from(&listener).set_recv_buffer_size(16 << 10).unwrap();
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            socket2::SockRef::from(&stream).set_send_buffer_size(4 << 20).unwrap();
+            set_options(&stream, send_buffer).unwrap();
 
-        stream.writable().await.unwrap();
-        let taken: usize = std::iter::from_fn(|| stream.try_write(&[0; 4096]).ok()).sum();
-        assert!(taken < 3 * UNSENT_BYTES_MAX as usize, "{taken}");
+            stream.writable().await.unwrap();
+            let taken: usize = std::iter::from_fn(|| stream.try_write(&[0; 4096]).ok()).sum();
+            assert_eq!(taken < 192 << 10, is_little, "{taken}");
+        }
     }
 
     #[tokio::test]

@@ -225,7 +225,7 @@ impl Tls {
     pub async fn listen_without_handshakes(&self, at: &Address) -> io::Result<Box<dyn Listener>> {
         self.inner.start_reload_task();
         self.inner.server_config(at)?;
-        self.inner.underlying_transport.listen(at).await
+        self.inner.underlying_transport.listen_for_http(at).await
     }
 
     /// Performs the server's side of a handshake. Logs a failure and returns `None`.

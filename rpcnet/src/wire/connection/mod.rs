@@ -415,10 +415,12 @@ impl Connection {
 
     /// Returns the time at which a silent peer is pinged.
     fn keepalive_mode(&self) -> KeepaliveMode {
+        // A client that pauses has as much time for a few waiting responses as if the kernel had taken them.
+        let is_writing =
+            self.outbox.has_write_in_flight() && (self.role == Role::Connector || self.has_backlog());
+
         match self.state {
-            ConnectionState::Open(_) if self.calls_in_flight() > 0 || self.outbox.has_write_in_flight() => {
-                KeepaliveMode::Active
-            }
+            ConnectionState::Open(_) if self.calls_in_flight() > 0 || is_writing => KeepaliveMode::Active,
             ConnectionState::Open(_) if self.role == Role::Acceptor => KeepaliveMode::Idle,
             ConnectionState::Open(_) => KeepaliveMode::IfAwaitingReply,
             ConnectionState::Handshaking { .. } | ConnectionState::Closed => KeepaliveMode::Disabled,

@@ -125,6 +125,21 @@ fn a_client_that_stops_reading_is_disconnected_although_it_sends() {
 }
 
 #[test]
+fn a_client_can_pause_for_a_minute_while_a_response_below_the_backlog_waits() {
+    let mut pair = ConnectionPair::new();
+    let call = send(&mut pair, 0).unwrap();
+    pair.respond(&call, vec![0; MIB]);
+    read_one_write(&mut pair);
+
+    for second in 1..=65 {
+        assert!(!pair.server.connection.is_closed(), "after {second} s");
+        pair.now += SECOND;
+        pair.server.connection.handle_timeout(pair.now);
+    }
+    assert_eq!(pair.server.take_close_reason(), Some(CloseReason::KeepaliveTimeout));
+}
+
+#[test]
 fn a_long_message_and_a_sequence_of_shorter_ones_share_the_link() {
     let mut pair = ConnectionPair::new();
     let long = send(&mut pair, 0).unwrap();
