@@ -11,13 +11,13 @@ use super::{
 };
 use crate::base::HandoverNote;
 
-/// The notes of a server. They have the same limits as its records, and none is removed before it expires.
+/// The notes of a server. They have the same limits as its records, and only `make_room` removes one before it expires.
 #[derive(Debug)]
 pub(super) struct NoteTable {
     limits: CacheLimits,
     notes: BTreeMap<RecordId, Note>,
     by_expiry: BTreeSet<(Instant, RecordId)>,
-    counts: BTreeMap<CallerId, usize>,
+    by_caller: BTreeMap<CallerId, BTreeSet<(Instant, RecordId)>>,
     /// Until when other servers can have the records of requests that have no note here.
     missed_until: Option<Instant>,
 }
@@ -62,8 +62,8 @@ impl NoteTable {
     const EXPIRED_PER_CALL_MAX: usize = 16;
 
     pub(super) fn new(limits: CacheLimits) -> Self {
-        let (notes, by_expiry, counts) = Default::default();
-        Self { limits, notes, by_expiry, counts, missed_until: None }
+        let (notes, by_expiry, by_caller) = Default::default();
+        Self { limits, notes, by_expiry, by_caller, missed_until: None }
     }
 
     /// Notes where a request goes, unless a later turn was accepted.
@@ -86,7 +86,7 @@ impl NoteTable {
         self.remove(record);
         let note = Note { caller, turn, targets: targets.into() };
         self.by_expiry.insert((note.expires_at(), record));
-        *self.counts.entry(caller).or_default() += 1;
+        self.by_caller.entry(caller).or_default().insert((note.expires_at(), record));
         self.notes.insert(record, note);
         Ok(())
     }
@@ -94,12 +94,10 @@ impl NoteTable {
     /// Makes room for a note by removing the one that expires first: of its own caller, if that has used up its share. Only for
     /// aliases, whose records are removed in the same way.
     pub(super) fn make_room(&mut self, moved: &Move) {
-        let max = self.limits.entries_max;
-        let has_share =
-            self.counts.get(&moved.caller).is_none_or(|count| *count < self.limits.caller_share(max));
+        let share = self.limits.caller_share(self.limits.entries_max);
+        let own = self.by_caller.get(&moved.caller).filter(|own| own.len() >= share);
 
-        let mut records = self.by_expiry.iter().map(|(_, record)| *record);
-        if let Some(oldest) = records.find(|record| has_share || self.notes[record].caller == moved.caller) {
+        if let Some(&(_, oldest)) = own.unwrap_or(&self.by_expiry).first() {
             self.remove(oldest);
         }
     }
@@ -139,7 +137,7 @@ impl NoteTable {
 
     fn has_room(&self, moved: &Move) -> bool {
         let divisor = if moved.is_optional { 2 } else { 1 };
-        let count = self.counts.get(&moved.caller).copied().unwrap_or(0);
+        let count = self.by_caller.get(&moved.caller).map_or(0, BTreeSet::len);
 
         let max = self.limits.entries_max;
         self.notes.len() < max / divisor && count < self.limits.caller_share(max) / divisor
@@ -158,9 +156,9 @@ impl NoteTable {
         let Some(note) = self.notes.remove(&record) else { return };
         self.by_expiry.remove(&(note.expires_at(), record));
 
-        match self.counts.get_mut(&note.caller) {
-            Some(count @ 2..) => *count -= 1,
-            _ => _ = self.counts.remove(&note.caller),
+        match self.by_caller.get_mut(&note.caller) {
+            Some(own) if own.len() > 1 => _ = own.remove(&(note.expires_at(), record)),
+            _ => _ = self.by_caller.remove(&note.caller),
         }
     }
 }
@@ -244,7 +242,7 @@ mod tests {
 
         assert_eq!(table.find_blocking(now + MINUTE, RECORD, None).unwrap().targets, [200]);
         assert_eq!(table.find_blocking(now + 2 * MINUTE, RECORD, None), None);
-        assert!(table.notes.is_empty() && table.by_expiry.is_empty() && table.counts.is_empty());
+        assert!(table.notes.is_empty() && table.by_expiry.is_empty() && table.by_caller.is_empty());
     }
 
     #[test]
