@@ -173,9 +173,9 @@ impl CurrentWorkers {
 
             // A silent node must not hold the lock.
             let mut cluster = state.lock().await.0.clone();
-            if cluster.refresh().await.is_ok() {
-                state.lock().await.0 = cluster;
-            }
+            // After a failure, the copy knows which nodes to ask next.
+            let _ = cluster.refresh().await;
+            state.lock().await.0 = cluster;
         }
     }
 

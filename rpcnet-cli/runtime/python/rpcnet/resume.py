@@ -40,6 +40,15 @@ class CannotResume(Exception):
     """The stream has to end, although its failure is temporary."""
 
 
+def _only_known(received: Any, known: Any) -> Any:
+    """Removes the members that `known` lacks. The values stay as they were received, because a codec can change their form."""
+    if isinstance(received, dict) and isinstance(known, dict):
+        return {name: _only_known(value, known[name]) for name, value in received.items() if name in known}
+    if isinstance(received, list) and isinstance(known, list) and len(received) == len(known):
+        return list(map(_only_known, received, known))
+    return received
+
+
 class Resumption:
     """The items and the failures of one stream. Times are in seconds."""
 
@@ -112,7 +121,7 @@ class Resumption:
     def _cursor(self, item: Any, codec: Codec) -> Any:
         # An older worker would reject the fields that a newer one has added.
         try:
-            item = codec.encode(codec.decode(item))
+            item = _only_known(item, codec.encode(codec.decode(item)))
         except Mismatch as cause:
             raise CannotResume(f"cannot encode its position: {cause}") from cause
 

@@ -31,6 +31,22 @@ export interface Resume {
 /** The stream has to end, although its failure is temporary. */
 export class CannotResume extends Error {}
 
+/** Removes the members that `known` lacks. The values stay as they were received, because a codec can change their form. */
+function onlyKnown(received: unknown, known: unknown): unknown {
+  if (Array.isArray(received)) {
+    const isAlike = Array.isArray(known) && known.length === received.length;
+    return isAlike ? received.map((value, index) => onlyKnown(value, known[index])) : received;
+  }
+  if (!isRecord(received) || !isRecord(known)) return received;
+
+  const members = Object.entries(received).filter(([name]) => Object.hasOwn(known, name));
+  return Object.fromEntries(members.map(([name, value]) => [name, onlyKnown(value, known[name])]));
+}
+
+function isRecord(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && Object.getPrototypeOf(value) === Object.prototype;
+}
+
 /** The items and the failures of one stream. Times are in milliseconds. */
 export class Resumption {
   readonly #resume: Resume;
@@ -114,7 +130,7 @@ export class Resumption {
     // An older worker would reject the fields that a newer one has added.
     let item: unknown;
     try {
-      item = codec.encode(codec.decode(received));
+      item = onlyKnown(received, codec.encode(codec.decode(received)));
     } catch (cause) {
       throw new CannotResume(`cannot encode its position: ${cause}`);
     }
