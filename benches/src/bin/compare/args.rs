@@ -69,7 +69,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 5)]
     pub(crate) rounds: usize,
     /// The duration of one measurement. The warm-up before it takes a quarter of this time
-    #[arg(long = "millis", value_name = "MILLIS", default_value = "1000", value_parser = parse_millis)]
+    #[arg(long = "millis", value_name = "MILLIS", default_value = "500", value_parser = parse_millis)]
     pub(crate) duration: Duration,
     /// The workloads of the main table [default: all, or none with `systems` or `points`]
     #[arg(long, value_name = "NAMES", action = ArgAction::Set, value_delimiter = ',')]

@@ -1,7 +1,7 @@
 //! Compares RpcNet with tarpc and tonic on the workloads of real services, and with raw TCP and a bare multiplexer on echo calls.
 //!
 //! ```text
-//! cargo run --release -p rpcnet-bench --features peers -- compare [rounds=5] [millis=1000] [workloads=waiting,lines20-newer]
+//! cargo run --release -p rpcnet-bench --features peers -- compare [rounds=5] [millis=500] [workloads=waiting,lines20-newer]
 //!     [systems=mux,rpcnet] [points=64x512,1024x64] [malloc=default] [table=FILE] [plot=FILE]
 //! ```
 //!

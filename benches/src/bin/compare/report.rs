@@ -207,10 +207,11 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 pub(crate) fn describe_method(args: &Args) -> String {
     format!(
         "{}; median (range) of {} rounds of {} ms; client and server in separate processes; tokio's multi-thread runtime \
-         with one worker thread per processor",
+         with one worker thread per processor; malloc={:?}",
         describe_machine(),
         args.rounds,
-        args.duration.as_millis()
+        args.duration.as_millis(),
+        args.malloc
     )
 }
 

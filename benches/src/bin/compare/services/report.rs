@@ -73,6 +73,14 @@ impl fmt::Display for Report {
             }
             writeln!(f)?;
         }
+
+        if self.rows.iter().any(|workload| workload.pattern.is_paced()) {
+            writeln!(
+                f,
+                "\nbeside-*: rounds are four times as long, a ratio is the p99 of the peer relative to that of RpcNet, and the CPU time \
+                 includes the disturbing calls"
+            )?;
+        }
         Ok(())
     }
 }
