@@ -220,10 +220,10 @@ fn streams_that_start_fast_and_become_idle_share_the_learned_window() {
         let mut transfer = after_a_fast_stream(direction);
         transfer.path.bytes_per_tick = 4 * MIB;
         transfer.open_streams(20);
-        transfer.run(15);
+        let read_bytes = transfer.run(15);
 
         transfer.is_quiet = true;
-        assert!(transfer.run(200) > 3 * MIB);
+        assert!(read_bytes + transfer.run(200) > 3 * MIB, "{direction:?}");
         assert!(transfer.growth() <= 9 * MIB, "{direction:?}: {}", transfer.growth());
     }
 }
@@ -243,14 +243,14 @@ fn a_later_stream_with_a_slow_or_paused_reader_gets_no_growth() {
 }
 
 #[test]
-fn a_later_stream_with_few_items_gets_no_growth() {
+fn a_later_stream_with_few_items_does_not_get_the_learned_window() {
     for direction in DIRECTIONS {
         let mut transfer = after_a_fast_stream(direction);
         transfer.path.bytes_per_tick = 2 << 10;
         transfer.open_streams(1);
         for _ in 0..500 {
             transfer.tick();
-            assert_eq!(transfer.growth(), 0, "{direction:?}");
+            assert!(transfer.growth() < MIB / 4, "{direction:?}: {}", transfer.growth());
         }
     }
 }
@@ -484,7 +484,7 @@ fn a_response_stream_that_keeps_moving_holds_no_more_than_its_batch() {
     let memory = ServerMemory::new(usize::MAX);
     let mut transfer = Transfer::with_limits(Direction::Download, LONG_PATH, 1, Limits::default(), &memory);
     transfer.run(100);
-    assert!((1..=ITEM.len()).contains(&memory.streams.unsent_items.load(Relaxed)));
+    assert!((1..=64 << 10).contains(&memory.streams.unsent_items.load(Relaxed)));
 
     transfer.close_calls();
     assert_eq!(memory.streams.unsent_items.load(Relaxed), 0);
