@@ -63,11 +63,11 @@ async def _read_lines(response: httpx.Response, deadline: float) -> AsyncGenerat
         if chunk is None:
             return
 
-        if b"data:" in chunk:
-            patient_until = 0
-
         *ends, rest = chunk.split(b"\n")
         for end in ends:
-            yield bytes(unfinished + end).removesuffix(b"\r")
+            line = bytes(unfinished + end).removesuffix(b"\r")
             unfinished.clear()
+            if line.startswith(b"data:"):
+                patient_until = 0
+            yield line
         unfinished += rest
