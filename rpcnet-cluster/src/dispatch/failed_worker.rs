@@ -2,13 +2,12 @@
 //!
 //! The connection can still be open: a worker that is cut off from the cluster may reply to pings, and yet get no further events.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use rpcnet::{Executed, MethodName, Reason, Response, Status};
 
 use super::resilient_call::ResilientCall;
 use crate::{
-    base::Instance,
     endpoint::Endpoint,
     registry::{Selector, Snapshot},
 };
@@ -21,8 +20,7 @@ impl ResilientCall<'_> {
 
         let failure = async move {
             let must_move = |snapshot: &Arc<Snapshot>| {
-                has_failed(snapshot, endpoint.instance())
-                    && has_successor(snapshot, &method, selector.as_ref())
+                has_failed(snapshot, endpoint.addr()) && has_successor(snapshot, &method, selector.as_ref())
             };
             if snapshots.wait_for(must_move).await.is_err() {
                 // The source of the registry has ended.
@@ -36,8 +34,10 @@ impl ResilientCall<'_> {
     }
 }
 
-fn has_failed(snapshot: &Snapshot, worker: Instance) -> bool {
-    snapshot.failed_workers.iter().any(|failed| failed.id() == worker.id)
+/// Compares addresses, not node ids: after a restart, the endpoint of the old process leads to the new one.
+fn has_failed(snapshot: &Snapshot, addr: SocketAddr) -> bool {
+    snapshot.failed_workers.iter().any(|failed| failed.addr() == Some(addr))
+        && snapshot.workers.iter().all(|worker| worker.addr != addr)
 }
 
 /// Without another worker, the stream stays: only gossip may have failed.

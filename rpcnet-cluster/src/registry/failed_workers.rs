@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     time::{Duration, Instant},
 };
 
@@ -66,6 +67,10 @@ impl FailedWorkers {
 impl FailedWorker {
     pub(crate) fn id(&self) -> NodeId {
         self.node.id
+    }
+
+    pub(crate) fn addr(&self) -> Option<SocketAddr> {
+        self.node.rpc_addr
     }
 
     pub(super) fn is_recent(&self, now: Instant) -> bool {

@@ -85,6 +85,24 @@ async fn leaves_a_reachable_worker_that_is_reported_as_failed_unless_it_is_the_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn stays_with_a_restarted_worker_when_its_old_process_is_reported_as_failed() {
+    let test = FeedCluster::new(1, FeedHandler::default()).await;
+    test.workers[0].kill();
+    let _restarted = start_worker(&test.cluster, "worker-0", &test.handler).await;
+
+    // The registry still lists the old process, whose address now leads to the new one.
+    let mut readers = tokio::task::JoinSet::new();
+    for _ in 0..10 {
+        let mut events = test.feed.download(None, Plan::IDLE).await.unwrap();
+        readers.spawn(async move { events.next().await });
+    }
+
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(test.client_node.registry().worker_count(), 1);
+    assert_eq!(test.handler.download_count(), 10);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_stream_stays_with_its_healthy_worker() {
     let test = FeedCluster::new(2, FeedHandler::default()).await;
     let mut events =
