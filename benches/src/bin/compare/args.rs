@@ -83,9 +83,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "POINTS", action = ArgAction::Set, value_delimiter = ',')]
     #[arg(value_parser = Point::parse)]
     points: Vec<Point>,
-    /// The settings of glibc's allocator in all measured processes
+    /// The allocator and its settings in all measured processes
     #[arg(long, default_value = "keep")]
     pub(crate) malloc: Malloc,
+    /// The program that `benches/volo` builds. With it, the workloads of a cluster also run in volo-thrift
+    #[arg(long, value_name = "FILE")]
+    pub(crate) volo: Option<PathBuf>,
     /// A file to write the echo table to as CSV, in addition to the standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) table: Option<PathBuf>,
@@ -96,10 +99,12 @@ pub(crate) struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Malloc {
-    /// Keep freed memory, so that no system pays for page faults
+    /// glibc keeps freed memory, so that no system pays for page faults
     Keep,
-    /// The defaults, with which a system is faster if it raises the trim threshold, as RpcNet does
+    /// glibc's defaults, with which a system is faster if it raises the trim threshold, as RpcNet does
     Default,
+    /// The system's shared library of mimalloc, with its defaults
+    Mimalloc,
 }
 
 impl Malloc {
@@ -107,6 +112,7 @@ impl Malloc {
         match self {
             Self::Keep => &[("MALLOC_TRIM_THRESHOLD_", "268435456"), ("MALLOC_MMAP_THRESHOLD_", "33554432")],
             Self::Default => &[],
+            Self::Mimalloc => &[("LD_PRELOAD", "libmimalloc.so.2")],
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p rpcnet-bench --features peers -- compare [rounds=5] [millis=500] [workloads=waiting,lines20-newer]
-//!     [systems=mux,rpcnet] [points=64x512,1024x64] [malloc=default] [table=FILE] [plot=FILE]
+//!     [systems=mux,rpcnet] [points=64x512,1024x64] [malloc=default] [volo=FILE] [table=FILE] [plot=FILE]
 //! ```
 //!
 //! `workloads` selects rows of the main table, `systems` and `points` rows of the echo table. A point is the payload size in bytes
@@ -22,6 +22,7 @@ mod open_loop;
 #[cfg(feature = "peers")]
 mod peers;
 mod process;
+mod process_group;
 mod raw;
 mod report;
 mod rpc;
@@ -36,7 +37,8 @@ use std::{collections::BTreeSet, error::Error};
 use self::{
     args::{Args, Command, Point},
     net::Certificates,
-    process::{ProcessGroup, Role},
+    process::Role,
+    process_group::{ProcessGroup, Program},
     report::Report,
 };
 
@@ -78,10 +80,12 @@ fn compare(args: &Args) -> Result<(), BoxError> {
 fn compare_echoes(args: &Args) -> Result<Report, BoxError> {
     let certificates = Certificates::generate()?;
     let folder = certificates.folder().to_str().ok_or("the path of the certificates is not valid UTF-8")?;
+    let program = Program::own(args.malloc)?;
+
     let mut pairs = Vec::new();
     for subject in args.subjects() {
         let words = [subject.to_string(), folder.to_owned()];
-        pairs.push((*subject, ProcessGroup::start(["serve", "call"], &words, 1, args.malloc, Ok)?));
+        pairs.push((*subject, ProcessGroup::start(["serve", "call"], &words, 1, &program, Ok)?));
     }
 
     let mut report = Report::default();

@@ -1,6 +1,10 @@
 //! The transports, and certificates for those that need them.
 
-use std::{fmt, fs, path::Path, sync::Arc};
+use std::{
+    fmt, fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use rpcnet::transport::tls::{Pem, Tls, development::CertificateAuthority};
 use rustls::{
@@ -33,9 +37,13 @@ impl fmt::Display for Link {
 /// A temporary folder with certificates for all processes, deleted on drop.
 pub(crate) struct Certificates(TempDir);
 
-const CHAIN: &str = "chain.pem";
-const KEY: &str = "key.pem";
-const ROOTS: &str = "roots.pem";
+pub(crate) const CHAIN: &str = "chain.pem";
+pub(crate) const KEY: &str = "key.pem";
+pub(crate) const ROOTS: &str = "roots.pem";
+const GOSSIP_KEYS: &str = "gossip.keys";
+
+/// The variable with the [security file](Certificates::security_file) of a process. The certificates are beside it.
+pub(crate) const SECURITY_VARIABLE: &str = "RPCNET_SECURITY";
 
 impl Certificates {
     pub(crate) fn generate() -> Result<Self, BoxError> {
@@ -45,7 +53,18 @@ impl Certificates {
         for (name, pem) in [(CHAIN, own.chain), (KEY, own.key), (ROOTS, authority.roots())] {
             fs::write(certificates.folder().join(name), pem.to_vec()?)?;
         }
+
+        let gossip_key = String::from_iter((0..64).map(|_| fastrand::digit(16)));
+        fs::write(certificates.folder().join(GOSSIP_KEYS), gossip_key)?;
+
+        let tls = format!("[tls]\ncertificate = {CHAIN:?}\nkey = {KEY:?}\nroots = {ROOTS:?}");
+        fs::write(certificates.security_file(), format!("{tls}\n[gossip]\nkeys = {GOSSIP_KEYS:?}"))?;
         Ok(certificates)
+    }
+
+    /// Returns the file with which an `App` uses mutual TLS.
+    pub(crate) fn security_file(&self) -> PathBuf {
+        self.folder().join("security.toml")
     }
 
     pub(crate) fn folder(&self) -> &Path {

@@ -11,7 +11,7 @@ use crate::{
     allocations::Allocations,
     args::{Args, Point},
     net::Link,
-    process::Measurement,
+    process_group::Measurement,
     spread::Spread,
     subject::Subject,
 };

@@ -24,27 +24,45 @@ use crate::{
     BoxError,
     args::{Args, Point},
     load::{self, Caller, LoadResult},
-    process::{self, Measurement, ProcessGroup, Role},
+    net::{Certificates, SECURITY_VARIABLE},
+    process::{self, Role},
+    process_group::{Measurement, ProcessGroup, Program},
 };
 
 /// Measures the workloads. The frameworks alternate within each round.
 pub(crate) fn compare(workloads: &[Workload], args: &Args) -> Result<Report, BoxError> {
-    let runs: BTreeSet<_> = workloads.iter().flat_map(|workload| workload.runs()).collect();
+    let mut runs: BTreeSet<_> = workloads.iter().flat_map(|workload| workload.runs()).collect();
+    runs.retain(|(_, framework)| *framework != Framework::Volo || args.volo.is_some());
+
+    let certificates = Certificates::generate()?;
     let mut report = Report::new(workloads);
 
     for _ in 0..args.rounds {
         for &(workload, framework) in &runs {
-            report.add(workload, framework, measure(workload, framework, args)?);
+            report.add(workload, framework, measure(workload, framework, args, &certificates)?);
         }
     }
     Ok(report)
 }
 
-fn measure(workload: Workload, framework: Framework, args: &Args) -> Result<Measurement, BoxError> {
+fn measure(
+    workload: Workload,
+    framework: Framework,
+    args: &Args,
+    certificates: &Certificates,
+) -> Result<Measurement, BoxError> {
+    let mut program = Program::own(args.malloc)?;
+    if let (Framework::Volo, Some(path)) = (framework, &args.volo) {
+        program.path.clone_from(path);
+    }
+    if workload.has_tls {
+        program.variables.push((SECURITY_VARIABLE, certificates.security_file().into()));
+    }
+
     let words = [workload.to_string(), framework.to_string()];
     let route = |server: SocketAddr| workload.pattern.link().map_or(Ok(server), |link| link.start(server));
     let commands = ["serve-workload", "call-workload"];
-    let mut group = ProcessGroup::start(commands, &words, workload.servers(), args.malloc, route)?;
+    let mut group = ProcessGroup::start(commands, &words, workload.servers(), &program, route)?;
 
     // A percentile needs more calls than a rate. The callers bring their own messages.
     let length = if workload.pattern.is_paced() { args.duration * 4 } else { args.duration };
@@ -65,7 +83,8 @@ pub(crate) fn run(
         #[cfg(feature = "peers")]
         Framework::Tarpc => process::run(tarpc::Tarpc(workload.pattern, servers), role),
         #[cfg(feature = "peers")]
-        Framework::Tonic => process::run(tonic::Tonic(workload.pattern, servers), role),
+        Framework::Tonic => process::run(tonic::Tonic(workload, servers), role),
+        Framework::Volo => Err("volo runs in the program of benches/volo".into()),
     }
 }
 

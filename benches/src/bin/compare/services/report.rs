@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use super::workload::{Framework, Workload};
-use crate::{process::Measurement, spread::Spread};
+use crate::{process_group::Measurement, spread::Spread};
 
 /// The measurements of each workload and framework, in the order of the rounds.
 #[derive(Debug)]
@@ -42,8 +42,8 @@ impl Report {
     /// Returns RpcNet's calls per second relative to those of `peer` in the same round. For a fixed rate, returns the p99 of `peer`
     /// relative to that of RpcNet.
     fn ratio(&self, workload: Workload, peer: Framework) -> Option<Spread> {
-        let rounds =
-            self.rounds(workload, Framework::RpcNet).zip(self.rounds(workload.for_peer(peer)?, peer));
+        let of_peer = self.measurements.get(&(workload.for_peer(peer)?, peer))?;
+        let rounds = self.rounds(workload, Framework::RpcNet).zip(of_peer);
         Some(Spread::of(rounds.map(|(own, other)| match workload.pattern.is_paced() {
             true => other.latencies[1] / own.latencies[1],
             false => own.calls_per_second / other.calls_per_second,

@@ -3,6 +3,7 @@
 use std::{
     convert::Infallible,
     net::SocketAddr,
+    path::PathBuf,
     task::{Context, Poll},
     time::Duration,
 };
@@ -16,7 +17,7 @@ use tonic::{
     client::Grpc as Client,
     server::{Grpc, NamedService},
     transport::{
-        Channel, Endpoint,
+        Certificate, Channel, ClientTlsConfig, Endpoint, Identity, ServerTlsConfig,
         server::{Server, TcpIncoming},
     },
 };
@@ -25,11 +26,12 @@ use tower::{Service, service_fn};
 
 use super::{
     messages::{self, Backend, Echoed, Line, Message},
-    workload::{Pattern, Task},
+    workload::{Task, Workload},
 };
 use crate::{
     BoxError,
     load::{Caller, LoadResult},
+    net::{CHAIN, KEY, ROOTS, SECURITY_VARIABLE},
     process::System,
 };
 
@@ -101,8 +103,30 @@ async fn serve_items(count: usize, request: http::Request<Body>) -> Served {
     Ok(Grpc::new(ProstCodec::<Bytes, ()>::default()).server_streaming(handler, request).await)
 }
 
-/// The pattern, and the servers.
-pub(crate) struct Tonic(pub(crate) Pattern, pub(crate) Vec<SocketAddr>);
+/// The workload, and the servers.
+pub(crate) struct Tonic(pub(crate) Workload, pub(crate) Vec<SocketAddr>);
+
+impl Tonic {
+    /// Returns the certificate of this process and the roots, if the workload has TLS.
+    fn certificates(&self) -> Result<Option<(Identity, Certificate)>, BoxError> {
+        if !self.0.has_tls {
+            return Ok(None);
+        }
+
+        let security_file = PathBuf::from(std::env::var(SECURITY_VARIABLE)?);
+        let read = |name| std::fs::read(security_file.with_file_name(name));
+        Ok(Some((Identity::from_pem(read(CHAIN)?, read(KEY)?), Certificate::from_pem(read(ROOTS)?))))
+    }
+
+    fn endpoint(&self, server: SocketAddr) -> Result<Endpoint, BoxError> {
+        let endpoint = match self.certificates()? {
+            Some((identity, roots)) => Endpoint::from_shared(format!("https://{server}"))?
+                .tls_config(ClientTlsConfig::new().identity(identity).ca_certificate(roots))?,
+            None => Endpoint::from_shared(format!("http://{server}"))?,
+        };
+        Ok(endpoint.tcp_nodelay(true))
+    }
+}
 
 pub(crate) enum ShopCaller {
     Line(Client<Channel>, &'static str, Echoed<Line>),
@@ -118,25 +142,26 @@ impl System for Tonic {
     async fn serve(&self) -> Result<SocketAddr, BoxError> {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?.with_nodelay(Some(true));
         let address = incoming.local_addr()?;
-        tokio::spawn(Server::builder().add_service(Shop(Backend::spawn())).serve_with_incoming(incoming));
+
+        let mut server = Server::builder();
+        if let Some((identity, roots)) = self.certificates()? {
+            server = server.tls_config(ServerTlsConfig::new().identity(identity).client_ca_root(roots))?;
+        }
+        tokio::spawn(server.add_service(Shop(Backend::spawn())).serve_with_incoming(incoming));
         Ok(address)
     }
 
     async fn connect(&self, _: SocketAddr, callers: usize) -> Result<Vec<ShopCaller>, BoxError> {
-        let endpoints = self
-            .1
-            .iter()
-            .map(|server| Ok(Endpoint::from_shared(format!("http://{server}"))?.tcp_nodelay(true)));
-        let endpoints = endpoints.collect::<Result<Vec<_>, BoxError>>()?;
+        let endpoints = self.1.iter().map(|server| self.endpoint(*server)).collect::<Result<Vec<_>, _>>()?;
         let connect = async || match &endpoints[..] {
             [only] => Ok(Client::new(only.connect().await?)),
             all => Ok(Client::new(Channel::balance_list(all.iter().cloned()))),
         };
-        let clients = self.0.connect(callers, connect).await?;
+        let clients = self.0.pattern.connect(callers, connect).await?;
 
         let mut callers = Vec::new();
         for mut client in clients {
-            callers.push(match self.0.task(callers.len()) {
+            callers.push(match self.0.pattern.task(callers.len()) {
                 Task::Query => ShopCaller::Line(client, QUERY, Echoed::new(Line::new(1))),
                 Task::Line | Task::Keyed => ShopCaller::Line(client, LINE, Echoed::new(Line::new(1))),
                 Task::Echo(content) => ShopCaller::Plain(client, Echoed::new(Message::new(content))),
@@ -154,7 +179,7 @@ impl System for Tonic {
         _: &Bytes,
         length: Duration,
     ) -> Result<LoadResult, BoxError> {
-        super::drive(self.0, callers, length).await
+        super::drive(self.0.pattern, callers, length).await
     }
 }
 

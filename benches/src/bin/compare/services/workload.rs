@@ -10,6 +10,8 @@ use crate::BoxError;
 pub(crate) struct Workload {
     /// Whether the client spreads its calls over three servers, in RpcNet with `App`.
     pub(crate) is_cluster: bool,
+    /// Whether the connections have mutual TLS.
+    pub(crate) has_tls: bool,
     pub(crate) pattern: Pattern,
     pub(crate) types: Types,
 }
@@ -67,6 +69,8 @@ pub(crate) enum Framework {
     Tarpc,
     #[cfg(feature = "peers")]
     Tonic,
+    /// Runs in the program of `benches/volo`.
+    Volo,
 }
 
 impl Framework {
@@ -75,6 +79,7 @@ impl Framework {
         Self::Tarpc,
         #[cfg(feature = "peers")]
         Self::Tonic,
+        Self::Volo,
     ];
 }
 
@@ -92,13 +97,14 @@ impl Workload {
         ];
         let patterns = [&[Pattern::Waiting][..], &echoes, &streams, &rest].concat();
 
-        let plain = |pattern| Self { is_cluster: false, pattern, types: Types::Plain };
+        let plain = |pattern| Self { is_cluster: false, has_tls: false, pattern, types: Types::Plain };
         let clusters = [Pattern::Waiting, echoes[0], echoes[1], echoes[3]]
             .map(|pattern| Self { is_cluster: true, ..plain(pattern) });
+        let with_tls = Self { has_tls: true, ..clusters[3] };
         let others = echoes.into_iter().flat_map(|pattern| {
             [Types::Newer, Types::Sparse, Types::Tagged].map(|types| Self { types, ..plain(pattern) })
         });
-        clusters.into_iter().chain(patterns.into_iter().map(plain)).chain(others).collect()
+        clusters.into_iter().chain([with_tls]).chain(patterns.into_iter().map(plain)).chain(others).collect()
     }
 
     pub(crate) fn servers(self) -> usize {
@@ -113,13 +119,16 @@ impl Workload {
 
     /// Returns the workload that `peer` runs for comparison, or `None` if it cannot do this work.
     ///
-    /// tarpc has no streams, and with bincode it supports only plain types. In protobuf, all four types cost the same.
+    /// tarpc has no streams, and with bincode it supports only plain types. In protobuf, all four types cost the same. Neither
+    /// tarpc nor volo-thrift has TLS of its own.
     pub(crate) fn for_peer(self, peer: Framework) -> Option<Self> {
         let is_supported = match peer {
             #[cfg(feature = "peers")]
             Framework::Tarpc => {
-                self.types == Types::Plain && !matches!(self.pattern, Pattern::Stream { .. } | Pattern::Files)
+                let has_stream = matches!(self.pattern, Pattern::Stream { .. } | Pattern::Files);
+                self.types == Types::Plain && !has_stream && !self.has_tls
             }
+            Framework::Volo => self.is_cluster && !self.has_tls,
             _ => true,
         };
         is_supported.then_some(Self { types: Types::Plain, ..self })
@@ -204,6 +213,7 @@ impl fmt::Display for Workload {
             Pattern::BesideLarge => f.write_str("beside-large"),
             Pattern::BesideBlocking => f.write_str("beside-blocking"),
         }?;
+        f.write_str(if self.has_tls { "-tls" } else { "" })?;
         f.write_str(match self.types {
             Types::Plain => "",
             Types::Newer => "-newer",
@@ -221,6 +231,7 @@ impl fmt::Display for Framework {
             Self::Tarpc => "tarpc",
             #[cfg(feature = "peers")]
             Self::Tonic => "tonic",
+            Self::Volo => "volo",
         })
     }
 }
