@@ -10,7 +10,6 @@ include!(concat!(env!("OUT_DIR"), "/shop.rs"));
 
 use std::{error::Error, net::SocketAddr};
 
-use allocation_counter as _;
 use bytes::Bytes;
 use tokio::{
     net::TcpListener,

@@ -10,7 +10,6 @@
 //! separate processes, with tokio's multi-thread runtime. The systems alternate within each round, so that other load on the machine
 //! affects all of them. Results are the median and the range over the rounds; ratios are calculated per round.
 
-mod allocations;
 mod args;
 mod dispatch;
 mod idle;
@@ -70,7 +69,7 @@ fn compare(args: &Args) -> Result<(), BoxError> {
     if !args.subjects().is_empty() {
         let report = compare_echoes(args)?;
         report.print(args)?;
-        summary.splice(..0, report.summary(allocations::count_allocations()?));
+        summary.splice(..0, report.summary());
     }
 
     println!("summary: {}", summary.join(" "));

@@ -8,7 +8,6 @@ use std::{
 
 use crate::{
     BoxError,
-    allocations::Allocations,
     args::{Args, Point},
     net::Link,
     process_group::Measurement,
@@ -106,7 +105,7 @@ impl Report {
     }
 
     /// Returns the fields of the summary line.
-    pub(crate) fn summary(&self, allocations: Allocations) -> Vec<String> {
+    pub(crate) fn summary(&self) -> Vec<String> {
         let rate_ratio = |system: &Measurement, reference: &Measurement| {
             system.calls_per_second / reference.calls_per_second
         };
@@ -119,8 +118,6 @@ impl Report {
         summary.extend(self.ratios(LATENCY_RATIOS, latency_ratio));
         summary.extend(self.ratios(CPU_RATIOS, cpu_ratio));
         summary.extend(self.idle_bytes().map(|bytes| format!("idle_conn_bytes={bytes:.0}")));
-        let Allocations { client, server } = allocations;
-        summary.push(format!("allocs_client={client:.2} allocs_server={server:.2}"));
         summary
     }
 
