@@ -12,7 +12,7 @@ use futures_core::Stream;
 use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
     base::{Executed, Reason, Status},
-    codec::{CodecError, Codecs, Layout, WireValue},
+    codec::{CodecError, Codecs, Layout, SharedMessage, WireValue},
     descriptor::VERSION_ADVICE,
     wire::flow_control::ItemQueue,
 };
@@ -101,6 +101,8 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
         {
             *end = result;
         }
+
+        let _shared = batch.first_large().and_then(SharedMessage::new);
         match batch
             .pop_with(|item| layout.decode(item).map_err(|error| undecodable_item::<T>(item.len(), &error)))
         {

@@ -5,5 +5,6 @@ mod codecs;
 mod compression;
 mod deadlines;
 mod invalid;
+mod large_bytes;
 mod resending;
 mod unary;

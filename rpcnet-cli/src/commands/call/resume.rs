@@ -113,7 +113,7 @@ mod tests {
     fn continuation(method: &str, first: &str, items: &[&str]) -> Result<String, String> {
         let resumption = resumption(&Schema::of::<FilesClient>().services["Files"].methods[method]).unwrap();
         let message =
-            (resumption.arguments)(first.as_bytes(), &mut items.iter().map(|item| item.as_bytes()))?;
+            (resumption.arguments)(&first.to_owned().into(), &mut items.iter().map(|item| item.as_bytes()))?;
         Ok(crate::invocation::to_json(&message))
     }
 

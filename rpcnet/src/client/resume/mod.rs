@@ -31,7 +31,7 @@ use crate::{
 
 /// Returns the encoded arguments of a continuation, given those of the first call and the received items.
 type ContinuationArguments =
-    Box<dyn Fn(&[u8], &mut dyn Iterator<Item = &[u8]>) -> Result<Bytes, String> + Send>;
+    Box<dyn Fn(&Bytes, &mut dyn Iterator<Item = &[u8]>) -> Result<Bytes, String> + Send>;
 
 /// The way in which the stream of a method continues.
 pub struct Resumption {

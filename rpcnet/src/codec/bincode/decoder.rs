@@ -20,6 +20,7 @@ use crate::codec::{
     model::{
         budget::MemoryBudget,
         bulk::{self, NumberSource, NumberType},
+        shared_bytes,
     },
 };
 
@@ -245,7 +246,6 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         deserialize_str visit_borrowed_str |decoder| str::from_utf8(decoder.take_list(1)?).map_err(CodecError::new)?;
         deserialize_string visit_borrowed_str |decoder| str::from_utf8(decoder.take_list(1)?).map_err(CodecError::new)?;
         deserialize_bytes visit_borrowed_bytes |decoder| decoder.take_list(1)?;
-        deserialize_byte_buf visit_borrowed_bytes |decoder| decoder.take_list(1)?;
     }
 
     deserialize_signed! {
@@ -256,6 +256,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     unsupported!(deserialize_any deserialize_ignored_any deserialize_identifier);
+
+    #[inline]
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        shared_bytes::visit_bytes(visitor, self.take_list(1)?)
+    }
 
     #[inline]
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

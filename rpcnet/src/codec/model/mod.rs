@@ -10,4 +10,5 @@ pub(super) mod failures;
 pub(super) mod hash;
 pub(super) mod position;
 mod probe;
+pub(super) mod shared_bytes;
 pub(super) mod wire_value;

@@ -117,6 +117,15 @@ impl ItemQueue {
         Some(value)
     }
 
+    /// Returns the first item, if it has a buffer of its own.
+    #[inline]
+    pub(crate) fn first_large(&self) -> Option<&Bytes> {
+        match self.runs.front()? {
+            ItemRun::Small(_) => None,
+            ItemRun::Large(item) => Some(item),
+        }
+    }
+
     /// Returns the length of the first item.
     #[inline]
     pub(crate) fn first_len(&self) -> Option<usize> {

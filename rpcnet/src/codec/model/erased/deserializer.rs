@@ -16,6 +16,7 @@ use crate::codec::{
         backtracking,
         budget::MemoryBudget,
         bulk::{self, NumberSource, NumberType},
+        shared_bytes,
     },
     named::NAME_BYTES_MAX,
 };
@@ -269,7 +270,6 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
         deserialize_unit Hint::Scalar(Scalar::Unit);
         deserialize_char Hint::Scalar(Scalar::Char);
         deserialize_bytes Hint::Scalar(Scalar::Bytes);
-        deserialize_byte_buf Hint::Scalar(Scalar::Bytes);
     }
 
     deserialize_integer! {
@@ -298,6 +298,13 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.deserialize_str(visitor)
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.read(&Hint::Scalar(Scalar::Bytes), size_of::<V::Value>())? {
+            Token::Bytes(bytes) => shared_bytes::visit_bytes(visitor, bytes),
+            token => self.visit(token, visitor),
+        }
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
