@@ -38,7 +38,7 @@ pub(crate) trait Inventory {
     #[rpc(read)]
     async fn count(&self) -> rpcnet::Result<u32>;
 
-    /// Returns a new id.
+    /// Returns a new id, whose upper half is the count.
     async fn reserve(&self, request_id: Uuid) -> rpcnet::Result<Uuid>;
 }
 
@@ -50,7 +50,7 @@ impl Inventory for Stock {
     }
 
     async fn reserve(&self, _: Uuid) -> rpcnet::Result<Uuid> {
-        Ok(Uuid::new_v4())
+        Ok(Uuid::from_u64_pair(self.0.into(), Uuid::new_v4().as_u64_pair().1))
     }
 }
 
