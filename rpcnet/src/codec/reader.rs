@@ -60,6 +60,12 @@ pub(super) trait Lexer<'m> {
         None
     }
 
+    fn try_name(&mut self, _: &Self::Container) -> Option<&'m str> {
+        None
+    }
+
+    fn unread_name(&mut self) {}
+
     fn take_numbers(&mut self, _: NumberType) -> Result<Option<&'m [u8]>> {
         Ok(None)
     }
@@ -270,6 +276,28 @@ impl<'m, L: Lexer<'m>> Source<'m> for Reader<'m, L> {
 
     fn try_read_none(&mut self) -> Option<()> {
         self.try_read(L::try_none)
+    }
+
+    fn try_next_name(&mut self) -> Option<&'m str> {
+        let (Syntax::Lexed(container), position @ Position { has_ended: false, .. }) =
+            self.containers.last_mut()?
+        else {
+            return None;
+        };
+        let name = self.lexer.try_name(container)?;
+
+        position.count += 1;
+        position.key = Some(name);
+        self.is_at_key = false;
+        Some(name)
+    }
+
+    fn unread_name(&mut self) {
+        self.lexer.unread_name();
+        self.is_at_key = true;
+        if let Some((_, position)) = self.containers.last_mut() {
+            position.key = None;
+        }
     }
 
     fn read_numbers(&mut self, number_type: NumberType) -> Result<Option<&'m [u8]>> {

@@ -68,6 +68,7 @@ pub(super) enum Element<'m> {
 
 /// The unread part of a value.
 pub(super) struct Cursor<'m> {
+    value: &'m [u8],
     rest: &'m [u8],
     names: &'m [&'m str],
     /// Whether an element was invalid. The rest is then discarded, because a `Deserialize` can ignore the error and read on.
@@ -76,7 +77,7 @@ pub(super) struct Cursor<'m> {
 
 impl<'m> Cursor<'m> {
     pub(super) fn new(value: &'m [u8], names: &'m [&'m str]) -> Self {
-        Self { rest: value, names, has_failed: false }
+        Self { value, rest: value, names, has_failed: false }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -132,12 +133,20 @@ impl<'m> Cursor<'m> {
     /// Skips the next value if it is a shared name, or a valid string whose length is one byte.
     #[inline]
     pub(super) fn take_short_string(&mut self) -> Option<&'m str> {
-        let [tag @ tag::FIRST_NAME..=u8::MAX, ref rest @ ..] = *self.rest else {
-            return self.take_short_text();
-        };
+        self.take_name().or_else(|| self.take_short_text())
+    }
+
+    /// Skips the next value if it is a shared name, which takes one byte.
+    #[inline]
+    pub(super) fn take_name(&mut self) -> Option<&'m str> {
+        let [tag @ tag::FIRST_NAME..=u8::MAX, ref rest @ ..] = *self.rest else { return None };
         let name = self.names.get(usize::from(tag - tag::FIRST_NAME))?;
         self.rest = rest;
         Some(name)
+    }
+
+    pub(super) fn unread_byte(&mut self) {
+        self.rest = &self.value[self.value.len().saturating_sub(self.rest.len() + 1)..];
     }
 
     /// Not inlined, so that the path of a name saves no registers.

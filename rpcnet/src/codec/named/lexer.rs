@@ -77,6 +77,15 @@ impl<'m> Lexer<'m> for Cursor<'m> {
         self.take_tag(tag::NULL).then_some(())
     }
 
+    #[inline]
+    fn try_name(&mut self, container: &Next) -> Option<&'m str> {
+        if *container == Next::Key { self.take_name() } else { None }
+    }
+
+    fn unread_name(&mut self) {
+        self.unread_byte();
+    }
+
     /// `Bytes` count as a list of `u8`.
     fn take_numbers(&mut self, number_type: NumberType) -> Result<Option<&'m [u8]>> {
         let is_next = match number_type {

@@ -1,10 +1,11 @@
 //! A deserializer that reads tokens from a [`Source`], within the limits of a [`MemoryBudget`].
 
 mod container;
+mod fields;
 
 use serde::de::{Deserializer, Expected, Visitor, value::MapDeserializer};
 
-use self::container::Container;
+use self::{container::Container, fields::Fields};
 use super::{
     AnyVisitor, Scalar,
     source::{Hint, Names, Source, Token, TypeKey},
@@ -403,7 +404,10 @@ impl<'de> Deserializer<'de> for &mut ErasedDeserializer<'_, 'de> {
         fields: Names,
         visitor: V,
     ) -> Result<V::Value> {
-        self.read_map(&Hint::Struct(TypeKey::new::<V>(name), fields), visitor)
+        let hint = Hint::Struct(TypeKey::new::<V>(name), fields);
+        let mut fields = Fields(self.open(&hint, size_of::<V::Value>(), &visitor)?);
+        let result = visitor.visit_map(&mut fields);
+        fields.0.finish(result)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(

@@ -37,6 +37,15 @@ pub(crate) trait Source<'de> {
         None
     }
 
+    /// Moves to the next entry of the innermost container and reads its key, if the codec has that in a table of names. After
+    /// `None`, the source is unchanged.
+    fn try_next_name(&mut self) -> Option<&'de str> {
+        None
+    }
+
+    /// Moves back in front of the key that `try_next_name` has just returned.
+    fn unread_name(&mut self) {}
+
     /// Reads a whole list of numbers, if it is next and the codec has it in one piece.
     fn read_numbers(&mut self, _: NumberType) -> Result<Option<&'de [u8]>> {
         Ok(None)

@@ -15,7 +15,7 @@ pub(super) struct Container<'d, 's, 'de> {
 
 impl Container<'_, '_, '_> {
     /// Moves to the next element, which takes `size` bytes of memory. Returns false at the end.
-    fn advance(&mut self, size: usize) -> Result<bool> {
+    pub(super) fn advance(&mut self, size: usize) -> Result<bool> {
         self.end_element()?;
         let has_element = self.deserializer.source.advance()?;
         if has_element {
@@ -40,8 +40,12 @@ impl Container<'_, '_, '_> {
     /// of its value would then be read as the next one.
     #[inline]
     fn end_element(&mut self) -> Result<()> {
-        let is_read = self.deserializer.depth == self.depth && !self.deserializer.has_unread_element;
-        if is_read { Ok(()) } else { self.skip_element() }
+        if self.is_behind_element() { Ok(()) } else { self.skip_element() }
+    }
+
+    #[inline]
+    pub(super) fn is_behind_element(&self) -> bool {
+        self.deserializer.depth == self.depth && !self.deserializer.has_unread_element
     }
 
     #[cold]
