@@ -460,6 +460,10 @@ impl CallInvoker for ResilientClient {
         self.options.codecs()
     }
 
+    fn accepts_attachments(&self) -> bool {
+        true
+    }
+
     fn destination(&self) -> Destination {
         Destination::Cluster
     }

@@ -194,7 +194,7 @@ impl ResilientCall<'_> {
     fn can_search(&self) -> bool {
         let has_affinity = self.policy.affinity.is_some() && self.shared.registry.balancer().uses_keys();
 
-        self.request.payload.len() <= PAYLOAD_BYTES_MAX
+        self.request.arguments_len() <= PAYLOAD_BYTES_MAX
             && self.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream)
             && !has_affinity
             && !self.is_bound()

@@ -10,6 +10,7 @@ mod not_executed;
 mod on_behalf;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
+mod payload;
 mod queue_terms;
 mod replayed;
 mod response_kind;
@@ -36,6 +37,9 @@ pub use self::{
     trace_context::{InvalidTrace, TraceContext},
 };
 pub(crate) use self::{
-    not_executed::NotExecutedError, queue_terms::QueueTerms, replayed::ReplayedResponse,
+    not_executed::NotExecutedError,
+    payload::{Attachment, Payload, PayloadParts},
+    queue_terms::QueueTerms,
+    replayed::ReplayedResponse,
     write_batch::WriteBatch,
 };

@@ -13,13 +13,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, futures::Notified};
 use uuid::Uuid;
 
 use super::{DrainNotice, HttpCaller, RetryHistory};
 use crate::{
     base::{
-        CallError, Executed, Metadata, Priority, QueueTerms, TraceContext,
+        Attachment, CallError, Executed, Metadata, Priority, QueueTerms, TraceContext,
         trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
     },
     transport::Identity,
@@ -82,6 +83,8 @@ struct Inner {
     marked_not_executed: AtomicBool,
     /// Whether the response is that of another call with the same request id. Only set in the original context.
     is_replayed: AtomicBool,
+    /// The large `Bytes` of the response, until the connection takes them.
+    response_attachments: Mutex<Vec<Attachment>>,
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<dyn KeyedExecution>>,
     cancel_notify: Notify,
@@ -105,6 +108,7 @@ impl Inner {
             original,
             marked_not_executed: AtomicBool::new(false),
             is_replayed: AtomicBool::new(false),
+            response_attachments: Mutex::default(),
             running_request: OnceLock::new(),
             cancel_notify: Notify::new(),
         })
@@ -404,6 +408,15 @@ impl Context {
 
     pub(crate) fn is_replayed(&self) -> bool {
         self.original().is_replayed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_response_attachments(&self, attachments: Vec<Attachment>) {
+        *self.original().response_attachments.lock() = attachments;
+    }
+
+    #[inline]
+    pub(crate) fn take_response_attachments(&self) -> Vec<Attachment> {
+        std::mem::take(&mut self.original().response_attachments.lock())
     }
 
     pub(crate) fn drain_notice(&self) -> Option<&DrainNotice> {

@@ -10,7 +10,8 @@ use std::{
 use super::{Context, DeadlineOrigin, context::origin_of};
 use crate::{
     base::{
-        Handover, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext, WaitLimit,
+        Attachment, Handover, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext,
+        WaitLimit,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
@@ -59,6 +60,8 @@ struct ExtraOptions {
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
+    /// A part of the request. Programs create a `Request` from its fields, so it cannot get another one.
+    attachments: Option<Arc<[Attachment]>>,
 }
 
 impl ExtraOptions {
@@ -82,6 +85,7 @@ impl ExtraOptions {
             origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
+            attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
         }
     }
 }
@@ -237,7 +241,17 @@ impl CallOptions {
     #[doc(hidden)]
     #[inline]
     pub fn codecs(&self) -> Codecs {
-        Codecs { bincode: true, named: self.named_codec != Some(false) }
+        Codecs { bincode: true, named: self.named_codec != Some(false), attachments: false }
+    }
+
+    /// Returns the attachments of the request that has these options.
+    #[inline]
+    pub(super) fn attachments(&self) -> &[Attachment] {
+        self.extra.as_ref().and_then(|extra| extra.attachments.as_deref()).unwrap_or_default()
+    }
+
+    pub(crate) fn set_attachments(&mut self, attachments: Option<Arc<[Attachment]>>) {
+        self.extra_mut().attachments = attachments;
     }
 
     /// Returns these options, with unset ones taken from `base`.

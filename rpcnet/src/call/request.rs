@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    base::{Code, Executed, Metadata, MethodId, OnBehalfOf, Priority, Reason, ResumeMark, Status},
+    base::{Code, Executed, Metadata, MethodId, OnBehalfOf, Payload, Priority, Reason, ResumeMark, Status},
     codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
@@ -161,6 +161,27 @@ impl Request {
         }
     }
 
+    /// Returns the size of the encoded arguments in bytes. Not part of the API.
+    #[doc(hidden)]
+    #[inline]
+    pub fn arguments_len(&self) -> usize {
+        self.arguments().len()
+    }
+
+    /// Returns `payload` with its attachments.
+    #[inline]
+    pub(crate) fn arguments(&self) -> Payload<'_> {
+        Payload { copied: &self.payload, attachments: self.options.attachments() }
+    }
+
+    /// Copies the attachments into `payload`.
+    pub(crate) fn make_contiguous(&mut self) {
+        if !self.options.attachments().is_empty() {
+            self.payload = self.arguments().to_contiguous();
+            self.options.set_attachments(None);
+        }
+    }
+
     /// Converts the messages that the server cannot read.
     #[inline]
     pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
@@ -250,7 +271,7 @@ impl Request {
             reason = "the server does not have this version of the method",
             "a call is not sent in bincode"
         );
-        let codecs = Codecs { bincode: false, named: self.accepts_named() };
+        let codecs = Codecs { named: self.accepts_named(), ..Codecs::ONLY_JSON };
         let is_keyed = self.request_id.is_some();
 
         if let Some(priority) = self.options.get_priority().or(self.method_priority()) {
@@ -272,6 +293,7 @@ impl Request {
             let message = format!("cannot convert a value for a server with another version: {error}");
             Status::new(Reason::Unencodable, executed, message)
         };
+        self.make_contiguous();
         self.payload = convert_payload(&self.payload).map_err(|error| unencodable(Executed::No, error))?;
 
         let convert_item = move |item| convert_item(&item).map_err(|error| unencodable(Executed::Yes, error));

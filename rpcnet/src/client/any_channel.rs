@@ -67,6 +67,10 @@ impl CallInvoker for AnyChannel {
         self.0.inner_codecs(method)
     }
 
+    fn accepts_attachments(&self) -> bool {
+        self.0.inner_accepts_attachments()
+    }
+
     fn destination(&self) -> Destination {
         self.0.inner_destination()
     }
@@ -83,6 +87,7 @@ trait DynInvoker: Send + Sync {
     fn invoke_boxed(&self, request: Request) -> BoxFuture<'_, Result<Response, Status>>;
     fn inner_options(&self) -> CallOptions;
     fn inner_codecs(&self, method: Option<&MethodLayout>) -> Codecs;
+    fn inner_accepts_attachments(&self) -> bool;
     fn inner_destination(&self) -> Destination;
     fn inner_type(&self) -> &'static str;
 }
@@ -98,6 +103,10 @@ impl<C: CallInvoker> DynInvoker for C {
 
     fn inner_codecs(&self, method: Option<&MethodLayout>) -> Codecs {
         self.codecs(method)
+    }
+
+    fn inner_accepts_attachments(&self) -> bool {
+        self.accepts_attachments()
     }
 
     fn inner_destination(&self) -> Destination {

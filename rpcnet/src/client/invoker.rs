@@ -58,6 +58,13 @@ pub trait CallInvoker: Clone + Send + Sync + 'static {
         Codecs::WITHOUT_NAMED
     }
 
+    /// Returns whether a request reaches its connection through no code of the user. Its `payload` can then lack its large `Bytes`.
+    /// Not part of the API.
+    #[doc(hidden)]
+    fn accepts_attachments(&self) -> bool {
+        false
+    }
+
     /// Returns where the calls go, for the spans of `TraceLayer`. Not part of the API.
     #[doc(hidden)]
     fn destination(&self) -> Destination {

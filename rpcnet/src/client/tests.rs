@@ -72,7 +72,13 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
         let mut client = Some(client);
         let now = tokio::time::Instant::now();
         let started = poll_fn(|cx| {
-            Poll::Ready(client.take().unwrap().start_call(now, &mut head, &Bytes::new(), cx.waker()).unwrap())
+            Poll::Ready(
+                client
+                    .take()
+                    .unwrap()
+                    .start_call(now, &mut head, (&Bytes::new()).into(), cx.waker())
+                    .unwrap(),
+            )
         });
         started.await.await
     });

@@ -106,7 +106,11 @@ impl MethodLayout {
     pub(crate) fn codecs_for(&self, server: &MethodVersions) -> Codecs {
         let named = server.accepts_named;
         // A call in JSON is converted from bincode, whose encoder detects the values that need a check.
-        Codecs { bincode: !named || server.contains(self.descriptor.id, self.fingerprint), named }
+        Codecs {
+            bincode: !named || server.contains(self.descriptor.id, self.fingerprint),
+            named,
+            attachments: false,
+        }
     }
 
     /// The bits of a fingerprint that contain the directions of the streams. No codec can bridge a difference in them.

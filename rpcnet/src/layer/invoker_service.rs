@@ -135,7 +135,7 @@ where
 
     fn codecs(&self, _: Option<&MethodLayout>) -> Codecs {
         let named = self.default_options.get_named_codec().unwrap_or(self.hides_messages);
-        Codecs { bincode: true, named }
+        Codecs { named, ..Codecs::ALL }
     }
 
     fn destination(&self) -> Destination {

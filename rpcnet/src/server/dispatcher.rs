@@ -162,7 +162,14 @@ impl RequestDispatcher {
     }
 
     /// Passes a call to the layers, or to its handler. Takes `self`, so that a running call does not keep all services alive.
-    fn start(self: Arc<Self>, route: &Arc<Route>, request: ReceivedRequest) -> Result<HandlerFuture, Status> {
+    fn start(
+        self: Arc<Self>,
+        route: &Arc<Route>,
+        mut request: ReceivedRequest,
+    ) -> Result<HandlerFuture, Status> {
+        // Layers and records need the whole response.
+        request.response_codecs.attachments &= !self.has_layers() && route.idempotency != Idempotency::Keyed;
+
         if request.context.is_lookup_only() {
             return Ok(Box::pin(self.dispatch_lookup(Arc::clone(route), request.context)));
         }

@@ -48,7 +48,9 @@ impl LocalCall {
         dispatcher: Arc<RequestDispatcher>,
         now: Instant,
     ) -> Result<Response, Status> {
-        let Self { request, head, peer, memory, runtime, is_stopped } = self;
+        let Self { mut request, head, peer, memory, runtime, is_stopped } = self;
+        request.make_contiguous();
+
         let (deadline, origin) = request.deadline_with_origin(now.into_std());
         let lifetime = Lifetime { deadline: deadline.map(Instant::from_std), is_stopped };
         let mut timer = dispatcher.start_timer(head.method, now);

@@ -140,8 +140,8 @@ impl LocalCalls {
         let retry = request.request_id.and_then(|_| build_retry_head(prior, now));
         let mut head = CallHead { retry, ..request.head(None) };
 
-        check_arguments_len(request.payload.len(), &dispatcher.limits)?;
-        let memory = self.memory.reserve_call(&head, head.encoded_len(), request.payload.len(), true)?;
+        check_arguments_len(request.arguments_len(), &dispatcher.limits)?;
+        let memory = self.memory.reserve_call(&head, head.encoded_len(), request.arguments_len(), true)?;
         let named_peer = dispatcher.gateways.take_caller(&mut head, &peer, &dispatcher.router)?;
 
         Ok(LocalCall {

@@ -37,6 +37,10 @@ pub(super) const UNCOUNTED_RESPONSE_BYTES: usize = 512 << 10;
 /// A response of up to this size takes no more memory than the status that would replace it.
 const SHORT_RESPONSE_BYTES_MAX: usize = 256;
 
+/// The number of attachments that the unsent responses of a server can have. An attachment counts with its length, but it can be a
+/// slice of a buffer of any size.
+const ATTACHMENTS_MAX: usize = 32;
+
 /// Returns the number of bytes with which a call counts. Part of the protocol.
 pub(super) fn call_size(head_len: usize, payload_len: usize) -> usize {
     CALL_OVERHEAD_BYTES + head_len + payload_len
@@ -58,6 +62,8 @@ pub(crate) struct ServerMemory {
     rejections: AtomicUsize,
     /// The total of all [`UnreadResponses`]. It is not part of `used`, because it would make the server reject all clients.
     unread: AtomicUsize,
+    /// The total of all [`AttachmentPermit`]s.
+    attachments: AtomicUsize,
     pub(super) streams: StreamTotals,
 }
 
@@ -67,8 +73,8 @@ impl ServerMemory {
     }
 
     pub(crate) fn with_layer_bytes(max: usize, layer_bytes: usize) -> Arc<Self> {
-        let (used, rejections, unread, streams) = Default::default();
-        Arc::new(Self { used, max, layer_bytes, rejections, unread, streams })
+        let (used, rejections, unread, attachments, streams) = Default::default();
+        Arc::new(Self { used, max, layer_bytes, rejections, unread, attachments, streams })
     }
 
     #[cold]
@@ -197,11 +203,31 @@ impl UnreadResponses {
             || held + len <= UNCOUNTED_RESPONSE_BYTES
             || self.server.unread.load(Relaxed) <= max
     }
+
+    /// Returns `None` if a response must not have this number of attachments now.
+    pub(super) fn permit_attachments(&self, count: usize) -> Option<AttachmentPermit> {
+        let add = |used| Some(used + count).filter(|total| *total <= ATTACHMENTS_MAX);
+        self.server.attachments.fetch_update(Relaxed, Relaxed, add).ok()?;
+        Some(AttachmentPermit { server: Arc::clone(&self.server), count })
+    }
 }
 
 impl Drop for UnreadResponses {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+/// Counts the attachments of a response until it is dropped.
+#[derive(Debug)]
+pub(crate) struct AttachmentPermit {
+    server: Arc<ServerMemory>,
+    count: usize,
+}
+
+impl Drop for AttachmentPermit {
+    fn drop(&mut self) {
+        self.server.attachments.fetch_sub(self.count, Relaxed);
     }
 }
 

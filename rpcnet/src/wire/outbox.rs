@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::BytesMut;
 
 use super::{
     frame::{FrameHeader, FrameKind, flags},
@@ -10,7 +10,7 @@ use super::{
     limits::{FRAME_PAYLOAD_MAX, WRITE_BYTES_TARGET},
     stream_id::StreamId,
 };
-use crate::base::{Status, WriteBatch};
+use crate::base::{Payload, PayloadParts, Status, WriteBatch};
 
 /// The frames that wait to be sent.
 ///
@@ -44,7 +44,7 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct PendingData {
     stream_id: StreamId,
-    remaining: Bytes,
+    remaining: PayloadParts,
     /// The size of the whole message, which stays in memory until its last frame is written.
     message_len: usize,
     /// The value of `queued_total` after the latest DATA frame of the message.
@@ -58,7 +58,12 @@ struct PendingData {
 pub(crate) struct OutboxPosition(u64);
 
 impl Outbox {
-    pub(crate) fn send_call(&mut self, stream: StreamId, head: &CallHead, payload: &Bytes) -> OutboxPosition {
+    pub(crate) fn send_call(
+        &mut self,
+        stream: StreamId,
+        head: &CallHead,
+        payload: Payload<'_>,
+    ) -> OutboxPosition {
         let position = OutboxPosition(self.queued_total);
         let header = FrameHeader {
             flags: head.flags(),
@@ -74,7 +79,7 @@ impl Outbox {
         &mut self,
         stream: StreamId,
         head: ReplyHead,
-        payload: &Bytes,
+        payload: Payload<'_>,
         items_follow: bool,
     ) {
         let (flags, head_len) = (if items_follow { flags::ITEMS } else { 0 }, head.encoded_len());
@@ -243,25 +248,32 @@ impl Outbox {
         self.has_write_in_flight()
     }
 
-    fn send_message(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: &Bytes) {
-        let (first, rest) = payload.split_at(payload.len().min(FRAME_PAYLOAD_MAX));
-        let end = if rest.is_empty() { flags::END } else { 0 };
-        let header = FrameHeader { flags: header.flags | end, payload_len: first.len(), ..header };
+    fn send_message(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: Payload<'_>) {
+        let message_len = payload.len();
+        let payload_len = message_len.min(FRAME_PAYLOAD_MAX);
+        let end = if payload_len == message_len { flags::END } else { 0 };
+        self.write_frame(FrameHeader { flags: header.flags | end, payload_len, ..header }, head, &[]);
+        self.queued_total += payload_len as u64;
 
-        // If the call is cancelled, only the first frame still counts. It must not keep much more in memory.
-        if rest.len() <= first.len() {
-            self.write_shared_frame(header, head, payload, first);
-        } else {
-            self.write_frame(header, head, first);
+        if payload_len == message_len && payload.attachments.is_empty() {
+            return self.ready_frames.push_slice_of(payload.copied, payload.copied);
         }
 
-        if !rest.is_empty() {
-            self.pending_data_bytes += rest.len();
-            self.pending_message_bytes += payload.len();
+        // If the call is cancelled, only the first frame still counts. It must not keep much more in memory.
+        let mut remaining = payload.to_parts();
+        if message_len <= 2 * payload_len {
+            remaining.take(payload_len, |buffer, part| self.ready_frames.push_slice_of(buffer, part));
+        } else {
+            remaining.take(payload_len, |_, part| self.ready_frames.tail().extend_from_slice(part));
+        }
+
+        if remaining.len() > 0 {
+            self.pending_data_bytes += remaining.len();
+            self.pending_message_bytes += message_len;
             self.pending_data.push_back(PendingData {
                 stream_id: header.stream_id,
-                remaining: payload.slice_ref(rest),
-                message_len: payload.len(),
+                remaining,
+                message_len,
                 queued_until: 0,
                 trailing_frames: BytesMut::new(),
             });
@@ -291,12 +303,13 @@ impl Outbox {
             payload_len,
             ..FrameHeader::without_body(FrameKind::Data, pending.stream_id)
         };
-        self.write_shared_frame(header, |_| (), &pending.remaining, &pending.remaining[..payload_len]);
+        self.write_frame(header, |_| (), &[]);
+        pending.remaining.take(payload_len, |buffer, part| self.ready_frames.push_slice_of(buffer, part));
+        self.queued_total += payload_len as u64;
         pending.queued_until = self.queued_total;
 
         self.pending_data_bytes -= payload_len;
-        pending.remaining.advance(payload_len);
-        if pending.remaining.is_empty() {
+        if pending.remaining.len() == 0 {
             self.pending_message_bytes -= pending.message_len;
             self.written_message_bytes += pending.message_len;
             self.write_with(|out| out.extend_from_slice(&pending.trailing_frames));
@@ -304,19 +317,6 @@ impl Outbox {
             self.pending_data.insert(index, pending);
         }
         true
-    }
-
-    /// Queues a frame whose payload is `part`, a slice of `message`. Copies only a small one.
-    fn write_shared_frame(
-        &mut self,
-        header: FrameHeader,
-        head: impl FnOnce(&mut BytesMut),
-        message: &Bytes,
-        part: &[u8],
-    ) {
-        self.write_frame(header, head, &[]);
-        self.ready_frames.push_slice_of(message, part);
-        self.queued_total += part.len() as u64;
     }
 
     fn write_frame(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: &[u8]) {

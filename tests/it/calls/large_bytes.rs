@@ -1,11 +1,22 @@
-//! Large `Bytes` are decoded as a slice of their message.
+//! Large `Bytes` are sent from where they are, and are decoded as a slice of their message.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
-use rpcnet::{CallInvoker, Channel, Limits, prelude::*};
+use rpcnet::{
+    CallInvoker, Channel, Codec, Executed, Limits, Reason, Request, Response, ServerBuilder, Status,
+    prelude::*,
+};
 use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
 use serde::{Deserialize, Serialize};
+use tower::util::MapResponseLayer;
 
 use crate::test_server::TestServer;
 
@@ -90,15 +101,15 @@ fn noise(len: usize) -> Bytes {
 }
 
 fn photo() -> Image {
-    Image { name: "cat".into(), pixels: noise(200_000), layers: BTreeMap::new() }
+    Image { name: "cat".into(), pixels: noise(300_000), layers: BTreeMap::new() }
 }
 
 fn layered() -> Image {
-    Image { layers: [(1, noise(40_000)), (2, noise(3)), (3, noise(70_000))].into(), ..photo() }
+    Image { layers: [(1, noise(40_000)), (2, noise(3)), (3, noise(200_000))].into(), ..photo() }
 }
 
-async fn start() -> (TestServer, Channel) {
-    let server = TestServer::with_settings(|server| server.service(ImagesServer::new(Echo))).await;
+async fn start(settings: impl FnOnce(ServerBuilder) -> ServerBuilder) -> (TestServer, Channel) {
+    let server = TestServer::with_settings(|server| settings(server.service(ImagesServer::new(Echo)))).await;
     let channel = server.channel_with_limits(Limits::default()).await;
     (server, channel)
 }
@@ -123,7 +134,7 @@ async fn assert_echoes(invoker: impl CallInvoker) {
 
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_call_delivers_them_over_a_channel() {
-    let (_server, channel) = start().await;
+    let (_server, channel) = start(|server| server).await;
     assert_echoes(channel).await;
 }
 
@@ -140,12 +151,121 @@ async fn each_kind_of_call_delivers_them_in_a_cluster_with_a_killed_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_end_copies_them_out_of_their_message() {
-    let (_server, channel) = start().await;
-    let images = ImagesClient::new(channel);
+async fn neither_end_copies_them() {
+    let (_server, channel) = start(|server| server).await;
+    let (images, image) = (ImagesClient::new(channel), photo());
 
-    assert!(images.is_shared(photo()).await.unwrap(), "the server has copied them");
+    let call = images.is_shared(image.clone());
+    assert!(!image.pixels.is_unique(), "the encoded call does not refer to them");
+    assert!(call.await.unwrap(), "the server has copied them");
+    assert!(image.pixels.is_unique(), "the connection keeps them after the call");
+
     assert!(is_slice(images.echo(photo()).await.unwrap().pixels));
     assert!(is_slice(images.repeat(photo()).await.unwrap().next().await.unwrap().unwrap().pixels));
     assert!(!is_slice(images.echo(layered()).await.unwrap().pixels), "a part keeps the message in memory");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invoker_of_the_user_gets_the_whole_request() {
+    #[derive(Clone)]
+    struct Checking(Channel);
+
+    impl CallInvoker for Checking {
+        async fn invoke(&self, request: Request) -> Result<Response, Status> {
+            assert!(request.payload == Codec::Bincode.encode(&photo()).unwrap());
+            self.0.invoke(request).await
+        }
+
+        fn codecs(&self, method: Option<&rpcnet::MethodLayout>) -> rpcnet::private::Codecs {
+            self.0.codecs(method)
+        }
+    }
+
+    let (_server, channel) = start(|server| server).await;
+    assert!(ImagesClient::new(Checking(channel)).echo(photo()).await.unwrap() == photo());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_gets_the_whole_response() {
+    let check = MapResponseLayer::new(|response: Response| {
+        assert!(response.payload == Codec::Bincode.encode(&photo()).unwrap());
+        response
+    });
+
+    let (_server, channel) = start(|server| server.layer(check)).await;
+    assert!(ImagesClient::new(channel).echo(photo()).await.unwrap() == photo());
+}
+
+#[tokio::test(start_paused = true)]
+async fn they_count_towards_the_limits_of_both_ends() {
+    let mut limits = Limits::default();
+    limits.message_bytes_max = 100_000;
+
+    let (_server, channel) = start(|server| server.limits(limits)).await;
+    let error = ImagesClient::new(channel).echo(photo()).await.unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::MessageTooLarge), Executed::No));
+
+    let (server, _) = start(|server| server).await;
+    let error = ImagesClient::new(server.channel_with_limits(limits).await).echo(photo()).await.unwrap_err();
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::MessageTooLarge), Executed::Yes));
+}
+
+#[rpc_trait]
+trait Files {
+    async fn read(&self) -> rpcnet::Result<Bytes>;
+
+    async fn read_after(&self, offsets: Streaming<u64>) -> rpcnet::Result<Bytes>;
+}
+
+/// Returns a part of a new buffer for each call.
+#[derive(Clone, Default)]
+struct Disk {
+    /// Each buffer has a clone.
+    buffers: Arc<()>,
+    buffers_max: Arc<AtomicUsize>,
+}
+
+struct Buffer<T>(Vec<u8>, T);
+
+impl<T> AsRef<[u8]> for Buffer<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Files for Disk {
+    async fn read(&self) -> rpcnet::Result<Bytes> {
+        // All calls respond before the connection writes.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        self.buffers_max.fetch_max(Arc::strong_count(&self.buffers) - 2, Relaxed);
+        Ok(Bytes::from_owner(Buffer(vec![7; 1 << 20], Arc::clone(&self.buffers))).slice(..200_000))
+    }
+
+    async fn read_after(&self, offsets: Streaming<u64>) -> rpcnet::Result<Bytes> {
+        // The last frame is short, and has a write of its own.
+        Ok(Bytes::from_owner(Buffer(vec![7; 4 * (65 << 10) + 100], offsets)))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsent_responses_keep_at_most_32_buffers_of_their_handlers() {
+    let disk = Disk::default();
+    let (_server, channel) = start(|server| server.service(FilesServer::new(disk.clone()))).await;
+    let files = FilesClient::new(channel);
+
+    for _ in 0..2 {
+        let parts = futures_util::future::join_all((0..50).map(|_| files.read().into_future())).await;
+        assert!(parts.into_iter().all(|part| part.unwrap() == vec![7; 200_000]));
+        assert_eq!(disk.buffers_max.swap(0, Relaxed), 32);
+    }
+}
+
+/// The `Drop` of a stream takes the lock of its connection.
+#[tokio::test(start_paused = true)]
+async fn their_owner_is_dropped_outside_of_the_connection() {
+    let (_server, channel) = start(|server| server.service(FilesServer::new(Disk::default()))).await;
+    let offsets = Streaming::from_results(futures_util::stream::pending());
+
+    assert_eq!(FilesClient::new(channel).read_after(offsets).await.unwrap().len(), 4 * (65 << 10) + 100);
 }

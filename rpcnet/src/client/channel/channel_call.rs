@@ -78,6 +78,11 @@ impl CallInvoker for Channel {
         method.and_then(|method| self.inner.connections[0].codecs_for(method)).unwrap_or(allowed)
     }
 
+    #[inline]
+    fn accepts_attachments(&self) -> bool {
+        true
+    }
+
     fn destination(&self) -> Destination {
         Destination::Server(self.address().clone().into())
     }
@@ -236,7 +241,7 @@ impl ChannelCall<'_> {
                 return Ok(call);
             }
 
-            let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.payload.len());
+            let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.arguments_len());
             let waiter = current.capacity().register(self.request.streaming, is_large, self.request.flow().0);
             let mut freed = std::pin::pin!(waiter.freed());
             freed.as_mut().enable();
@@ -338,7 +343,7 @@ impl ChannelCall<'_> {
             head.retry = self.record_attempt(now, &connection);
         }
         self.is_in_other_runtime = connection.is_in_other_runtime();
-        let result = connection.start_call(now, &mut head, &self.request.payload, cx.waker());
+        let result = connection.start_call(now, &mut head, self.request.arguments(), cx.waker());
         match &result {
             Ok(call) => {
                 if let Some(items) = self.take_items() {

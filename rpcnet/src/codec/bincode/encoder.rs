@@ -4,14 +4,14 @@
 //! The encoder of the bincode crate does not detect this, and a wrapper around it would be compiled for every type.
 //! This encoder writes the same bytes as that one, and also detects a wrong length of a sequence or map.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use serde::ser::{self, Serialize, Serializer};
 
 use crate::{
-    base::MethodId,
+    base::{Attachment, MethodId},
     codec::{
         CodecError, NESTING_DEPTH_MAX, json,
-        model::{bulk::Numbers, erased::ErasedSerialize},
+        model::{bulk::Numbers, erased::ErasedSerialize, shared_bytes::as_bytes},
     },
 };
 
@@ -67,6 +67,8 @@ pub(in crate::codec) enum ShapeCheck<'s> {
 /// Appends a value to a buffer.
 pub(in crate::codec) struct Encoder<'e> {
     out: &'e mut BytesMut,
+    /// If this is present, it gets large `Bytes` in place of `out`.
+    pub(super) attachments: Option<&'e mut Vec<Attachment>>,
     shapes: ShapeCheck<'e>,
     depth: usize,
     /// The kind of the value that was written last.
@@ -76,7 +78,7 @@ pub(in crate::codec) struct Encoder<'e> {
 impl<'e> Encoder<'e> {
     #[inline]
     pub(in crate::codec) fn new(out: &'e mut BytesMut, shapes: ShapeCheck<'e>) -> Self {
-        Self { out, shapes, depth: 0, kind: Kind::Unit }
+        Self { out, attachments: None, shapes, depth: 0, kind: Kind::Unit }
     }
 
     #[inline]
@@ -136,13 +138,28 @@ impl<'e> Encoder<'e> {
     /// Appends a value. Lists of bytes and floats are copied in one piece, with the same result as element by element.
     #[inline]
     pub(in crate::codec) fn put_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
-        // `const`, so that the casts are not compiled for types that cannot be lists.
-        if const { !std::mem::needs_drop::<T>() } {
+        if let Some(bytes) = as_bytes(value) {
+            self.put_shared(bytes)
+        } else if const { !std::mem::needs_drop::<T>() } {
+            // `const`, so that the casts are not compiled for types that cannot be lists.
             value.serialize(self)
         } else if let Some(numbers) = Numbers::of(value) {
             self.put_numbers(numbers)
         } else {
             value.serialize(self)
+        }
+    }
+
+    fn put_shared(&mut self, bytes: &Bytes) -> Result {
+        self.kind = Kind::Bytes;
+        self.put_varint(bytes.len() as u64)?;
+
+        match &mut self.attachments {
+            Some(attachments) if bytes.len() >= Attachment::LEN_MIN => {
+                attachments.push(Attachment { position: self.out.len(), bytes: bytes.clone() });
+                Ok(())
+            }
+            _ => self.put(bytes),
         }
     }
 

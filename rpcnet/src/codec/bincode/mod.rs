@@ -18,24 +18,37 @@ use self::{
     encoder::{Encoder, ShapeCheck},
 };
 use super::{Codec, CodecError};
+use crate::base::Attachment;
 
-/// Appends a message to `out`. Leaves `out` unchanged if this fails.
+/// Appends a message to `out`. Its large `Bytes` go to `attachments` instead, if that is present. Leaves `out` unchanged and
+/// `attachments` empty if this fails.
 #[inline]
 pub(super) fn encode<T: Serialize + ?Sized>(
     value: &T,
     shapes: ShapeCheck<'_>,
     out: &mut BytesMut,
+    mut attachments: Option<&mut Vec<Attachment>>,
 ) -> Result<(), CodecError> {
     let start = out.len();
-    match Encoder::new(out, shapes).put_value(value) {
+    let mut encoder = Encoder::new(out, shapes);
+    encoder.attachments = attachments.as_deref_mut();
+
+    // The length in front of an attachment starts with a byte that no prefix of a codec contains.
+    match encoder.put_value(value) {
         Ok(()) if Codec::of_message(&out[start..]) == Codec::Bincode => Ok(()),
-        result => Err(discard(result.err(), out, start)),
+        result => Err(discard(result.err(), out, start, attachments)),
     }
 }
 
 #[cold]
-fn discard(error: Option<CodecError>, out: &mut BytesMut, start: usize) -> CodecError {
+fn discard(
+    error: Option<CodecError>,
+    out: &mut BytesMut,
+    start: usize,
+    attachments: Option<&mut Vec<Attachment>>,
+) -> CodecError {
     out.truncate(start);
+    attachments.into_iter().for_each(Vec::clear);
     error.unwrap_or_else(|| CodecError::new("the value starts with the bytes that mark a JSON message"))
 }
 

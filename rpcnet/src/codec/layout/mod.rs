@@ -33,18 +33,21 @@ use super::{
     named, plain,
     reflect::{Ambiguity, Trace, Traceable},
 };
+use crate::base::Attachment;
 
 /// The codecs that the receiver of a message accepts besides JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Codecs {
     pub(crate) bincode: bool,
     pub(crate) named: bool,
+    /// Whether a message in bincode can have [attachments](Attachment).
+    pub(crate) attachments: bool,
 }
 
 impl Codecs {
-    pub(crate) const ALL: Self = Self { bincode: true, named: true };
-    pub(crate) const WITHOUT_NAMED: Self = Self { bincode: true, named: false };
-    pub(crate) const ONLY_JSON: Self = Self { bincode: false, named: false };
+    pub(crate) const ALL: Self = Self { bincode: true, named: true, attachments: false };
+    pub(crate) const WITHOUT_NAMED: Self = Self { named: false, ..Self::ALL };
+    pub(crate) const ONLY_JSON: Self = Self { bincode: false, ..Self::WITHOUT_NAMED };
 
     pub(crate) fn contains(self, codec: Codec) -> bool {
         match codec {
@@ -63,7 +66,7 @@ impl Codecs {
 /// One codec, and JSON.
 impl From<Codec> for Codecs {
     fn from(codec: Codec) -> Self {
-        Self { bincode: codec == Codec::Bincode, named: codec == Codec::Named }
+        Self { bincode: codec == Codec::Bincode, named: codec == Codec::Named, attachments: false }
     }
 }
 
@@ -95,7 +98,7 @@ impl MessageType {
             with_value: |layout, message, use_value| use_value(&layout.decode::<T>(message)?),
             encode_again: |layout, message, out| {
                 let value = layout.decode::<T>(message)?;
-                match layout.encode_bincode(&value, out) {
+                match layout.encode_bincode(&value, out, None) {
                     Ok(()) => Ok(()),
                     Err(_) => layout.encode_with_names(Codec::Json, true, &value, out),
                 }
@@ -248,10 +251,21 @@ impl Layout {
         value: &T,
         out: &mut BytesMut,
     ) -> Result<(), CodecError> {
-        let codecs = codecs.into();
+        self.encode_with_attachments(codecs.into(), value, out, None)
+    }
+
+    /// Like `encode`, but can add the large `Bytes` of the value to `attachments` instead of `out`.
+    #[inline]
+    pub(crate) fn encode_with_attachments<T: Serialize + 'static>(
+        &self,
+        codecs: Codecs,
+        value: &T,
+        out: &mut BytesMut,
+        attachments: Option<&mut Vec<Attachment>>,
+    ) -> Result<(), CodecError> {
         let result = match self.support {
             Support::Bincode(_) if !codecs.bincode => Err(FallbackReason::Peer),
-            _ => self.encode_bincode(value, out),
+            _ => self.encode_bincode(value, out, attachments),
         };
         result.or_else(|reason| self.encode_fallback(codecs, reason, value, out))
     }
@@ -261,9 +275,11 @@ impl Layout {
         &self,
         value: &T,
         out: &mut BytesMut,
+        attachments: Option<&mut Vec<Attachment>>,
     ) -> Result<(), FallbackReason> {
         let Support::Bincode(shapes) = &self.support else { return Err(FallbackReason::Type) };
-        bincode::encode(value, ShapeCheck::Allow(shapes), out).map_err(|error| self.log_fallback(&error))
+        bincode::encode(value, ShapeCheck::Allow(shapes), out, attachments)
+            .map_err(|error| self.log_fallback(&error))
     }
 
     #[cold]

@@ -1,7 +1,7 @@
-//! Decodes large [`Bytes`] as a slice of their message.
+//! Encodes and decodes large [`Bytes`] without a copy.
 //!
 //! serde passes only slices, so the codecs recognize the type itself. `Any` needs `'static`, which serde does not demand, and
-//! castaway supports only types of the standard library. The cast here is the only `unsafe` code of RpcNet.
+//! castaway supports only types of the standard library. The casts here are the only `unsafe` code of RpcNet.
 
 use std::{any::TypeId, cell::RefCell};
 
@@ -19,6 +19,23 @@ const SLICE_EIGHTHS_MIN: usize = 7;
 thread_local! {
     /// The large message that this thread decodes.
     static MESSAGE: RefCell<Option<Bytes>> = const { RefCell::new(None) };
+}
+
+/// Returns `value` if it is `Bytes`, or a reference to them as in a list or map.
+#[inline]
+#[expect(unsafe_code, reason = "no safe cast exists for a type that may have lifetimes")]
+pub(in crate::codec) fn as_bytes<T: ?Sized>(value: &T) -> Option<&Bytes> {
+    let (type_id, pointer) = (typeid::of::<T>(), std::ptr::from_ref(value));
+
+    if type_id == TypeId::of::<Bytes>() {
+        // SAFETY: `typeid` ignores only lifetimes, and `Bytes` has none. So `T` is `Bytes`.
+        Some(unsafe { &*pointer.cast::<Bytes>() })
+    } else if type_id == TypeId::of::<&Bytes>() {
+        // SAFETY: `T` is `&Bytes` with some lifetime, which outlives that of `value` and therefore that of the result.
+        Some(unsafe { *pointer.cast::<&Bytes>() })
+    } else {
+        None
+    }
 }
 
 /// Returns `value` if `T` is `Bytes`.
@@ -104,11 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn only_bytes_are_cast() {
+    fn only_bytes_and_references_to_them_are_cast() {
         let bytes = large(1);
 
-        assert_eq!(as_optional_bytes(&mut Some(bytes.clone())), Some(&mut Some(bytes.clone())));
-        assert_eq!(as_optional_bytes(&mut Some(&bytes)), None);
+        assert_eq!(as_bytes(&bytes), Some(&bytes));
+        assert_eq!(as_bytes(&&bytes), Some(&bytes));
+        assert_eq!(as_bytes(&&&bytes), None);
+        assert_eq!(as_bytes(&bytes[..]), None);
+        assert_eq!(as_bytes(&(bytes.clone(),)), None);
         assert_eq!(as_optional_bytes(&mut Some(bytes.to_vec())), None);
     }
 

@@ -7,8 +7,9 @@ use tracing::trace;
 
 use super::{Connection, ConnectionState, PeerState};
 use crate::{
-    base::{Executed, Reason, ResponseKind, Status, time::saturating_add},
+    base::{Attachment, Executed, Payload, Reason, ResponseKind, Status, time::saturating_add},
     wire::{
+        AttachmentPermit,
         flow_control::CallStreams,
         frame::FrameKind,
         head::{CallHead, ReplyHead},
@@ -25,12 +26,13 @@ impl Connection {
     ///
     /// Each opened call must be closed with `close_call`, with or without a result. After an error, nothing was sent and nothing
     /// has to be closed.
-    pub(crate) fn open_call(
+    pub(crate) fn open_call<'m>(
         &mut self,
         now: Instant,
         head: &CallHead,
-        payload: &Bytes,
+        payload: impl Into<Payload<'m>>,
     ) -> Result<StreamId, Status> {
+        let payload = payload.into();
         let ConnectionState::Open(peer) = &self.state else {
             return Err(Status::new(Reason::ConnectionLost, Executed::No, "the connection is not open"));
         };
@@ -79,13 +81,35 @@ impl Connection {
         result: Result<(ResponseKind, Bytes), Status>,
         items_follow: bool,
     ) -> bool {
+        self.send_response_with(id, result, &[], items_follow)
+    }
+
+    /// Returns `None` if a response with this number of attachments must be copied.
+    pub(crate) fn permit_attachments(&self, count: usize) -> Option<AttachmentPermit> {
+        self.inbound_calls.memory.unread.permit_attachments(count)
+    }
+
+    /// Like `send_response`, for a response with attachments.
+    #[inline]
+    pub(crate) fn send_response_with(
+        &mut self,
+        id: StreamId,
+        result: Result<(ResponseKind, Bytes), Status>,
+        attachments: &[Attachment],
+        items_follow: bool,
+    ) -> bool {
         let ConnectionState::Open(peer) = &self.state else { return false };
-        let (window, (head, payload)) = (peer.hello.stream_window, self.enforce_response_limits(id, result));
-        let items_follow = items_follow && head == ReplyHead::Response(ResponseKind::Ok);
+        let window = peer.hello.stream_window;
+
+        let (head, copied) = self.enforce_response_limits(id, result, attachments);
+        let is_value = head == ReplyHead::Response(ResponseKind::Ok);
+        let payload = Payload { copied: &copied, attachments: if is_value { attachments } else { &[] } };
+
+        let items_follow = items_follow && is_value;
         if !self.inbound_calls.start_response(id, items_follow.then_some(window)) {
             return false;
         }
-        self.outbox.send_reply(id, head, &payload, items_follow);
+        self.outbox.send_reply(id, head, payload, items_follow);
         self.is_peer_reading &= payload.len() <= FRAME_PAYLOAD_MAX;
         self.count_unread();
         items_follow
@@ -107,7 +131,7 @@ impl Connection {
     /// Sends a status as the response to a call.
     pub(super) fn send_error(&mut self, id: StreamId, status: Status) {
         let (head, text) = ReplyHead::split_result(Err(status));
-        self.outbox.send_reply(id, head, &text, false);
+        self.outbox.send_reply(id, head, Payload::from(&text), false);
         self.count_unread();
     }
 
@@ -122,6 +146,7 @@ impl Connection {
         &self,
         id: StreamId,
         result: Result<(ResponseKind, Bytes), Status>,
+        attachments: &[Attachment],
     ) -> (ReplyHead, Bytes) {
         let replace = |reason, message| {
             let status = Status::new(reason, Executed::Yes, message);
@@ -129,23 +154,22 @@ impl Connection {
             ReplyHead::split_result(Err(status))
         };
         let (mut head, mut payload) = ReplyHead::split_result(result);
+        let len = Payload { copied: &payload, attachments }.len();
         let max = self.peer_message_bytes_max();
-        if payload.len() > max as usize && !head.has_status_message() {
+        if len > max as usize && !head.has_status_message() {
             let message = format!(
-                "the response has {} bytes, but the client accepts at most {max} (limit: the client's \
-                 `Limits::message_bytes_max`)",
-                payload.len()
+                "the response has {len} bytes, but the client accepts at most {max} (limit: the client's \
+                 `Limits::message_bytes_max`)"
             );
             (head, payload) = replace(Reason::MessageTooLarge, message);
         }
         // A status is short, and its replacement would claim that the call has run.
         if !head.has_status_message()
-            && !self.inbound_calls.memory.unread.has_room(self.outbox.held_len(), payload.len())
+            && !self.inbound_calls.memory.unread.has_room(self.outbox.held_len(), len)
         {
             let message = format!(
-                "response of {} bytes discarded: the server holds too many responses that its clients have not read yet (limit: the \
-                 server's `ServerBuilder::request_bytes_max`)",
-                payload.len()
+                "response of {len} bytes discarded: the server holds too many responses that its clients have not read yet (limit: the \
+                 server's `ServerBuilder::request_bytes_max`)"
             );
             (head, payload) = replace(Reason::Overloaded, message);
         }

@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use super::*;
+use crate::base::{Attachment, Payload};
 
 #[test]
 fn transfers_a_call_and_its_response() {
@@ -277,5 +278,26 @@ fn reuses_slots_but_not_ids() {
         pair.exchange();
         assert_eq!(pair.client.take_responses().len(), 1);
         pair.client.connection.close_call(id);
+    }
+}
+
+#[test]
+fn attachments_are_sent_in_the_same_frames_as_a_contiguous_message() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut noise = |len_max| Bytes::from_iter((0..random.usize(..len_max)).map(|at| (at % 251) as u8));
+
+    for count in (0..4).cycle().take(24) {
+        let copied = noise(if count == 2 { 70_000 } else { 9 });
+        let attachment =
+            |number| Attachment { position: copied.len() * number / count.max(2), bytes: noise(100_000) };
+        let attachments = Vec::from_iter((1..=count).map(attachment));
+        let payload = Payload { copied: &copied, attachments: &attachments };
+
+        let [sent, expected] = [payload, Payload::from(&payload.to_contiguous())].map(|payload| {
+            let mut pair = ConnectionPair::new();
+            pair.client.connection.open_call(pair.now, &call_head(None), payload).unwrap();
+            pair.client.transmit()
+        });
+        assert!(sent == expected, "{count} attachments in {} bytes", payload.len());
     }
 }

@@ -1,0 +1,90 @@
+//! An encoded message that refers to the large `Bytes` of its value instead of containing them.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes};
+
+/// Bytes that belong into an encoded message, but that the encoder has not copied.
+///
+/// Only RpcNet's own channels and servers pass such messages on. Layers, stores and the invokers of users get whole ones.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Attachment {
+    /// The number of copied bytes in front of it.
+    pub(crate) position: usize,
+    pub(crate) bytes: Bytes,
+}
+
+impl Attachment {
+    /// Longer than two frames. The outbox then copies the first frame, and refers to an attachment only until its call ends.
+    pub(crate) const LEN_MIN: usize = 192 << 10;
+}
+
+/// An encoded message with its attachments.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Payload<'m> {
+    pub(crate) copied: &'m Bytes,
+    pub(crate) attachments: &'m [Attachment],
+}
+
+impl<'m> From<&'m Bytes> for Payload<'m> {
+    #[inline]
+    fn from(copied: &'m Bytes) -> Self {
+        Self { copied, attachments: &[] }
+    }
+}
+
+impl Payload<'_> {
+    #[inline]
+    pub(crate) fn len(self) -> usize {
+        self.copied.len() + self.attachments.iter().map(|attachment| attachment.bytes.len()).sum::<usize>()
+    }
+
+    /// Returns the parts of the message in their order.
+    pub(crate) fn to_parts(self) -> PayloadParts {
+        let mut parts = VecDeque::with_capacity(2 * self.attachments.len() + 1);
+        let mut start = 0;
+        for Attachment { position, bytes } in self.attachments {
+            parts.extend([self.copied.slice(start..*position), bytes.clone()]);
+            start = *position;
+        }
+
+        parts.push_back(self.copied.slice(start..));
+        PayloadParts { parts, len: self.len() }
+    }
+
+    /// Returns the message in one piece.
+    pub(crate) fn to_contiguous(self) -> Bytes {
+        let mut message = Vec::with_capacity(self.len());
+        self.to_parts().take(self.len(), |_, part| message.extend_from_slice(part));
+        message.into()
+    }
+}
+
+/// The unsent parts of a message.
+#[derive(Debug)]
+pub(crate) struct PayloadParts {
+    parts: VecDeque<Bytes>,
+    len: usize,
+}
+
+impl PayloadParts {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Removes up to `count` bytes, and passes each piece of them to `write`, after the buffer that contains it.
+    pub(crate) fn take(&mut self, mut count: usize, mut write: impl FnMut(&Bytes, &[u8])) {
+        while count > 0
+            && let Some(part) = self.parts.front_mut()
+        {
+            let taken = count.min(part.len());
+            write(part, &part[..taken]);
+            part.advance(taken);
+            (count, self.len) = (count - taken, self.len - taken);
+
+            if part.is_empty() {
+                self.parts.pop_front();
+            }
+        }
+    }
+}
