@@ -16,6 +16,7 @@ use rpcnet::{
 };
 use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 use tower::util::MapResponseLayer;
 
 use crate::test_server::TestServer;
@@ -255,7 +256,8 @@ async fn unsent_responses_keep_at_most_32_buffers_of_their_handlers() {
     let files = FilesClient::new(channel);
 
     for _ in 0..2 {
-        let parts = futures_util::future::join_all((0..50).map(|_| files.read().into_future())).await;
+        let read = |files: FilesClient<_>| async move { files.read().await };
+        let parts = (0..50).map(|_| read(files.clone())).collect::<JoinSet<_>>().join_all().await;
         assert!(parts.into_iter().all(|part| part.unwrap() == vec![7; 200_000]));
         assert_eq!(disk.buffers_max.swap(0, Relaxed), 32);
     }
@@ -265,7 +267,7 @@ async fn unsent_responses_keep_at_most_32_buffers_of_their_handlers() {
 #[tokio::test(start_paused = true)]
 async fn their_owner_is_dropped_outside_of_the_connection() {
     let (_server, channel) = start(|server| server.service(FilesServer::new(Disk::default()))).await;
-    let offsets = Streaming::from_results(futures_util::stream::pending());
+    let (_sender, offsets) = Streaming::channel(1);
 
     assert_eq!(FilesClient::new(channel).read_after(offsets).await.unwrap().len(), 4 * (65 << 10) + 100);
 }
