@@ -213,3 +213,47 @@ fn shared_names_cannot_make_json_arbitrarily_long() {
     let error = to_json(&message(&references, &"\0".repeat(NAME_BYTES_MAX))).unwrap_err();
     assert_eq!(error.to_string(), "the JSON is more than 35 times as long as its message");
 }
+
+/// The keys of a struct, which a handwritten visitor reads as `K`.
+#[derive(Debug, PartialEq)]
+struct Keys<K>(Vec<K>);
+
+impl<'de, K: Deserialize<'de>> Deserialize<'de> for Keys<K> {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_struct("Keys", &[], Self(Vec::new()))
+    }
+}
+
+impl<'de, K: Deserialize<'de>> serde::de::Visitor<'de> for Keys<K> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a struct")
+    }
+
+    fn visit_map<A: serde::de::MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        while let Some((key, serde::de::IgnoredAny)) = fields.next_entry()? {
+            self.0.push(key);
+        }
+        Ok(self)
+    }
+}
+
+#[test]
+fn a_visitor_can_read_the_names_of_fields_as_any_type() {
+    #[derive(Serialize)]
+    struct Sizes {
+        #[serde(rename = "8")]
+        small: bool,
+        #[serde(rename = "12")]
+        large: bool,
+    }
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Size(u8);
+
+    let message = Codec::Named.encode(&Sizes { small: true, large: false }).unwrap();
+
+    assert_eq!(Codec::Named.decode(&message), Ok(Keys(vec![Size(8), Size(12)])));
+    assert_eq!(Codec::Named.decode(&message), Ok(Keys(vec!["8".to_owned(), "12".to_owned()])));
+    assert_eq!(Codec::Named.decode(&message), Ok(Keys(vec![serde::de::IgnoredAny; 2])));
+}
