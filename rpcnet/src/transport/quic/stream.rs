@@ -32,6 +32,13 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// a peer that does not read. Above the limit, connections are closed immediately and lose their remaining data.
 pub(super) const LINGERING_STREAMS_MAX: usize = 1024;
 
+/// The number of congestion windows that quinn takes, because a small call cannot overtake unsent data. One is in flight, and after a
+/// loss, quinn keeps the acknowledged data behind the gap for about two round trips.
+const BUFFERED_CONGESTION_WINDOWS: u64 = 3;
+
+/// The step in which the send limit follows the congestion window.
+const SEND_LIMIT_STEP: u64 = 64 << 10;
+
 /// The single stream of a connection. Dropping it closes the connection.
 pub(super) struct QuicStream {
     /// `None` only during `drop`.
@@ -56,6 +63,8 @@ struct QuicStreamParts {
     recv: RecvStream,
     connection: Connection,
     send_window: Window,
+    /// The part of `send_window` that quinn may use.
+    send_limit: u64,
     receive_window: Window,
     _endpoint: CountedEndpoint,
 }
@@ -74,6 +83,7 @@ impl QuicStream {
             recv,
             connection,
             send_window: window(),
+            send_limit: quic.settings.window.into(),
             receive_window: window(),
             _endpoint: endpoint,
         };
@@ -97,10 +107,18 @@ impl QuicStreamParts {
     }
 
     fn record_written(&mut self, bytes: usize) {
-        if self.send_window.record(bytes)
-            && let Some(size) = self.send_window.adapt(Instant::now().into_std(), self.connection.rtt())
-        {
-            self.connection.set_send_window(size.into());
+        if self.send_window.record(bytes) {
+            self.send_window.adapt(Instant::now().into_std(), self.connection.rtt());
+        }
+    }
+
+    fn update_send_limit(&mut self) {
+        let needed = self.connection.stats().path.cwnd.saturating_mul(BUFFERED_CONGESTION_WINDOWS);
+        let limit = needed.min(u32::MAX.into()).next_multiple_of(SEND_LIMIT_STEP) + SEND_LIMIT_STEP;
+        let limit = limit.min(self.send_window.size().into());
+
+        if std::mem::replace(&mut self.send_limit, limit) != limit {
+            self.connection.set_send_window(limit);
         }
     }
 }
@@ -124,6 +142,7 @@ impl AsyncRead for QuicStream {
 
 impl AsyncWrite for QuicStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.parts().update_send_limit();
         let result = ready!(Pin::new(&mut self.parts().send).poll_write(cx, bytes));
         self.parts().record_written(*result.as_ref().unwrap_or(&0));
 

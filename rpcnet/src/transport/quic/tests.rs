@@ -357,3 +357,14 @@ async fn windows_grow_on_a_path_with_latency() {
     assert!(fixed > Duration::from_secs(3), "32 windows need as many round trips: {fixed:?}");
     assert!(growing < fixed * 2 / 3, "{growing:?} with a growing window, {fixed:?} with a fixed one");
 }
+
+#[tokio::test]
+async fn a_connection_takes_little_more_data_than_it_can_send() {
+    let quic = Quic::new(build(mutual_tls()));
+    let (mut listener, _) = listen(&quic).await;
+    let address = listener.address();
+    let (client, _accepted) = tokio::join!(quic.connect(&address), accept(&mut listener));
+
+    let taken = client.expect("the certificate is valid").write(&vec![7; 2 << 20]).await;
+    assert!((64 << 10..=192 << 10).contains(&taken.expect("the server is connected")));
+}

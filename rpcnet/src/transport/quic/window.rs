@@ -41,6 +41,10 @@ impl Window {
         }
     }
 
+    pub(super) fn size(&self) -> u32 {
+        self.size
+    }
+
     /// Counts transferred bytes. Returns true if a whole window has passed, so that [`adapt`](Self::adapt) is due.
     pub(super) fn record(&mut self, bytes: usize) -> bool {
         self.transferred = self.transferred.saturating_add(bytes);
