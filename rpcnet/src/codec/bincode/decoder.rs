@@ -21,6 +21,7 @@ use crate::codec::{
         budget::MemoryBudget,
         bulk::{self, NumberSource, NumberType},
         shared_bytes,
+        utf8::from_utf8,
     },
 };
 
@@ -243,8 +244,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         deserialize_u64 visit_u64 |decoder| decoder.take_unsigned()?;
         deserialize_u128 visit_u128 |decoder| decoder.take_unsigned()?;
         deserialize_char visit_char |decoder| decoder.take_rare()?;
-        deserialize_str visit_borrowed_str |decoder| str::from_utf8(decoder.take_list(1)?).map_err(CodecError::new)?;
-        deserialize_string visit_borrowed_str |decoder| str::from_utf8(decoder.take_list(1)?).map_err(CodecError::new)?;
+        deserialize_str visit_borrowed_str |decoder| from_utf8(decoder.take_list(1)?).map_err(CodecError::new)?;
+        deserialize_string visit_borrowed_str |decoder| from_utf8(decoder.take_list(1)?).map_err(CodecError::new)?;
         deserialize_bytes visit_borrowed_bytes |decoder| decoder.take_list(1)?;
     }
 

@@ -11,4 +11,5 @@ pub(super) mod hash;
 pub(super) mod position;
 mod probe;
 pub(super) mod shared_bytes;
+pub(super) mod utf8;
 pub(super) mod wire_value;

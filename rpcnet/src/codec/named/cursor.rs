@@ -1,7 +1,11 @@
 //! Splits a message into its parts, and its value into elements.
 
 use super::{NAME_BYTES_MAX, NAMES_MAX, PREFIX, tag};
-use crate::codec::{CodecError, ORIGINAL_SEPARATOR, json::number::Number, model::bulk::NumberType};
+use crate::codec::{
+    CodecError, ORIGINAL_SEPARATOR,
+    json::number::Number,
+    model::{bulk::NumberType, utf8::from_utf8},
+};
 
 type Result<T> = std::result::Result<T, CodecError>;
 
@@ -154,7 +158,7 @@ impl<'m> Cursor<'m> {
     fn take_short_text(&mut self) -> Option<&'m str> {
         let [tag::STRING, len @ 0..=0x7f, ref rest @ ..] = *self.rest else { return None };
         let (bytes, rest) = rest.split_at_checked(len.into())?;
-        let text = str::from_utf8(bytes).ok()?;
+        let text = from_utf8(bytes).ok()?;
         self.rest = rest;
         Some(text)
     }
@@ -252,7 +256,7 @@ impl<'m> Cursor<'m> {
 
     #[inline]
     fn take_string(&mut self) -> Result<&'m str> {
-        str::from_utf8(self.take_list(1)?).map_err(|_| self.fail("a string is not valid UTF-8"))
+        from_utf8(self.take_list(1)?).map_err(|_| self.fail("a string is not valid UTF-8"))
     }
 
     fn take_names(&mut self, count: usize, count_max: usize) -> Result<Vec<&'m str>> {
