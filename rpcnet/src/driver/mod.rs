@@ -7,6 +7,7 @@
 //! System calls are the largest cost of a small call. For this reason, all calls to a server share one
 //! connection by default, and with it one buffer and one write.
 
+mod queued_bytes;
 pub(crate) mod streams;
 
 use std::{
@@ -21,6 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, trace};
 
+pub(crate) use self::queued_bytes::QueuedBytes;
 use crate::{
     base::WriteBatch,
     transport::{BoxStream, buffered_io::BufferedIo},
@@ -416,7 +418,10 @@ impl<H: ConnectionHandler> Drop for ConnectionDriver<H> {
             state.connection.fail(reason);
         }
         self.handler.handle_outputs(state);
-        self.shared.lock().connection.discard_transfers();
+
+        // Dropped without the lock: a runtime that shuts down spawns no task for `QueuedBytes`.
+        let unsent = self.shared.lock().connection.discard_transfers();
+        drop(unsent);
     }
 }
 

@@ -167,8 +167,11 @@ impl RequestDispatcher {
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
-        // Layers and records need the whole response.
-        request.response_codecs.attachments &= !self.has_layers() && route.idempotency != Idempotency::Keyed;
+        // Layers and records need the whole response. A handler that outlives its call would leave attachments in its context.
+        let can_be_cancelled =
+            route.method.is_some_and(|method| !route.no_cancel && !method.descriptor.blocking);
+        request.response_codecs.attachments &=
+            can_be_cancelled && !self.has_layers() && route.idempotency != Idempotency::Keyed;
 
         if request.context.is_lookup_only() {
             return Ok(Box::pin(self.dispatch_lookup(Arc::clone(route), request.context)));

@@ -245,7 +245,7 @@ impl Files for Disk {
 
     async fn read_after(&self, offsets: Streaming<u64>) -> rpcnet::Result<Bytes> {
         // The last frame is short, and has a write of its own.
-        Ok(Bytes::from_owner(Buffer(vec![7; 4 * (65 << 10) + 100], offsets)))
+        Ok(Bytes::from_owner(Buffer(vec![7; 4 * (65 << 10) + 100], (offsets, Arc::clone(&self.buffers)))))
     }
 }
 
@@ -270,4 +270,27 @@ async fn their_owner_is_dropped_outside_of_the_connection() {
     let (_sender, offsets) = Streaming::channel(1);
 
     assert_eq!(FilesClient::new(channel).read_after(offsets).await.unwrap().len(), 4 * (65 << 10) + 100);
+}
+
+#[test]
+fn a_runtime_shuts_down_with_unsent_responses() {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let disk = Disk::default();
+
+    let _kept = runtime.block_on(async {
+        let (server, channel) = start(|server| server.service(FilesServer::new(disk.clone()))).await;
+        let (senders, streams): (Vec<_>, Vec<_>) = (0..20).map(|_| Streaming::channel(1)).unzip();
+
+        let read = |files: FilesClient<_>, offsets| async move { files.read_after(offsets).await };
+        let mut calls = JoinSet::from_iter(
+            streams.into_iter().map(|offsets| read(FilesClient::new(channel.clone()), offsets)),
+        );
+        calls.join_next().await.unwrap().unwrap().unwrap();
+        (server, senders, calls)
+    });
+    assert!(Arc::strong_count(&disk.buffers) > 10, "the responses have been sent");
+
+    drop(runtime);
+    assert!(Arc::strong_count(&disk.buffers) <= 2);
 }

@@ -115,11 +115,12 @@ impl Connection {
         items_follow
     }
 
-    /// Frees the unsent data and the incomplete arguments of a closed connection, which exists until its last handler has stopped.
-    pub(crate) fn discard_transfers(&mut self) {
-        self.outbox = Default::default();
+    /// Frees the incomplete arguments of a closed connection, which exists until its last handler has stopped. Returns its unsent data.
+    pub(crate) fn discard_transfers(&mut self) -> impl Sized + use<> {
+        let unsent = std::mem::take(&mut self.outbox);
         self.count_unread();
         self.inbound_calls.discard_incomplete_calls();
+        unsent
     }
 
     /// Sends CANCEL and discards the unsent arguments of a call.
