@@ -170,7 +170,8 @@ fn check_response_len(subject: &str, message: &Bytes) -> Result<(), Status> {
     }
 
     let message = format!(
-        "{subject} has {len} bytes, but the client accepts at most {max}; return a stream of smaller items"
+        "{subject} has {len} bytes, but the HTTP port and calls within a process have a fixed limit of {max}; return a stream of \
+         smaller items"
     );
     Err(Status::new(Reason::MessageTooLarge, Executed::Yes, message))
 }
