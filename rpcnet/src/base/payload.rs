@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 
-/// Bytes that belong into an encoded message, but that the encoder has not copied.
+/// A part of an encoded message that the encoder has not copied.
 ///
 /// Only RpcNet's own channels and servers pass such messages on. Layers, stores and the invokers of users get whole ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(crate) struct Attachment {
 }
 
 impl Attachment {
-    /// Longer than two frames. The outbox then copies the first frame, and refers to an attachment only until its call ends.
+    /// The minimum length. It exceeds two frames, so that a cancelled call leaves only a copy of its first frame in the outbox.
     pub(crate) const LEN_MIN: usize = 192 << 10;
 }
 
@@ -72,7 +72,7 @@ impl PayloadParts {
         self.len
     }
 
-    /// Removes up to `count` bytes, and passes each piece of them to `write`, after the buffer that contains it.
+    /// Removes up to `count` bytes, and calls `write` for each piece, with the buffer that contains the piece and the piece itself.
     pub(crate) fn take(&mut self, mut count: usize, mut write: impl FnMut(&Bytes, &[u8])) {
         while count > 0
             && let Some(part) = self.parts.front_mut()

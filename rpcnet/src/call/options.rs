@@ -60,7 +60,7 @@ struct ExtraOptions {
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
-    /// A part of the request. Programs create a `Request` from its fields, so it cannot get another one.
+    /// The large `Bytes` of the arguments. A new field in `Request` would break the programs that construct one.
     attachments: Option<Arc<[Attachment]>>,
 }
 

@@ -58,7 +58,7 @@ pub trait CallInvoker: Clone + Send + Sync + 'static {
         Codecs::WITHOUT_NAMED
     }
 
-    /// Returns whether a request reaches its connection through no code of the user. Its `payload` can then lack its large `Bytes`.
+    /// Returns whether the `payload` of a request may lack its large `Bytes`. Must be false if code of the user can see the request.
     /// Not part of the API.
     #[doc(hidden)]
     fn accepts_attachments(&self) -> bool {

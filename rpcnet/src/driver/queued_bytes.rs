@@ -12,6 +12,7 @@ pub(crate) struct QueuedBytes(Option<(Bytes, Option<Arc<AttachmentPermit>>)>);
 
 impl QueuedBytes {
     /// Returns the attachments that a connection may hold.
+    #[inline]
     pub(crate) fn wrap(attachments: &[Attachment], permit: Option<AttachmentPermit>) -> Vec<Attachment> {
         let permit = permit.map(Arc::new);
         let wrap = |Attachment { position, bytes }: &Attachment| Attachment {

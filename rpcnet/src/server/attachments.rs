@@ -9,7 +9,8 @@ use crate::{
     wire::AttachmentPermit,
 };
 
-/// Stores the attachments of a response in the context of its call, because a `Response` cannot get another field. Returns the rest.
+/// Stores the attachments of a response in the context of its call, and returns the payload of the `Response`. A new field in
+/// `Response` would break the programs that construct one.
 pub(super) fn store(copied: Bytes, attachments: Vec<Attachment>) -> Bytes {
     let Some(context) = Context::current() else {
         return Payload { copied: &copied, attachments: &attachments }.to_contiguous();

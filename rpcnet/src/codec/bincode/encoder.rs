@@ -67,7 +67,7 @@ pub(in crate::codec) enum ShapeCheck<'s> {
 /// Appends a value to a buffer.
 pub(in crate::codec) struct Encoder<'e> {
     out: &'e mut BytesMut,
-    /// If this is present, it gets large `Bytes` in place of `out`.
+    /// If present, large `Bytes` are added here instead of being copied to `out`.
     pub(super) attachments: Option<&'e mut Vec<Attachment>>,
     shapes: ShapeCheck<'e>,
     depth: usize,

@@ -7,7 +7,7 @@ use ascii::AsciiStr;
 /// The length up to which a test for ASCII is much faster than `str::from_utf8`, which reads the ends of a string byte by byte.
 const SHORT_BYTES_MAX: usize = 64;
 
-/// Has the result of `str::from_utf8`, which takes a tenth of the time of a list of structs.
+/// Returns the same as `str::from_utf8`, but is faster for short ASCII strings.
 #[inline]
 pub(in crate::codec) fn from_utf8(bytes: &[u8]) -> Result<&str, Utf8Error> {
     if bytes.len() <= SHORT_BYTES_MAX

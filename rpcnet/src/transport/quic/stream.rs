@@ -32,8 +32,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// a peer that does not read. Above the limit, connections are closed immediately and lose their remaining data.
 pub(super) const LINGERING_STREAMS_MAX: usize = 1024;
 
-/// The number of congestion windows that quinn takes, because a small call cannot overtake unsent data. One is in flight, and after a
-/// loss, quinn keeps the acknowledged data behind the gap for about two round trips.
+/// The size of quinn's send buffer, in congestion windows. It is small, because a small call cannot overtake buffered data. One window
+/// is in flight, and after a loss, quinn keeps the acknowledged data behind the gap for about two round trips.
 const BUFFERED_CONGESTION_WINDOWS: u64 = 3;
 
 /// The step in which the send limit follows the congestion window.
