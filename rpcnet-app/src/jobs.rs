@@ -9,9 +9,8 @@ use std::{
     task::Poll,
 };
 
-use rpcnet::transport::BoxFuture;
+use rpcnet::{private::watch, transport::BoxFuture};
 use tokio::{
-    sync::watch,
     task::JoinSet,
     time::{Instant, sleep_until, timeout_at},
 };

@@ -121,6 +121,7 @@ impl Parts {
         // The program can stop the server through its handle.
         let stopped = async { Some(server.as_ref()?.stopped().await) };
         let early_report = tokio::select! {
+            biased;
             () = stop => None,
             Some(report) = stopped => Some(report),
             never = checks.repeat(&self.node) => match never {},

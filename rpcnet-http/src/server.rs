@@ -65,6 +65,7 @@ impl HttpServer {
         let serve = serve(port, Arc::clone(&routes), ShutdownSignal(signal));
         tokio::spawn(async move {
             tokio::select! {
+                biased;
                 () = serve => drop((open_port, running)),
                 never = prometheus::run_upkeep() => match never {},
             }

@@ -5,9 +5,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rpcnet::Server;
 use rpcnet::transport::Transport;
-use tokio::sync::{mpsc, oneshot, watch};
+use rpcnet::{Server, private::watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Sleep};
 

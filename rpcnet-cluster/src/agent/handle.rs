@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use rpcnet::transport::Transport;
-use tokio::sync::{mpsc, oneshot, watch};
+use rpcnet::{private::watch, transport::Transport};
+use tokio::sync::{mpsc, oneshot};
 
 use super::{
     ClusterMembershipBuilder, Counters, MembershipEvents,

@@ -2,7 +2,8 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use tokio::{sync::watch, time::Instant};
+use rpcnet::private::watch;
+use tokio::time::Instant;
 
 use crate::membership::{STREAM_SYNC_TIMEOUT, StreamFailure};
 

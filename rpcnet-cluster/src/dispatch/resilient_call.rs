@@ -7,9 +7,10 @@ use rpcnet::{
     private::{
         CallSpan, DeadlineOrigin, ReplayableBody,
         plain_json::{self, ErrorDetails},
+        watch,
     },
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     attempt_recorder::Routing,

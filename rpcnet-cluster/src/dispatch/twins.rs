@@ -5,8 +5,8 @@
 
 use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
 
-use rpcnet::{Executed, Reason, Status};
-use tokio::{sync::watch, time::Instant};
+use rpcnet::{Executed, Reason, Status, private::watch};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{keyed, resilient_call::ResilientCall};

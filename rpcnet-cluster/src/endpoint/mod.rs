@@ -32,13 +32,10 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, RequestIdTracker, Status,
-    private::{ConnectionProbe, text::Printable},
+    private::{ConnectionProbe, text::Printable, watch},
     transport::Transport,
 };
-use tokio::{
-    sync::{mpsc, watch},
-    time::Instant,
-};
+use tokio::{sync::mpsc, time::Instant};
 use uuid::Uuid;
 
 use self::{missing_methods::MissingMethods, reachability::Reachability};
@@ -429,7 +426,7 @@ impl Endpoint {
         }
         let mut result = self.connect_or_join()?;
         match tokio::time::timeout_at(deadline, result.wait_for(Option::is_some)).await {
-            Ok(Ok(connected)) => connected.clone().unwrap_or(Ok(())).map_err(Status::from),
+            Ok(Ok(connected)) => connected.unwrap_or(Ok(())).map_err(Status::from),
             Ok(Err(_)) => Err(self.connect_error("the connecting task ended without a result")),
             Err(_) => Err(self.connect_error("the connection was not established in time")),
         }

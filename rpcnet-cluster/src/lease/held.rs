@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Instant};
 
-use tokio::{sync::watch, time::timeout_at};
+use rpcnet::private::watch;
+use tokio::time::timeout_at;
 
 use crate::agent::clock;
 

@@ -7,8 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rpcnet::private::watch;
 use tokio::{
-    sync::{oneshot, watch},
+    sync::oneshot,
     time::{sleep_until, timeout},
 };
 

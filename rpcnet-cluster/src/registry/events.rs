@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use rpcnet::private::watch;
 
 use super::state::Snapshot;
 use crate::base::{ClusterEvent, Node, PublishedView, Subscription, View};

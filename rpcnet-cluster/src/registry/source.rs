@@ -6,8 +6,9 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use rpcnet::private::watch;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     time::Instant,
 };
 use uuid::Uuid;

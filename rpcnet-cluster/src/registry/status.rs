@@ -3,8 +3,8 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
-use rpcnet::transport::Transport;
-use tokio::{sync::watch, time::Instant};
+use rpcnet::{private::watch, transport::Transport};
+use tokio::time::Instant;
 
 use super::{
     Selector, Snapshot, WorkerRegistry,

@@ -57,6 +57,7 @@ impl RegistryTask {
         loop {
             let is_large = needs_subset(self.publisher.snapshot().workers.len(), self.subset_size);
             tokio::select! {
+                biased;
                 has_events = next_batch(&mut source, &mut batch) => {
                     if !has_events {
                         // No further workers can follow.

@@ -11,8 +11,7 @@ const SEED_VARIABLE: &str = "RPCNET_SEED";
 /// Runs a test once for each seed, on the current thread, in a new tokio runtime with a paused clock.
 ///
 /// The test gets the seed for its [`TestCluster`](super::TestCluster). The seed also determines the random numbers that the
-/// crates use for jitter, load balancing and gossip. Runs with concurrent calls can still differ slightly, because tokio wakes
-/// tasks that wait for the same connection in random order.
+/// crates use for jitter, load balancing and gossip.
 ///
 /// If a run panics, this function prints the command that repeats the run, and passes the panic on. If the environment
 /// variable `RPCNET_SEED` is set, only that seed is run.

@@ -21,6 +21,7 @@ pub(crate) mod time;
 mod trace_context;
 pub(crate) mod trace_state;
 pub(crate) mod trial;
+pub mod watch;
 mod write_batch;
 
 pub(crate) use self::on_behalf::OnBehalfOf;

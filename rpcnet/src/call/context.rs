@@ -472,6 +472,7 @@ impl Context {
             match attached_call_ended {
                 None => cancelled.await,
                 Some(attached_call_ended) => tokio::select! {
+                    biased;
                     () = cancelled => {}
                     () = attached_call_ended => {}
                 },

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
+use crate::base::watch;
 
 /// Tells running calls that the server is shutting down.
 #[derive(Debug, Clone)]

@@ -8,6 +8,7 @@ mod deadline;
 mod drain_notice;
 #[cfg(feature = "tower")]
 mod execution_tracker;
+mod generated_ids;
 mod http_caller;
 mod options;
 mod request;
@@ -22,6 +23,7 @@ pub(crate) use self::execution_tracker::{ExecutionTracker, ready_and_call};
 pub use self::{
     context::Context,
     deadline::DeadlineOrigin,
+    generated_ids::{SeededRequestIds, new_request_id},
     http_caller::{HttpCaller, KeyRoute},
     options::CallOptions,
     request::{MethodName, Request},

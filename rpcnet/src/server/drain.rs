@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use super::{
     admission::ServerLoad,
@@ -19,7 +19,7 @@ use super::{
     router::{MethodCallers, Router},
 };
 use crate::{
-    base::Status,
+    base::{Status, watch},
     call::{DrainNotice, Request, Response},
     client::channel::Channel,
     idempotency::KeyedCallMonitor,

@@ -282,6 +282,7 @@ async fn confirm_admission(
     };
     let wait = async {
         tokio::select! {
+            biased;
             permit = admission.admit(method, context, None) => permit,
             () = context.cancelled() => {
                 let message = "call rejected: it was cancelled or its deadline passed while it was queued on the server";

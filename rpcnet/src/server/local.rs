@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_core::Stream;
-use tokio::{runtime::Handle, sync::watch, task::JoinSet, time::Instant};
+use tokio::{runtime::Handle, task::JoinSet, time::Instant};
 use tracing::Instrument;
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
     scheduling::requeue,
 };
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, Status, watch},
     call::{Context, PeerInfo, Request, Response},
     codec::Codecs,
     streaming::{StreamSender, Streaming},

@@ -6,11 +6,11 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use tokio::{runtime::Handle, sync::watch, time::Instant};
+use tokio::{runtime::Handle, time::Instant};
 
 use super::{dispatcher::RequestDispatcher, local::LocalCall};
 use crate::{
-    base::{Executed, MethodId, Reason, Status},
+    base::{Executed, MethodId, Reason, Status, watch},
     call::{DrainNotice, PeerInfo, PriorAttempt, Request, Response},
     client::channel::build_retry_head,
     transport::{Identity, Peer},

@@ -41,7 +41,7 @@ pub type ScenarioFuture = Pin<Box<dyn Future<Output = Report>>>;
 
 /// Runs a scenario in virtual time on this thread.
 ///
-/// The seed determines the load and the simulated handlers. Repeated runs can still differ by about a millisecond.
+/// The seed determines the load and the simulated handlers.
 ///
 /// # Panics
 ///
@@ -53,6 +53,9 @@ pub fn run_scenario(scenario: &Scenario, seed: u64) -> Report {
 fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
     // Code that does not take a seed uses the generator of this thread.
     fastrand::seed(seed);
+    let request_ids = rpcnet::private::SeededRequestIds::new(seed);
+    request_ids.use_on_this_thread();
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("cannot create a tokio runtime").block_on(future)
 }

@@ -11,9 +11,9 @@ use std::{
 use bytes::Bytes;
 use rpcnet::{
     CacheLimits, CallOptions, Request,
-    private::{Handover, HandoverNote, HandoverStep, ServerRecords},
+    private::{Handover, HandoverNote, HandoverStep, ServerRecords, watch},
 };
-use tokio::{sync::watch, task::JoinHandle, time::Instant};
+use tokio::{task::JoinHandle, time::Instant};
 use uuid::Uuid;
 
 use super::query;

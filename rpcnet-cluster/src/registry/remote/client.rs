@@ -141,6 +141,7 @@ impl Follower {
     async fn run(mut self) {
         let events = self.events.clone();
         tokio::select! {
+            biased;
             () = self.follow_nodes() => {}
             () = events.closed() => {}
         }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rpcnet::{AppError, Context, Service, StreamSender, Streaming};
-use tokio::sync::{broadcast::error::RecvError, watch};
+use rpcnet::{AppError, Context, Service, StreamSender, Streaming, private::watch};
+use tokio::sync::broadcast::error::RecvError;
 
 use super::{
     super::source::NodeEvents,
@@ -54,6 +54,7 @@ pub(super) async fn stream_updates(
     stop: impl Future<Output = ()>,
 ) {
     tokio::select! {
+        biased;
         () = send_updates(&feed, &sender) => {}
         () = sender.closed() => {}
         () = stop => {}

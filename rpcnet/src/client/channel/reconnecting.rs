@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::{
     runtime::{self, Handle},
-    sync::watch,
     time::Instant,
 };
 use tracing::debug;
@@ -17,7 +16,11 @@ use super::{
     },
     backoff::ReconnectBackoff,
 };
-use crate::{base::text::Printable, codec::Codecs, descriptor::MethodLayout};
+use crate::{
+    base::{text::Printable, watch},
+    codec::Codecs,
+    descriptor::MethodLayout,
+};
 
 #[derive(Debug)]
 pub(super) struct ReconnectingConnection {
@@ -81,8 +84,8 @@ impl ReconnectingConnection {
             return Ok(connection);
         }
         let mut attempt = self.start_connecting();
-        let result = match attempt.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(result)) => result.clone(),
+        let result = match attempt.wait_for(Option::is_some).await {
+            Ok(Some(result)) => result,
             // The task has ended without a result: its runtime shut down, or the transport panicked.
             Ok(None) | Err(_) => Err(self.connector.task_aborted_error()),
         };

@@ -255,6 +255,7 @@ impl Timer {
             };
 
             tokio::select! {
+                biased;
                 () = admission.timer_changed.notified() => {}
                 () = sleep_until(timeout.unwrap_or_else(now).into()), if timeout.is_some() => {}
             }

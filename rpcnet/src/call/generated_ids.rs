@@ -1,0 +1,60 @@
+//! The request ids that clients generate: random ones, or in a test those of a seed.
+
+use std::{
+    cell::RefCell,
+    sync::{Arc, Weak},
+};
+
+use fastrand::Rng;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+thread_local! {
+    static SEEDED: RefCell<Weak<Mutex<Rng>>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Generates the id of a keyed call for which the caller provides none.
+pub fn new_request_id() -> Uuid {
+    match SEEDED.try_with(|rng| rng.borrow().upgrade()) {
+        Ok(Some(rng)) => SeededRequestIds(rng).generate(),
+        _ => Uuid::new_v4(),
+    }
+}
+
+/// A repeatable sequence of request ids.
+#[derive(Debug, Clone)]
+pub struct SeededRequestIds(Arc<Mutex<Rng>>);
+
+impl SeededRequestIds {
+    /// Creates the sequence of a seed.
+    pub fn new(seed: u64) -> Self {
+        Self(Arc::new(Mutex::new(Rng::with_seed(seed).fork())))
+    }
+
+    /// Returns the next id.
+    pub fn generate(&self) -> Uuid {
+        uuid::Builder::from_random_bytes(self.0.lock().u128(..).to_le_bytes()).into_uuid()
+    }
+
+    /// Lets the clients on this thread use the sequence, until its last clone is dropped.
+    pub fn use_on_this_thread(&self) {
+        SEEDED.set(Arc::downgrade(&self.0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_follow_the_seed_only_while_the_sequence_exists() {
+        let expected = SeededRequestIds::new(7);
+        let sequence = SeededRequestIds::new(7);
+
+        sequence.use_on_this_thread();
+        assert_eq!(new_request_id(), expected.generate());
+
+        drop(sequence);
+        assert_ne!(new_request_id(), expected.generate());
+    }
+}
