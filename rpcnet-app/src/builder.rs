@@ -10,8 +10,7 @@ use futures_core::Stream;
 use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId,
-    ResilientClient, Security, WorkerRegistry,
-    membership::{DRAINING_TAG, VERSION_TAG},
+    ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
 };
 use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
 
@@ -256,7 +255,7 @@ impl AppBuilder {
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
         let store = server.configured_store();
-        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?;
+        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?.reply_starting();
 
         // Before the join, so that a worker that fails at each start does not disturb the cluster.
         if let Some(security) = &self.security {
@@ -264,8 +263,7 @@ impl AppBuilder {
                 .await?;
         }
 
-        // Clients of all releases send no calls to a node with this tag.
-        let node = self.node_builder().tag(DRAINING_TAG, discovery::STARTING).advertise(server.local_addr());
+        let node = self.node_builder().starting().advertise(server.local_addr());
         let shares_records = store.as_ref().is_some_and(|store| store.renew_interval().is_some());
         if let Some(store) = store {
             let cluster = node.configured_cluster_name().to_owned();

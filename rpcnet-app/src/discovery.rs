@@ -10,7 +10,7 @@ use rpcnet_cluster::{
 };
 
 /// The value of [`DRAINING_TAG`] until a worker serves.
-pub(crate) const STARTING: &str = "starting";
+const STARTING: &str = "starting";
 
 /// The time for which a lookup waits for the announcement of its sender. Gossip needs one second.
 const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(2);

@@ -28,7 +28,7 @@ use super::{
     state_file::{PersistedState, StateFile, StatePersister, warn_write_failed},
 };
 use crate::{
-    base::{IDENTITY_TAG, Interface, NodeId},
+    base::{DRAINING_TAG, IDENTITY_TAG, Interface, NodeId, SERVICES_TAG, STARTING_VALUE},
     membership::{Membership, MembershipConfig, NodeIdentity, TagError, is_loopback},
     metrics,
     partition::QuorumRule,
@@ -70,6 +70,7 @@ pub struct ClusterMembershipBuilder {
     config: MembershipConfig,
     keyring: Option<Keyring>,
     has_gossip: bool,
+    is_starting: bool,
     /// The transport for calls to workers. `None` for the default transport of the network.
     call_transport: Option<Arc<dyn Transport>>,
     allow_plaintext: bool,
@@ -103,6 +104,7 @@ impl ClusterMembershipBuilder {
             config: MembershipConfig::new("rpcnet"),
             keyring: None,
             has_gossip: true,
+            is_starting: false,
             call_transport: None,
             allow_plaintext: false,
             memory_host: None,
@@ -206,6 +208,12 @@ impl ClusterMembershipBuilder {
     #[doc(hidden)]
     pub fn configured_cluster_name(&self) -> &str {
         self.config.cluster_name()
+    }
+
+    /// Joins as a worker that does not serve yet. Clients of all releases send it no calls. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn starting(self) -> Self {
+        Self { is_starting: true, ..self }.tag(DRAINING_TAG, STARTING_VALUE)
     }
 
     /// Returns the transport for calls to workers, for `rpcnet-app`.
@@ -450,6 +458,10 @@ impl ClusterMembershipBuilder {
         for (key, value) in &self.tags {
             self_check::warn_about_tag(key, value);
             identity = identity.tag(key, value)?;
+        }
+        // Keyed calls of release 0.2.2 wait for each worker that may have their service. The tags of the program can leave no space.
+        if self.is_starting {
+            identity = identity.clone().tag(SERVICES_TAG, "").unwrap_or(identity);
         }
         if let Some(rpc_addr) = rpc_addr {
             identity = identity.rpc_addr(rpc_addr);

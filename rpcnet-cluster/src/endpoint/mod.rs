@@ -98,6 +98,7 @@ impl EndpointFactory {
             .transport(restricted.unwrap_or_else(|| Arc::clone(&self.transport)))
             .connect_timeout(self.connect_timeout)
             .request_ids(Arc::clone(&self.request_ids))
+            .skip_starting_server()
             .connect_lazy();
         Arc::new(Endpoint {
             instance,
@@ -286,6 +287,13 @@ impl Endpoint {
     pub(crate) fn is_unreachable(&self, now: std::time::Instant) -> bool {
         let reachability = self.state.lock().reachability;
         reachability.has_failed() && !reachability.admits(now)
+    }
+
+    /// Permits a new connection now, because another client has reached the worker. A silent worker would only delay the call.
+    pub(crate) fn handle_reached_by_other(&self) {
+        if self.silent_since().is_none() {
+            self.update_reachability(&mut self.state.lock(), |reachability| reachability.end_wait(now()));
+        }
     }
 
     /// Records that the worker can get calls that have gone to other workers until now.

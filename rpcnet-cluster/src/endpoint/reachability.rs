@@ -69,6 +69,13 @@ impl Reachability {
         }
     }
 
+    /// Admits the next call now. The failures still count.
+    pub(super) fn end_wait(&mut self, now: Instant) {
+        if let Self::Ejected { until, .. } | Self::Connecting { until, .. } = self {
+            *until = now;
+        }
+    }
+
     pub(super) fn handle_connected(&mut self) {
         *self = Self::Reachable;
     }

@@ -6,7 +6,7 @@ use super::connection::ClientConnection;
 use crate::{
     base::{Executed, Reason, Status},
     transport::{Address, Transport, resolver::is_resolving},
-    wire::{CloseReason, Limits},
+    wire::{CloseReason, Connection, Limits, Role},
 };
 
 /// The error if a connection cannot be opened. No call was sent.
@@ -99,6 +99,8 @@ pub(super) struct Connector {
     pub(super) timeout: Duration,
     /// Whether the connections are for keyed calls to a draining server.
     pub(super) is_keyed_only: bool,
+    /// Whether connecting fails at once if the server does not serve yet.
+    pub(super) skips_starting: bool,
     pub(super) compression: bool,
 }
 
@@ -124,8 +126,14 @@ impl Connector {
         let dial_error = |error| ConnectError::Dial { address: address(), cause: Arc::new(error) };
         self.address.check_connectable().map_err(dial_error)?;
         let stream = self.transport.connect(&self.address).await.map_err(dial_error)?;
+
         let connection =
-            ClientConnection::start(stream, address(), self.limits, self.is_keyed_only, self.compression);
+            Connection::new(Role::Connector, self.limits, tokio::time::Instant::now().into_std())
+                .keyed_only(self.is_keyed_only)
+                .skip_starting(self.skips_starting)
+                .with_compression(self.compression);
+        let connection = ClientConnection::start(stream, address(), connection);
+
         match std::future::poll_fn(|cx| connection.poll_handshake(cx)).await {
             Ok(()) => Ok(connection),
             Err(reason) => Err(ConnectError::Handshake { address: address(), reason }),

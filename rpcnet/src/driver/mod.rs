@@ -183,6 +183,21 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         }
     }
 
+    /// Processes bytes that were read from the stream before the driver got it.
+    pub(crate) fn handle_earlier_bytes(&mut self, bytes: &[u8]) {
+        self.buffered_io.read_buffer().extend_from_slice(bytes);
+        self.handle_read_buffer();
+    }
+
+    fn handle_read_buffer(&mut self) {
+        self.schedule_buffer_release();
+        let now = Instant::now().into_std();
+
+        let mut state = self.shared.lock();
+        state.connection.handle_bytes(now, self.buffered_io.read_buffer());
+        self.handler.handle_outputs(state);
+    }
+
     /// Returns whether a timer has expired.
     fn has_expired_timer(&self) -> bool {
         let timeout = self.shared.lock().connection.next_timeout();
@@ -300,11 +315,7 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
         match self.buffered_io.poll_read(cx) {
             Poll::Ready(Ok(0)) => self.handle_transport_closed(None),
             Poll::Ready(Ok(received)) => {
-                self.schedule_buffer_release();
-                let now = Instant::now().into_std();
-                let mut state = self.shared.lock();
-                state.connection.handle_bytes(now, self.buffered_io.read_buffer());
-                self.handler.handle_outputs(state);
+                self.handle_read_buffer();
                 return Some(received);
             }
             Poll::Ready(Err(error)) => self.handle_transport_closed(Some(error.to_string())),

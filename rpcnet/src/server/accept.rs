@@ -33,7 +33,7 @@ use crate::transport::{AcceptedConnection, Identity, Listener, Peer};
 
 /// The pause after a failed accept. A cause such as a lack of file descriptors persists for a while, and without a pause
 /// the loop would keep a core busy.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A draining server closes its idle connections when none has ended for this time. Until then, the clients can learn of the
 /// shutdown and close the connections themselves.

@@ -19,6 +19,7 @@ use super::{
     routes::Service,
     self_check::warn_about_settings,
     settings::ServerSettings,
+    starting::StartingListener,
 };
 #[cfg(feature = "tower")]
 use crate::call::{BoxError, Response};
@@ -271,6 +272,12 @@ impl Server {
     #[doc(hidden)]
     pub fn has_own_methods(&self) -> bool {
         self.router.has_own_methods()
+    }
+
+    /// Replies "starting" to cluster clients until the server serves. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn reply_starting(self) -> Self {
+        Self { listener: Box::new(StartingListener::new(self.listener, &self.settings)), ..self }
     }
 
     /// Serves until its [`handle`](Self::handle) shuts it down.

@@ -30,6 +30,7 @@ pub(crate) mod routes;
 mod scheduling;
 mod self_check;
 pub(crate) mod settings;
+mod starting;
 
 #[cfg(test)]
 mod tests;

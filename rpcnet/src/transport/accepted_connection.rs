@@ -2,6 +2,8 @@
 
 use std::{fmt, net::SocketAddr};
 
+use bytes::BytesMut;
+
 use super::{BoxStream, Identity, address::unmap_ipv4};
 
 /// A connection that a [`Listener`](super::Listener) accepted.
@@ -15,12 +17,14 @@ pub struct AcceptedConnection {
     pub identity: Option<Identity>,
     /// The subject of the client's certificate. It separates the request ids of clients without an identity, but grants no access.
     pub(crate) subject: Option<Identity>,
+    /// The bytes that were read from the stream while the server was starting.
+    pub(crate) received: BytesMut,
 }
 
 impl AcceptedConnection {
     /// Creates a connection without an [`identity`](Self::identity).
     pub fn new(stream: BoxStream, peer: impl Into<Peer>) -> Self {
-        Self { stream, peer: peer.into(), identity: None, subject: None }
+        Self { stream, peer: peer.into(), identity: None, subject: None, received: BytesMut::new() }
     }
 
     /// Sets the identity of the client. The transport must have verified it.

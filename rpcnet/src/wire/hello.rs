@@ -57,6 +57,9 @@ const SHARED_RECORDS: u8 = 8;
 /// The flag of an acceptor that lets some clients call on behalf of others. Any other one could ignore the name of the caller.
 const ON_BEHALF: u8 = 16;
 
+/// The flag of a connector that does not wait for a starting server, and of the reply of such a server.
+const STARTING: u8 = 32;
+
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
@@ -187,6 +190,8 @@ pub(crate) struct Hello {
     pub(crate) versions: (u8, u8),
     /// The flag [`KEYED_ONLY`].
     pub(crate) is_keyed_only: bool,
+    /// The flag [`STARTING`].
+    pub(crate) starting: bool,
     /// The flag [`LZ4`].
     pub(crate) offers_compression: bool,
     pub(crate) message_bytes_max: u32,
@@ -205,6 +210,7 @@ impl Hello {
         Self {
             versions: (VERSION, VERSION),
             is_keyed_only: false,
+            starting: false,
             offers_compression: false,
             message_bytes_max: limits.message_bytes_max,
             calls_max: limits.calls_max,
@@ -217,6 +223,7 @@ impl Hello {
     /// Appends the hello to `out`. Only an acceptor sends `methods`.
     pub(crate) fn encode(&self, methods: &MethodVersions, out: &mut BytesMut) {
         let flags = if self.is_keyed_only { KEYED_ONLY } else { 0 };
+        let flags = if self.starting { flags | STARTING } else { flags };
         let flags = if self.offers_compression { flags | LZ4 } else { flags };
         let flags = if methods.accepts_named { flags | NAMED } else { flags };
         let flags = if methods.shares_records { flags | SHARED_RECORDS } else { flags };
@@ -273,6 +280,7 @@ impl Hello {
         let hello = Self {
             versions: (min, max),
             is_keyed_only: flags & KEYED_ONLY != 0,
+            starting: flags & STARTING != 0,
             offers_compression: flags & LZ4 != 0,
             message_bytes_max,
             calls_max,

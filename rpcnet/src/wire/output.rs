@@ -94,6 +94,8 @@ pub enum CloseReason {
     RuntimeShutDown,
     /// The connection has used all its stream ids (2⁴⁰ calls). A new connection is needed.
     StreamIdsExhausted,
+    /// The worker has opened its port, but does not serve yet. Only cluster clients get this reason: a plain channel waits.
+    Starting,
 }
 
 impl CloseReason {
@@ -105,6 +107,7 @@ impl CloseReason {
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            CloseReason::Starting => f.write_str("the worker is starting, and does not serve calls yet"),
             CloseReason::PeerClosed => f.write_str("the peer closed the connection"),
             CloseReason::TransportFailed(error) => write!(f, "the connection broke: {error}"),
             CloseReason::NotThisProtocol => f.write_str("the peer does not speak the RpcNet protocol"),

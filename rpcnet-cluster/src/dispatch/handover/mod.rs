@@ -234,6 +234,8 @@ impl ResilientCall<'_> {
             workers.retain(|worker| !state.asked.contains(&name_of(worker.instance().id)));
             if workers.is_empty() {
                 workers = self.find_named(&state).await;
+                // Such a worker can have started to serve since this client last tried to connect.
+                workers.iter().for_each(|worker| worker.handle_reached_by_other());
             }
 
             if workers.is_empty() {

@@ -62,7 +62,8 @@ impl FeedAccess {
             metadata.insert(CLUSTER_METADATA, &cluster_value(name)).map_err(feed_error)?;
         }
 
-        let channel = Channel::builder(&node.address).transport(transport).connect_lazy();
+        let channel =
+            Channel::builder(&node.address).transport(transport).skip_starting_server().connect_lazy();
         let feed = RegistryFeedClient::new(channel).with(CallOptions::new().metadata(metadata));
         let stream = feed.follow().await.map_err(|error| {
             let message =

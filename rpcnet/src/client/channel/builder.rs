@@ -60,9 +60,17 @@ impl ChannelBuilder {
             limits: Limits::default(),
             timeout: Channel::CONNECT_TIMEOUT_DEFAULT,
             is_keyed_only: false,
+            skips_starting: false,
             compression: cfg!(feature = "lz4"),
         };
         Self { connector, connections: NonZeroUsize::MIN, options: CallOptions::new(), request_ids: None }
+    }
+
+    /// Lets connecting fail at once if the server does not serve yet. For `rpcnet-cluster`, which has other servers.
+    #[doc(hidden)]
+    pub fn skip_starting_server(mut self) -> Self {
+        self.connector.skips_starting = true;
+        self
     }
 
     /// Sets the transport, for example TLS or QUIC.

@@ -252,7 +252,7 @@ async fn handshake_with_timeout(
         Ok(EstablishedConnection { streams, connection, identity }) => {
             let subject = certificate::client_subject(peer_certificates(&connection).as_deref());
             let stream = QuicStream::new(streams, connection, endpoint, peer.into(), &quic);
-            Some(AcceptedConnection { stream: Box::new(stream), peer: peer.into(), identity, subject })
+            Some(AcceptedConnection { identity, subject, ..AcceptedConnection::new(Box::new(stream), peer) })
         }
         Err(error) => {
             tracing::info!(%peer, error = %Printable(&error), "QUIC handshake failed");

@@ -192,7 +192,8 @@ async fn perform_handshake(
     };
     let identity = client_identity(&stream, peer, tls)?;
     let subject = certificate::client_subject(stream.get_ref().1.peer_certificates());
-    Ok(AcceptedConnection { stream: Box::new(EncryptedStream::new(stream, peer)), peer, identity, subject })
+    let stream = Box::new(EncryptedStream::new(stream, peer));
+    Ok(AcceptedConnection { identity, subject, ..AcceptedConnection::new(stream, peer) })
 }
 
 /// The maximum time to wait until a rejected client has closed its side of the connection.

@@ -45,6 +45,9 @@ impl Connection {
                 {
                     return Err(CloseReason::ShutDown);
                 }
+                Ok(Some((hello, _))) if self.skips_starting && hello.starting => {
+                    return Err(CloseReason::Starting);
+                }
                 Ok(Some((hello, methods))) => self.handle_hello(now, hello, methods),
                 Err(reason) => return Err(self.reject_peer(reason)),
             }

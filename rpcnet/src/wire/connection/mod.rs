@@ -61,6 +61,8 @@ pub(crate) struct Connection {
     draining: bool,
     /// See [`keyed_only`](Self::keyed_only).
     is_keyed_only: bool,
+    /// See [`skip_starting`](Self::skip_starting).
+    skips_starting: bool,
     /// This end offers compression. After the handshake: both ends do.
     compression: bool,
     has_received: bool,
@@ -132,6 +134,7 @@ impl Connection {
             keepalive: Keepalive::new(now, &limits),
             draining: false,
             is_keyed_only: false,
+            skips_starting: false,
             compression: false,
             has_received: false,
             last_call_at: now,
@@ -169,6 +172,12 @@ impl Connection {
         self.replace_connector_hello()
     }
 
+    /// Lets a server that does not serve yet end the handshake of this connector with [`CloseReason::Starting`].
+    pub(crate) fn skip_starting(mut self, skips_starting: bool) -> Self {
+        self.skips_starting = skips_starting;
+        self.replace_connector_hello()
+    }
+
     /// Offers compression in the hello of a new connection. It must be false without the feature `lz4`.
     pub(crate) fn with_compression(mut self, is_offered: bool) -> Self {
         self.compression = is_offered;
@@ -177,8 +186,12 @@ impl Connection {
 
     fn replace_connector_hello(mut self) -> Self {
         if self.role == Role::Connector {
-            let (is_keyed_only, offers_compression) = (self.is_keyed_only, self.compression);
-            let hello = Hello { is_keyed_only, offers_compression, ..Hello::new(&self.limits, None) };
+            let hello = Hello {
+                is_keyed_only: self.is_keyed_only,
+                starting: self.skips_starting,
+                offers_compression: self.compression,
+                ..Hello::new(&self.limits, None)
+            };
             self.outbox = Outbox::default();
             self.outbox.write_with(|out| hello.encode(&MethodVersions::default(), out));
         }
