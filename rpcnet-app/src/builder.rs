@@ -244,12 +244,11 @@ impl AppBuilder {
     ///
     /// # Errors
     ///
-    /// Returns an error if a port or the store cannot be opened, or if clients or other workers would reject the certificate.
+    /// Returns an error if a port or the store cannot be opened, or if clients would reject the certificate.
     pub async fn bind(mut self) -> Result<App, StartError> {
         if self.has_quorum_gate && self.source.is_some() {
             return Err(StartError::QuorumWithoutGossip);
         }
-        self.security.iter().try_for_each(check_client_auth)?;
         self.start_logs()?;
         let http = self.bind_http().await?;
         let server = self.server_builder().await?;
@@ -452,17 +451,6 @@ impl fmt::Debug for AppBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AppBuilder").field("security", &self.security).finish_non_exhaustive()
     }
-}
-
-/// Each worker is a client too: it passes keyed HTTP calls to the worker of their key.
-fn check_client_auth(security: &Security) -> Result<(), StartError> {
-    if !security.tls().lacks_client_auth() {
-        return Ok(());
-    }
-
-    let problem = "the certificate is not valid for clients, so other workers would reject the calls of this one; issue it with \
-                   both usages, `server auth` and `client auth`";
-    Err(StartError::Variable { name: "RPCNET_SECURITY", problem: problem.to_owned() })
 }
 
 /// Verifies the certificate of a worker as its clients will. Otherwise it would be ready, and replace working pods in a rollout.

@@ -44,6 +44,8 @@ pub(crate) struct Process {
     own_cluster_client: OnceLock<ResilientClient>,
     /// Set when a keyed call has run here because the worker of its key could not verify the caller.
     pub(crate) has_unrouted_keys: OnceLock<()>,
+    /// Whether the node has started with a certificate that is only for servers.
+    pub(crate) lacks_client_auth: AtomicBool,
     /// The services to which calls are forwarded, or `None` for all.
     pub(crate) forwarded: Option<Schema>,
     /// The runtimes of the server and the node. They can differ from that of the HTTP server.
@@ -76,6 +78,7 @@ impl Process {
         }
         drop(not_ready_reason);
 
+        self.lacks_client_auth.store(node.call_transport().lacks_client_auth(), Ordering::Relaxed);
         self.runtimes.lock().push(Handle::current());
         self.client.lock().get_or_insert_with(|| client_for_all_workers(node));
         Ok(())

@@ -471,3 +471,23 @@ async fn other_workers_in_development_reject_a_named_client() {
     let error = client.with(naming("tenants/acme")).pay(Uuid::new_v4()).await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::PermissionDenied));
 }
+
+#[tokio::test]
+async fn a_worker_whose_certificate_is_only_for_servers_serves_and_warns() {
+    let secrets = Secrets::new();
+    let warnings = Warnings::capture();
+    let mut cluster = TestCluster::default();
+    let http = cluster.start(&secrets.file_only_for_servers("workers"), &[], inventory).await;
+    assert_contains(warnings.text(), &["`client auth`", "cannot call workers"]);
+
+    let caller =
+        app(&[("RPCNET_SEEDS", &cluster.workers[0].rpc), ("RPCNET_SECURITY", &secrets.file("clients"))]);
+    let inventory = InventoryClient::new(patient(&caller.connect().await.unwrap()));
+    inventory.reserve(Uuid::new_v4()).await.unwrap();
+
+    let header = format!("Idempotency-Key: {}\r\n", Uuid::new_v4());
+    let reserve = || secrets.https(&http, Some("clients"), "POST /Inventory/reserve", &header);
+    let first = reserve().await;
+    assert!(first.starts_with("200"), "{first}");
+    assert_eq!(reserve().await.lines().last(), first.lines().last());
+}

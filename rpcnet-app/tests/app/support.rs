@@ -184,6 +184,25 @@ impl Secrets {
         path
     }
 
+    /// Like [`file`](Self::file), with a certificate that has only the usage `server auth`. All files trust it from now on.
+    pub(crate) fn file_only_for_servers(&self, group: &str) -> String {
+        let file = self.file(group);
+        let path = |name: &str| self.folder.path().join(name);
+
+        let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params
+            .subject_alt_names
+            .push(rcgen::SanType::URI(format!("spiffe://test/{group}/1").try_into().unwrap()));
+        params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+
+        fs::write(path("ca.crt"), fs::read_to_string(path("ca.crt")).unwrap() + &certificate).unwrap();
+        fs::write(path(&format!("{group}.crt")), certificate).unwrap();
+        fs::write(path(&format!("{group}.key")), key.serialize_pem()).unwrap();
+        file
+    }
+
     pub(crate) fn security(&self, group: &str) -> Security {
         Security::from_file(self.file(group)).unwrap()
     }
@@ -197,7 +216,9 @@ impl Secrets {
         header: &str,
     ) -> String {
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(self.folder.path().join("ca.crt")).unwrap()).unwrap();
+        for root in CertificateDer::pem_file_iter(self.folder.path().join("ca.crt")).unwrap() {
+            roots.add(root.unwrap()).unwrap();
+        }
 
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);

@@ -2,8 +2,6 @@
 
 use std::{fs, path::Path, process::Command};
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
-use rpcnet_app::App;
 use rpcnet_cluster::Security;
 
 use crate::test_cluster::{Output, TestCluster, rpcnet};
@@ -167,25 +165,6 @@ fn no_error_contains_a_secret_that_is_in_the_wrong_place() {
     let help =
         Output::of(rpcnet(&["members", "--help"]).env("RPCNET_SECURITY", key).env("RPCNET_SEEDS", key));
     assert!(!help.expect(0, &["RPCNET_SECURITY"]).stdout.contains(key));
-}
-
-#[tokio::test]
-async fn a_worker_whose_certificate_is_only_for_servers_does_not_start() {
-    let cluster = TestCluster::new();
-    let path = |name| cluster.secrets.path().join(name);
-    let read = |name| fs::read_to_string(path(name)).unwrap();
-    let key = |name| KeyPair::from_pem(&read(name)).unwrap();
-
-    let mut params = CertificateParams::default();
-    params.subject_alt_names = vec![SanType::URI("spiffe://prod/workers/worker".try_into().unwrap())];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let issuer = Issuer::from_ca_cert_pem(&read("ca.crt"), key("ca.key")).unwrap();
-    fs::write(path("worker/tls.crt"), params.signed_by(&key("worker/tls.key"), &issuer).unwrap().pem())
-        .unwrap();
-
-    let settings = App::from_vars([("RPCNET_SECURITY", cluster.security_file("worker"))]).unwrap();
-    let error = settings.bind().await.map(drop).unwrap_err().to_string();
-    assert!(error.contains("RPCNET_SECURITY") && error.contains("`client auth`"), "{error}");
 }
 
 #[cfg(unix)]

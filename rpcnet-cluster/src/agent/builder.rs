@@ -383,6 +383,7 @@ impl ClusterMembershipBuilder {
             self.config.requires_reconciliation(self.reconcile.is_some()),
             fastrand::u64(..),
         );
+        self_check::warn_about_certificate(call_transport.as_ref());
         // Addresses in memory are unrelated to the ports of this process.
         if self.memory_host.is_none() {
             self_check::warn_about_server(&membership.local_node(), call_transport.as_ref());

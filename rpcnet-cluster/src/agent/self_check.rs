@@ -24,6 +24,16 @@ pub(super) fn warn_about_tag(key: &str, value: &str) {
     }
 }
 
+/// Logs a warning if workers would reject all calls of this node.
+pub(super) fn warn_about_certificate(transport: &dyn Transport) {
+    if transport.lacks_client_auth() {
+        warn!(
+            "the certificate lacks the usage `client auth`, so this node cannot call workers, and its HTTP port cannot pass a keyed \
+             call to the worker of its key; issue it with both usages, `server auth` and `client auth`"
+        );
+    }
+}
+
 /// Logs each problem of the address that a node advertises, or does not advertise. `transport` is its transport for calls.
 pub(super) fn warn_about_server(node: &Node, transport: &dyn Transport) {
     let Some(rpc_addr) = node.rpc_addr else {

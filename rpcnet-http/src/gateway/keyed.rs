@@ -1,6 +1,6 @@
 //! Sends a keyed call to the worker that has its record.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
@@ -53,7 +53,7 @@ pub(super) async fn invoke_without_api(
 ) -> Result<Response, Status> {
     // A store keeps the records of earlier releases, which belong to the caller and not to an HTTP client with its name.
     let has_store = process.server.get().is_some_and(|server| server.keyed_gauge().store_health().is_some());
-    if has_store || process.client_for_keys().is_none() {
+    if has_store || process.lacks_client_auth.load(Ordering::Relaxed) || process.client_for_keys().is_none() {
         return local::invoke(process, caller, request).await;
     }
 

@@ -56,7 +56,11 @@ async fn connect() -> (Arc<ClientConnection>, ScriptedServer) {
     server.set_nodelay(true).unwrap();
     let address = Address::from("10.0.0.1:80");
     let limits = Limits::default();
-    let client = ClientConnection::start(Box::new(client), address, limits, false, false);
+    let client = ClientConnection::start(
+        Box::new(client),
+        address,
+        Connection::new(Role::Connector, limits, Instant::now()),
+    );
     let connection = Connection::new(Role::Acceptor, limits, Instant::now());
     (client, ScriptedServer { connection, stream: server, received: BytesMut::new() })
 }
@@ -100,9 +104,7 @@ async fn an_unused_connection_closes_although_the_server_does_not_read() {
     drop(ClientConnection::start(
         Box::new(client),
         Address::from("10.0.0.1:80"),
-        Limits::default(),
-        false,
-        false,
+        Connection::new(Role::Connector, Limits::default(), Instant::now()),
     ));
     tokio::time::sleep(Duration::from_millis(1)).await;
     server.write_all(b"R").await.expect_err("the client has closed the connection");

@@ -97,6 +97,12 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     fn check_own_certificate(&self, _address: &Address) -> Result<(), String> {
         Ok(())
     }
+
+    /// Returns whether servers would reject the certificate of this transport, because it is not for clients. Not part of the API.
+    #[doc(hidden)]
+    fn lacks_client_auth(&self) -> bool {
+        false
+    }
 }
 
 /// Accepts connections until it is dropped.
@@ -155,6 +161,10 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
     fn check_own_certificate(&self, address: &Address) -> Result<(), String> {
         (**self).check_own_certificate(address)
+    }
+
+    fn lacks_client_auth(&self) -> bool {
+        (**self).lacks_client_auth()
     }
 }
 

@@ -158,6 +158,10 @@ impl Transport for Quic {
         self.inner.tls.requires_credentials()
     }
 
+    fn lacks_client_auth(&self) -> bool {
+        self.inner.tls.lacks_client_auth()
+    }
+
     fn check_own_certificate(&self, address: &Address) -> Result<(), String> {
         self.inner.tls.check_own_certificate(address)
     }

@@ -192,24 +192,6 @@ impl Tls {
         self.inner.settings.server_identities.iter().filter(is_specific).cloned().collect()
     }
 
-    /// Returns whether the extended key usage of the local certificate excludes clients, for `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn lacks_client_auth(&self) -> bool {
-        let loaded = self.inner.loaded_config();
-        let (Some(verifier), [certificate, intermediates @ ..]) =
-            (&loaded.client_verifier, &loaded.chain[..])
-        else {
-            return false;
-        };
-
-        matches!(
-            verifier.verify_client_cert(certificate, intermediates, UnixTime::now()),
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }
-            ))
-        )
-    }
-
     /// Returns a transport with the same certificates for `rpcnet-http`. It also accepts clients without a certificate, such as
     /// health checks.
     #[doc(hidden)]
@@ -371,6 +353,22 @@ impl Transport for Tls {
 
     fn with_expected_server(&self, identity: Identity) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Self { inner: Arc::clone(&self.inner), expected_server: Some(identity) }))
+    }
+
+    fn lacks_client_auth(&self) -> bool {
+        let loaded = self.inner.loaded_config();
+        let (Some(verifier), [certificate, intermediates @ ..]) =
+            (&loaded.client_verifier, &loaded.chain[..])
+        else {
+            return false;
+        };
+
+        matches!(
+            verifier.verify_client_cert(certificate, intermediates, UnixTime::now()),
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. }
+            ))
+        )
     }
 
     fn check_own_certificate(&self, address: &Address) -> Result<(), String> {
