@@ -59,9 +59,11 @@ pub struct AppBuilder {
     http_settings: Vec<Configure<HttpServerBuilder, Result<HttpServerBuilder, HttpError>>>,
     has_quorum_gate: bool,
     handles_signals: bool,
+    /// Whether the app runs in a test cluster, without an HTTP port and signals.
+    pub(crate) is_simulated: bool,
     /// The node and the client, for the settings that need them. Set when the node has started.
-    node: Arc<OnceLock<ClusterMembership>>,
-    client: Arc<OnceLock<ResilientClient>>,
+    pub(crate) node: Arc<OnceLock<ClusterMembership>>,
+    pub(crate) client: Arc<OnceLock<ResilientClient>>,
 }
 
 impl App {
@@ -123,6 +125,7 @@ impl App {
             http_settings: Vec::new(),
             has_quorum_gate: false,
             handles_signals: false,
+            is_simulated: false,
             node: Arc::default(),
             client: Arc::default(),
         })
@@ -182,7 +185,7 @@ impl AppBuilder {
     ///
     /// It is off by default, because it would take the signals from a program that has its own handlers.
     pub fn handle_signals(mut self) -> Self {
-        self.handles_signals = true;
+        self.handles_signals = !self.is_simulated;
         self
     }
 
@@ -365,6 +368,9 @@ impl AppBuilder {
         }
 
         let http = self.http_settings.drain(..).try_fold(http, |http, configure| configure(http))?;
+        if self.is_simulated {
+            return Ok(http.build().await?);
+        }
         Ok(http.bind(&self.environment.http_address).await?)
     }
 

@@ -67,6 +67,7 @@
 //! | `postgres` | no | `RPCNET_STORE=postgres://…` |
 //! | `redis` | no | `RPCNET_STORE=redis://…` |
 //! | `redb` | no | `RPCNET_STORE=redb:PATH` |
+//! | `testkit` | no | the module `testkit`, which runs apps in a simulated cluster |
 
 mod app;
 mod builder;
@@ -79,6 +80,8 @@ mod readiness;
 mod run;
 mod signals;
 mod store;
+#[cfg(feature = "testkit")]
+pub mod testkit;
 #[cfg(feature = "otel")]
 mod traces;
 mod worker;

@@ -1,4 +1,4 @@
-//! Tests of apps over real sockets on the loopback interface.
+//! Tests of apps over real sockets on the loopback interface, and in test clusters.
 
 #![expect(clippy::unwrap_used, reason = "a failing test reports the line")]
 
@@ -16,9 +16,11 @@ mod shutdown;
 #[cfg(unix)]
 mod signals;
 mod slots;
+mod starting;
 #[cfg(unix)]
 mod stores;
 mod support;
 mod tenants;
+mod testkit;
 mod without_gossip;
 mod workers;

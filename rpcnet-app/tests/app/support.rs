@@ -294,7 +294,7 @@ impl Warnings {
 }
 
 /// Without a global subscriber, a thread that has none could disable an event for all tests.
-fn discard_other_logs() {
+pub(crate) fn discard_other_logs() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| tracing_subscriber::fmt().with_writer(io::sink).init());
 }

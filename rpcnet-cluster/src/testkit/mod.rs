@@ -1,7 +1,7 @@
 //! A test cluster in one process, with an in-memory network and tokio's clock (feature `testkit`).
 //!
 //! With a paused clock, a test that waits until a failure is detected takes milliseconds. The nodes run the same code as in
-//! production; only the network is simulated.
+//! production; only the network is simulated. The feature `testkit` of `rpcnet-app` runs whole apps in such a cluster.
 //!
 //! | event | method |
 //! |---|---|
@@ -44,6 +44,7 @@
 //! # }
 //! ```
 
+mod app_host;
 mod event_recorder;
 mod lease_store;
 mod node;
@@ -59,14 +60,16 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rpcnet::transport::memory::MemoryNetwork;
+use rpcnet::{private::SeededRequestIds, transport::memory::MemoryNetwork};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+#[doc(hidden)]
+pub use self::app_host::AppHost;
 pub use self::node::{TestNode, TestNodeBuilder};
+use self::{app_host::AppNode, lease_store::LeaseTable, node::RunningNode};
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
-use self::{lease_store::LeaseTable, node::RunningNode};
-use crate::base::NodeId;
+use crate::{ClusterMembership, base::NodeId};
 
 #[doc(hidden)]
 #[deprecated(note = "use `RecordedEvent`")]
@@ -82,7 +85,8 @@ const CREATION_UNIX_TIME: Duration = Duration::from_secs(1_700_000_000);
 const SEED_NODES_MAX: usize = 2;
 
 /// The maximum time that a test waits for an expected view, in virtual time.
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
+#[doc(hidden)]
+pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A test cluster: an in-memory network and its nodes.
 ///
@@ -110,6 +114,7 @@ pub struct TestCluster {
     created_at: Instant,
     nodes: Arc<Mutex<ClusterNodes>>,
     leases: Arc<Mutex<LeaseTable>>,
+    request_ids: SeededRequestIds,
 }
 
 #[derive(Debug)]
@@ -122,6 +127,8 @@ struct ClusterNodes {
     hosts: BTreeMap<String, IpAddr>,
     /// The running nodes, by label.
     running: BTreeMap<String, RunningNode>,
+    /// The running apps, by label.
+    apps: BTreeMap<String, AppNode>,
 }
 
 impl TestCluster {
@@ -131,12 +138,19 @@ impl TestCluster {
     pub fn new(seed: u64) -> Self {
         fastrand::seed(seed);
         let rng = fastrand::Rng::with_seed(seed);
-        let nodes = ClusterNodes { rng, start_count: 0, hosts: BTreeMap::new(), running: BTreeMap::new() };
+        let nodes = ClusterNodes {
+            rng,
+            start_count: 0,
+            hosts: BTreeMap::new(),
+            running: BTreeMap::new(),
+            apps: BTreeMap::new(),
+        };
         Self {
             network: MemoryNetwork::new(seed),
             created_at: Instant::now(),
             nodes: Arc::new(Mutex::new(nodes)),
             leases: Arc::default(),
+            request_ids: SeededRequestIds::new(seed),
         }
     }
 
@@ -149,30 +163,30 @@ impl TestCluster {
     ///
     /// Each label has its own host. To restart a node on the same host, use its label again.
     pub fn node(&self, label: &str) -> TestNodeBuilder {
-        let mut nodes = self.nodes.lock();
-        let host_count = nodes.hosts.len();
-        let [high, low] = u16::try_from(host_count + 1).expect("at most 65 534 hosts").to_be_bytes();
-        let new_ip = IpAddr::V4(Ipv4Addr::new(10, 0, high, low));
-        let ip = *nodes.hosts.entry(label.to_owned()).or_insert(new_ip);
-        let id = NodeId::new(Uuid::from_u128(nodes.rng.u128(..)));
+        let (ip, id) = self.new_process(label);
         TestNodeBuilder::new(self.clone(), label, ip, id)
     }
 
-    /// Waits until each running node sees exactly the running nodes.
+    /// Returns a new request id that follows from the seed. The id selects the worker of a keyed call, so a random one changes the run.
+    pub fn request_id(&self) -> Uuid {
+        self.request_ids.generate()
+    }
+
+    /// Waits until each running node sees exactly the running nodes, and the current tags and readiness of each app.
     ///
     /// # Panics
     ///
     /// Panics if this takes more than two minutes of virtual time. The message contains the view of each node.
     pub async fn converged(&self) {
         let converged = async {
-            while !self.has_converged().await {
+            while !self.has_converged() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
         if tokio::time::timeout(CONVERGENCE_TIMEOUT, converged).await.is_err() {
             panic!(
                 "the cluster has not converged after {CONVERGENCE_TIMEOUT:?}; the nodes see: {:#?}",
-                self.views().await
+                self.views()
             );
         }
     }
@@ -204,6 +218,24 @@ impl TestCluster {
         self.network.heal();
     }
 
+    /// Returns the host of a label, and a new node id.
+    fn new_process(&self, label: &str) -> (IpAddr, NodeId) {
+        let mut nodes = self.nodes.lock();
+        let host_count = nodes.hosts.len();
+        let [high, low] = u16::try_from(host_count + 1).expect("at most 65 534 hosts").to_be_bytes();
+        let new_ip = IpAddr::V4(Ipv4Addr::new(10, 0, high, low));
+        let ip = *nodes.hosts.entry(label.to_owned()).or_insert(new_ip);
+        (ip, NodeId::new(Uuid::from_u128(nodes.rng.u128(..))))
+    }
+
+    fn assert_is_stopped(&self, label: &str) {
+        let nodes = self.nodes.lock();
+        assert!(
+            !nodes.running.contains_key(label) && !nodes.apps.contains_key(label),
+            "the node {label} is already running"
+        );
+    }
+
     /// Returns the wall-clock time for the start of a node: the same in each run, and later than for the previous node.
     fn next_start_time(&self) -> SystemTime {
         let mut nodes = self.nodes.lock();
@@ -220,24 +252,47 @@ impl TestCluster {
         hosts.into_iter().take(SEED_NODES_MAX).map(|ip| SocketAddr::new(ip, GOSSIP_PORT)).collect()
     }
 
-    async fn has_converged(&self) -> bool {
-        let views = self.views().await;
-        views.values().all(|view| view.iter().eq(views.keys()))
+    fn has_converged(&self) -> bool {
+        let views = self.views();
+        let members = self.members();
+
+        let is_known = |app: &ClusterMembership| {
+            let tags =
+                |member: &ClusterMembership| member.visible_node(app.local_node_id()).map(|node| node.tags);
+            members.values().all(|member| tags(member) == tags(app))
+        };
+        views.values().all(|view| view.iter().eq(views.keys())) && self.app_members().values().all(is_known)
     }
 
     /// Returns the labels of the nodes that each running node sees.
-    async fn views(&self) -> BTreeMap<String, Vec<String>> {
-        let memberships: Vec<_> = {
-            let nodes = self.nodes.lock();
-            nodes.running.iter().map(|(label, node)| (label.clone(), node.membership.clone())).collect()
-        };
+    fn views(&self) -> BTreeMap<String, Vec<String>> {
         let mut views = BTreeMap::new();
-        for (label, membership) in memberships {
+        for (label, membership) in self.members() {
             let mut visible: Vec<_> =
                 membership.visible_nodes().into_iter().map(|node| node.label.to_string()).collect();
             visible.sort_unstable();
             views.insert(label, visible);
         }
         views
+    }
+
+    fn members(&self) -> BTreeMap<String, ClusterMembership> {
+        let mut members = self.app_members();
+        members.extend(
+            self.nodes.lock().running.iter().map(|(label, node)| (label.clone(), node.membership.clone())),
+        );
+        members
+    }
+
+    /// Returns the nodes of the apps that have gossip, by the labels that they announce.
+    fn app_members(&self) -> BTreeMap<String, ClusterMembership> {
+        let nodes = self.nodes.lock();
+        let members =
+            nodes.apps.values().flatten().filter_map(|node| node.get()).filter(|node| node.has_gossip());
+        members
+            .filter_map(|node| {
+                Some((node.visible_node(node.local_node_id())?.label.to_string(), node.clone()))
+            })
+            .collect()
     }
 }

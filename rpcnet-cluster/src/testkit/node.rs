@@ -172,7 +172,7 @@ impl TestNodeBuilder {
     pub async fn start(self) -> TestNode {
         let Self { cluster, label, ip, tags, capacity, server, balancing, membership_builder, keyring } =
             self;
-        assert!(!cluster.nodes.lock().running.contains_key(&label), "the node {label} is already running");
+        cluster.assert_is_stopped(&label);
         let host = cluster.network.host(ip);
         let lease_store = TestLeaseStore {
             table: Arc::clone(&cluster.leases),

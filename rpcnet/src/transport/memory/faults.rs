@@ -14,6 +14,8 @@ pub(super) struct Faults {
     pub(super) loss: f64,
     /// Pairs of sender and receiver whose link is broken in this direction.
     disconnected: BTreeSet<(IpAddr, IpAddr)>,
+    /// The hosts whose links are all broken.
+    pub(super) cut_off: BTreeSet<IpAddr>,
     paused: BTreeSet<IpAddr>,
     /// The additional latency of each packet to or from a host.
     extra_latency: BTreeMap<IpAddr, Duration>,
@@ -21,8 +23,8 @@ pub(super) struct Faults {
 
 impl Faults {
     pub(super) fn none() -> Self {
-        let (disconnected, paused, extra_latency) = Default::default();
-        Self { latency: Duration::from_micros(500), loss: 0.0, disconnected, paused, extra_latency }
+        let (disconnected, cut_off, paused, extra_latency) = Default::default();
+        Self { latency: Duration::from_micros(500), loss: 0.0, disconnected, cut_off, paused, extra_latency }
     }
 
     pub(super) fn disconnect(&mut self, from: IpAddr, to: IpAddr) {
@@ -31,6 +33,7 @@ impl Faults {
 
     pub(super) fn heal(&mut self) {
         self.disconnected.clear();
+        self.cut_off.clear();
     }
 
     pub(super) fn pause(&mut self, ip: IpAddr) {
@@ -63,7 +66,8 @@ impl Faults {
 
     /// Returns whether the link is broken in this direction.
     pub(super) fn is_disconnected(&self, from: IpAddr, to: IpAddr) -> bool {
-        from != to && self.disconnected.contains(&(from, to))
+        let is_cut_off = self.cut_off.contains(&from) || self.cut_off.contains(&to);
+        from != to && (is_cut_off || self.disconnected.contains(&(from, to)))
     }
 
     /// Returns whether data cannot arrive now: the link is broken, or one of the two hosts is paused.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{MemoryNetwork, datagram::MemorySocket, stream::MemoryStream};
 use crate::transport::{
-    AcceptedConnection, Address, BoxFuture, BoxStream, Listener, QUEUED_CONNECTIONS_MAX, Transport,
+    AcceptedConnection, Address, BoxFuture, BoxStream, Identity, Listener, QUEUED_CONNECTIONS_MAX, Transport,
 };
 
 /// One host of a [`MemoryNetwork`], which is a [`Transport`] and can bind datagram sockets.
@@ -24,11 +24,26 @@ pub struct MemoryHost {
     network: MemoryNetwork,
     ip: IpAddr,
     epoch: u64,
+    identity: Option<Identity>,
+}
+
+/// The end of a listener that clients find in the network.
+#[derive(Debug, Clone)]
+pub(super) struct OpenListener {
+    connections: mpsc::Sender<AcceptedConnection>,
+    requires_identity: bool,
 }
 
 impl MemoryHost {
     pub(super) fn new(network: MemoryNetwork, ip: IpAddr, epoch: u64) -> Self {
-        Self { network, ip, epoch }
+        Self { network, ip, epoch, identity: None }
+    }
+
+    /// Gives the process an identity, as a certificate for mutual TLS does. For the `testkit` of `rpcnet-app`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_identity(self, identity: Option<Identity>) -> Self {
+        Self { identity, ..self }
     }
 
     /// Returns the IP address of the host.
@@ -77,12 +92,19 @@ impl MemoryHost {
         let refused_error =
             || io::Error::new(io::ErrorKind::ConnectionRefused, format!("no server is listening at {to}"));
         let listener = net.listeners.get(&to).cloned().ok_or_else(refused_error)?;
+        if listener.requires_identity && self.identity.is_none() {
+            let message = "the server has an identity, and accepts only clients that have one too";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+        }
+
         let local_addr = SocketAddr::new(self.ip, net.allocate_port(self.ip));
         let (outbound, inbound) = (net.create_pipe(self.ip, to.ip()), net.create_pipe(to.ip(), self.ip));
         drop(net);
         let client_end = MemoryStream::new(shared, inbound, outbound);
         let server_end = MemoryStream::new(shared, outbound, inbound);
-        listener.try_send((server_end, local_addr)).map_err(|_| refused_error())?;
+        let accepted =
+            AcceptedConnection::new(Box::new(server_end), local_addr).with_identity(self.identity.clone());
+        listener.connections.try_send(accepted).map_err(|_| refused_error())?;
         Ok(client_end)
     }
 }
@@ -105,11 +127,16 @@ impl Transport for MemoryHost {
             if net.listeners.contains_key(&local_addr) {
                 return Err(address_in_use_error(local_addr));
             }
-            let (sender, incoming) = mpsc::channel(QUEUED_CONNECTIONS_MAX);
-            net.listeners.insert(local_addr, sender);
+            let (connections, incoming) = mpsc::channel(QUEUED_CONNECTIONS_MAX);
+            net.listeners
+                .insert(local_addr, OpenListener { connections, requires_identity: self.identity.is_some() });
             let network = self.network.clone();
             Ok(Box::new(MemoryListener { network, local_addr, incoming }) as Box<dyn Listener>)
         })
+    }
+
+    fn identity(&self) -> Option<Identity> {
+        self.identity.clone()
     }
 }
 
@@ -126,7 +153,7 @@ fn address_in_use_error(addr: SocketAddr) -> io::Error {
 struct MemoryListener {
     network: MemoryNetwork,
     local_addr: SocketAddr,
-    incoming: mpsc::Receiver<(MemoryStream, SocketAddr)>,
+    incoming: mpsc::Receiver<AcceptedConnection>,
 }
 
 impl Listener for MemoryListener {
@@ -136,9 +163,7 @@ impl Listener for MemoryListener {
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AcceptedConnection>> {
         match self.incoming.poll_recv(cx) {
-            Poll::Ready(Some((stream, peer))) => {
-                Poll::Ready(Ok(AcceptedConnection::new(Box::new(stream), peer)))
-            }
+            Poll::Ready(Some(accepted)) => Poll::Ready(Ok(accepted)),
             // `None` after a kill: a killed process accepts nothing and notices nothing.
             Poll::Ready(None) | Poll::Pending => Poll::Pending,
         }

@@ -24,7 +24,8 @@ use tokio::sync::{Notify, mpsc};
 use self::{
     datagram::Datagram,
     faults::Faults,
-    stream::{MemoryStream, Pipe, PipeCloseReason},
+    host::OpenListener,
+    stream::{Pipe, PipeCloseReason},
 };
 pub use self::{datagram::MemorySocket, host::MemoryHost};
 
@@ -56,7 +57,7 @@ struct SharedNetwork {
 struct NetworkState {
     rng: fastrand::Rng,
     faults: Faults,
-    listeners: BTreeMap<SocketAddr, mpsc::Sender<(MemoryStream, SocketAddr)>>,
+    listeners: BTreeMap<SocketAddr, OpenListener>,
     sockets: BTreeMap<SocketAddr, mpsc::Sender<Datagram>>,
     /// The number of times that each host was killed. Hosts and sockets with a lower number belong to a killed process and
     /// return errors.
@@ -131,6 +132,11 @@ impl MemoryNetwork {
     /// Breaks all links between the hosts in `one` and the hosts in `other`.
     pub fn partition(&self, one: &[IpAddr], other: &[IpAddr]) {
         one.iter().for_each(|a| other.iter().for_each(|b| self.disconnect(*a, *b)));
+    }
+
+    /// Breaks all links of a host, also those to hosts that start later.
+    pub fn cut_off(&self, ip: IpAddr) {
+        self.shared.state.lock().faults.cut_off.insert(ip);
     }
 
     /// Repairs all broken links. Data that was written to streams in the meantime arrives.
