@@ -26,10 +26,10 @@ fn restore() -> Option<TestPostgres> {
     Some(postgres)
 }
 
-async fn start_server(postgres: &TestPostgres) -> TestServer {
+async fn start_server(url: &str) -> TestServer {
     let mut settings = PostgresSettings::default();
     (settings.lease, settings.timeout) = (HOUR, Duration::from_secs(120));
-    let store = PostgresStore::connect(&postgres.url(), settings).await.unwrap();
+    let store = PostgresStore::connect(url, settings).await.unwrap();
 
     let builder = || Server::builder().store(store.clone());
     let bearer = layer::AuthorizeLayer::bearer([("shop", TOKEN)]).unwrap();
@@ -39,10 +39,30 @@ async fn start_server(postgres: &TestPostgres) -> TestServer {
 #[tokio::test]
 async fn records_of_f9a3adc4_are_replayed() {
     let Some(postgres) = restore() else { return };
+    assert_replays(&postgres, "rpcnet", &postgres.url()).await;
+}
+
+#[tokio::test]
+async fn records_of_17f69c7e_are_replayed_also_in_a_namespace_after_a_failover() {
+    let Some(mut postgres) = TestPostgres::start() else { return };
+    postgres.sql(include_str!("../fixtures/17f69c7e/database.sql"));
+    assert_replays(&postgres, "rpcnet", &postgres.url()).await;
+
+    postgres.fail_over();
+    postgres.sql(include_str!("../fixtures/17f69c7e/namespace.sql"));
+    let read_versions = || postgres.sql("SELECT * FROM rpcnet_shop.versions ORDER BY 1, 2");
+    let versions = read_versions();
+
+    assert_replays(&postgres, "rpcnet_shop", &format!("{}&namespace=shop", postgres.url())).await;
+    assert_eq!(read_versions(), versions, "the timeline and the name of the cluster");
+}
+
+async fn assert_replays(postgres: &TestPostgres, schema: &str, url: &str) {
     // The leases of the unfinished calls have ended, whatever the clock of this host shows.
-    postgres
-        .sql("UPDATE rpcnet.records SET ends_at = now() WHERE state = 'running'; TRUNCATE rpcnet.renewals");
-    let server = start_server(&postgres).await;
+    postgres.sql(&format!(
+        "UPDATE {schema}.records SET ends_at = now() WHERE state = 'running'; TRUNCATE {schema}.renewals"
+    ));
+    let server = start_server(url).await;
 
     for (caller, cases) in calls(Encoding::Bincode) {
         let client = PaymentsClient::new(server.channel(caller).connect_lazy());
@@ -68,7 +88,7 @@ async fn same_calls_write_the_same_rows_as_f9a3adc4() {
     let released = postgres.sql(ROWS);
     postgres.sql("TRUNCATE rpcnet.records, rpcnet.renewals");
 
-    let server = start_server(&postgres).await;
+    let server = start_server(&postgres.url()).await;
     server.record(Encoding::Bincode, &|channel| channel).await;
     assert_eq!(postgres.sql(ROWS), released);
 }

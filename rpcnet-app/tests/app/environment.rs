@@ -156,3 +156,29 @@ async fn each_seed_of_a_list_is_used() {
     let third = app(&[("RPCNET_SEEDS", &seeds)]).join().await.unwrap();
     wait_until(async || third.node().visible_nodes().len() == 3).await;
 }
+
+#[tokio::test]
+async fn the_security_and_state_files_of_17f69c7e_start_a_worker_and_a_caller() {
+    let fixtures =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../rpcnet-cluster/fixtures/17f69c7e");
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    for name in ["security.toml", "caller.toml", "gossip.keys", "node.state"] {
+        std::fs::copy(fixtures.join(name), path(name)).unwrap();
+    }
+
+    let authority = rpcnet::transport::tls::development::CertificateAuthority::new().unwrap();
+    let issued = authority.issue(["spiffe://prod/workers/1"]).unwrap();
+    std::fs::write(path("ca.crt"), authority.roots().to_vec().unwrap()).unwrap();
+    std::fs::write(path("tls.crt"), issued.chain.to_vec().unwrap()).unwrap();
+    std::fs::write(path("tls.key"), issued.key.to_vec().unwrap()).unwrap();
+
+    let state = path("node.state");
+    let worker = app(&[("RPCNET_SECURITY", &path("security.toml"))]).with_node(|node| node.state_file(state));
+    let worker = worker.bind().await.unwrap().service(InventoryServer::new(Stock(1)));
+    assert_eq!(worker.node().local_node_id().as_uuid().to_string(), "a0a1a2a3-a4a5-a6a7-a8a9-aaabacadaeaf");
+    let worker = RunningApp::start(worker).await;
+
+    let caller = app(&[("RPCNET_SECURITY", &path("caller.toml")), ("RPCNET_SEEDS", &worker.rpc)]);
+    assert_eq!(InventoryClient::new(patient(&caller.connect().await.unwrap())).count().await.unwrap(), 1);
+}

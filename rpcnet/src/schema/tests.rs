@@ -2,6 +2,8 @@
 
 #[path = "../../fixtures/catalog.rs"]
 mod catalog;
+#[path = "../../fixtures/inferred.rs"]
+mod inferred;
 
 use super::Schema;
 
@@ -9,6 +11,7 @@ const RELEASED_SCHEMA: &str = include_str!("../../fixtures/92f950c/schema.json")
 
 #[test]
 fn method_fingerprints_equal_those_of_the_releases() {
+    assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/17f69c7e/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/f9a3adc4/fingerprints.txt"));
     assert_eq!(catalog::fingerprints(), include_str!("../../fixtures/92f950c/fingerprints.txt"));
 }
@@ -29,4 +32,12 @@ fn schema_file_of_a_newer_version_is_refused() {
         let error = Schema::from_json(text).unwrap_err().to_string();
         assert!(error.contains("format version 2") && error.contains("upgrade"), "{error}");
     }
+}
+
+#[test]
+fn schema_file_with_inferred_types_is_written_and_read_as_by_17f69c7e() {
+    let released = include_str!("../../fixtures/17f69c7e/inferred.json");
+
+    assert_eq!(inferred::schema::<inferred::Line>().to_detailed_json(), released);
+    assert_eq!(Schema::from_json(released).unwrap().to_detailed_json(), released);
 }

@@ -1,5 +1,7 @@
 //! Tests of servers with the records that released versions have written.
 
+#[path = "../../../../fixtures/aliases.rs"]
+mod aliases;
 mod equal_arguments;
 #[path = "../../../../fixtures/payments.rs"]
 mod payments;
@@ -81,8 +83,8 @@ const SAME_IDENTITY: [Caller; 3] = [Caller::Anonymous, Caller::Uri, Caller::DnsN
 const NEW_IDENTITY: [Caller; 3] = [Caller::Token, Caller::CommonName, Caller::TokenAndUri];
 
 #[tokio::test]
-async fn records_of_92f950c_and_f9a3adc4_are_replayed() {
-    for release in ["92f950c", "f9a3adc4"] {
+async fn records_since_92f950c_are_replayed() {
+    for release in ["92f950c", "f9a3adc4", "17f69c7e"] {
         with_each_store(release, limits(), async |store| {
             let server = start_server(store).await;
             repeat_calls(&server, &[Encoding::Bincode], SAME_IDENTITY, recorded_result).await;

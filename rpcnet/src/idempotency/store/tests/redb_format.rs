@@ -7,7 +7,7 @@ use redb::{
 };
 use tempfile::TempDir;
 
-use super::{Encoding, limits, read_fixture, start_server};
+use super::{Encoding, aliases, limits, read_fixture, start_server};
 use crate::{
     CacheLimits,
     store::{RecordStore as _, RedbStore, StoreError},
@@ -17,9 +17,12 @@ const HEADER: TableDefinition<'_, &str, u128> = TableDefinition::new("rpcnet.fac
 const VALUES: TableDefinition<'_, u128, (u128, u128)> = TableDefinition::new("rpcnet.values");
 
 fn unpack(release: &str) -> Vec<u8> {
+    unpack_file(release, "records.redb.gz")
+}
+
+fn unpack_file(release: &str, name: &str) -> Vec<u8> {
     const GZIP_HEADER_BYTES: usize = 10;
-    miniz_oxide::inflate::decompress_to_vec(&read_fixture(release, "records.redb.gz")[GZIP_HEADER_BYTES..])
-        .unwrap()
+    miniz_oxide::inflate::decompress_to_vec(&read_fixture(release, name)[GZIP_HEADER_BYTES..]).unwrap()
 }
 
 pub(super) fn restore(folder: &TempDir, release: &str, limits: CacheLimits) -> RedbStore {
@@ -166,4 +169,19 @@ fn tables_of_the_application_are_kept() {
     let store = RedbStore::open(&path, limits()).unwrap();
     let balances = rows::<&str, u128>(store.database(), "balances", |name, cents| format!("{name} {cents}"));
     assert_eq!(balances, ["ann 5".to_owned()].into());
+}
+
+#[tokio::test]
+async fn aliases_of_17f69c7e_lead_to_their_records() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("aliases");
+    fs::write(&path, unpack_file("17f69c7e", "aliases.redb.gz")).unwrap();
+    let server = aliases::start_server(RedbStore::open(path, limits()).unwrap()).await;
+
+    for (id, _, name) in aliases::CALLS {
+        assert!(aliases::look_up(&server, id, name).await, "{name:?}");
+        assert!(!aliases::look_up(&server, id, Some("spiffe://prod/other")).await);
+    }
+    aliases::call_as_each_client(&server).await;
+    assert_eq!(server.executions(), 0);
 }

@@ -6,9 +6,10 @@ use data_encoding::HEXLOWER;
 use uuid::Uuid;
 
 use super::{
-    Caller, Case, Encoding, TestRedis, call, client, limits, read_fixture, recorded_result,
+    Caller, Case, Encoding, NEW_IDENTITY, SAME_IDENTITY, TestRedis, call, client, limits, read_fixture,
+    recorded_result,
     redis_dump::{dump, query},
-    request_id, start_server,
+    repeat_calls, request_id, start_server,
 };
 use crate::{
     CacheLimits, Reason, WhenFull,
@@ -40,8 +41,13 @@ fn entries(dump: &str) -> Vec<[&str; 4]> {
 }
 
 pub(super) async fn restore(redis: &TestRedis, release: &str, limits: CacheLimits) -> RedisStore {
+    load(redis, &read_text(release, "records.redis"));
+    redis.connect_store(settings(limits)).await
+}
+
+fn load(redis: &TestRedis, dump: &str) {
     let mut commands = redis::pipe();
-    for entry in entries(&read_text(release, "records.redis")) {
+    for entry in entries(dump) {
         match entry {
             ["hash", key, "a", response] => {
                 commands.hset(key, "a", HEXLOWER.decode(response.as_bytes()).unwrap())
@@ -51,7 +57,6 @@ pub(super) async fn restore(redis: &TestRedis, release: &str, limits: CacheLimit
         };
     }
     commands.exec(&mut redis::Client::open(redis.url()).unwrap()).unwrap();
-    redis.connect_store(settings(limits)).await
 }
 
 /// Returns the entries of a dump. Times, fences and tokens are replaced by their lengths.
@@ -244,4 +249,19 @@ async fn record_that_2b7d8f3_has_removed_does_not_block_new_requests() {
         client.capture(Uuid::new_v4()).await.unwrap();
     }
     assert_eq!(query::<u64>(&redis.url(), &["HGET", "{rpcnet}:callers", "0"]), 2);
+}
+
+#[tokio::test]
+async fn a_namespace_of_17f69c7e_keeps_its_records_and_its_cluster() {
+    let Some(redis) = TestRedis::start(&[]) else { return };
+    load(&redis, &read_text("17f69c7e", "namespace.redis"));
+
+    let store =
+        RedisStore::connect(&format!("{}?namespace=shop", redis.url()), settings(limits())).await.unwrap();
+    assert_eq!(store.replace_cluster_name("other").await.unwrap().as_deref(), Some("orders"));
+
+    let server = start_server(Arc::new(store)).await;
+    for callers in [SAME_IDENTITY, NEW_IDENTITY] {
+        repeat_calls(&server, &[Encoding::Bincode], callers, recorded_result).await;
+    }
 }
