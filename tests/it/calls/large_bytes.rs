@@ -1,4 +1,4 @@
-//! Large `Bytes` are sent from where they are, and are decoded as a slice of their message.
+//! Large `Bytes` are sent from where they are, and are decoded as a slice of their message if that is aligned.
 
 use std::{
     collections::BTreeMap,
@@ -90,8 +90,9 @@ impl Images for Echo {
     }
 }
 
-/// Returns whether the buffer continues behind these bytes. That of a copy does not.
+/// Returns whether the buffer continues behind these bytes. That of a copy does not. Both must be aligned.
 fn is_slice(bytes: Bytes) -> bool {
+    assert!(bytes.as_ptr().cast::<u128>().is_aligned());
     !bytes.try_into_mut().is_ok_and(|buffer| buffer.capacity() == buffer.len())
 }
 
@@ -152,18 +153,33 @@ async fn each_kind_of_call_delivers_them_in_a_cluster_with_a_killed_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_end_copies_them() {
+async fn the_sender_does_not_copy_them() {
     let (_server, channel) = start(|server| server).await;
     let (images, image) = (ImagesClient::new(channel), photo());
 
     let call = images.is_shared(image.clone());
     assert!(!image.pixels.is_unique(), "the encoded call does not refer to them");
-    assert!(call.await.unwrap(), "the server has copied them");
+    call.await.unwrap();
     assert!(image.pixels.is_unique(), "the connection keeps them after the call");
+}
 
-    assert!(is_slice(images.echo(photo()).await.unwrap().pixels));
-    assert!(is_slice(images.repeat(photo()).await.unwrap().next().await.unwrap().unwrap().pixels));
-    assert!(!is_slice(images.echo(layered()).await.unwrap().pixels), "a part keeps the message in memory");
+#[tokio::test(start_paused = true)]
+async fn the_receiver_copies_them_only_to_align_them() {
+    let (_server, channel) = start(|server| server).await;
+    let images = ImagesClient::new(channel);
+    let mut is_ever_shared = [false; 3];
+
+    for name in (0..align_of::<u128>()).map(|length| "x".repeat(length)) {
+        let image = Image { name: name.clone(), ..photo() };
+        is_ever_shared[0] |= images.is_shared(image.clone()).await.unwrap();
+        is_ever_shared[1] |= is_slice(images.echo(image.clone()).await.unwrap().pixels);
+        is_ever_shared[2] |=
+            is_slice(images.repeat(image).await.unwrap().next().await.unwrap().unwrap().pixels);
+
+        let part = images.echo(Image { name, ..layered() }).await.unwrap().pixels;
+        assert!(!is_slice(part), "a part keeps the message in memory");
+    }
+    assert_eq!(is_ever_shared, [true; 3], "arguments, responses and items");
 }
 
 #[tokio::test(start_paused = true)]

@@ -90,8 +90,13 @@ pub(in crate::codec) fn visit_bytes<'de, V: Visitor<'de>, E: serde::de::Error>(
     value.map_or_else(|| visitor.visit_borrowed_bytes(bytes), Ok)
 }
 
-/// Returns `None` if `bytes` are a small part of the message, or were converted from it.
+/// Returns `None` if `bytes` are a small part of the message, were converted from it, or are not aligned.
 fn slice_of_message(bytes: &[u8]) -> Option<Bytes> {
+    // Programs read `Bytes` as `&[f32]`. A copy permits this, because allocators align it for all primitive types.
+    if !bytes.as_ptr().cast::<u128>().is_aligned() {
+        return None;
+    }
+
     let slice = |message: &Bytes| {
         let (whole, part) = (message.as_ptr_range(), bytes.as_ptr_range());
         let is_inside = whole.start <= part.start && part.end <= whole.end;
@@ -133,14 +138,21 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_fill_their_message_are_a_slice_of_it() {
+    fn bytes_that_fill_their_message_are_a_slice_of_it_only_where_they_are_aligned() {
         for codec in [Codec::Bincode, Codec::Named] {
-            let value = ("cat.png".to_owned(), Some(large(1)), 7_u32);
-            let (decoded, message): ((String, Option<Bytes>, u32), _) = round_trip(codec, &value);
+            let mut slices = 0;
 
-            assert_eq!(decoded, value);
-            assert!(message.as_ptr_range().contains(&decoded.1.unwrap().as_ptr()), "{codec:?}");
-            assert!(message.is_unique(), "the thread still has the message");
+            for length in 0..align_of::<u128>() {
+                let value = ("x".repeat(length), Some(large(1)), 7_u32);
+                let (decoded, message): ((String, Option<Bytes>, u32), _) = round_trip(codec, &value);
+                assert_eq!(decoded, value);
+
+                let start = decoded.1.unwrap().as_ptr();
+                assert!(start.cast::<u128>().is_aligned(), "{codec:?}, after {length} bytes");
+                assert!(message.is_unique(), "the thread still has the message");
+                slices += usize::from(message.as_ptr_range().contains(&start));
+            }
+            assert_eq!(slices, 1, "{codec:?}");
         }
     }
 
