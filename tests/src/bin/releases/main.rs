@@ -18,6 +18,9 @@ struct Args {
     /// Only build the nodes of the releases
     #[arg(long)]
     only_build: bool,
+    /// Only use the last release
+    #[arg(long)]
+    last: bool,
     /// Run as a node. It reads these values itself, because it is also built with the dependencies of a release
     #[arg(long, hide = true, num_args = 1..)]
     node: Option<Vec<String>>,
@@ -32,7 +35,8 @@ fn main() -> rpcnet::Result<()> {
         return node::main();
     }
 
-    for release in include_str!("../../../releases/releases.txt").split_whitespace() {
+    let releases = include_str!("../../../releases/releases.txt").split_whitespace().rev();
+    for release in releases.take(if args.last { 1 } else { usize::MAX }) {
         let node = build::build_node(release)?;
         if !args.only_build {
             deployment::roll_forward_and_back(release, &node)?;
