@@ -124,7 +124,7 @@ impl RunningJobs {
 }
 
 async fn wait_for_stop(mut stop_at: watch::Receiver<Option<Instant>>) {
-    let time = stop_at.wait_for(Option::is_some).await.ok().and_then(|time| *time);
+    let time = stop_at.wait_for(Option::is_some).await.ok().flatten();
     if let Some(time) = time {
         sleep_until(time).await;
     }

@@ -82,7 +82,8 @@ impl TestApp {
         self.node.get().expect("the app has no node: it is a caller, or is still starting")
     }
 
-    /// Returns [`App::http`]. It has no port: send requests to its [`service`](HttpServer::service).
+    /// Returns [`App::http`]. It has no port: send requests to its [`service`](HttpServer::service). They count as requests from
+    /// another host, and need credentials.
     ///
     /// # Panics
     ///

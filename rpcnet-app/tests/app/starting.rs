@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{body::Body, http::Request};
-use rpcnet::{Channel, prelude::*};
+use rpcnet::Channel;
 use rpcnet_app::{App, AppBuilder, testkit::*};
 use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
@@ -16,7 +16,7 @@ const QUICK: Duration = Duration::from_millis(50);
 const LOAD_TIME: Duration = Duration::from_secs(30);
 
 async fn worker(settings: AppBuilder, load_time: Duration) -> rpcnet::Result<App> {
-    let app = settings.bind().await?;
+    let app = settings.with_http(|http| Ok(http.allow_anonymous())).bind().await?;
     sleep(load_time).await;
     Ok(app.service(InventoryServer::new(Stock(1))))
 }
@@ -103,11 +103,13 @@ fn a_request_id_runs_once_if_one_client_still_takes_its_worker_for_starting() {
 
         let current = InventoryClient::new(list_client(&cluster, "current", &workers).await);
         let member = InventoryClient::new(workers[0].client());
-        for _ in 0..20 {
+        // Lists and members have different names for a worker.
+        let (current, other) = if seed % 2 == 0 { (current, member) } else { (member, current) };
+        for _ in 0..40 {
             let id = cluster.request_id();
             let first = current.reserve(id).await.unwrap();
-            assert_eq!(member.reserve(id).await.unwrap(), first);
             assert_eq!(outdated.reserve(id).await.unwrap(), first);
+            assert_eq!(other.reserve(id).await.unwrap(), first);
         }
     });
 }

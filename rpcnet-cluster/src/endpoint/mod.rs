@@ -289,8 +289,8 @@ impl Endpoint {
         reachability.has_failed() && !reachability.admits(now)
     }
 
-    /// Permits a new connection now, because another client has reached the worker. A silent worker would only delay the call.
-    pub(crate) fn handle_reached_by_other(&self) {
+    /// Ends the backoff after a failed connection, unless the worker is silent and would delay the call.
+    pub(crate) fn permit_reconnect(&self) {
         if self.silent_since().is_none() {
             self.update_reachability(&mut self.state.lock(), |reachability| reachability.end_wait(now()));
         }

@@ -54,6 +54,11 @@ impl<T> Sender<T> {
         previous
     }
 
+    pub fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+        self.inner.send_modify(modify);
+        self.waiters.0.notify_waiters();
+    }
+
     pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let is_modified = self.inner.send_if_modified(modify);
         if is_modified {

@@ -21,6 +21,6 @@ impl DrainNotice {
     /// Waits until the shutdown starts, and returns its grace period.
     pub(crate) async fn draining(mut self) -> Duration {
         // An error means that the server no longer exists.
-        self.0.wait_for(Option::is_some).await.ok().and_then(|grace| *grace).unwrap_or_default()
+        self.0.wait_for(Option::is_some).await.ok().flatten().unwrap_or_default()
     }
 }

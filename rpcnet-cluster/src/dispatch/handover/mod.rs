@@ -81,6 +81,11 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
+    /// Replaces the names of the workers that were connected after a note had named them.
+    fn translate_names(&mut self) {
+        self.named = self.named.iter().map(|name| *self.own_names.get(name).unwrap_or(name)).collect();
+    }
+
     /// Returns whether a note names a worker that was not asked, and is not known to have departed. It can be alive and have the record.
     ///
     /// A departed worker does not count: it may only have refused the request, which could then not run anywhere.
@@ -229,13 +234,19 @@ impl ResilientCall<'_> {
         // A worker that has replied to an attempt with its note is asked like one that a note names.
         state.named.extend(self.notes().map(|(worker, _)| name_of(worker)));
 
+        let mut has_reconnected = false;
         loop {
+            // A named worker can have started to serve since this client last tried it. In a list, only its hello shows its name.
+            if !has_reconnected && !state.named.is_subset(&state.asked) {
+                has_reconnected = true;
+                self.ranking().iter().for_each(|worker| worker.permit_reconnect());
+            }
+
             let mut workers = self.possible_owners(&mut state).await?;
+            state.translate_names();
             workers.retain(|worker| !state.asked.contains(&name_of(worker.instance().id)));
             if workers.is_empty() {
                 workers = self.find_named(&state).await;
-                // Such a worker can have started to serve since this client last tried to connect.
-                workers.iter().for_each(|worker| worker.handle_reached_by_other());
             }
 
             if workers.is_empty() {

@@ -103,7 +103,7 @@ impl ResilientCall<'_> {
     /// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.
     ///
     /// A starting worker has run nothing. If it has begun to serve in the meantime, the notes of the other workers name it.
-    fn ranking(&self) -> Vec<Arc<Endpoint>> {
+    pub(super) fn ranking(&self) -> Vec<Arc<Endpoint>> {
         let snapshot = self.shared.registry.snapshot();
         let selector = self.shared.selection.selector();
         let id = self.request.request_id.unwrap_or_default();
