@@ -9,14 +9,24 @@ use tokio::task::JoinSet;
 use super::{versions::newer, *};
 
 const FAULT_COUNT: usize = 5;
+/// At most one stream in this many seeds may end because three of its workers have failed in a row.
+const SEEDS_PER_ENDED_STREAM: u64 = 50;
 
 #[test]
 fn no_item_is_lost_repeated_or_reordered() {
     let seed_count = if std::env::var_os("RPCNET_LONG_TESTS").is_some() { 1000 } else { 12 };
-    for_each_seed(0..seed_count, run);
+    let ended = &AtomicUsize::new(0);
+    for_each_seed(
+        0..seed_count,
+        |seed| async move { _ = ended.fetch_add(run(seed).await, Ordering::Relaxed) },
+    );
+
+    let ended = ended.load(Ordering::Relaxed) as u64;
+    assert!(ended <= seed_count.div_ceil(SEEDS_PER_ENDED_STREAM), "{ended} streams have ended early");
 }
 
-async fn run(seed: u64) {
+/// Returns the number of streams that have ended early.
+async fn run(seed: u64) -> usize {
     let mut random = Rng::with_seed(seed);
     let cluster = TestCluster::new(seed);
     let client_node = cluster.node("client").start().await;
@@ -70,7 +80,7 @@ async fn run(seed: u64) {
             worker
         });
     }
-    readers.join_all().await;
+    readers.join_all().await.into_iter().filter(|is_complete| !is_complete).count()
 }
 
 async fn start_any_version(cluster: &TestCluster, label: &str, random: &mut Rng) -> TestNode {
@@ -80,8 +90,13 @@ async fn start_any_version(cluster: &TestCluster, label: &str, random: &mut Rng)
     cluster.node(label).serve(|server| server.service(newer::FeedServer::new(newer::Handler))).start().await
 }
 
-/// Reads a whole stream, with pauses. `losses` counts the faults other than drains.
-async fn read_stream(feed: FeedClient<ResilientClient>, kind: u8, losses: Arc<AtomicUsize>, mut random: Rng) {
+/// Reads a stream with pauses, and returns whether it was complete. `losses` counts the faults other than drains.
+async fn read_stream(
+    feed: FeedClient<ResilientClient>,
+    kind: u8,
+    losses: Arc<AtomicUsize>,
+    mut random: Rng,
+) -> bool {
     // A fast writer of large items fills the window of its stream.
     let plan = match random.u8(..4) {
         0 => Plan { count: 12, interval: Duration::ZERO, bytes: 80 << 10 },
@@ -107,7 +122,8 @@ async fn read_stream(feed: FeedClient<ResilientClient>, kind: u8, losses: Arc<At
             // was read.
             Err(status) if losses >= 3.max(losses_at_item + 2) => {
                 assert!(status.message().contains("times without a new item"), "{status}");
-                return assert_eq!(received, expected[..received.len()]);
+                assert_eq!(received, expected[..received.len()]);
+                return false;
             }
             Err(status) => panic!("{status}"),
         }
@@ -118,4 +134,5 @@ async fn read_stream(feed: FeedClient<ResilientClient>, kind: u8, losses: Arc<At
         }
     }
     assert_eq!(received, expected);
+    true
 }

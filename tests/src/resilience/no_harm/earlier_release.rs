@@ -4,11 +4,11 @@ use std::{io, sync::Arc};
 
 use rpcnet::{
     Address,
-    transport::{BoxFuture, BoxStream, Listener, Transport, memory::MemoryHost},
+    transport::{BoxFuture, BoxStream, Listener, Transport},
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-use super::services::Run;
+use super::run::Run;
 
 /// The length of a hello without its extension. Its last two bytes are the length of the extension.
 const HELLO_BYTES: usize = 26;
@@ -17,7 +17,7 @@ const TERMS_BYTES: u16 = 16;
 /// The transport of a client process.
 #[derive(Debug)]
 pub(super) struct CallerHost {
-    pub(super) host: MemoryHost,
+    pub(super) host: Arc<dyn Transport>,
     pub(super) run: Arc<Run>,
 }
 

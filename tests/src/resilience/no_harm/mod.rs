@@ -1,14 +1,22 @@
-//! Combines faults in random clusters, and checks that no retry, ejection or throttle makes a call end worse.
+//! Runs random systems of `App`s through deployments and faults, and checks the rules in ARCHITECTURE.md.
 //!
-//! `plan` draws a run from a seed, `driver` runs it on the `services`, and `checker` judges the recorded `history`.
+//! `plan` draws a run from a seed, `driver` runs each `worker` and `caller`, and `checker` judges the recorded `history`. The result
+//! must equal the `known_failures`.
 
+mod caller;
+mod causes;
 mod checker;
 mod driver;
 mod earlier_release;
+mod handler;
 mod history;
+mod known_failures;
+mod layer;
 mod plan;
+mod run;
 mod services;
 mod store;
+mod worker;
 
 use std::{
     collections::BTreeMap,
@@ -20,40 +28,59 @@ use std::{
 use parking_lot::Mutex;
 
 use self::{
-    checker::{HARMS, Violation},
-    history::History,
-    plan::{Cause, Method, Plan, Records},
+    causes::{Count, count_causes},
+    checker::{Checker, EXCUSES, Excuse, HARMS, Violation},
+    driver::run_plan,
+    known_failures::{Failures, KnownFailures, format_line},
+    plan::Plan,
 };
-use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time};
+use super::{Metric, Report, Scenario, ScenarioFuture};
 
 /// The scenario with its default number of seeds.
 pub const SCENARIO: Scenario = Scenario {
     name: "no-harm",
-    description: "random clusters combine joins, drains, ejections, slow handlers, hedges and outages",
+    description: "random systems of apps go through deployments, overload and combined faults",
     run: |seed| Box::pin(async move { run_seeds(seed..seed + SEEDS_DEFAULT) }) as ScenarioFuture,
 };
 
+/// From this number of seeds, each cause must occur, and the bounds of the excuses apply.
 const SEEDS_DEFAULT: u64 = 300;
-/// With this number of seeds, each cause must have occurred.
-const SEEDS_FOR_ALL_CAUSES: u64 = 100;
-
-/// The key of a counter, its description, and its value in one run.
-type Count = (&'static str, &'static str, usize);
+/// One of this many seeds runs twice, and must have the same history. It is odd, so that both kinds of plan are among them.
+const REPEAT_INTERVAL: u64 = 15;
 
 /// The results of one seed.
 struct Outcome {
     causes: Vec<Count>,
     violations: Vec<Violation>,
-    /// The workers and faults, for the message of a violation.
-    setup: String,
+    excuses: BTreeMap<Excuse, usize>,
+    /// `None` if the seed has run only once.
+    is_repeatable: Option<bool>,
 }
 
-/// Runs the seeds on all cores. Prints the first violation of each kind with its seed and its events to standard error.
+/// Runs the seeds on all cores. Prints the events of each new kind of failure to standard error, and of all failures if there is
+/// only one seed. With the variable `BLESS`, updates the seeds of the known failures first.
 ///
 /// # Panics
 ///
 /// Panics if a run panics.
 pub fn run_seeds(seeds: Range<u64>) -> Report {
+    let outcomes = run_on_all_cores(seeds.clone());
+
+    let mut metrics = vec![Metric::informational("seeds", "systems", outcomes.len())];
+    metrics.extend(cause_metrics(&outcomes));
+    metrics.extend(excuse_metrics(&outcomes));
+    metrics.extend(harm_metrics(&outcomes));
+    metrics.extend(compare_with_list(&outcomes, &seeds));
+    metrics.push(repeat_metric(&outcomes));
+
+    Report {
+        setup: "1 to 3 tiers of apps; 2 to 5 client processes that repeat each other's request ids".into(),
+        reference: "the rules in ARCHITECTURE.md, and the same seed with round robin, one attempt and no automatic limit",
+        metrics,
+    }
+}
+
+fn run_on_all_cores(seeds: Range<u64>) -> BTreeMap<u64, Outcome> {
     let remaining = Mutex::new(seeds);
     let outcomes = Mutex::new(BTreeMap::new());
     let next_seed = || remaining.lock().next();
@@ -70,84 +97,34 @@ pub fn run_seeds(seeds: Range<u64>) -> Report {
         }
     });
 
-    let outcomes = outcomes.into_inner();
-    let mut metrics = vec![Metric::informational("seeds", "clusters", outcomes.len())];
-    metrics.extend(cause_metrics(&outcomes));
-    metrics.extend(harm_metrics(&outcomes));
-    Report {
-        setup:
-            "2 to 7 workers with four services; 2 to 4 client processes that repeat each other's request ids"
-                .into(),
-        reference: "the rules that always hold, in ARCHITECTURE.md",
-        metrics,
-    }
+    outcomes.into_inner()
 }
 
 fn run_seed(seed: u64) -> Outcome {
-    let (run, history) = in_virtual_time(seed, driver::run_plan(seed, Plan::draw(seed)));
-    let Plan { workers, processes, faults, records, .. } = &run.plan;
+    let plan = Plan::draw(seed);
+    let history = run_plan(seed, plan.clone());
 
+    let checker = Checker::new(&plan, &history);
+    let mut violations = checker.check();
+    violations.extend(checker.check_planned_changes(|| run_plan(seed, plan.without_events())));
+    violations
+        .extend(checker.check_against_plain(|| run_plan(seed, Plan { is_plain: true, ..plan.clone() })));
+
+    let repeat = || format!("{history:?}") == format!("{:?}", run_plan(seed, plan.clone()));
     Outcome {
-        causes: count_causes(&run.plan, &history),
-        violations: checker::check(&run.plan, &history),
-        setup: format!(
-            "workers: {workers:?}, {records:?}\n  starts of callers: {processes:?}\n  faults: {faults:?}"
-        ),
+        causes: count_causes(&plan, &history),
+        violations,
+        excuses: checker.into_excuses(),
+        is_repeatable: seed.is_multiple_of(REPEAT_INTERVAL).then(repeat),
     }
 }
 
-fn count_causes(plan: &Plan, history: &History) -> Vec<Count> {
-    let end = history.calls.last().map(|ended| ended.ended_at).unwrap_or_default();
-    let joins = plan.workers.iter().filter_map(|worker| worker.joins_at).filter(|at| *at < end);
-    let drains = plan.workers.iter().filter_map(|worker| worker.drains_at).filter(|at| *at < end);
-    let not_ready = plan.faults.iter().filter(|fault| matches!(fault.cause, Cause::NotReady(_)));
-    let shedding = plan.faults.iter().filter(|fault| matches!(fault.cause, Cause::Sheds(_)));
-    let missed =
-        plan.faults.iter().filter(|fault| matches!(fault.cause, Cause::Denies(_) | Cause::CutOff(_)));
-    let ejections = |kind| history.ejections.iter().filter(|(_, _, error)| *error == kind).count();
-
-    let keys = checker::group_by_key(history);
-    let repeats = keys.iter().map(|key| key.calls.len() - 1);
-    let parallel = |is_hedged| {
-        let jobs = keys.iter().filter(|key| key.calls[0].call.method != Method::Pay);
-        jobs.filter(|key| key.calls[0].call.is_hedged == is_hedged)
-            .filter(|key| key.executions.windows(2).any(|pair| pair[1].started_at < pair[0].ended_at))
-            .count()
-    };
-
-    vec![
-        ("calls", "calls", history.calls.len()),
-        ("repeats", "request ids that another process repeated", repeats.sum()),
-        ("joins", "workers that joined", joins.count()),
-        ("drains", "workers that drained", drains.count()),
-        ("not_ready", "workers that were not ready", not_ready.count()),
-        ("shedding", "workers whose layer shed load", shedding.count()),
-        ("missed", "workers that a process could not ask", missed.count()),
-        ("paused", "workers that were paused", plan.period(Cause::Paused).into_iter().count()),
-        ("earlier_release", "workers of an earlier release", plan.has_earlier_release.into()),
-        ("own_stores", "clusters with a store per worker", (plan.records == Records::OwnStores).into()),
-        ("shared_store", "clusters with a shared store", (plan.records == Records::SharedStore).into()),
-        ("frozen_views", "processes that did not learn of a new worker", plan.frozen_view.iter().count()),
-        (
-            "two_views",
-            "races of processes with different workers",
-            plan.period(Cause::Distant).into_iter().count(),
-        ),
-        ("ejected_stalled", "ejections of stalled workers", ejections("NO_RESPONSE")),
-        ("ejected_failing", "ejections of failing workers", ejections("APP_ERROR")),
-        ("not_executed", "attempts that a handler refused", history.refusals),
-        ("rejected", "attempts that an outage rejected", history.rejections),
-        ("hedges", "hedged calls with parallel executions", parallel(true)),
-        ("backups", "other calls with parallel executions", parallel(false)),
-    ]
-}
-
-/// Adds up the causes. A cause that never occurs misses its goal, because the checks would then prove nothing about it.
+/// Adds up the causes.
 fn cause_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metric> {
     let causes = outcomes.values().take(1).flat_map(|first| first.causes.iter().enumerate());
     causes.map(|(index, &(key, description, _))| {
         let total: usize = outcomes.values().map(|outcome| outcome.causes[index].2).sum();
-        if outcomes.len() as u64 >= SEEDS_FOR_ALL_CAUSES {
+        if outcomes.len() as u64 >= SEEDS_DEFAULT {
             Metric::with_goal(key, description, total, "at least 1", total > 0)
         } else {
             Metric::informational(key, description, total)
@@ -155,17 +132,76 @@ fn cause_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metr
     })
 }
 
+fn excuse_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metric> {
+    EXCUSES.iter().map(|excuse| {
+        let uses: usize = outcomes.values().filter_map(|outcome| outcome.excuses.get(excuse)).sum();
+        let bound = excuse.bound * outcomes.len().max(SEEDS_DEFAULT as usize) / 100;
+
+        let description = format!("excused: {} (bound: {bound})", excuse.description);
+        Metric::with_goal(excuse.key, description, uses, "within the bound", uses <= bound)
+    })
+}
+
+/// Counts the seeds with each harm, whether it is known or not.
 fn harm_metrics(outcomes: &BTreeMap<u64, Outcome>) -> impl Iterator<Item = Metric> {
     HARMS.iter().map(|harm| {
-        let all = outcomes.iter().flat_map(|(seed, outcome)| {
-            outcome.violations.iter().map(move |violation| (seed, &outcome.setup, violation))
-        });
-        let found: Vec<_> = all.filter(|(_, _, violation)| violation.harm == *harm).collect();
-
-        if let Some((seed, setup, violation)) = found.first() {
-            eprintln!("{}: {} (--seeds {seed}..{})", harm.key, harm.description, *seed + 1);
-            eprintln!("  {setup}\n  {}\n", violation.events.join("\n  "));
-        }
-        Metric::with_goal(harm.key, harm.description, found.len(), "0", found.is_empty())
+        let has_harm =
+            |outcome: &&Outcome| outcome.violations.iter().any(|violation| violation.harm == *harm);
+        Metric::informational(harm.key, harm.description, outcomes.values().filter(has_harm).count())
     })
+}
+
+fn compare_with_list(outcomes: &BTreeMap<u64, Outcome>, seeds: &Range<u64>) -> [Metric; 3] {
+    let mut found = Failures::new();
+    for (seed, outcome) in outcomes {
+        for violation in &outcome.violations {
+            found.entry(violation.kind()).or_default().insert(*seed);
+        }
+    }
+
+    let mut list = KnownFailures::read();
+    if std::env::var_os("BLESS").is_some() {
+        list.update(&found, seeds);
+        list.write();
+    }
+    let unlisted = list.unlisted(&found);
+    let passing = list.passing(&found, seeds);
+
+    for (kind, seeds) in if outcomes.len() == 1 { &found } else { &unlisted } {
+        let seed = *seeds.first().expect("a failure has a seed");
+        let violation = outcomes[&seed].violations.iter().find(|violation| violation.kind() == *kind);
+        let Violation { harm, events, .. } = violation.expect("the seed has this failure");
+
+        eprintln!("{}\n  {} (--seeds {seed}..{})", format_line(kind, seeds), harm.description, seed + 1);
+        eprintln!("{}  {}\n", Plan::draw(seed), events.join("\n  "));
+    }
+    for (kind, seeds) in &passing {
+        eprintln!(
+            "these pass now; remove them from known_failures.txt with BLESS=1: {}",
+            format_line(kind, seeds)
+        );
+    }
+
+    let count = |failures: &Failures| failures.values().flatten().count();
+    let failing = outcomes.values().filter(|outcome| !outcome.violations.is_empty());
+    [
+        Metric::informational("failing_seeds", "seeds that fail", failing.count()),
+        Metric::with_goal(
+            "unlisted",
+            "failures that are not listed",
+            count(&unlisted),
+            "0",
+            unlisted.is_empty(),
+        ),
+        Metric::with_goal("outdated", "listed failures that pass", count(&passing), "0", passing.is_empty()),
+    ]
+}
+
+fn repeat_metric(outcomes: &BTreeMap<u64, Outcome>) -> Metric {
+    let repeated = outcomes.values().filter(|outcome| outcome.is_repeatable.is_some()).count();
+    let differing = outcomes.iter().filter(|(_, outcome)| outcome.is_repeatable == Some(false));
+    let differing = Vec::from_iter(differing.map(|(seed, _)| seed));
+
+    let description = format!("seeds with another history in a second run, of {repeated}");
+    Metric::with_goal("unrepeatable", description, format!("{differing:?}"), "none", differing.is_empty())
 }

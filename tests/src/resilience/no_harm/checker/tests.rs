@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use super::*;
 use crate::resilience::no_harm::{
-    history::Response,
-    plan::{ALL_WORKERS, Call, Lifetime},
+    history::{REFUSAL, Response},
+    plan::{ALL_WORKERS, Call, Fault, Lifetime, System},
 };
 
 /// A run with three workers and two client processes. All its events belong to the current key.
@@ -37,14 +37,7 @@ impl Script {
 
     fn execution(mut self, worker: usize, during: Range<u64>, response: Response) -> Self {
         let (key, started_at, due_at) = (self.key, ms(during.start), ms(during.end));
-        self.history.executions.push(Execution {
-            key,
-            worker,
-            started_at,
-            due_at,
-            ended_at: due_at,
-            response,
-        });
+        self.history.add_execution(Execution { key, worker, started_at, due_at, ended_at: due_at, response });
         self
     }
 
@@ -55,7 +48,13 @@ impl Script {
 
     fn call(mut self, method: Method, during: Range<u64>, response: Response) -> Self {
         let call = Call::new(method, self.key, ms(during.start));
-        self.history.calls.push(EndedCall { call, ended_at: ms(during.end), response });
+        self.history.calls.push(EndedCall {
+            call,
+            ended_at: ms(during.end),
+            response,
+            symptom: String::new(),
+            has_not_run: false,
+        });
         self
     }
 
@@ -69,7 +68,11 @@ impl Script {
     }
 
     fn harms(&self) -> Vec<Harm> {
-        check(&self.plan, &self.history).iter().map(|violation| violation.harm).collect()
+        self.checker().check().iter().map(|violation| violation.harm).collect()
+    }
+
+    fn checker(&self) -> Checker<'_> {
+        Checker::new(&self.plan, &self.history)
     }
 }
 
@@ -219,4 +222,66 @@ fn derived_clients_share_one_budget_and_one_throttle() {
     assert_eq!(harms(Outage::Quorum, 151), [BUDGET_EXCEEDED]);
     assert_eq!(harms(Outage::Overload, 100), []);
     assert_eq!(harms(Outage::Overload, 150), [NOT_THROTTLED]);
+}
+
+/// A system with 2000 calls, of which some fail while a worker drains.
+fn losing(losses: usize) -> Script {
+    let mut script = draining(Script::new()).repeat(2_000, |script| {
+        let response = if script.key < losses { error() } else { Ok(0) };
+        script.call(Method::Render, 2_000..2_020, response)
+    });
+    script.plan.system = Some(System::default());
+    script
+}
+
+#[test]
+fn a_planned_change_may_fail_a_call_only_without_room_or_after_a_fault() {
+    let harm = |script: Script, losses_without_events| {
+        script
+            .checker()
+            .check_planned_changes(|| losing(losses_without_events).history)
+            .map(|found| found.harm)
+    };
+
+    assert_eq!(harm(losing(1), 0), Some(CHANGE_NOTICED));
+    assert_eq!(harm(losing(1).fault(Cause::Paused(0), 3_000..4_000), 0), Some(CHANGE_NOTICED));
+    assert_eq!(harm(losing(1).fault(Cause::Paused(0), 1_500..4_000), 0), None);
+    assert_eq!(harm(losing(1), 1), None);
+}
+
+#[test]
+fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
+    let harm = |losses, plain| {
+        losing(losses).checker().check_against_plain(|| losing(plain).history).map(|found| found.harm)
+    };
+
+    assert_eq!([harm(2, 0), harm(3, 0)], [None, Some(LOST_MORE)]);
+    assert_eq!([harm(170, 100), harm(171, 100)], [None, Some(LESS_WORK)]);
+}
+
+#[test]
+fn finds_an_unsafe_retry_a_false_claim_of_no_run_and_a_wrong_item() {
+    let failed = || Script::new().execution(0, 1..5, error()).call(Method::Notify, 0..20, error());
+    assert_eq!(failed().harms(), []);
+    assert_eq!(failed().execution(1, 6..10, error()).harms(), [UNSAFE_RETRY]);
+
+    let mut denied = failed();
+    denied.history.calls[0].has_not_run = true;
+    assert_eq!(denied.harms(), [FALSELY_NOT_RUN]);
+
+    assert_eq!(
+        Script::new().call(Method::Download, 0..9, Err(WRONG_ITEM.to_owned())).harms(),
+        [ITEMS_DIFFER]
+    );
+}
+
+#[test]
+fn counts_an_excuse_only_where_it_prevents_a_violation() {
+    let uses = |script: Script| {
+        let checker = script.checker();
+        checker.check();
+        checker.into_excuses().into_values().sum::<usize>()
+    };
+
+    assert_eq!([uses(draining(paid())), uses(draining(paid_again(3_100)))], [0, 1]);
 }

@@ -12,7 +12,8 @@ impl Plan {
     pub(super) fn draw_replacement(&mut self, rng: &mut Rng) {
         let Some(start) = self.workers.iter().find_map(|worker| worker.drains_at) else { return };
         let stops_at = start + ClusterMembership::DRAIN_NOTICE;
-        self.workers.push(Lifetime { joins_at: Some(start + millis(rng, 900..1_200)), drains_at: None });
+        self.workers
+            .push(Lifetime { joins_at: Some(start + millis(rng, 900..1_200)), ..Lifetime::default() });
 
         for _ in 0..30 {
             let call = Call::new(Method::Pay, self.calls.len(), start + millis(rng, 400..800));
@@ -73,7 +74,7 @@ impl Plan {
     pub(super) fn draw_short_pause(&mut self, rng: &mut Rng) {
         let start = Duration::from_secs(32);
         let length = millis(rng, 1_500..2_600);
-        self.faults.push(Fault { cause: Cause::Paused, during: start..start + length });
+        self.faults.push(Fault { cause: Cause::Paused(0), during: start..start + length });
 
         for number in 0..30 {
             let call = Call::new(Method::Pay, self.calls.len(), start - Duration::from_secs(1));
@@ -84,7 +85,7 @@ impl Plan {
     /// Adds payments while gossip reports a worker as failed, and their repeats from a process that starts after its return.
     pub(super) fn add_long_pause(&mut self) {
         let at = Duration::from_secs;
-        self.faults.push(Fault { cause: Cause::Paused, during: at(70)..at(95) });
+        self.faults.push(Fault { cause: Cause::Paused(0), during: at(70)..at(95) });
         let process = self.processes.len();
         self.processes.push(Some(at(115)));
 
@@ -142,7 +143,7 @@ impl Plan {
         let process = self.processes.len();
         self.processes.push(Some(at(60)));
         self.frozen_view = Some((process, at(62)));
-        self.workers.push(Lifetime { joins_at: Some(at(63)), drains_at: None });
+        self.workers.push(Lifetime { joins_at: Some(at(63)), ..Lifetime::default() });
 
         for _ in 0..30 {
             let call = Call::new(Method::Pay, self.calls.len(), at(66));

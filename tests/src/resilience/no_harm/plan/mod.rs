@@ -1,19 +1,23 @@
-//! Draws the workers, the faults and the calls of a run from its seed.
+//! Draws the workers, the faults and the calls of a run from its seed: the `life` of a system for an even one, and `races` for an
+//! odd one.
 
 mod episodes;
+mod life;
+mod races;
+mod traffic;
 
-use std::{ops::Range, time::Duration};
+use std::{fmt, ops::Range, time::Duration};
 
+use bytes::Bytes;
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 /// Everything that happens in a run. Times count from the end of `idle_time`.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Plan {
     pub(super) latency: Duration,
     /// The time between the start of the cluster and the first call.
     pub(super) idle_time: Duration,
-    /// The first two workers run from the start to the end, so that each call has a worker to go to.
     pub(super) workers: Vec<Lifetime>,
     /// When each client process starts. `None` for those that start with the cluster.
     pub(super) processes: Vec<Option<Duration>>,
@@ -30,6 +34,43 @@ pub(super) struct Plan {
     pub(super) probed_at: Option<Duration>,
     /// Whether worker 0 appears to be of a release without handovers.
     pub(super) has_earlier_release: bool,
+    /// `None` for the default.
+    pub(super) drain_time: Option<Duration>,
+    /// `None` for one tier of workers without limits, whose callers are members.
+    pub(super) system: Option<System>,
+    /// The number of calls that each batch job runs at once.
+    pub(super) batch_widths: Vec<usize>,
+    /// Whether all apps use round robin and one attempt, and no automatic limit or throttle.
+    pub(super) is_plain: bool,
+}
+
+/// A time after the end of each run.
+pub(super) const NEVER: Duration = Duration::from_secs(24 * 3600);
+
+/// Tiers of workers. Each tier calls the next one, and the last one uses a database.
+#[derive(Debug, Default, Clone)]
+pub(super) struct System {
+    /// For each tier, the number of workers that planned changes leave ready.
+    pub(super) workers_min: Vec<usize>,
+    /// The number of database connections per worker.
+    pub(super) pool: usize,
+    /// Whether the last tier has one slot per connection.
+    pub(super) has_slots: bool,
+    /// The calls per second that a layer admits on each worker of the first tier.
+    pub(super) rate_max: Option<usize>,
+    /// Whether the apps have identities and access rules.
+    pub(super) has_identities: bool,
+    /// By client process.
+    pub(super) discoveries: Vec<Discovery>,
+}
+
+/// How a client process finds the workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Discovery {
+    Member,
+    Caller,
+    /// The addresses of the running processes of the first tier, ready or not.
+    List,
 }
 
 /// Where the workers keep the records of keyed calls.
@@ -55,6 +96,14 @@ pub(super) struct Lifetime {
     /// `None` for a worker that starts with the cluster.
     pub(super) joins_at: Option<Duration>,
     pub(super) drains_at: Option<Duration>,
+    pub(super) killed_at: Option<Duration>,
+    pub(super) tier: usize,
+    /// The time between `bind` and the readiness.
+    pub(super) load_time: Duration,
+    /// Whether it loads before `run`. Otherwise a readiness check fails meanwhile.
+    pub(super) loads_before_run: bool,
+    /// The first worker of its host, if that is another one. It starts when the host is free.
+    pub(super) host: Option<usize>,
 }
 
 #[derive(Debug, Clone)]
@@ -86,8 +135,12 @@ pub(super) enum Cause {
     Denies(usize),
     /// The last process cannot reach this number of workers, from the first one on.
     CutOff(usize),
-    /// The process of worker 0 is stopped.
-    Paused,
+    /// The process of this worker is stopped.
+    Paused(usize),
+    /// Queries take this many times as long.
+    SlowDatabase(u32),
+    /// The queries of one worker or of all fail.
+    BrokenDatabase(Option<usize>),
     /// The packets of process 0 take [`DISTANCE`] longer.
     Distant,
 }
@@ -120,6 +173,9 @@ pub(super) enum Method {
     UpdateOrder,
     GetOrder,
     Price,
+    Notify,
+    Download,
+    Subscribe,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -132,6 +188,8 @@ pub(super) struct Call {
     pub(super) has_token: bool,
     /// The selector of a client that is derived for this call alone.
     pub(super) selector: Option<&'static str>,
+    /// The batch job in which the call waits for its turn.
+    pub(super) batch: Option<usize>,
     pub(super) task: Task,
 }
 
@@ -146,260 +204,71 @@ pub(super) struct Task {
     pub(super) further: Duration,
     /// Whether the first execution panics at its end, so that the call needs a retry.
     pub(super) panics: bool,
+    /// The time for which the call needs a database connection, after it has passed all tiers.
+    pub(super) query_time: Option<Duration>,
+    /// The number of items that the caller of a stream reads. `first` is the time between two.
+    pub(super) items: usize,
+    pub(super) padding: Padding,
 }
 
-/// The period in which the faults and most calls start, in milliseconds.
-const BUSY: Range<u64> = 0..15_000;
+/// A number of bytes in a message.
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
+#[serde(from = "Bytes", into = "Bytes")]
+pub(super) struct Padding(pub(super) usize);
+
+impl From<Bytes> for Padding {
+    fn from(bytes: Bytes) -> Self {
+        Self(bytes.len())
+    }
+}
+
+impl From<Padding> for Bytes {
+    fn from(Padding(length): Padding) -> Self {
+        vec![0; length].into()
+    }
+}
 
 impl Call {
     /// Creates a short call of process 0.
     pub(super) fn new(method: Method, key: usize, at: Duration) -> Self {
         let time = Duration::from_millis(20);
-        let task = Task { key, first: time, further: time, panics: false };
+        let task = Task { key, first: time, further: time, ..Task::default() };
         let timeout = rpcnet::CallOptions::TIMEOUT_DEFAULT;
-        Self { method, process: 0, at, timeout, is_hedged: false, has_token: false, selector: None, task }
+        Self {
+            method,
+            process: 0,
+            at,
+            timeout,
+            is_hedged: false,
+            has_token: false,
+            selector: None,
+            batch: None,
+            task,
+        }
     }
 }
 
 impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
-        let rng = &mut Rng::with_seed(seed);
-        let mut plan = Self { latency: millis(rng, 1..6), ..Self::default() };
-
-        // Gossip makes minutes expensive, so few runs have them. The window of a record is 5 min.
-        let is_long = rng.u8(..10) == 0;
-        let horizon = if is_long { 240_000 } else { BUSY.end };
-        if rng.u8(..16) == 0 {
-            plan.idle_time = millis(rng, 290_000..320_000);
-        }
-
-        plan.workers = vec![Lifetime::default(); rng.usize(2..=4)];
-        plan.processes = vec![None; 2];
-        plan.processes.extend((0..rng.u8(..3)).map(|_| Some(millis(rng, 0..horizon))));
-
-        plan.draw_faults(rng, horizon);
-        plan.draw_joins_and_drains(rng, horizon);
-        plan.draw_payments(rng, horizon);
-        for method in [Method::Compact, Method::Render, Method::Report, Method::Put, Method::PutNoCancel] {
-            if rng.bool() {
-                plan.draw_jobs(rng, method, if is_long && method == Method::Render { 10 } else { 1 });
-            }
-        }
-        if rng.bool() {
-            plan.draw_outage(rng);
-        }
-        if rng.u8(..4) == 0 {
-            plan.draw_jobs(rng, Method::Export, 1);
-        }
-        if rng.u8(..4) == 0 {
-            plan.draw_new_token(rng);
-        }
-        if plan.calls.iter().all(|call| call.method != Method::Compact) {
-            plan.draw_hedged_locks(rng);
-        }
-        if rng.bool() {
-            plan.draw_replacement(rng);
-        }
-        if !is_long && rng.u8(..12) == 0 {
-            plan.add_interrupted_write();
-        }
-
-        plan.authentication =
-            [Authentication::None, Authentication::BeforeShedding, Authentication::AfterShedding]
-                [rng.usize(..3)];
-        if plan.idle_time.is_zero() || is_long || plan.period(Cause::Offline).is_some() {
-            plan.draw_rejections(rng);
-        } else if seed.is_multiple_of(4) {
-            plan.add_long_pause();
-        } else {
-            plan.draw_missed_workers(rng);
-        }
-        if !is_long && plan.period(Cause::Offline).is_none() {
-            match plan.workers[..] {
-                [_, _] => plan.draw_outdated_ejection(rng),
-                [_, _, Lifetime { drains_at: None, .. }] if plan.idle_time.is_zero() => {
-                    if seed.is_multiple_of(3) { plan.add_race_of_two_views() } else { plan.add_departure() }
-                }
-                _ => {}
-            }
-        }
-
-        let is_plain = |fault: &Fault| {
-            matches!(
-                fault.cause,
-                Cause::Fails(_)
-                    | Cause::Stalls(_)
-                    | Cause::NotReady(_)
-                    | Cause::SlowProvider
-                    | Cause::Outage(_)
-            )
-        };
-        if !is_long && plan.faults.iter().all(is_plain) {
-            match rng.u8(..4) {
-                0 => plan.has_earlier_release = true,
-                1 => plan.draw_short_pause(rng),
-                _ => {}
-            }
-        }
-
-        let ends_early = plan.calls.iter().all(|call| call.at < Duration::from_secs(40));
-        if !is_long && ends_early && rng.u8(..8) == 0 {
-            plan.add_unknown_worker();
-        }
-        if plan.entries_max.is_none() && !plan.has_earlier_release {
-            plan.records = match rng.u8(..8) {
-                0 => Records::OwnStores,
-                1 => Records::SharedStore,
-                _ => Records::Memory,
-            };
-        }
-        plan
+        if seed.is_multiple_of(2) { Self::draw_life(seed / 2) } else { Self::draw_races(seed / 2) }
     }
 
-    fn draw_faults(&mut self, rng: &mut Rng, horizon: u64) {
-        let mut worker = || rng.usize(..self.workers.len());
-        let causes = [
-            (Cause::Fails(worker()), 3_000..horizon),
-            (Cause::Refuses(worker()), 1_000..horizon),
-            (Cause::NotReady(worker()), 1_000..horizon),
-            (Cause::Stalls(worker()), 2_000..14_000),
-            (Cause::SlowProvider, 2_000..4_000),
-        ];
-        for (cause, lengths) in causes {
-            if rng.u8(..5) < 2 {
-                let start = millis(rng, 0..10_000);
-                let during = start..start + millis(rng, lengths);
-                self.faults.push(Fault { cause, during });
-            }
-        }
+    /// Returns the same traffic without faults and changes, on the fewest workers that are ever ready in each tier.
+    pub(super) fn without_events(&self) -> Self {
+        let of_tier = |(tier, count): (usize, &usize)| vec![Lifetime { tier, ..Lifetime::default() }; *count];
+        let workers =
+            self.system.iter().flat_map(|system| system.workers_min.iter().enumerate().flat_map(of_tier));
+        Self { workers: workers.collect(), faults: Vec::new(), ..self.clone() }
     }
 
-    fn draw_joins_and_drains(&mut self, rng: &mut Rng, horizon: u64) {
-        let mut at = millis(rng, 0..horizon);
-        for _ in 0..rng.u8(..5).saturating_sub(1) {
-            self.workers.push(Lifetime { joins_at: Some(at), drains_at: None });
-            at += millis_before(rng, 8_000);
-        }
-
-        for worker in &mut self.workers[2..] {
-            let earliest = worker.joins_at.unwrap_or_default();
-            worker.drains_at = (rng.u8(..3) == 0).then(|| earliest + millis(rng, 0..horizon));
-        }
+    /// Returns the time of the first event that is no planned change.
+    pub(super) fn first_fault_at(&self) -> Duration {
+        let kills = self.workers.iter().filter_map(|worker| worker.killed_at);
+        kills.chain(self.faults.iter().map(|fault| fault.during.start)).min().unwrap_or(NEVER)
     }
 
-    /// Each process sends a request id at most once, so no repeat is marked as a retry.
-    fn draw_payments(&mut self, rng: &mut Rng, horizon: u64) {
-        for _ in 0..120 {
-            let mut call = Call::new(Method::Pay, self.calls.len(), millis(rng, BUSY));
-            call.task.first = millis(rng, 10..60);
-
-            let first = rng.usize(..2);
-            self.calls.push(Call { process: first, ..call });
-
-            for (process, start) in self.processes.iter().enumerate() {
-                if process != first && (start.is_none() || rng.u8(..4) == 0) {
-                    let repeated_at = call.at + millis_before(rng, horizon * 2 / 3);
-                    let earliest = start.map_or(Duration::ZERO, |start| start + millis_before(rng, 3_000));
-                    self.calls.push(Call { process, at: repeated_at.max(earliest), ..call });
-                }
-            }
-        }
-    }
-
-    /// Adds jobs that all take most of their timeout, or short jobs with such outliers. `scale` multiplies the times.
-    fn draw_jobs(&mut self, rng: &mut Rng, method: Method, scale: u32) {
-        let long = millis(rng, 5_300..8_500) * scale;
-        let are_all_long = method == Method::Report || rng.bool();
-        let is_hedged = !matches!(method, Method::Report | Method::Export) && rng.u8(..3) == 0;
-
-        for _ in 0..if are_all_long { 10 } else { 40 } {
-            let mut call = Call::new(method, self.calls.len(), millis(rng, BUSY));
-            call.timeout *= scale;
-            call.is_hedged = is_hedged;
-
-            if are_all_long || call.at > Duration::from_secs(8) && rng.u8(..5) == 0 {
-                call.task.first = long + millis(rng, 0..200);
-                if are_all_long || rng.bool() {
-                    call.task.further = call.task.first;
-                }
-            }
-            self.calls.push(call);
-        }
-    }
-
-    /// Adds an outage of 3 s, many calls that it rejects, and a few calls beside and after it.
-    fn draw_outage(&mut self, rng: &mut Rng) {
-        let outage = [Outage::Overload, Outage::PoolOverload, Outage::Store, Outage::Quorum][rng.usize(..4)];
-        let start = millis(rng, 0..10_000);
-        let end = start + Duration::from_secs(3);
-        self.faults.push(Fault { cause: Cause::Outage(outage), during: start..end });
-
-        let selector = match outage {
-            Outage::PoolOverload => Some(HOT_POOL),
-            _ => rng.bool().then_some(ALL_WORKERS),
-        };
-        for _ in 0..150 {
-            let call = Call::new(outage.method(), self.calls.len(), start + millis(rng, 0..2_900));
-            self.calls.push(Call { selector, ..call });
-        }
-
-        for number in 0..40 {
-            let mut call = Call::new(Method::Price, self.calls.len(), start + millis(rng, 1_000..4_000));
-            call.selector = selector.filter(|selector| *selector == ALL_WORKERS);
-            match (number % 4, outage) {
-                (0, _) => call.task.panics = number % 8 == 0,
-                (1, _) => call.method = Method::GetOrder,
-                (_, Outage::Overload) => {}
-                (_, Outage::PoolOverload) => {
-                    (call.method, call.selector) = (outage.method(), Some(COLD_POOL));
-                    call.task.panics = number % 8 == 2;
-                }
-                _ => (call.method, call.at) = (outage.method(), end + millis(rng, 1..2_000)),
-            }
-            self.calls.push(call);
-        }
-    }
-
-    /// Adds the payments of a caller whose token all workers reject at first.
-    fn draw_new_token(&mut self, rng: &mut Rng) {
-        let accepted_at = millis(rng, 1_000..10_000);
-        self.faults.push(Fault { cause: Cause::UnknownToken, during: Duration::ZERO..accepted_at });
-
-        for _ in 0..30 {
-            let call = Call::new(Method::Pay, self.calls.len(), millis(rng, BUSY));
-            self.calls.push(Call { has_token: true, ..call });
-        }
-    }
-
-    /// Adds short calls whose hedges fail at the lock of their first attempts. In two of them, the first attempt then panics.
-    fn draw_hedged_locks(&mut self, rng: &mut Rng) {
-        let mut at = millis(rng, 0..5_000);
-        for number in 0..24 {
-            let mut call = Call::new(Method::Compact, self.calls.len(), at);
-            call.is_hedged = true;
-            call.task.panics = number % 12 == 6;
-            if call.task.panics || rng.u8(..4) > 0 {
-                call.task.first = millis(rng, 120..200);
-            }
-
-            self.calls.push(call);
-            at += millis(rng, 200..300);
-        }
-    }
-
-    fn draw_rejections(&mut self, rng: &mut Rng) {
-        let worker = rng.usize(..self.workers.iter().filter(|worker| worker.joins_at.is_none()).count());
-        let start = millis(rng, 0..10_000);
-        let end = start + millis(rng, 1_000..8_000);
-        // A worker that sheds load from its start has not seen that a later layer sets identities.
-        let start = if start.as_millis().is_multiple_of(2) { start } else { Duration::ZERO };
-
-        match rng.u8(..6) {
-            0 => self.faults.push(Fault { cause: Cause::Sheds(worker), during: start..end }),
-            // A worker that denies access is not reachable for the caller, so it must have no records yet.
-            1 => self.faults.push(Fault { cause: Cause::Denies(worker), during: Duration::ZERO..end }),
-            _ => {}
-        }
+    pub(super) fn discovery(&self, process: usize) -> Discovery {
+        self.system.as_ref().map_or(Discovery::Member, |system| system.discoveries[process])
     }
 
     /// Returns the period of a fault.
@@ -413,6 +282,33 @@ impl Plan {
             Cause::Outage(outage) => Some((outage, &fault.during)),
             _ => None,
         })
+    }
+}
+
+/// Shows the system and its events, in indented lines.
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { system, records, processes, batch_widths, faults, .. } = self;
+        writeln!(f, "  {system:?}, records: {records:?}")?;
+        writeln!(
+            f,
+            "  starts of callers: {processes:?}, widths of batch jobs: {batch_widths:?}, faults: {faults:.3?}"
+        )?;
+
+        for (number, worker) in self.workers.iter().enumerate() {
+            write!(f, "  worker-{number}: tier {}, host {}", worker.tier, worker.host.unwrap_or(number))?;
+            let events = [
+                ("starts at", worker.joins_at),
+                ("loads for", Some(worker.load_time).filter(|time| !time.is_zero())),
+                ("drains at", worker.drains_at),
+                ("is killed at", worker.killed_at),
+            ];
+            for (event, time) in events {
+                time.iter().try_for_each(|time| write!(f, ", {event} {time:.3?}"))?;
+            }
+            writeln!(f)?;
+        }
+        Ok(())
     }
 }
 
@@ -431,4 +327,12 @@ fn millis(rng: &mut Rng, range: Range<u64>) -> Duration {
 fn millis_before(rng: &mut Rng, limit: u64) -> Duration {
     let limit = [30, 3_000, limit, limit][rng.usize(..4)];
     millis(rng, 0..limit)
+}
+
+fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
+    values[rng.usize(..values.len())]
+}
+
+fn one_in(rng: &mut Rng, count: u8) -> bool {
+    rng.u8(..count) == 0
 }

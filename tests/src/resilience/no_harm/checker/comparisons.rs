@@ -1,0 +1,109 @@
+//! The rules that compare a run with another run of the same traffic.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{
+    CHANGE_NOTICED, Checker, Harm, LESS_WORK, LOST_MORE, Violation,
+    excuses::{BEYOND_DRAIN, HIT_BY_FAULT, NO_ROOM, NOISE},
+};
+use crate::resilience::no_harm::history::{EndedCall, History};
+
+/// The default of `RPCNET_DRAIN_SECONDS`.
+const DRAIN_TIME: Duration = Duration::from_secs(20);
+/// The share of each caller's calls that the defaults may lose if the plain run loses none.
+const LOSS_MAX: f64 = 0.001;
+/// Otherwise, the tolerance for noise is this share of all calls, plus [`DEVIATIONS`].
+const NOISE_SHARE: f64 = 0.02;
+/// Standard deviations of the plain run's losses, taken as a Poisson count.
+const DEVIATIONS: f64 = 3.0;
+/// The number of failed calls that a violation shows.
+const EXAMPLES: usize = 3;
+
+impl Checker<'_> {
+    /// Checks that no call fails before the first fault, if the system has room.
+    ///
+    /// It has room if each call succeeds within half of its timeout in the run `without_events`.
+    pub(in super::super) fn check_planned_changes(
+        &self,
+        without_events: impl FnOnce() -> History,
+    ) -> Option<Violation> {
+        self.plan.system.as_ref()?;
+        let changes = self.plan.workers.iter().flat_map(|worker| [worker.joins_at, worker.drains_at]);
+        let period = changes.flatten().min()?..self.plan.first_fault_at();
+
+        let mut failed =
+            Vec::from_iter(self.history.failed_calls().filter(|ended| period.contains(&ended.ended_at)));
+        if failed.is_empty() {
+            return None;
+        }
+
+        let is_tight = |ended: &EndedCall| {
+            ended.response.is_err()
+                || ended.call.task.items == 0 && ended.ended_at - ended.call.at > ended.call.timeout / 2
+        };
+        if self.excuse(NO_ROOM, without_events().calls.iter().any(is_tight)) {
+            return None;
+        }
+
+        failed.retain(|ended| {
+            let mut executions = self.history.executions_of(ended.call.task.key);
+            !self.excuse(
+                BEYOND_DRAIN,
+                executions.any(|execution| execution.ended_at - execution.started_at >= DRAIN_TIME),
+            )
+        });
+        self.violation(CHANGE_NOTICED, &failed, 0)
+    }
+
+    /// Checks that the defaults do no worse than the `plain` run. A run without losses needs no comparison.
+    pub(in super::super) fn check_against_plain(&self, plain: impl FnOnce() -> History) -> Option<Violation> {
+        let mut failed = Vec::from_iter(self.history.failed_calls());
+        if failed.is_empty() {
+            return None;
+        }
+
+        let plain_losses = plain().failed_calls().count();
+        if plain_losses > 0 {
+            let tolerance =
+                NOISE_SHARE * self.history.calls.len() as f64 + DEVIATIONS * (plain_losses as f64).sqrt();
+            let further = failed.len().saturating_sub(plain_losses);
+            let is_worse = further > 0 && !self.excuse(NOISE, further as f64 <= tolerance);
+            return self.violation(LESS_WORK, &failed, plain_losses).filter(|_| is_worse);
+        }
+
+        failed.retain(|ended| !self.excuse(HIT_BY_FAULT, self.was_hit_by_fault(ended)));
+        let loses_more = |process| {
+            let calls = self.history.calls.iter().filter(|ended| ended.call.process == process).count();
+            let losses = failed.iter().filter(|ended| ended.call.process == process).count();
+            losses as f64 > LOSS_MAX * calls as f64
+        };
+        self.violation(LOST_MORE, &failed, 0).filter(|_| (0..self.plan.processes.len()).any(loses_more))
+    }
+
+    /// Returns whether the call was running where a fault struck. No strategy can foresee this.
+    fn was_hit_by_fault(&self, ended: &EndedCall) -> bool {
+        ended.symptom == "Database"
+            || self
+                .history
+                .executions_of(ended.call.task.key)
+                .any(|execution| self.plan.workers[execution.worker].killed_at == Some(execution.ended_at))
+    }
+
+    /// Returns a violation with the most frequent symptom of the failed calls, if there are any.
+    fn violation(&self, harm: Harm, failed: &[&EndedCall], other_losses: usize) -> Option<Violation> {
+        let mut counts = BTreeMap::<_, usize>::new();
+        failed.iter().for_each(|ended| *counts.entry(ended.symptom.as_str()).or_default() += 1);
+        let (symptom, _) = counts.iter().max_by_key(|(_, count)| **count)?;
+
+        let calls = self.history.calls.len();
+        let mut events = vec![format!(
+            "{} of {calls} calls fail, and {other_losses} in the other run: {counts:?}",
+            failed.len()
+        )];
+        for ended in failed.iter().filter(|ended| ended.symptom == *symptom).take(EXAMPLES) {
+            events.push(ended.to_string());
+            events.extend(self.history.executions_of(ended.call.task.key).map(ToString::to_string));
+        }
+        Some(Violation { harm, symptom: (*symptom).to_owned(), events })
+    }
+}

@@ -1,0 +1,35 @@
+//! The cases that a rule does not cover. Each has a bound, so that a fault cannot hide behind it.
+
+/// A reason for which the checker accepts a failed call or a second execution.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Excuse {
+    pub(crate) key: &'static str,
+    pub(crate) description: &'static str,
+    /// The most uses per 100 seeds: about twice their mean, and more if a single seed can have many.
+    pub(crate) bound: usize,
+}
+
+macro_rules! excuses {
+    ($($name:ident = $key:literal, $bound:literal, $description:literal;)+) => {
+        $(pub(super) const $name: Excuse = Excuse { key: $key, description: $description, bound: $bound };)+
+        pub(crate) const EXCUSES: &[Excuse] = &[$($name),+];
+    };
+}
+
+excuses! {
+    RECORD_ENDED = "record_ended", 0, "a repeat ran or failed after its record had ended with its worker";
+    RECORD_PAUSED = "record_paused", 0, "a repeat ran while the worker with its record was in a long pause";
+    UNKNOWN_WORKER = "unknown_worker", 0, "a repeat failed because its client could not learn of its worker";
+    UNTRACEABLE = "untraceable", 0, "a repeat failed after a worker that had refused it had stopped";
+    TOO_SLOW = "too_slow", 0, "a call failed because its handler was too slow";
+    LAYER_REJECTED = "layer_rejected", 0, "a keyed call failed at a layer, or because the records were full";
+    NO_OTHER_WORKER = "no_other_worker", 0, "a worker refused a keyed call while another one had a fault";
+    NO_TOKEN = "no_token", 0, "a keyed call failed before its token was accepted";
+    NO_HANDOVER = "no_handover", 0, "request ids stayed with a broken worker of an earlier release";
+    DISCONNECTED = "disconnected", 0, "a call lost contact with its attempt in a kill, a pause or an outage of the network";
+    UNHEALTHY_WORKER = "unhealthy_worker", 0, "a call of the usual length got a backup on a worker with a fault";
+    NO_ROOM = "no_room", 0, "a run with planned changes lost calls, but has no room without them either";
+    BEYOND_DRAIN = "beyond_drain", 0, "a call was longer than the drain time";
+    HIT_BY_FAULT = "hit_by_fault", 0, "a kill or the database failed a call, and by chance none of the plain run";
+    NOISE = "noise", 0, "a run did less useful work than its plain run, within the tolerance";
+}
