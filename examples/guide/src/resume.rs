@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet_app::App;
-use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
+use rpcnet_app::{App, AppBuilder, testkit::*};
 
 // ANCHOR: trait
 use rpcnet::prelude::*;
@@ -87,17 +86,18 @@ trait Media {
 async fn the_events_continue_on_another_worker() -> rpcnet::Result<()> {
     // ANCHOR: test
     let cluster = TestCluster::new(1);
-    let start_worker = |label| {
+    let worker = async |settings: AppBuilder| {
         let service = EventsServer::new(EventService { database: Database });
-        cluster.node(label).serve(|server| server.service(service)).start()
+        settings.bind().await.map(|app| app.service(service))
     };
-    let (first, caller) = (start_worker("first").await, cluster.node("caller").start().await);
+    let first = cluster.app("first").start(worker).await?;
 
-    let client = EventsClient::new(ResilientClient::new(caller.registry()));
+    let client = EventsClient::new(cluster.app("caller").connect().await?.client());
     let mut events = client.follow("orders".to_owned(), None).await?;
     assert_eq!(events.next().await.unwrap()?.number, 0);
 
-    let _second = start_worker("second").await;
+    cluster.app("second").start(worker).await?;
+    tokio::time::sleep(Duration::from_secs(1)).await; // the caller learns of it
     first.kill();
     assert_eq!(events.next().await.unwrap()?.number, 1);
     // ANCHOR_END: test

@@ -1,10 +1,10 @@
 //! Tests of a service: alone, in a cluster, and with many seeds.
 
+use std::time::Duration;
+
 use rpcnet::prelude::*;
-use rpcnet_cluster::{
-    ClusterEvent, ResilientClient,
-    testkit::{TestCluster, TestNode, for_each_seed},
-};
+use rpcnet_app::{App, AppBuilder};
+use tokio::time::sleep;
 
 #[rpc_trait]
 trait Stock {
@@ -32,50 +32,57 @@ async fn available_returns_the_stock_of_known_items() {
 }
 // ANCHOR_END: local
 
-// ANCHOR: cluster
-/// Starts a node for the client and three workers.
-async fn start_cluster(seed: u64) -> (TestCluster, TestNode, Vec<TestNode>) {
-    let cluster = TestCluster::new(seed);
-    let client = cluster.node("client").start().await;
-    let mut workers = Vec::new();
-    for label in ["a", "b", "c"] {
-        let node = cluster.node(label).tag("role", "stock");
-        workers.push(node.serve(|server| server.service(StockServer::new(StockService))).start().await);
-    }
-    cluster.converged().await;
-    (cluster, client, workers)
+async fn load_stock() -> StockService {
+    sleep(Duration::from_secs(10)).await;
+    StockService
 }
-// ANCHOR_END: cluster
 
-// ANCHOR: failure
+// ANCHOR: app
+/// `main` calls `stock_app(App::from_env()?).await?.run().await`.
+async fn stock_app(settings: AppBuilder) -> rpcnet::Result<App> {
+    let app = settings.bind().await?;
+    let stock = load_stock().await; // takes 10 s
+    Ok(app.service(StockServer::new(stock)))
+}
+// ANCHOR_END: app
+
+// ANCHOR: deployment
+use rpcnet_app::testkit::*;
+
 #[tokio::test(start_paused = true)]
-async fn calls_succeed_while_a_worker_is_unreachable() {
-    let (cluster, client, workers) = start_cluster(1).await;
-    let stock = StockClient::new(ResilientClient::new(client.registry()).select("role=stock").unwrap());
+async fn no_call_fails_during_a_deployment() -> rpcnet::Result<()> {
+    let cluster = TestCluster::new(1);
+    let old = cluster.app("old").start(stock_app).await?;
+    let stock = StockClient::new(cluster.app("web").connect().await?.client());
 
-    cluster.disconnect(&client, &workers[1]);
-    for _ in 0..10 {
-        assert_eq!(stock.available("bolt".into()).await.ok(), Some(3));
+    let deployment = tokio::spawn(async move {
+        cluster.app("new").start(stock_app).await?;
+        old.drain().await
+    });
+    while !deployment.is_finished() {
+        assert_eq!(stock.available("bolt".into()).await?, 3);
+        sleep(Duration::from_millis(100)).await;
     }
-    cluster.heal();
-    client.wait_until_sees(&["client", "a", "b", "c"]).await;
+    assert_eq!(deployment.await??.calls_aborted, 0);
+    Ok(())
 }
-// ANCHOR_END: failure
+// ANCHOR_END: deployment
 
 // ANCHOR: seeds
 #[test]
-fn a_paused_worker_fails_once_and_returns() {
+fn calls_succeed_while_a_worker_is_cut_off() {
     for_each_seed(0..10, |seed| async move {
-        let (cluster, client, workers) = start_cluster(seed).await;
+        let cluster = TestCluster::new(seed);
         cluster.set_loss(0.05);
-        workers[2].pause();
-        client.wait_until_sees(&["client", "a", "b"]).await;
-        workers[2].resume();
-        client.wait_until_sees(&["client", "a", "b", "c"]).await;
+        let first = cluster.app("first").start(stock_app).await.unwrap();
+        cluster.app("second").start(stock_app).await.unwrap();
+        cluster.converged().await;
+        let stock = StockClient::new(cluster.app("web").connect().await.unwrap().client());
 
-        let events = client.recorded_events();
-        let failures = events.iter().filter(|recorded| matches!(recorded.event, ClusterEvent::NodeFailed(_)));
-        assert_eq!(failures.count(), 1);
+        first.cut_off();
+        for _ in 0..10 {
+            assert_eq!(stock.available("bolt".into()).await.ok(), Some(3));
+        }
     });
 }
 // ANCHOR_END: seeds

@@ -3,34 +3,32 @@
 // ANCHOR: test
 use std::time::Duration;
 
-use rpcnet_cluster::{
-    ResilientClient,
-    testkit::{TestCluster, TestNode},
-};
+use rpcnet_app::{App, AppBuilder, testkit::*};
 use sums::{ComputeClient, ComputeServer, worker::Worker};
 
-async fn start_worker(cluster: &TestCluster, name: &str) -> TestNode {
-    let service = ComputeServer::new(Worker::new(name));
-    cluster.node(name).serve(|server| server.service(service)).start().await
+async fn worker(settings: AppBuilder) -> rpcnet::Result<App> {
+    let app = settings.bind().await?;
+    let name = app.label();
+    Ok(app.service(ComputeServer::new(Worker::new(name))))
 }
 
 #[tokio::test(start_paused = true)]
 async fn calls_go_on_when_a_worker_is_killed() {
     let cluster = TestCluster::new(7);
-    let caller = cluster.node("caller").start().await;
-    let _ann = start_worker(&cluster, "ann").await;
-    let bob = start_worker(&cluster, "bob").await;
-    let _cyd = start_worker(&cluster, "cyd").await;
+    let _ann = cluster.app("ann").start(worker).await.unwrap();
+    let bob = cluster.app("bob").start(worker).await.unwrap();
+    let _cyd = cluster.app("cyd").start(worker).await.unwrap();
     cluster.converged().await;
 
-    let compute = ComputeClient::new(ResilientClient::new(caller.registry()));
+    let caller = cluster.app("caller").connect().await.unwrap();
+    let compute = ComputeClient::new(caller.client());
     let calls: Vec<_> = (1..=9)
         .map(|n| {
             let compute = compute.clone();
             tokio::spawn(async move { compute.square(n).await })
         })
         .collect();
-    // Each call takes 20 ms, so all nine are running now, three of them on bob.
+    // Each call takes 20 ms, so all nine are running now, some of them on bob.
     tokio::time::sleep(Duration::from_millis(10)).await;
     bob.kill();
 
