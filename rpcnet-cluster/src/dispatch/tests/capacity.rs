@@ -44,6 +44,7 @@ async fn the_error_of_a_call_without_capacity_names_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn an_overload_leaves_no_backlog_in_front_of_a_full_connection() {
+    fastrand::seed(1);
     let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
     let mut limits = Limits::default();
     limits.calls_max = 8;
