@@ -257,7 +257,13 @@ impl AppBuilder {
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
         let store = server.configured_store();
-        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?.reply_starting();
+        let mut server = server.http(&http).bind(&self.environment.rpc_address).await?;
+
+        // Such a worker stays silent, so that repeats wait a few seconds for its records instead of running again elsewhere.
+        let has_records = store.as_deref().is_some_and(store::has_own_records);
+        if !has_records {
+            server = server.reply_starting();
+        }
 
         // Before the join, so that a worker that fails at each start does not disturb the cluster.
         if let Some(security) = &self.security {
@@ -265,7 +271,7 @@ impl AppBuilder {
                 .await?;
         }
 
-        let node = self.node_builder().starting().advertise(server.local_addr());
+        let node = self.node_builder().starting(has_records).advertise(server.local_addr());
         let shares_records = store.as_ref().is_some_and(|store| store.renew_interval().is_some());
         if let Some(store) = store {
             let cluster = node.configured_cluster_name().to_owned();

@@ -36,6 +36,11 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
     }
 }
 
+/// Returns whether the store can have records of an earlier process that no other worker can read.
+pub(crate) fn has_own_records(store: &dyn RecordStore) -> bool {
+    store.renew_interval().is_none() && store.stats().is_none_or(|stats| stats.entries > 0)
+}
+
 /// Logs a warning if another cluster has used the store last. Each would answer calls with the responses of the other one.
 pub(crate) async fn warn_if_shared(store: &dyn RecordStore, cluster: &str) {
     match store.replace_cluster_name(cluster).await {

@@ -138,3 +138,37 @@ async fn the_error_names_the_start_over_tls_and_the_port_closes_with_the_app() {
     drop(starting);
     wait_until(async || channel.ready().await.is_err_and(|error| error.is_refused())).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_waits_for_a_worker_that_restarts_with_its_records() {
+    discard_other_logs();
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::new(1);
+    let spawn = |label: &str, load_time| {
+        let app = cluster.app(label).var("RPCNET_NODE_ID", label);
+        let app = app.var("RPCNET_STORE", format!("redb:{}", folder.path().join(label).display()));
+        app.spawn(|settings| worker(settings, load_time)).unwrap()
+    };
+    let workers = ["a", "b"].map(|label| spawn(label, Duration::ZERO));
+    for worker in &workers {
+        worker.ready().await.unwrap();
+    }
+
+    let first = InventoryClient::new(list_client(&cluster, "first", &workers).await);
+    let mut results = Vec::new();
+    for id in (0..10).map(|_| cluster.request_id()) {
+        results.push((id, first.reserve(id).await.unwrap()));
+    }
+
+    // A killed process closes its file at once, but the handles of this test do not.
+    workers[0].kill();
+    std::fs::copy(folder.path().join("a"), folder.path().join("copy")).unwrap();
+    std::fs::rename(folder.path().join("copy"), folder.path().join("a")).unwrap();
+    spawn("a", Duration::from_secs(2));
+    sleep(QUICK).await;
+
+    let second = InventoryClient::new(list_client(&cluster, "second", &workers).await);
+    for (id, result) in results {
+        assert_eq!(second.reserve(id).await.unwrap(), result);
+    }
+}

@@ -70,7 +70,7 @@ pub struct ClusterMembershipBuilder {
     config: MembershipConfig,
     keyring: Option<Keyring>,
     has_gossip: bool,
-    is_starting: bool,
+    announces_no_service: bool,
     /// The transport for calls to workers. `None` for the default transport of the network.
     call_transport: Option<Arc<dyn Transport>>,
     allow_plaintext: bool,
@@ -104,7 +104,7 @@ impl ClusterMembershipBuilder {
             config: MembershipConfig::new("rpcnet"),
             keyring: None,
             has_gossip: true,
-            is_starting: false,
+            announces_no_service: false,
             call_transport: None,
             allow_plaintext: false,
             memory_host: None,
@@ -210,10 +210,11 @@ impl ClusterMembershipBuilder {
         self.config.cluster_name()
     }
 
-    /// Joins as a worker that does not serve yet. Clients of all releases send it no calls. For `rpcnet-app`.
+    /// Joins as a worker that does not serve yet. Clients of all releases send it no calls, and ask it for request ids only
+    /// if it has records. For `rpcnet-app`.
     #[doc(hidden)]
-    pub fn starting(self) -> Self {
-        Self { is_starting: true, ..self }.tag(DRAINING_TAG, STARTING_VALUE)
+    pub fn starting(self, has_records: bool) -> Self {
+        Self { announces_no_service: !has_records, ..self }.tag(DRAINING_TAG, STARTING_VALUE)
     }
 
     /// Returns the transport for calls to workers, for `rpcnet-app`.
@@ -460,8 +461,8 @@ impl ClusterMembershipBuilder {
             self_check::warn_about_tag(key, value);
             identity = identity.tag(key, value)?;
         }
-        // Keyed calls of release 0.2.2 wait for each worker that may have their service. The tags of the program can leave no space.
-        if self.is_starting {
+        // Keyed calls wait for each worker that may have their service. The tags of the program can leave no space.
+        if self.announces_no_service {
             identity = identity.clone().tag(SERVICES_TAG, "").unwrap_or(identity);
         }
         if let Some(rpc_addr) = rpc_addr {

@@ -29,7 +29,7 @@ pub(super) fn warn_about_certificate(transport: &dyn Transport) {
     if transport.lacks_client_auth() {
         warn!(
             "the certificate lacks the usage `client auth`, so this node cannot call workers, and its HTTP port cannot pass a keyed \
-             call to the worker of its key; issue it with both usages, `server auth` and `client auth`"
+             call to the worker of its key; issue it with both usages, `server auth` and `client auth`, and restart"
         );
     }
 }

@@ -234,12 +234,11 @@ impl ResilientCall<'_> {
         // A worker that has replied to an attempt with its note is asked like one that a note names.
         state.named.extend(self.notes().map(|(worker, _)| name_of(worker)));
 
-        let mut has_reconnected = false;
         loop {
             // A named worker can have started to serve since this client last tried it. In a list, only its hello shows its name.
-            if !has_reconnected && !state.named.is_subset(&state.asked) {
-                has_reconnected = true;
-                self.ranking().iter().for_each(|worker| worker.permit_reconnect());
+            if !state.named.is_subset(&state.asked) {
+                let snapshot = self.shared.registry.snapshot();
+                snapshot.workers.iter().for_each(|worker| worker.endpoint().permit_reconnect());
             }
 
             let mut workers = self.possible_owners(&mut state).await?;

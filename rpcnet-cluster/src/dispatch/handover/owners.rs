@@ -102,14 +102,13 @@ impl ResilientCall<'_> {
 
     /// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.
     ///
-    /// A starting worker has run nothing. If it has begun to serve in the meantime, the notes of the other workers name it.
-    pub(super) fn ranking(&self) -> Vec<Arc<Endpoint>> {
+    /// A starting worker without records has no service. If it has begun to serve meanwhile, the notes of other workers name it.
+    fn ranking(&self) -> Vec<Arc<Endpoint>> {
         let snapshot = self.shared.registry.snapshot();
         let selector = self.shared.selection.selector();
         let id = self.request.request_id.unwrap_or_default();
 
         let mut ranking: Vec<_> = (snapshot.workers.iter())
-            .filter(|worker| !worker.is_starting())
             .filter(|worker| selector.is_none_or(|selector| selector.matches(&worker.tags)))
             .filter(|worker| {
                 worker.may_serve(&self.request.name) && !worker.endpoint().lacks_method(self.request.method)
