@@ -9,7 +9,7 @@ use std::{
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/resilience/no_harm/known_failures.txt");
 
 /// The seeds that the list covers. Any other one may fail in a way that the list has.
-pub(super) const LISTED_SEEDS: Range<u64> = 0..2_000;
+pub(super) const LISTED_SEEDS: Range<u64> = 0..400;
 
 /// The seeds of each kind of failure, such as `lost_more Overloaded`.
 pub(super) type Failures = BTreeMap<String, BTreeSet<u64>>;

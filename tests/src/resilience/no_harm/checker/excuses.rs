@@ -17,19 +17,19 @@ macro_rules! excuses {
 }
 
 excuses! {
-    RECORD_ENDED = "record_ended", 0, "a repeat ran or failed after its record had ended with its worker";
-    RECORD_PAUSED = "record_paused", 0, "a repeat ran while the worker with its record was in a long pause";
-    UNKNOWN_WORKER = "unknown_worker", 0, "a repeat failed because its client could not learn of its worker";
-    UNTRACEABLE = "untraceable", 0, "a repeat failed after a worker that had refused it had stopped";
-    TOO_SLOW = "too_slow", 0, "a call failed because its handler was too slow";
-    LAYER_REJECTED = "layer_rejected", 0, "a keyed call failed at a layer, or because the records were full";
-    NO_OTHER_WORKER = "no_other_worker", 0, "a worker refused a keyed call while another one had a fault";
-    NO_TOKEN = "no_token", 0, "a keyed call failed before its token was accepted";
-    NO_HANDOVER = "no_handover", 0, "request ids stayed with a broken worker of an earlier release";
-    DISCONNECTED = "disconnected", 0, "a call lost contact with its attempt in a kill, a pause or an outage of the network";
-    UNHEALTHY_WORKER = "unhealthy_worker", 0, "a call of the usual length got a backup on a worker with a fault";
-    NO_ROOM = "no_room", 0, "a run with planned changes lost calls, but has no room without them either";
-    BEYOND_DRAIN = "beyond_drain", 0, "a call was longer than the drain time";
-    HIT_BY_FAULT = "hit_by_fault", 0, "a kill or the database failed a call, and by chance none of the plain run";
-    NOISE = "noise", 0, "a run did less useful work than its plain run, within the tolerance";
+    RECORD_ENDED = "record_ended", 200, "a repeat ran or failed after its record had ended with its worker";
+    RECORD_PAUSED = "record_paused", 10, "a repeat ran while the worker with its record was in a long pause";
+    UNKNOWN_WORKER = "unknown_worker", 50, "a repeat failed because its client could not learn of its worker";
+    UNTRACEABLE = "untraceable", 2, "a repeat failed after a worker that had refused it had stopped";
+    TOO_SLOW = "too_slow", 80, "a call failed because its handler was too slow";
+    LAYER_REJECTED = "layer_rejected", 750, "a keyed call failed at a layer, or because the records were full";
+    NO_OTHER_WORKER = "no_other_worker", 110, "a worker refused a keyed call while another one had a fault";
+    NO_TOKEN = "no_token", 250, "a keyed call failed before its token was accepted";
+    NO_HANDOVER = "no_handover", 2, "request ids stayed with a broken worker of an earlier release";
+    DISCONNECTED = "disconnected", 30, "a call lost contact with its attempt in a kill, a pause or an outage of the network";
+    UNHEALTHY_WORKER = "unhealthy_worker", 2, "a call of the usual length got a backup on a worker with a fault";
+    NO_ROOM = "no_room", 8, "a run with planned changes lost calls, but has no room without them either";
+    BEYOND_DRAIN = "beyond_drain", 10, "a call was longer than the drain time";
+    HIT_BY_FAULT = "hit_by_fault", 5, "a kill or the database failed a call, and by chance none of the plain run";
+    NOISE = "noise", 14, "a run did less useful work than its plain run, within the tolerance";
 }

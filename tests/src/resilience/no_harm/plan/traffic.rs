@@ -52,9 +52,9 @@ impl Plan {
         for process in 0..self.processes.len() {
             let flow = draw_flow(rng, process);
             if one_in(rng, 3) {
-                self.draw_bursts(rng, flow, length)
+                self.draw_bursts(rng, flow, length);
             } else {
-                self.draw_steady(rng, flow, length)
+                self.draw_steady(rng, flow, length);
             }
         }
 
