@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
+use rpcnet_app::App;
 use rpcnet_cluster::Security;
 
 use crate::test_cluster::{Output, TestCluster, rpcnet};

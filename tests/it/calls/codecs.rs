@@ -87,7 +87,7 @@ async fn start_server() -> TestServer {
 
 /// A channel that uses one codec. For JSON, it pretends to have another version of each method.
 #[derive(Clone)]
-struct WithCodec(Channel, Codec);
+pub(super) struct WithCodec(pub(super) Channel, pub(super) Codec);
 
 impl CallInvoker for WithCodec {
     async fn invoke(&self, mut request: Request) -> Result<Response, Status> {

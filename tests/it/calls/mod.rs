@@ -1,5 +1,6 @@
 //! Calls between one client and one server.
 
+mod alignment;
 mod blocking_handlers;
 mod codecs;
 mod compression;

@@ -14,8 +14,7 @@
 //!
 //! It exits with status 1 if `double_unexplained` or `lost` is not 0, or if more than 1 % of the calls are `unknown`.
 //!
-//! The seed determines the calls and the faults. Runs with the same seed can still differ slightly: tokio wakes tasks that wait for
-//! the same connection in random order (`tokio::sync::watch`), and its generator can only be seeded with `--cfg tokio_unstable`.
+//! The seed determines the calls and the faults.
 //!
 //! With `--store redb` the workers store their records on disk, where they survive crashes.
 //! `--processes --store KIND --events 100` runs real processes; see the module `processes`.
