@@ -20,7 +20,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("CacheLimits", &[]),
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
-    ("ChannelBuilder", &[]),
+    ("ChannelBuilder", &["skip_starting_server"]),
     (
         "CallOptions",
         &["handover", "new", "or", "origin", "parent", "unverified_name", "wait_limit", "resume_mark"],
@@ -32,7 +32,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("Ejection", &[]),
     ("TlsBuilder", &["development"]),
     ("QuicBuilder", &[]),
-    ("ClusterMembershipBuilder", &["without_gossip"]),
+    ("ClusterMembershipBuilder", &["starting", "without_gossip"]),
     ("MembershipConfig", &["new"]),
     ("Leases", &["new"]),
     ("HttpServerBuilder", &["read_only_token"]),
