@@ -49,7 +49,7 @@ async fn an_overload_leaves_no_backlog_in_front_of_a_full_connection() {
 
     let mut failing = Vec::new();
     for seed in 0..6 {
-        if count_fast_calls_late_in_an_overload(seed).await < 85 {
+        if Box::pin(count_fast_calls_late_in_an_overload(seed)).await < 85 {
             failing.push(seed);
         }
     }
