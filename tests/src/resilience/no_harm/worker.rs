@@ -137,7 +137,7 @@ fn add_services(app: App, handler: Handler, tier: usize) -> App {
     }
 }
 
-/// The plain run keeps the slots of the system, because they are no automatic limit.
+/// The plain run keeps the slots of the system, and turns off only the automatic limit.
 fn add_slots(mut app: App, plan: &Plan, tier: usize) -> App {
     let with_slots = plan.system.as_ref().filter(|system| system.has_slots);
     let pool = with_slots.filter(|system| system.workers_min.len() == tier + 1).map(|system| system.pool);

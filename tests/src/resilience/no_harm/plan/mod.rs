@@ -261,7 +261,7 @@ impl Plan {
         Self { workers: workers.collect(), faults: Vec::new(), ..self.clone() }
     }
 
-    /// Returns the time of the first event that is no planned change.
+    /// Returns the time of the first kill or fault.
     pub(super) fn first_fault_at(&self) -> Duration {
         let kills = self.workers.iter().filter_map(|worker| worker.killed_at);
         kills.chain(self.faults.iter().map(|fault| fault.during.start)).min().unwrap_or(NEVER)
