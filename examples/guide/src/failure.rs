@@ -3,8 +3,8 @@
 use std::{io, time::Duration};
 
 use rpcnet::{prelude::*, transport::memory::MemoryNetwork};
-use rpcnet_app::App;
-use rpcnet_cluster::{CircuitBreaker, CircuitError, FailedAttempts, ResilientClient, testkit::TestCluster};
+use rpcnet_app::{App, AppBuilder, testkit::*};
+use rpcnet_cluster::{CircuitBreaker, CircuitError, FailedAttempts, ResilientClient};
 
 use crate::apps;
 
@@ -100,22 +100,23 @@ async fn an_error_shows_whether_the_method_may_have_run() -> rpcnet::Result<()> 
 }
 
 // ANCHOR: test
-#[tokio::test(start_paused = true)]
-async fn reads_survive_the_crash_of_a_worker() {
-    let cluster = TestCluster::new(1);
-    let mut workers = Vec::new();
-    for label in ["a", "b"] {
-        let node = cluster.node(label).serve(|server| server.service(CatalogServer::new(CatalogService)));
-        workers.push(node.start().await);
-    }
-    let client = cluster.node("client").start().await;
-    let catalog = CatalogClient::new(ResilientClient::new(client.registry()));
-    cluster.converged().await;
+async fn catalog_app(settings: AppBuilder) -> rpcnet::Result<App> {
+    Ok(settings.bind().await?.service(CatalogServer::new(CatalogService)))
+}
 
-    workers[0].kill();
+#[tokio::test(start_paused = true)]
+async fn reads_survive_the_crash_of_a_worker() -> rpcnet::Result<()> {
+    let cluster = TestCluster::new(1);
+    let a = cluster.app("a").start(catalog_app).await?;
+    cluster.app("b").start(catalog_app).await?;
+    cluster.converged().await;
+    let catalog = CatalogClient::new(cluster.app("web").connect().await?.client());
+
+    a.kill();
     for _ in 0..10 {
-        assert!(catalog.price("lamp".into()).await.is_ok());
+        assert_eq!(catalog.price("lamp".into()).await?, 4);
     }
+    Ok(())
 }
 // ANCHOR_END: test
 

@@ -1,17 +1,12 @@
 //! The example code of the chapter on leases.
 
 use std::{
-    future::pending,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use rpcnet::transport::memory::MemoryNetwork;
-use rpcnet_app::App;
-use rpcnet_cluster::{
-    lease::{Lease, LeaseError, Leases},
-    testkit::TestCluster,
-};
+use rpcnet_app::{App, AppBuilder, testkit::*};
+use rpcnet_cluster::lease::{Lease, Leases};
 use tokio::{sync::mpsc, time::sleep};
 
 use crate::apps;
@@ -48,7 +43,7 @@ fn compact_file(file: &Path) -> std::io::Result<()> {
 async fn a_thread_works_only_while_the_lease_is_held() -> rpcnet::Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("log");
-    let leases = TestCluster::new(1).node("store").start().await.leases();
+    let leases = TestCluster::new(1).leases("compactor");
 
     let ended = leases.run_while_held("earlier", async |lease| lease).await?;
     compact(ended, vec![file.clone()]).await?;
@@ -70,14 +65,18 @@ impl Database {
     }
 }
 
+async fn cleanup_app(settings: AppBuilder, leases: Leases, database: Database) -> rpcnet::Result<App> {
+    Ok(with_hourly_cleanup(settings.join().await?, leases, database))
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_cleanups_of_two_apps_do_not_overlap() -> rpcnet::Result<()> {
-    let (network, (sender, mut tokens)) = (MemoryNetwork::new(1), mpsc::unbounded_channel());
-    let leases = TestCluster::new(1).node("store").start().await.leases();
+    let cluster = TestCluster::new(1);
+    let (sender, mut tokens) = mpsc::unbounded_channel();
 
-    for host in [1, 2] {
-        let app = apps::settings(&network, host).join().await?;
-        apps::spawn(with_hourly_cleanup(app, leases.clone(), Database(sender.clone())));
+    for label in ["a", "b"] {
+        let database = Database(sender.clone());
+        cluster.app(label).start(|settings| cleanup_app(settings, cluster.leases(label), database)).await?;
     }
     apps::settle().await;
 
@@ -87,19 +86,20 @@ async fn the_cleanups_of_two_apps_do_not_overlap() -> rpcnet::Result<()> {
 
 // ANCHOR: test
 #[tokio::test(start_paused = true)]
-async fn another_node_takes_over_the_job() {
+async fn another_app_takes_over_the_job() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(1);
-    let first = cluster.node("first").start().await;
-    let second = cluster.node("second").start().await;
-
-    let job = async |_| {
-        first.disconnect_from_lease_store();
-        pending::<()>().await;
+    let (sender, mut tokens) = mpsc::unbounded_channel();
+    let start = |label| {
+        let database = Database(sender.clone()); // a mock that sends the token of each cleanup
+        cluster.app(label).start(|settings| cleanup_app(settings, cluster.leases(label), database))
     };
-    let stopped = first.leases().run_while_held("nightly-report", job).await;
-    assert!(matches!(stopped, Err(LeaseError::Lost { token: 1, .. })));
 
-    let token = second.leases().run_while_held("nightly-report", async |lease| lease.token()).await;
-    assert_eq!(token.unwrap(), 2);
+    let first = start("first").await?;
+    assert_eq!(tokens.recv().await, Some(1));
+    start("second").await?;
+
+    first.kill();
+    assert_eq!(tokens.recv().await, Some(2));
+    Ok(())
 }
 // ANCHOR_END: test

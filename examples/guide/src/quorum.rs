@@ -42,7 +42,8 @@ async fn main() -> rpcnet::Result<()> {
 
 use std::{num::NonZeroUsize, time::Duration};
 
-use rpcnet_cluster::{ClusterEvent, ClusterMembership, QuorumRule, testkit::TestCluster};
+use rpcnet_app::{AppBuilder, testkit::*};
+use rpcnet_cluster::{ClusterEvent, ClusterMembership, QuorumRule};
 use tokio::time::sleep;
 
 async fn require_three_nodes() -> rpcnet::Result<App> {
@@ -73,22 +74,30 @@ impl Ledger for CheckedLedger {
 // ANCHOR_END: method
 
 // ANCHOR: test
+async fn ledger_app(settings: AppBuilder) -> rpcnet::Result<App> {
+    let app = settings.bind().await?;
+    let ledger = CheckedLedger { node: app.node().clone(), ledger: LedgerService::default() };
+    Ok(app.service(LedgerServer::new(ledger)))
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_worker_in_the_minority_accepts_no_deposit() {
+async fn a_worker_in_the_minority_accepts_no_deposit() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(1);
-    let a = cluster.node("a").start().await;
-    let b = cluster.node("b").start().await;
-    let c = cluster.node("c").start().await;
-    let ledger = CheckedLedger { node: c.membership().clone(), ledger: LedgerService::default() };
+    cluster.app("a").start(ledger_app).await?;
+    cluster.app("b").start(ledger_app).await?;
+    let c = cluster.app("c").start(ledger_app).await?;
+    let ledger = LedgerClient::new(c.client());
     sleep(Duration::from_secs(30)).await; // virtual time: the test does not wait
 
-    cluster.partition(&[&a, &b], &[&c]);
-    sleep(Duration::from_secs(10)).await;
+    c.cut_off();
+    sleep(Duration::from_secs(30)).await;
     assert!(ledger.deposit(100).await.is_err());
+    assert_eq!(ledger.balance().await?, 0);
 
     cluster.heal();
     sleep(Duration::from_secs(30)).await;
-    assert!(ledger.deposit(100).await.is_ok());
+    ledger.deposit(100).await?;
+    Ok(())
 }
 // ANCHOR_END: test
 

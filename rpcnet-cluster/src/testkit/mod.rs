@@ -67,9 +67,13 @@ use uuid::Uuid;
 #[doc(hidden)]
 pub use self::app_host::AppHost;
 pub use self::node::{TestNode, TestNodeBuilder};
-use self::{app_host::AppNode, lease_store::LeaseTable, node::RunningNode};
+use self::{
+    app_host::AppNode,
+    lease_store::{LEASE_STORE_IP, LeaseTable, TestLeaseStore},
+    node::RunningNode,
+};
 pub use self::{event_recorder::RecordedEvent, seeded_runs::for_each_seed};
-use crate::{ClusterMembership, base::NodeId};
+use crate::{ClusterMembership, base::NodeId, lease::Leases};
 
 #[doc(hidden)]
 #[deprecated(note = "use `RecordedEvent`")]
@@ -172,6 +176,19 @@ impl TestCluster {
         self.request_ids.generate()
     }
 
+    /// Returns the leases of the cluster for the process with this label, to pass to the wiring of an app.
+    ///
+    /// A process that is paused or cut off cannot renew its leases. The value stops working when the process ends, so call this again
+    /// for a restart.
+    pub fn leases(&self, label: &str) -> Leases {
+        let store = TestLeaseStore {
+            table: Arc::clone(&self.leases),
+            node_host: self.network.host(self.host_of(label)),
+            store_host: self.network.host(LEASE_STORE_IP),
+        };
+        Leases::new(store).holder(label)
+    }
+
     /// Waits until each running node sees exactly the running nodes, and the current tags and readiness of each app.
     ///
     /// # Panics
@@ -220,12 +237,17 @@ impl TestCluster {
 
     /// Returns the host of a label, and a new node id.
     fn new_process(&self, label: &str) -> (IpAddr, NodeId) {
+        let ip = self.host_of(label);
+        (ip, NodeId::new(Uuid::from_u128(self.nodes.lock().rng.u128(..))))
+    }
+
+    /// Returns the host of a label. A new label gets the next address.
+    fn host_of(&self, label: &str) -> IpAddr {
         let mut nodes = self.nodes.lock();
         let host_count = nodes.hosts.len();
         let [high, low] = u16::try_from(host_count + 1).expect("at most 65 534 hosts").to_be_bytes();
         let new_ip = IpAddr::V4(Ipv4Addr::new(10, 0, high, low));
-        let ip = *nodes.hosts.entry(label.to_owned()).or_insert(new_ip);
-        (ip, NodeId::new(Uuid::from_u128(nodes.rng.u128(..))))
+        *nodes.hosts.entry(label.to_owned()).or_insert(new_ip)
     }
 
     fn assert_is_stopped(&self, label: &str) {

@@ -2,7 +2,6 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::Arc,
     time::Duration,
 };
 
@@ -12,7 +11,7 @@ use tokio::{sync::oneshot, task::JoinHandle};
 use super::{
     CONVERGENCE_TIMEOUT, GOSSIP_PORT, RPC_PORT, TestCluster,
     event_recorder::{EventRecorder, RecordedEvent},
-    lease_store::{LEASE_STORE_IP, TestLeaseStore},
+    lease_store::LEASE_STORE_IP,
 };
 use crate::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, Keyring, LoadBalancing, NodeId, QuorumRule,
@@ -174,12 +173,7 @@ impl TestNodeBuilder {
             self;
         cluster.assert_is_stopped(&label);
         let host = cluster.network.host(ip);
-        let lease_store = TestLeaseStore {
-            table: Arc::clone(&cluster.leases),
-            node_host: host.clone(),
-            store_host: cluster.network.host(LEASE_STORE_IP),
-        };
-        let leases = Leases::new(lease_store).holder(&label);
+        let leases = cluster.leases(&label);
         let mut builder = membership_builder
             .memory_host(host.clone())
             .start_time(cluster.next_start_time())
