@@ -15,6 +15,7 @@ mod report;
 mod samples;
 mod scenarios;
 mod shop;
+mod sweep;
 
 use std::{future::Future, pin::Pin, time::Duration};
 

@@ -1,9 +1,10 @@
 //! One case of load with one call time, number of clients and number of tiers, and its measurements.
 
-use std::{fmt, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{fmt, time::Duration};
 
 use super::{
     cluster::{Cluster, Layout},
+    goal::{Goal, Measurements},
     traffic::{self, Job, Sender, arrivals, latency},
 };
 
@@ -43,27 +44,12 @@ pub(super) struct Cell {
     pub(super) tiers: u32,
 }
 
-/// A measured quantity that has a goal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Goal {
-    UsefulWork,
-    Median,
-    Recovery,
-    Protected,
-    UnevenTail,
-    SlotsTail,
-    ExceededSlots,
-    Failures,
-}
-
-pub(super) type Measurements = Vec<(Goal, f64)>;
-
 impl Cell {
     pub(super) async fn run(self, seed: u64) -> Measurements {
         let rng = &mut fastrand::Rng::with_seed(seed);
         let cluster = Cluster::start(self.layout(), seed).await;
 
-        match self.case {
+        let mut measurements = match self.case {
             Case::Kill => self.overload(&cluster, rng, 1.2).await,
             Case::Overload(factor) => self.overload(&cluster, rng, factor).await,
             Case::KeyedOverload | Case::ColdStart | Case::Flood => self.overload(&cluster, rng, 2.0).await,
@@ -75,7 +61,10 @@ impl Cell {
                 let ideal = traffic::run_ideal(&self.layout(), jobs.clone());
                 vec![self.failures(&traffic::run(&cluster, jobs, self.timeout()).await, &ideal)]
             }
-        }
+        };
+
+        measurements.push((Goal::DoubleRuns, cluster.runs.lock().repeats as f64));
+        measurements
     }
 
     fn layout(self) -> Layout {
@@ -172,7 +161,7 @@ impl Cell {
 
         let mut measurements = vec![(goal, p99 as f64 / ideal_p99 as f64), self.failures(&jobs, &ideal)];
         if self.case == Case::Slots {
-            measurements.push((Goal::ExceededSlots, cluster.concurrency_max.load(Relaxed) as f64 - 1.0));
+            measurements.push((Goal::ExceededSlots, cluster.runs.lock().concurrency_max as f64 - 1.0));
         }
         measurements
     }

@@ -1,6 +1,7 @@
 //! Workers whose handlers hide a pool, the tiers before them, and their clients. All settings are the defaults.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -8,30 +9,40 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use rpcnet::{ServerBuilder, prelude::*};
 use rpcnet_cluster::{
     LoadBalancing, ResilientClient, WorkerRegistry,
     testkit::{TestCluster, TestNode},
 };
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-/// Each method returns the milliseconds for which it has used a connection of the pool.
+/// The argument of a call.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Work {
+    /// The same in all attempts and tiers of the call.
+    pub(super) number: usize,
+    pub(super) millis: u64,
+}
+
+/// No method is idempotent, so no call may run twice. Each method returns the milliseconds for which it has used a connection of the pool.
 #[rpc_trait]
 trait Reports {
-    async fn query(&self, millis: u64) -> rpcnet::Result<u64>;
+    async fn query(&self, work: Work) -> rpcnet::Result<u64>;
 
     #[rpc(keyed)]
-    async fn book(&self, millis: u64) -> rpcnet::Result<u64>;
+    async fn book(&self, work: Work) -> rpcnet::Result<u64>;
 }
 
 #[rpc_trait]
 trait Storefront {
-    async fn show(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64>;
+    async fn show(&self, work: Work, is_keyed: bool) -> rpcnet::Result<u64>;
 }
 
 #[rpc_trait]
 trait Orders {
-    async fn list(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64>;
+    async fn list(&self, work: Work, is_keyed: bool) -> rpcnet::Result<u64>;
 }
 
 /// The workers and clients of one run.
@@ -54,9 +65,25 @@ pub(super) struct Cluster {
     pub(super) workers: Vec<TestNode>,
     /// Each has its own connections and measurements. The last one is in addition to those of the layout.
     pub(super) clients: Vec<ResilientClient>,
-    /// The highest number of calls in the handlers of one worker.
-    pub(super) concurrency_max: Arc<AtomicUsize>,
+    pub(super) runs: Arc<Mutex<Runs>>,
     _cluster: TestCluster,
+}
+
+/// The runs of the handlers of all workers.
+#[derive(Debug, Default)]
+pub(super) struct Runs {
+    /// The highest number of calls in the handlers of one worker.
+    pub(super) concurrency_max: usize,
+    /// The runs of calls that had run before.
+    pub(super) repeats: usize,
+    numbers: BTreeSet<usize>,
+}
+
+impl Runs {
+    fn record(&mut self, work: Work, concurrency: usize) {
+        self.concurrency_max = self.concurrency_max.max(concurrency);
+        self.repeats += usize::from(!self.numbers.insert(work.number));
+    }
 }
 
 impl Cluster {
@@ -67,15 +94,10 @@ impl Cluster {
         let new_client =
             || ResilientClient::new(WorkerRegistry::new(caller.membership(), LoadBalancing::default()));
 
-        let (mut workers, concurrency_max) = (Vec::new(), Arc::<AtomicUsize>::default());
+        let (mut workers, runs) = (Vec::new(), Arc::<Mutex<Runs>>::default());
         for (number, slowness) in layout.slowness.iter().copied().enumerate() {
             let pool = Arc::new(Semaphore::new(layout.pool));
-            let database = Database {
-                pool,
-                slowness,
-                running: Arc::default(),
-                running_max: Arc::clone(&concurrency_max),
-            };
+            let database = Database { pool, slowness, running: Arc::default(), runs: Arc::clone(&runs) };
 
             let serve = |server: ServerBuilder| {
                 let server = server.service(ReportsServer::new(database));
@@ -97,28 +119,28 @@ impl Cluster {
 
         cluster.converged().await;
         let clients = (0..=layout.clients).map(|_| new_client()).collect();
-        Self { layout, workers, clients, concurrency_max, _cluster: cluster }
+        Self { layout, workers, clients, runs, _cluster: cluster }
     }
 
     /// Makes a call through all tiers.
     pub(super) fn call(
         &self,
         client: ResilientClient,
-        millis: u64,
+        work: Work,
     ) -> impl Future<Output = Option<u64>> + use<> {
         let Layout { tiers, is_keyed, .. } = self.layout;
         async move {
             match tiers {
-                1 => call_reports(client, millis, is_keyed).await.ok(),
-                _ => StorefrontClient::new(client).show(millis, is_keyed).await.ok(),
+                1 => call_reports(client, work, is_keyed).await.ok(),
+                _ => StorefrontClient::new(client).show(work, is_keyed).await.ok(),
             }
         }
     }
 }
 
-async fn call_reports(client: ResilientClient, millis: u64, is_keyed: bool) -> rpcnet::Result<u64> {
+async fn call_reports(client: ResilientClient, work: Work, is_keyed: bool) -> rpcnet::Result<u64> {
     let reports = ReportsClient::new(client);
-    Ok(if is_keyed { reports.book(millis).await? } else { reports.query(millis).await? })
+    Ok(if is_keyed { reports.book(work).await? } else { reports.query(work).await? })
 }
 
 #[derive(Clone)]
@@ -126,24 +148,24 @@ struct Database {
     pool: Arc<Semaphore>,
     slowness: u64,
     running: Arc<AtomicUsize>,
-    running_max: Arc<AtomicUsize>,
+    runs: Arc<Mutex<Runs>>,
 }
 
 impl Reports for Database {
     /// The query goes on if its call is cancelled.
-    async fn query(&self, millis: u64) -> rpcnet::Result<u64> {
+    async fn query(&self, work: Work) -> rpcnet::Result<u64> {
         let database = self.clone();
-        tokio::spawn(async move { database.book(millis).await }).await?
+        tokio::spawn(async move { database.book(work).await }).await?
     }
 
-    async fn book(&self, millis: u64) -> rpcnet::Result<u64> {
-        self.running_max.fetch_max(self.running.fetch_add(1, Relaxed) + 1, Relaxed);
+    async fn book(&self, work: Work) -> rpcnet::Result<u64> {
+        self.runs.lock().record(work, self.running.fetch_add(1, Relaxed) + 1);
 
         let _connection = self.pool.acquire().await?;
-        tokio::time::sleep(Duration::from_millis(millis * self.slowness)).await;
+        tokio::time::sleep(Duration::from_millis(work.millis * self.slowness)).await;
 
         self.running.fetch_sub(1, Relaxed);
-        Ok(millis * self.slowness)
+        Ok(work.millis * self.slowness)
     }
 }
 
@@ -158,13 +180,13 @@ impl Tier {
 }
 
 impl Storefront for Tier {
-    async fn show(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64> {
-        Ok(OrdersClient::new(self.client()).list(millis, is_keyed).await?)
+    async fn show(&self, work: Work, is_keyed: bool) -> rpcnet::Result<u64> {
+        Ok(OrdersClient::new(self.client()).list(work, is_keyed).await?)
     }
 }
 
 impl Orders for Tier {
-    async fn list(&self, millis: u64, is_keyed: bool) -> rpcnet::Result<u64> {
-        call_reports(self.client(), millis, is_keyed).await
+    async fn list(&self, work: Work, is_keyed: bool) -> rpcnet::Result<u64> {
+        call_reports(self.client(), work, is_keyed).await
     }
 }

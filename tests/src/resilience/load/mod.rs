@@ -1,26 +1,32 @@
 //! The scenario `load`: clusters with default settings under too much and uneven load, and under loads that must lose nothing.
 //!
-//! With `RPCNET_LONG_TESTS`, each case runs with each call time, number of clients and number of tiers. `RPCNET_LOAD_CELLS` selects
-//! those of these cells whose description contains one of several texts, separated by `|`, and prints their measurements.
+//! Each case runs with each call time, number of clients and number of tiers. The basic cells must meet all goals, and each cell must
+//! match its committed `values`. A run has the basic cells and a rotating part of the others, or all with `RPCNET_LONG_TESTS`.
+//! `RPCNET_LOAD_CELLS` selects the cells whose description contains one of several texts, separated by `|`, and prints their values.
 
 mod cell;
 mod cluster;
+mod goal;
 mod traffic;
+mod values;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, mpsc},
-    thread,
+use std::{collections::BTreeSet, env};
+
+use self::{
+    cell::{Case, Cell},
+    goal::{Goal, Measurements},
+    values::{Values, format_values},
 };
-
-use self::cell::{Case, Cell, Goal, Measurements};
-use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time};
+use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time, sweep};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "load",
     description: "overload, floods, uneven workers and slots, with default settings",
     run: |seed| Box::pin(async move { run(seed) }) as ScenarioFuture,
 };
+
+/// The number of runs in which each cell has its turn. It is prime, so that each run has different call times and sizes.
+const ROTATION_PARTS: usize = 13;
 
 const CASES: [Case; 14] = [
     Case::Kill,
@@ -56,8 +62,8 @@ fn cells() -> Vec<Cell> {
     cells
 }
 
-/// The short run has each case, and each call time, number of clients and number of tiers.
-fn is_in_short_run(cell: &Cell) -> bool {
+/// The basic cells have each case, and each call time, number of clients and number of tiers.
+fn is_basic(cell: &Cell) -> bool {
     match (cell.call_time, cell.clients, cell.tiers) {
         (50, 1, 1) => cell.case != Case::Slots,
         (50, 50, 1) => matches!(cell.case, Case::Uneven | Case::Slots),
@@ -67,99 +73,82 @@ fn is_in_short_run(cell: &Cell) -> bool {
 }
 
 fn run(seed: u64) -> Report {
-    let filter = std::env::var("RPCNET_LOAD_CELLS").ok();
-    let is_selected = |cell: &Cell| match &filter {
+    let filter = env::var("RPCNET_LOAD_CELLS").ok();
+    let is_selected = |(index, cell): &(usize, Cell)| match &filter {
         Some(filter) => filter.split('|').any(|part| cell.to_string().contains(part)),
-        None => std::env::var_os("RPCNET_LONG_TESTS").is_some() || is_in_short_run(cell),
+        None => is_basic(cell) || sweep::is_due(*index, ROTATION_PARTS),
     };
+    let cells = Vec::from_iter(cells().into_iter().enumerate().filter(is_selected).map(|(_, cell)| cell));
 
-    let cells: Vec<_> = cells().into_iter().filter(is_selected).collect();
-    let mut values: BTreeMap<Goal, Vec<f64>> = BTreeMap::new();
-    for (cell, measurements) in cells.iter().zip(run_cells(&cells, seed)) {
-        let is_met = measurements.iter().all(|(goal, value)| goal.is_met_by(*value));
-        if filter.is_some() || !is_met {
-            eprintln!("{cell}: {measurements:.2?}{}", if is_met { "" } else { " MISSED" });
+    let results = sweep::run_on_all_cores(&cells, |cell| {
+        let measurements = in_virtual_time(seed, cell.run(seed));
+        if filter.is_some() || !measurements.iter().all(|(goal, value)| goal.is_met_by(*value)) {
+            eprintln!("{cell} | {}", format_values(&measurements));
         }
-        measurements.into_iter().for_each(|(goal, value)| values.entry(goal).or_default().push(value));
+        (*cell, measurements)
+    });
+
+    let goals = results.iter().flat_map(|(_, measurements)| measurements).map(|(goal, _)| *goal);
+    let mut metrics =
+        Vec::from_iter(BTreeSet::from_iter(goals).into_iter().map(|goal| goal_metric(goal, &results)));
+    if seed == values::SEED {
+        metrics.push(compare_with_committed(&results));
     }
 
     Report {
         setup: format!(
             "{} cells; handlers wait for a pool and cannot be cancelled; Poisson arrivals; timeouts of 10 s, or 60 s for calls of \
-             5 s; each value is the worst of all cells",
+             5 s; each value is the worst of the basic cells, or of all for a rule",
             cells.len()
         ),
         reference: "the ideal dispatcher has one central queue",
-        metrics: values.into_iter().map(|(goal, values)| goal.metric(&values)).collect(),
+        metrics,
     }
 }
 
-/// Runs the cells on all cores, and returns their measurements in order, each as soon as it is known.
-fn run_cells(cells: &[Cell], seed: u64) -> impl Iterator<Item = Measurements> + use<> {
-    let (senders, results): (Vec<_>, Vec<_>) = cells.iter().map(|_| mpsc::channel()).unzip();
-    let pending = Arc::new(Mutex::new(Vec::from(cells).into_iter().zip(senders)));
+/// Returns the worst value of the cells that must meet the goal.
+fn goal_metric(goal: Goal, results: &[(Cell, Measurements)]) -> Metric {
+    let values = Vec::from_iter(results.iter().filter_map(|(cell, measurements)| {
+        measurements.iter().find(|(other, _)| *other == goal).map(|(_, value)| (cell, *value))
+    }));
+    let met = values.iter().filter(|(_, value)| goal.is_met_by(*value)).count();
 
-    for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-        let pending = Arc::clone(&pending);
-        let take_next = move || pending.lock().ok()?.next();
+    let definition = goal.definition();
+    let description = format!("{} (met in {met} of {} cells)", definition.description, values.len());
 
-        thread::spawn(move || {
-            while let Some((cell, sender)) = take_next() {
-                // Each cell has its own thread and runtime, so that it does not depend on the cells before it.
-                let _ = sender.send(thread::spawn(move || in_virtual_time(seed, cell.run(seed))).join());
-            }
-        });
+    let required =
+        values.iter().filter(|(cell, _)| goal.is_rule() || is_basic(cell)).map(|(_, value)| *value);
+    match required.max_by(|one, other| goal.shortfall(*one).total_cmp(&goal.shortfall(*other))) {
+        Some(worst) => Metric::with_goal(
+            definition.key,
+            description,
+            format!("{worst:.2}"),
+            definition.goal,
+            goal.is_met_by(worst),
+        ),
+        None => Metric::informational(definition.key, description, "-"),
     }
-    results.into_iter().map(|result| result.recv().expect("the cell runs").expect("the cell ends"))
 }
 
-impl Goal {
-    /// Returns the key, the description, the goal, and the bound.
-    fn definition(self) -> (&'static str, &'static str, &'static str, f64) {
-        match self {
-            Self::UsefulWork => {
-                ("useful", "useful work under overload, % of the capacity", "at least 95", 95.0)
-            }
-            Self::Median => {
-                ("median", "median of the successes, relative to 6 unloaded times or 50 ms", "at most 1", 1.0)
-            }
-            Self::Recovery => (
-                "recovery",
-                "last abnormal call after the load, relative to 3 s or 3 call times",
-                "at most 1",
-                1.0,
-            ),
-            Self::Protected => {
-                ("protected", "quiet and urgent calls that succeed beside a flood, %", "at least 99.9", 99.9)
-            }
-            Self::UnevenTail => {
-                ("p99_uneven", "p99 with uneven workers, relative to the ideal", "at most 4", 4.0)
-            }
-            Self::SlotsTail => ("p99_slots", "p99 with slots, relative to the ideal", "at most 1.4", 1.4),
-            Self::ExceededSlots => ("exceeded", "calls beyond the slots", "0", 0.0),
-            Self::Failures => ("failed", "failed calls below the capacity", "0", 0.0),
+/// Counts and prints the cells whose values have changed. With the variable `BLESS`, commits the new values first.
+fn compare_with_committed(results: &[(Cell, Measurements)]) -> Metric {
+    let mut committed = Values::read();
+    if env::var_os("BLESS").is_some() {
+        results.iter().for_each(|(cell, measurements)| committed.set(&cell.to_string(), measurements));
+        committed.write();
+    }
+
+    let mut changed = 0;
+    for (cell, measurements) in results {
+        let cell = cell.to_string();
+        if !committed.matches(&cell, measurements) {
+            let before = committed.get(&cell).unwrap_or("nothing");
+            eprintln!(
+                "{cell} has changed:\n  values.txt: {before}\n  this run:   {}",
+                format_values(measurements)
+            );
+            changed += 1;
         }
     }
-
-    fn is_minimum(self) -> bool {
-        matches!(self, Self::UsefulWork | Self::Protected)
-    }
-
-    fn is_met_by(self, value: f64) -> bool {
-        let (.., bound) = self.definition();
-        if self.is_minimum() { value >= bound } else { value <= bound }
-    }
-
-    fn metric(self, values: &[f64]) -> Metric {
-        let (key, description, goal, _) = self.definition();
-        let worst = values
-            .iter()
-            .copied()
-            .reduce(if self.is_minimum() { f64::min } else { f64::max })
-            .unwrap_or_default();
-
-        let met = values.iter().filter(|value| self.is_met_by(**value)).count();
-        let description = format!("{description} (met in {met} of {} cells)", values.len());
-        Metric::with_goal(key, description, format!("{worst:.2}"), goal, self.is_met_by(worst))
-    }
+    Metric::with_goal("changed", "cells that differ from values.txt", changed, "0", changed == 0)
 }

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 use rpcnet::{CallOptions, Priority};
 use tokio::{task::JoinSet, time::Instant};
 
-use super::cluster::{Cluster, Layout};
+use super::cluster::{Cluster, Layout, Work};
 
 /// One call.
 #[derive(Debug, Clone, Copy)]
@@ -68,7 +68,7 @@ pub(super) async fn run(cluster: &Cluster, mut jobs: Vec<Job>, timeout: u64) -> 
     let mut ended = Vec::with_capacity(jobs.len());
 
     jobs.sort_by_key(|job| job.at);
-    for mut job in jobs {
+    for (number, mut job) in jobs.into_iter().enumerate() {
         let at = started_at + Duration::from_millis(job.at);
         if at > Instant::now() {
             tokio::time::sleep_until(at).await;
@@ -81,7 +81,7 @@ pub(super) async fn run(cluster: &Cluster, mut jobs: Vec<Job>, timeout: u64) -> 
             Sender::Quiet => quiet.with(options.clone()),
         };
 
-        let call = cluster.call(client, job.work);
+        let call = cluster.call(client, Work { number, millis: job.work });
         calls.spawn(async move {
             if let Some(work) = call.await {
                 (job.work, job.latency) = (work, Some(at.elapsed().as_millis() as u64));

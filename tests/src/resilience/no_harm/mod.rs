@@ -18,14 +18,7 @@ mod services;
 mod store;
 mod worker;
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    panic::{AssertUnwindSafe, catch_unwind},
-    thread,
-};
-
-use parking_lot::Mutex;
+use std::{collections::BTreeMap, ops::Range, panic::catch_unwind};
 
 use self::{
     causes::{Count, count_causes},
@@ -34,7 +27,7 @@ use self::{
     known_failures::{Failures, KnownFailures, format_line},
     plan::Plan,
 };
-use super::{Metric, Report, Scenario, ScenarioFuture};
+use super::{Metric, Report, Scenario, ScenarioFuture, sweep};
 
 /// The scenario with its default number of seeds.
 pub const SCENARIO: Scenario = Scenario {
@@ -64,7 +57,11 @@ struct Outcome {
 ///
 /// Panics if a run panics.
 pub fn run_seeds(seeds: Range<u64>) -> Report {
-    let outcomes = run_on_all_cores(seeds.clone());
+    let run = |seed: &u64| {
+        let outcome = catch_unwind(|| run_seed(*seed));
+        (*seed, outcome.unwrap_or_else(|_| panic!("the run of seed {seed} has panicked")))
+    };
+    let outcomes = BTreeMap::from_iter(sweep::run_on_all_cores(&Vec::from_iter(seeds.clone()), run));
 
     let mut metrics = vec![Metric::informational("seeds", "systems", outcomes.len())];
     metrics.extend(cause_metrics(&outcomes));
@@ -78,26 +75,6 @@ pub fn run_seeds(seeds: Range<u64>) -> Report {
         reference: "the rules in ARCHITECTURE.md, and the same seed with round robin, one attempt and no automatic limit",
         metrics,
     }
-}
-
-fn run_on_all_cores(seeds: Range<u64>) -> BTreeMap<u64, Outcome> {
-    let remaining = Mutex::new(seeds);
-    let outcomes = Mutex::new(BTreeMap::new());
-    let next_seed = || remaining.lock().next();
-
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while let Some(seed) = next_seed() {
-                    let outcome = catch_unwind(AssertUnwindSafe(|| run_seed(seed)));
-                    let outcome = outcome.unwrap_or_else(|_| panic!("the run of seed {seed} has panicked"));
-                    outcomes.lock().insert(seed, outcome);
-                }
-            });
-        }
-    });
-
-    outcomes.into_inner()
 }
 
 fn run_seed(seed: u64) -> Outcome {

@@ -1,9 +1,6 @@
 //! One worker is alive but broken. Crosses the fault, the kind of call, the strategy, the number of workers and the call rate.
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use rpcnet_cluster::{Balancer, Ejection, LoadBalancing};
 use tokio::time::Instant;
@@ -12,6 +9,7 @@ use super::{format_percent, secs};
 use crate::resilience::{
     Metric, Report, Scenario, ScenarioFuture, in_virtual_time,
     shop::{Fault, Kind, ShopCluster},
+    sweep,
 };
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -48,6 +46,8 @@ const STRATEGIES: [LoadBalancing; 6] = [
 const WORKER_COUNTS: [usize; 3] = [2, 4, 40];
 const SLOW_RATE: u32 = 10;
 const FAST_RATE: u32 = 1_000;
+/// Each fault and kind of call has at least this many rows, so each run has one of them.
+const ROTATION_PARTS: usize = 3;
 
 const FAULT_DURATION: Duration = secs(60);
 const RECOVERY_MAX: Duration = secs(30);
@@ -78,9 +78,8 @@ struct Cell {
 }
 
 fn run(seed: u64) -> Report {
-    let is_complete = std::env::var_os("RPCNET_LONG_TESTS").is_some();
-    let plan = plan(is_complete, seed);
-    let cells = in_parallel(&plan, |(row, strategies)| run_row(*row, strategies, seed));
+    let rows = sweep::run_on_all_cores(&due_rows(seed), |(row, strategies)| run_row(*row, strategies, seed));
+    let cells = Vec::from_iter(rows.into_iter().flatten());
 
     let failed = |cell: &Cell| cell.failed as f64 / cell.calls as f64;
     let fully_broken =
@@ -134,6 +133,16 @@ fn run(seed: u64) -> Report {
             ),
         ],
     }
+}
+
+/// Returns the part of the plan that this run has.
+fn due_rows(seed: u64) -> Vec<(Row, Vec<LoadBalancing>)> {
+    let mut plan = plan(sweep::is_complete(), seed);
+    // These rows have their own goal. As neighbours, they go to different parts.
+    plan.sort_by_key(|(row, _)| row.rate == FAST_RATE && row.keeps_keyed_calls());
+
+    let due = plan.into_iter().enumerate().filter(|(index, _)| sweep::is_due(*index, ROTATION_PARTS));
+    due.map(|(_, row)| row).collect()
 }
 
 /// Returns the rows with their strategies.
@@ -274,20 +283,4 @@ fn list(cells: &[&Cell]) -> String {
         )
     };
     cells.iter().map(line).collect()
-}
-
-/// Runs `run` for each item, with one thread per processor.
-fn in_parallel<T: Sync>(items: &[T], run: impl Fn(&T) -> Vec<Cell> + Sync) -> Vec<Cell> {
-    let next = AtomicUsize::new(0);
-    let work =
-        || std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).flat_map(&run).collect();
-
-    std::thread::scope(|scope| {
-        let thread_count = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads: Vec<_> = (0..thread_count).map(|_| scope.spawn(work)).collect();
-        threads
-            .into_iter()
-            .flat_map(|thread| -> Vec<Cell> { thread.join().expect("a cell does not panic") })
-            .collect()
-    })
 }

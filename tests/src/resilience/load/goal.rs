@@ -1,0 +1,81 @@
+//! The quantities that a cell measures, and their goals.
+
+/// The change of a value that counts as noise, relative to its distance from a perfect result, or to that of its goal if this is more.
+const NOISE_SHARE: f64 = 0.25;
+
+/// A measured quantity that has a goal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Goal {
+    UsefulWork,
+    Median,
+    Recovery,
+    Protected,
+    UnevenTail,
+    SlotsTail,
+    ExceededSlots,
+    Failures,
+    DoubleRuns,
+}
+
+pub(super) type Measurements = Vec<(Goal, f64)>;
+
+/// The texts of a goal, and the worst value that meets it.
+pub(super) struct Definition {
+    pub(super) key: &'static str,
+    pub(super) description: &'static str,
+    pub(super) goal: &'static str,
+    bound: f64,
+}
+
+impl Goal {
+    pub(super) fn definition(self) -> Definition {
+        let (key, description, goal, bound) = match self {
+            Self::UsefulWork => {
+                ("useful", "useful work under overload, % of the capacity", "at least 95", 95.0)
+            }
+            Self::Median => {
+                ("median", "median of the successes, relative to 6 unloaded times or 50 ms", "at most 1", 1.0)
+            }
+            Self::Recovery => (
+                "recovery",
+                "last abnormal call after the load, relative to 3 s or 3 call times",
+                "at most 1",
+                1.0,
+            ),
+            Self::Protected => {
+                ("protected", "quiet and urgent calls that succeed beside a flood, %", "at least 99.9", 99.9)
+            }
+            Self::UnevenTail => {
+                ("p99_uneven", "p99 with uneven workers, relative to the ideal", "at most 4", 4.0)
+            }
+            Self::SlotsTail => ("p99_slots", "p99 with slots, relative to the ideal", "at most 1.4", 1.4),
+            Self::ExceededSlots => ("exceeded", "calls beyond the slots", "0", 0.0),
+            Self::Failures => ("failed", "failed calls below the capacity", "0", 0.0),
+            Self::DoubleRuns => ("twice", "second runs of a call", "0", 0.0),
+        };
+        Definition { key, description, goal, bound }
+    }
+
+    /// Returns whether a miss breaks a rule in ARCHITECTURE.md. No committed value excuses that.
+    pub(super) fn is_rule(self) -> bool {
+        matches!(self, Self::ExceededSlots | Self::DoubleRuns)
+    }
+
+    pub(super) fn is_met_by(self, value: f64) -> bool {
+        self.shortfall(value) <= self.shortfall(self.definition().bound)
+    }
+
+    /// Returns the distance of a value from a perfect result.
+    pub(super) fn shortfall(self, value: f64) -> f64 {
+        match self {
+            Self::UsefulWork | Self::Protected => 100.0 - value,
+            _ => value,
+        }
+    }
+
+    /// Returns whether both values meet the goal or miss it, and differ by no more than noise.
+    pub(super) fn is_unchanged(self, committed: f64, value: f64) -> bool {
+        let scale = self.shortfall(committed).max(self.shortfall(self.definition().bound));
+        self.is_met_by(committed) == self.is_met_by(value) && (value - committed).abs() <= NOISE_SHARE * scale
+    }
+}
