@@ -163,8 +163,8 @@ async fn record_ejections(registry: WorkerRegistry, run: Arc<Run>, process: usiz
         sleep_until(run.epoch + Duration::from_secs(second)).await;
 
         for worker in health_dashboard(&registry).workers() {
-            let ejections = worker.ejected_methods.iter();
-            let ejections = ejections.map(|method| (process, worker.label.to_string(), method.error_code));
+            let host = run.host_at(worker.addr.ip());
+            let ejections = worker.ejected_methods.iter().map(|method| (process, host, method.error_code));
             run.history.lock().ejections.extend(ejections);
         }
     }

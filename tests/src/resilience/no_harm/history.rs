@@ -31,8 +31,8 @@ pub(super) struct History {
     pub(super) metered: usize,
     /// The number of executions that had a slot, but found no free database connection.
     pub(super) beyond_slots: usize,
-    /// The client process, the worker and the kind of error of each observed ejection.
-    pub(super) ejections: BTreeSet<(usize, String, &'static str)>,
+    /// The client process, the host of the worker and the kind of error of each observed ejection.
+    pub(super) ejections: BTreeSet<(usize, usize, &'static str)>,
 }
 
 /// One run of a handler.

@@ -9,7 +9,7 @@ use std::{
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/resilience/no_harm/known_failures.txt");
 
 /// The seeds that the list covers. Any other one may fail in a way that the list has.
-pub(super) const LISTED_SEEDS: Range<u64> = 0..400;
+pub(super) const LISTED_SEEDS: Range<u64> = 0..2000;
 
 /// The seeds of each kind of failure, such as `lost_more Overloaded`.
 pub(super) type Failures = BTreeMap<String, BTreeSet<u64>>;
@@ -41,19 +41,28 @@ impl KnownFailures {
         })
     }
 
-    /// Replaces the entries of `seeds`. Adds no kind of failure, because that needs a cause.
+    /// Removes the entries of `seeds` that pass, and adds a new one to the first line of its kind. Adds no kind of failure, because
+    /// that needs a cause.
     pub(super) fn update(&mut self, found: &Failures, seeds: &Range<u64>) {
+        let passing = self.passing(found, seeds);
+        let mut unlisted = self.unlisted(found);
+
         let update_line = |line: &str| {
             let Some((kind, mut listed)) = parse_line(line) else { return format!("{line}\n") };
-            listed.retain(|seed| !seeds.contains(seed));
-            listed.extend(found.get(&kind).into_iter().flat_map(|found| found.range(LISTED_SEEDS)));
+            listed.retain(|seed| passing.get(&kind).is_none_or(|passing| !passing.contains(seed)));
+            listed.extend(unlisted.remove(&kind).unwrap_or_default().range(LISTED_SEEDS));
             format_line(&kind, &listed) + "\n"
         };
         self.0 = self.0.lines().map(update_line).collect();
     }
 
+    /// A kind has one line per cause.
     fn entries(&self) -> Failures {
-        self.0.lines().filter_map(parse_line).filter(|(_, seeds)| !seeds.is_empty()).collect()
+        let mut entries = Failures::new();
+        for (kind, seeds) in self.0.lines().filter_map(parse_line).filter(|(_, seeds)| !seeds.is_empty()) {
+            entries.entry(kind).or_default().extend(seeds);
+        }
+        entries
     }
 }
 
@@ -109,5 +118,14 @@ mod tests {
         let mut list = list();
         list.update(&failures("lost_more Overloaded: 2 6\nwrong_item: 2"), &(0..10));
         assert_eq!(list.0, "# The cause: a limit.\nlost_more Overloaded: 2 6 50\n");
+    }
+
+    #[test]
+    fn a_seed_stays_below_its_cause_if_its_kind_has_several() {
+        let mut list = KnownFailures("# A limit.\nless_work: 2 4\n# A retry.\nless_work: 6 8\n".to_owned());
+        assert_eq!(list.unlisted(&failures("less_work: 2 3 6")), failures("less_work: 3"));
+
+        list.update(&failures("less_work: 2 3 6"), &(0..10));
+        assert_eq!(list.0, "# A limit.\nless_work: 2 3\n# A retry.\nless_work: 6\n");
     }
 }

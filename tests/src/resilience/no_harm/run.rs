@@ -44,6 +44,12 @@ impl Run {
         }
     }
 
+    /// Returns the host with this address, which has the number of its first worker.
+    pub(super) fn host_at(&self, ip: IpAddr) -> usize {
+        let ips = self.worker_ips.lock();
+        *ips.iter().find(|(_, other)| **other == ip).expect("only workers that have started are known").0
+    }
+
     pub(super) fn has_identities(&self) -> bool {
         self.plan.system.as_ref().is_some_and(|system| system.has_identities)
     }

@@ -28,6 +28,8 @@ excuses! {
     NO_HANDOVER = "no_handover", 2, "request ids stayed with a broken worker of an earlier release";
     DISCONNECTED = "disconnected", 30, "a call lost contact with its attempt in a kill, a pause or an outage of the network";
     UNHEALTHY_WORKER = "unhealthy_worker", 2, "a call of the usual length got a backup on a worker with a fault";
+    PASSED_ON_ERROR = "passed_on_error", 4, "a worker was ejected for the errors of the next tier or of the database";
+    LIMITED_CAPACITY = "limited_capacity", 4_000, "a keyed call failed in a system, where only rules 17 and 18 judge it";
     NO_ROOM = "no_room", 8, "a run with planned changes lost calls, but has no room without them either";
     BEYOND_DRAIN = "beyond_drain", 10, "a call was longer than the drain time";
     HIT_BY_FAULT = "hit_by_fault", 5, "a kill or the database failed a call, and by chance none of the plain run";

@@ -93,7 +93,8 @@ impl Checker<'_> {
             return Some(OTHER_RESPONSE);
         }
         // With a limited capacity, only another run can show whether a call had to fail.
-        if self.plan.system.is_some() || self.excuse(LAYER_REJECTED, self.may_be_rejected(ended, executions))
+        if self.excuse(LIMITED_CAPACITY, self.plan.system.is_some())
+            || self.excuse(LAYER_REJECTED, self.may_be_rejected(ended, executions))
         {
             return None;
         }

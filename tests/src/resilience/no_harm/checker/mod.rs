@@ -108,23 +108,23 @@ impl<'a> Checker<'a> {
 
     /// Checks that only workers with a fault are ejected for the errors of their handlers.
     fn check_ejections(&self) -> Option<Violation> {
-        // The handlers of a system pass on the errors of the next tier and of the database.
-        if self.plan.system.is_some()
-            && self.history.executions.iter().any(|execution| execution.response.is_err())
-        {
-            return None;
-        }
+        let has_fault =
+            |host| self.plan.period(Cause::Fails(host)).or(self.plan.period(Cause::Refuses(host))).is_some();
 
-        let has_fault = |label: &str| {
-            self.plan.faults.iter().any(|fault| {
-                matches!(fault.cause, Cause::Fails(worker) | Cause::Refuses(worker) if label == format!("worker-{worker}"))
-            })
-        };
+        let (process, host, _) = self.history.ejections.iter().find(|(_, host, error)| {
+            *error == "APP_ERROR"
+                && !has_fault(*host)
+                && !self.excuse(PASSED_ON_ERROR, self.has_passed_on_error(*host))
+        })?;
+        Some(Violation::new(EJECTED_FOR_BACKUP, vec![format!("caller-{process} ejects worker-{host}")]))
+    }
 
-        let mut ejections = self.history.ejections.iter();
-        let (process, worker, _) =
-            ejections.find(|(_, label, error)| *error == "APP_ERROR" && !has_fault(label))?;
-        Some(Violation::new(EJECTED_FOR_BACKUP, vec![format!("caller-{process} ejects {worker}")]))
+    /// Returns whether a handler on this host has returned an error of the next tier or of the database.
+    fn has_passed_on_error(&self, host: usize) -> bool {
+        let mut failed = self.history.executions.iter().filter(|execution| execution.response.is_err());
+        let is_on_host = |worker: usize| self.plan.workers[worker].host.unwrap_or(worker) == host;
+
+        self.plan.system.is_some() && failed.any(|execution| is_on_host(execution.worker))
     }
 
     fn check_job(&self, ended: &EndedCall, executions: &[&Execution]) -> Option<Harm> {
