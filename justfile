@@ -11,9 +11,9 @@ fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# Runs the tests.
+# Runs the tests. Compiles incrementally, and shares that build with `just verify quick`.
 test:
-    cargo test --workspace
+    CARGO_INCREMENTAL=1 cargo test --workspace
 
 # Compares the Markdown files with the code: includes, links, defaults, errors and metrics.
 docs:
