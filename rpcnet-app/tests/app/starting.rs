@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{body::Body, http::Request};
-use rpcnet::Channel;
+use rpcnet::{CallOptions, Channel};
 use rpcnet_app::{App, AppBuilder, testkit::*};
 use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
@@ -111,6 +111,39 @@ fn a_request_id_runs_once_if_one_client_still_takes_its_worker_for_starting() {
             assert_eq!(outdated.reserve(id).await.unwrap(), first);
             assert_eq!(other.reserve(id).await.unwrap(), first);
         }
+    });
+}
+
+/// Calls a worker that is the only one of its list, and serves after `load_time`. Returns the time until the call has ended.
+async fn call_only_worker(seed: u64, load_time: Duration, timeout: Duration) -> Result<Duration, Duration> {
+    discard_other_logs();
+    let cluster = TestCluster::new(seed);
+    let loading = cluster.app("loading").spawn(|settings| worker(settings, load_time)).unwrap();
+
+    let client = list_client(&cluster, "list", &[loading]).await;
+    let inventory = InventoryClient::new(client.with(CallOptions::new().timeout(timeout)));
+
+    let started_at = Instant::now();
+    let has_succeeded = if seed.is_multiple_of(2) {
+        inventory.count().await.is_ok()
+    } else {
+        inventory.reserve(cluster.request_id()).await.is_ok()
+    };
+    if has_succeeded { Ok(started_at.elapsed()) } else { Err(started_at.elapsed()) }
+}
+
+#[test]
+fn a_call_waits_for_the_only_worker_as_long_as_for_a_silent_one() {
+    let ms = Duration::from_millis;
+
+    for_each_seed(0..10, |seed| async move {
+        for (load_time, timeout) in [(ms(900), ms(2_000)), (ms(2_500), ms(10_000))] {
+            let result = call_only_worker(seed, load_time, timeout).await;
+            assert!(result.is_ok(), "loads for {load_time:?}: {result:?}");
+        }
+
+        let waited = call_only_worker(seed, LOAD_TIME, LOAD_TIME).await.unwrap_err();
+        assert!((ms(3_000)..ms(5_000)).contains(&waited), "{waited:?}");
     });
 }
 

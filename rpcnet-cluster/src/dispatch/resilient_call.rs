@@ -13,6 +13,7 @@ use rpcnet::{
 use tokio::time::Instant;
 
 use super::{
+    attempt::connect_deadline,
     attempt_recorder::Routing,
     attempts::AttemptLog,
     methods::{MethodKey, MethodRecord},
@@ -146,6 +147,13 @@ impl<'a> ResilientCall<'a> {
                 CallStep::Attempt(endpoint) => {
                     // A long call must not keep the connections of all workers of the snapshot open.
                     drop(snapshot);
+                    // The call returns to a starting worker only if it can reach no other one.
+                    if self.schedule.has_tried(endpoint.instance()) && endpoint.is_starting() {
+                        let deadline = connect_deadline(self.schedule.deadline().into());
+                        Box::pin(endpoint.wait_while_starting(deadline)).await;
+                        now = Instant::now();
+                    }
+
                     let is_return = self.room.take_last_full() == Some(endpoint.instance());
                     let response = if self.request.request_id.is_some() && !is_return {
                         // Boxed, so that other calls need no memory for a handover.

@@ -18,6 +18,7 @@ mod missing_methods;
 mod node_report;
 mod rank;
 mod reachability;
+mod starting;
 
 use std::{
     fmt,

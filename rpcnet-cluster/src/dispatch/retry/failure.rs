@@ -22,6 +22,8 @@ pub(crate) struct AttemptFailure {
     pub(crate) is_refusal_common: bool,
     /// Whether the worker is overloaded, and the retry goes to one that is not. It then needs no budget.
     pub(crate) is_retry_free: bool,
+    /// Whether the worker does not serve yet.
+    pub(crate) is_starting: bool,
 }
 
 impl From<&Status> for AttemptFailure {
@@ -33,6 +35,7 @@ impl From<&Status> for AttemptFailure {
             stream_consumed: false,
             is_refusal_common: false,
             is_retry_free: false,
+            is_starting: false,
         }
     }
 }
@@ -74,6 +77,8 @@ impl RetrySchedule {
             Cost::Budget => self.handle_sent_failure(now, failure, budget, random),
             cost @ (Cost::Unsent | Cost::AtCapacity) => {
                 self.handle_unsent_failure(now, instance, cost, random);
+                // Only the second attempt waits for a starting worker. `wait_for_ready` follows that wait, as with a silent worker.
+                self.reached_worker |= failure.is_starting && self.attempt_counts.get(instance) == 1;
             }
         }
     }
