@@ -1,3 +1,6 @@
+# The recipes that run tests share their build with `just verify quick`.
+incremental := "CARGO_INCREMENTAL=1"
+
 # Runs all checks of the CI, or some stages, for example `just verify lints book`. Changes no files.
 verify *stages:
     bash .ci/run {{stages}}
@@ -11,13 +14,13 @@ fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# Runs the tests. Compiles incrementally, and shares that build with `just verify quick`.
+# Runs the tests.
 test:
-    CARGO_INCREMENTAL=1 cargo test --workspace
+    {{incremental}} cargo test --workspace
 
 # Compares the Markdown files with the code: includes, links, defaults, errors and metrics.
 docs:
-    cargo test --workspace --test docs
+    {{incremental}} cargo test --workspace --test docs
 
 # Tests the HTTP port and deploy/ with real tools, for example `just operations test_curl.py`. Without arguments, runs all files.
 operations *files:
@@ -29,7 +32,7 @@ bless:
     TRYBUILD=overwrite cargo test --package rpcnet-ui-tests
     BLESS=1 cargo test --package rpcnet-macros
     BLESS=1 cargo test --package rpcnet-guide --lib changing
-    BLESS=1 cargo test --workspace --test docs includes
+    BLESS=1 {{incremental}} cargo test --workspace --test docs includes
 
 # Builds the book in book/book.
 book:

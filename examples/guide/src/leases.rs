@@ -65,10 +65,6 @@ impl Database {
     }
 }
 
-async fn cleanup_app(settings: AppBuilder, leases: Leases, database: Database) -> rpcnet::Result<App> {
-    Ok(with_hourly_cleanup(settings.join().await?, leases, database))
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_cleanups_of_two_apps_do_not_overlap() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(1);
@@ -85,6 +81,10 @@ async fn the_cleanups_of_two_apps_do_not_overlap() -> rpcnet::Result<()> {
 }
 
 // ANCHOR: test
+async fn cleanup_app(settings: AppBuilder, leases: Leases, database: Database) -> rpcnet::Result<App> {
+    Ok(with_hourly_cleanup(settings.join().await?, leases, database))
+}
+
 #[tokio::test(start_paused = true)]
 async fn another_app_takes_over_the_job() -> rpcnet::Result<()> {
     let cluster = TestCluster::new(1);

@@ -34,7 +34,7 @@ pub(super) fn run_on_all_cores<T: Sync, R: Send>(cases: &[T], run: impl Fn(&T) -
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                std::iter::from_fn(take_next).map(run_case).for_each(|result| results.lock().push(result))
+                std::iter::from_fn(take_next).map(run_case).for_each(|result| results.lock().push(result));
             });
         }
     });

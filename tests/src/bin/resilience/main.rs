@@ -1,7 +1,7 @@
 //! Measures calls under failure in virtual time:
 //! `cargo run --release -p rpcnet-tests --bin resilience -- --scenario kill [--seed 7]`. Runs all scenarios if none is selected.
 //!
-//! `--scenario no-harm --seeds 0..5000` runs that scenario with a range of seeds.
+//! `--scenario no-harm --seeds 0..2000` runs that scenario with a range of seeds.
 //!
 //! With `--processes` (Linux only), the scenarios `kill`, `black-hole`, `rolling` and `restart` run with real processes. Each
 //! takes a few seconds.
