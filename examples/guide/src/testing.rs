@@ -40,7 +40,7 @@ async fn load_stock() -> StockService {
 // ANCHOR: app
 /// `main` calls `stock_app(App::from_env()?).await?.run().await`.
 async fn stock_app(settings: AppBuilder) -> rpcnet::Result<App> {
-    let app = settings.bind().await?;
+    let app = settings.handle_signals().bind().await?;
     let stock = load_stock().await; // takes 10 s
     Ok(app.service(StockServer::new(stock)))
 }

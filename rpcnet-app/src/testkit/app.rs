@@ -165,6 +165,11 @@ impl TestApp {
 
     async fn run(&self, wiring: BoxFuture<'static, Result<App, String>>) -> Result<DrainReport, String> {
         let app = wiring.await?;
+        if self.node.get().is_none() {
+            return Err(
+                "it uses the real network; make it from the `AppBuilder` that your function gets".to_owned()
+            );
+        }
         self.http.get_or_init(|| app.http().clone());
 
         // Tasks start when the app serves.

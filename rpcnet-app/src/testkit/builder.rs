@@ -91,6 +91,11 @@ impl TestAppBuilder {
     ///
     /// Returns an error if a variable is invalid, or if no worker provides the list of workers.
     pub async fn connect(self) -> rpcnet::Result<TestApp> {
+        let has_addresses = self.has_var("RPCNET_SEEDS") || self.has_var("RPCNET_WORKERS");
+        if !has_addresses && self.host.seeds(true).is_empty() {
+            return Err(AppError::msg("no worker with gossip runs in the test cluster; start one first"));
+        }
+
         self.connect_with(AppBuilder::connect).await
     }
 

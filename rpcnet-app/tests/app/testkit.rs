@@ -102,6 +102,17 @@ async fn a_start_returns_the_cause_of_its_failure() {
     }
 }
 
+#[tokio::test]
+async fn a_start_fails_if_the_app_is_not_made_from_its_settings() {
+    let ignores_settings = |_| bank(app(&[]));
+    assert_contains(new_cluster(1).app("a").start(ignores_settings).await.unwrap_err(), &["`AppBuilder`"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_without_a_worker_gets_advice_for_tests() {
+    assert_contains(new_cluster(1).app("web").connect().await.unwrap_err(), &["start one first"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_drain_finishes_the_calls_that_fit_its_variable() {
     let cluster = new_cluster(1);

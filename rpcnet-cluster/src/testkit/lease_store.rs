@@ -37,7 +37,12 @@ pub(super) struct TestLeaseStore {
 impl TestLeaseStore {
     /// Runs `operation` between a datagram to the store and one back, so that the faults of the network apply to both.
     async fn request<T>(&self, operation: impl FnOnce(&mut LeaseTable) -> T) -> io::Result<T> {
-        let node = self.node_host.bind_datagram_socket(0)?;
+        let node = self.node_host.bind_datagram_socket(0).map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("{error}; after a restart, call `TestCluster::leases` again"),
+            )
+        })?;
         let store = self.store_host.bind_datagram_socket(0)?;
 
         node.send_to(&[], store.local_addr())?;
