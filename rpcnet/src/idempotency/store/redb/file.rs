@@ -13,7 +13,9 @@ use crate::idempotency::store::unknown_version_cause;
 
 /// Opens or creates the database. Returns the cause of a failure.
 pub(super) fn open_database(path: &Path) -> Result<Database, String> {
-    discard_unfinished_creation(path).map_err(|error| error.to_string())?;
+    open_file(path)
+        .and_then(|file| discard_unfinished_creation(&file, path))
+        .map_err(|error| error.to_string())?;
 
     if let Some(version) = unknown_version(path) {
         return Err(unknown_version_cause(version, FORMAT_VERSION));
@@ -42,30 +44,40 @@ fn open_file(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Empties a file whose creation has failed, for example on a full disk. redb first sets the size, then writes its header, and
-/// last the magic number at the start. It rejects a file that has a size but no magic number.
-fn discard_unfinished_creation(path: &Path) -> io::Result<()> {
+/// Empties a file whose creation has failed, for example on a full disk.
+fn discard_unfinished_creation(file: &File, path: &Path) -> io::Result<()> {
+    // If another process has the lock, redb reports that the file is open.
+    if file.try_lock().is_err() {
+        return Ok(());
+    }
+
+    if is_unfinished(file)? {
+        tracing::warn!(path = %path.display(), "the file of the request store contains no data: creating the store again");
+        file.set_len(0)?;
+    }
+
+    // Closing the file is not enough: a child process that another thread is starting shares the lock until its `exec`.
+    file.unlock()
+}
+
+/// redb first sets the size, then writes its header, and last the magic number at the start. It rejects a file that has a size but no
+/// magic number.
+fn is_unfinished(file: &File) -> io::Result<bool> {
     const MAGIC_NUMBER_BYTES: usize = 9;
     const HEADER_PAGE_BYTES: usize = 4_096;
     /// Above the size of a new database, which is about 1 MiB.
     const NEW_FILE_BYTES_MAX: u64 = 2 << 20;
 
-    let file = open_file(path)?;
-    // If another process has the lock, redb reports that the file is open.
-    if file.try_lock().is_err()
-        || !(HEADER_PAGE_BYTES as u64..NEW_FILE_BYTES_MAX).contains(&file.metadata()?.len())
-    {
-        return Ok(());
+    if !(HEADER_PAGE_BYTES as u64..NEW_FILE_BYTES_MAX).contains(&file.metadata()?.len()) {
+        return Ok(false);
     }
 
-    for (offset, byte) in BufReader::new(&file).bytes().enumerate() {
+    for (offset, byte) in BufReader::new(file).bytes().enumerate() {
         if byte? != 0 && !(MAGIC_NUMBER_BYTES..HEADER_PAGE_BYTES).contains(&offset) {
-            return Ok(());
+            return Ok(false);
         }
     }
-
-    tracing::warn!(path = %path.display(), "the file of the request store contains no data: creating the store again");
-    file.set_len(0)
+    Ok(true)
 }
 
 /// Returns the format version of the file if this release cannot read it. Reads only, because opening a file for writing changes
@@ -75,4 +87,20 @@ fn unknown_version(path: &Path) -> Option<u128> {
 
     // redb cannot check the integrity of a file that it only reads. The next step reports the damage.
     std::panic::catch_unwind(read).ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_opens_while_a_child_process_has_the_descriptor_of_its_check() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("records.redb");
+
+        let inherited = open_file(&path).unwrap();
+        discard_unfinished_creation(&inherited, &path).unwrap();
+
+        open_database(&path).unwrap();
+    }
 }
