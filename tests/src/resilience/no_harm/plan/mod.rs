@@ -73,7 +73,7 @@ pub(super) enum Discovery {
     List,
 }
 
-/// Where the workers keep the records of keyed calls.
+/// The place in which the workers keep the records of keyed calls.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Records {
     #[default]
