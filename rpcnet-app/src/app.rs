@@ -34,6 +34,8 @@ pub struct App {
     access_rules: Vec<(String, Vec<String>)>,
     /// The name, the count and the methods of each group of slots. They are added last too.
     slots: Vec<(String, usize, Vec<String>)>,
+    /// The patterns of `without_automatic_limit`.
+    unlimited: Vec<String>,
     background: Background,
     /// `Some` if the app has handled signals since its start.
     signals: Option<Signals>,
@@ -43,8 +45,16 @@ pub struct App {
 
 impl App {
     pub(crate) fn new(worker: Option<Worker>, parts: Parts, signals: Option<Signals>) -> Self {
-        let background = Background::default();
-        Self { worker, parts, access_rules: Vec::new(), slots: Vec::new(), background, signals, error: None }
+        Self {
+            worker,
+            parts,
+            access_rules: Vec::new(),
+            slots: Vec::new(),
+            unlimited: Vec::new(),
+            background: Background::default(),
+            signals,
+            error: None,
+        }
     }
 
     /// Returns the client for the workers of the cluster, including this one. Each call goes to a worker with its service.
@@ -116,6 +126,15 @@ impl App {
     pub fn slots<'a>(mut self, name: &str, count: usize, methods: impl IntoIterator<Item = &'a str>) -> Self {
         let methods = methods.into_iter().map(|method| method.trim().to_owned());
         self.slots.push((name.to_owned(), count, methods.collect()));
+        self
+    }
+
+    /// Turns the automatic limit off for `methods`, so that their calls start at once, also during an overload. Their
+    /// [`slots`](Self::slots) still apply.
+    ///
+    /// `methods` are names, `Service/*`, or `*` for all methods. [`run`](Self::run) returns an error if a pattern matches no method.
+    pub fn without_automatic_limit<'a>(mut self, methods: impl IntoIterator<Item = &'a str>) -> Self {
+        self.unlimited.extend(methods.into_iter().map(|method| method.trim().to_owned()));
         self
     }
 
@@ -243,20 +262,22 @@ impl App {
         Box::pin(self.parts.run(self.worker, self.background, stop)).await
     }
 
-    /// Checks the services, and adds the slots and the access rules.
+    /// Checks the services, and adds the limits and the access rules.
     fn complete_server(&mut self) -> Result<(), StartError> {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
 
         match &mut self.worker {
-            None if self.access_rules.is_empty() && self.slots.is_empty() => Ok(()),
+            None if self.access_rules.is_empty() && self.slots.is_empty() && self.unlimited.is_empty() => {
+                Ok(())
+            }
             None => Err(StartError::NoServer),
             Some(worker) if !worker.server.has_own_methods() => Err(StartError::NoService),
             Some(worker) => {
                 self.parts.node.serve_status(&mut worker.server).map_err(StartError::Server)?;
                 discovery::serve_feed(&mut worker.server, &self.parts.node, &mut self.access_rules);
-                worker.add_slots(&self.slots)?;
+                worker.set_limits(&self.slots, &self.unlimited)?;
                 worker.add_access_rules(&self.access_rules)
             }
         }

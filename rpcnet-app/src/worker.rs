@@ -48,13 +48,17 @@ impl Worker {
         Self { server, clients, shares_records, _membership: LeaveOnDrop(node.clone()) }
     }
 
-    pub(crate) fn add_slots(&mut self, slots: &[(String, usize, Vec<String>)]) -> Result<(), StartError> {
+    pub(crate) fn set_limits(
+        &mut self,
+        slots: &[(String, usize, Vec<String>)],
+        unlimited: &[String],
+    ) -> Result<(), StartError> {
         for (name, count, methods) in slots {
             self.server
                 .slots(name, *count, methods.iter().map(String::as_str))
                 .map_err(StartError::Server)?;
         }
-        Ok(())
+        self.server.without_automatic_limit(unlimited.iter().map(String::as_str)).map_err(StartError::Server)
     }
 
     pub(crate) fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {

@@ -64,6 +64,15 @@ pub enum BindError {
         /// The transport's error. It is part of the message.
         cause: io::Error,
     },
+    /// A pattern of [`without_automatic_limit`](crate::ServerBuilder::without_automatic_limit) matches no method.
+    #[error("invalid `without_automatic_limit`: no method matches `{methods}`; the server has {available}")]
+    #[non_exhaustive]
+    InvalidLimitPattern {
+        /// The pattern.
+        methods: String,
+        /// The methods of the server.
+        available: String,
+    },
 }
 
 fn duplicate_method_hint(first: &str, second: &str) -> String {

@@ -93,6 +93,7 @@ pub struct ServerBuilder {
     /// Added to the router at the end, because a rule can come before the service to which it applies.
     access_rules: Vec<(String, Result<AccessRule, InvalidIdentityPattern>)>,
     slots: Vec<SlotGroup>,
+    without_automatic_limit: Vec<String>,
     settings: ServerSettings,
     transport: Arc<dyn Transport>,
 }
@@ -123,6 +124,7 @@ impl Server {
             router: Ok(Router::default()),
             access_rules: Vec::new(),
             slots: Vec::new(),
+            without_automatic_limit: Vec::new(),
             settings,
             transport,
         }
@@ -198,6 +200,18 @@ impl Server {
         methods: impl IntoIterator<Item = &'a str>,
     ) -> Result<(), BindError> {
         SlotGroup::new(name, count, methods).add_to(&mut self.router)
+    }
+
+    /// Turns the automatic limit off for methods that were added after binding; see [`ServerBuilder::without_automatic_limit`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a pattern other than `*` matches no method.
+    pub fn without_automatic_limit<'a>(
+        &mut self,
+        methods: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), BindError> {
+        methods.into_iter().try_for_each(|methods| self.router.turn_automatic_limit_off(methods))
     }
 
     /// Counts clients without an identity as listed if the program has set `allow_on_behalf`, for `rpcnet-app` in development.
@@ -317,10 +331,12 @@ fn finish_router(
     router: Result<Router, DuplicateMethod>,
     rules: Vec<(String, Result<AccessRule, InvalidIdentityPattern>)>,
     slots: Vec<SlotGroup>,
+    without_automatic_limit: &[String],
 ) -> Result<Router, BindError> {
     let mut router = router?;
     rules.into_iter().try_for_each(|(methods, rule)| add_access_rule(&mut router, methods, rule))?;
     slots.into_iter().try_for_each(|group| group.add_to(&mut router))?;
+    without_automatic_limit.iter().try_for_each(|methods| router.turn_automatic_limit_off(methods))?;
     Ok(router)
 }
 
@@ -523,6 +539,23 @@ impl ServerBuilder {
         self
     }
 
+    /// Turns the automatic limit off for `methods`, so that their calls start at once, also during an overload. `methods` are names,
+    /// `Service/*`, or `*` for all methods.
+    ///
+    /// [`slots`](Self::slots) and [`concurrent_calls_max`](Self::concurrent_calls_max) still apply. [`bind`](Self::bind) fails if a
+    /// pattern other than `*` matches no method.
+    ///
+    /// ```
+    /// let server = rpcnet::Server::builder()
+    ///     .register("Search/query", |bytes| async move { Ok(bytes) })
+    ///     .without_automatic_limit(["Search/*"]);
+    /// # server.in_process().unwrap();
+    /// ```
+    pub fn without_automatic_limit<'a>(mut self, methods: impl IntoIterator<Item = &'a str>) -> Self {
+        self.without_automatic_limit.extend(methods.into_iter().map(str::to_owned));
+        self
+    }
+
     /// Sets the maximum number of calls that run at once, for all connections and methods together. The default is
     /// [`Server::CONCURRENT_CALLS_MAX_DEFAULT`], the minimum is 1.
     ///
@@ -613,7 +646,8 @@ impl ServerBuilder {
     ///
     /// Returns the same errors as [`bind`](Self::bind), except [`BindError::Listen`].
     pub fn in_process(self) -> Result<InProcessChannel, BindError> {
-        let router = finish_router(self.router, self.access_rules, self.slots)?;
+        let router =
+            finish_router(self.router, self.access_rules, self.slots, &self.without_automatic_limit)?;
         Ok(InProcessChannel::from_router(router, self.settings))
     }
 
@@ -645,7 +679,8 @@ impl ServerBuilder {
     /// ([`allow`](Self::allow)) is invalid.
     pub async fn bind(mut self, address: impl Into<Address>) -> Result<Server, BindError> {
         let address = address.into();
-        let router = finish_router(self.router, self.access_rules, self.slots)?;
+        let router =
+            finish_router(self.router, self.access_rules, self.slots, &self.without_automatic_limit)?;
         let listener = match address.check_form() {
             Ok(()) => self.transport.listen(&address).await,
             Err(error) => Err(error),

@@ -25,7 +25,7 @@ use tokio::{
 pub use self::load::{MethodLoad, ServerLoad};
 use self::scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket};
 pub(crate) use self::slots::SlotGroup;
-use super::{router::Router, scheduling::requeue};
+use super::{method_limits::LimitKind, router::Router, scheduling::requeue};
 use crate::{
     base::{Status, WaitLimit},
     call::{Context, MethodName, Response},
@@ -98,20 +98,19 @@ impl Admission {
     /// Gives each method of the program its limit. Those of RpcNet have none, so that a full server can still be examined.
     pub(super) fn add_methods(&self, router: &Router) {
         let State { scheduler, methods, .. } = &mut *self.state.lock();
-        let groups: Vec<_> =
-            router.slots.iter().map(|group| (group, scheduler.add_slots(group.count))).collect();
+        let groups: Vec<_> = router.slots.iter().map(|group| scheduler.add_slots(group.count)).collect();
 
-        for route in router.routes().filter(|route| !route.is_built_in()) {
+        for route in router.own_routes() {
             route.admission_index.get_or_init(|| {
-                let slots = groups.iter().find(|(group, _)| group.matches(&route.name));
-                // The client determines how long an upload takes.
-                let is_upload =
-                    route.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
-                let gate = if is_upload { Gate::None } else { Gate::Automatic };
+                let (gate, slots) = match router.limit_kind(route) {
+                    LimitKind::Automatic => (Gate::Automatic, None),
+                    LimitKind::Slots(group) => (Gate::Slots(groups[group]), Some(&router.slots[group].name)),
+                    LimitKind::Off => (Gate::None, None),
+                };
 
-                let name = slots.map(|(group, _)| Arc::clone(&group.name));
-                methods.push(AdmittedMethod { name: route.name.clone(), slots: name, computes: false });
-                scheduler.add_method(slots.map_or(gate, |(_, index)| Gate::Slots(*index)))
+                let slots = slots.cloned();
+                methods.push(AdmittedMethod { name: route.name.clone(), slots, computes: false });
+                scheduler.add_method(gate)
             });
         }
     }

@@ -23,7 +23,7 @@ impl SlotGroup {
         Self { name: name.into(), count, methods }
     }
 
-    pub(super) fn matches(&self, method: &str) -> bool {
+    pub(crate) fn matches(&self, method: &str) -> bool {
         self.methods.iter().any(|(pattern, _)| pattern.matches(method))
     }
 
@@ -38,7 +38,7 @@ impl SlotGroup {
     }
 
     fn find_problem(&self, router: &Router) -> Option<String> {
-        let routes = || router.routes().filter(|route| !route.is_built_in());
+        let routes = || router.own_routes();
         if self.count == 0 || self.methods.is_empty() {
             return Some("they need at least one slot and one method".to_owned());
         }
@@ -48,8 +48,7 @@ impl SlotGroup {
             );
         }
 
-        let is_unknown = |pattern: &MethodPattern| !routes().any(|route| pattern.matches(&route.name));
-        if let Some((_, text)) = self.methods.iter().find(|(pattern, _)| is_unknown(pattern)) {
+        if let Some((_, text)) = self.methods.iter().find(|(pattern, _)| !router.has_match(pattern)) {
             return Some(format!("no method matches `{text}`; the server has {}", list_names(routes())));
         }
 
