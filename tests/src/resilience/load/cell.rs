@@ -8,6 +8,9 @@ use super::{
     traffic::{self, Job, Sender, arrivals, latency},
 };
 
+/// The number of timeouts after the first lost call from which the successful calls must be fast.
+const SETTLING_TIMEOUTS: u64 = 3;
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Case {
     /// Three workers are at 80 %, and one is killed.
@@ -104,8 +107,13 @@ impl Cell {
         let capacity = self.capacity() * f64::from(workers) / 3.0;
 
         let start = if self.case == Case::ColdStart { 0 } else { (200 * self.call_time).max(2_000) };
-        let end = start + (1_200 * self.call_time).max(3 * self.timeout());
-        let phases = [(load_before, start), (factor, end - start), (0.5, (100 * self.call_time).max(8_000))];
+
+        // The first call is lost one timeout after the backlog has reached a timeout. The median needs one timeout after it has settled.
+        let filling = (self.timeout() as f64 / (factor - 1.0)) as u64;
+        let end = start + (1_200 * self.call_time).max(filling + (SETTLING_TIMEOUTS + 2) * self.timeout());
+        let calm = (100 * self.call_time).max(self.timeout() * 3 / 2);
+
+        let phases = [(load_before, start), (factor, end - start), (0.5, calm)];
         let mut jobs =
             arrivals(rng, self.call_time, Sender::Any, &phases.map(|(load, time)| (load * capacity, time)));
 
@@ -138,7 +146,12 @@ impl Cell {
 
         let round_trip = traffic::round_trip(&self.layout());
         let slow = (6 * (self.call_time + round_trip)).max(50);
-        let median = latency(jobs.iter().filter(|job| during.contains(&job.at)), 0.5);
+
+        // The calls at a killed worker are not lost to the overload.
+        let counted = jobs.iter().filter(|job| job.at > during.start + self.timeout() || self.case != Case::Kill);
+        let first_loss = counted.filter_map(|job| job.failed_at).min().unwrap_or(during.start);
+        let settled_at = (first_loss + SETTLING_TIMEOUTS * self.timeout()).min(during.end - self.timeout() / 2);
+        let median = latency(jobs.iter().filter(|job| (settled_at..during.end).contains(&job.at)), 0.5);
 
         let abnormal = jobs.iter().filter(|job| job.latency.is_none_or(|latency| latency > job.work + slow));
         let recovery = abnormal.map(|job| job.at.saturating_sub(during.end)).max().unwrap_or(0);
@@ -146,7 +159,7 @@ impl Cell {
         vec![
             (Goal::UsefulWork, 100.0 * useful),
             (Goal::Median, median as f64 / slow as f64),
-            (Goal::Recovery, recovery as f64 / (3 * self.call_time).max(3_000) as f64),
+            (Goal::Recovery, recovery as f64 / self.timeout() as f64),
         ]
     }
 

@@ -15,6 +15,11 @@ pub(super) enum Goal {
     ExceededSlots,
     Failures,
     DoubleRuns,
+    FurtherLosses,
+    LossRatio,
+    Slowdown,
+    Succeeded,
+    IdealWork,
 }
 
 pub(super) type Measurements = Vec<(Goal, f64)>;
@@ -34,11 +39,11 @@ impl Goal {
                 ("useful", "useful work under overload, % of the capacity", "at least 95", 95.0)
             }
             Self::Median => {
-                ("median", "median of the successes, relative to 6 unloaded times or 50 ms", "at most 1", 1.0)
+                ("median", "median of the successes from 3 timeouts after the first loss, relative to 6 unloaded times or 50 ms", "at most 1", 1.0)
             }
             Self::Recovery => (
                 "recovery",
-                "last abnormal call after the load, relative to 3 s or 3 call times",
+                "last abnormal call after the load, relative to the timeout",
                 "at most 1",
                 1.0,
             ),
@@ -52,6 +57,11 @@ impl Goal {
             Self::ExceededSlots => ("exceeded", "calls beyond the slots", "0", 0.0),
             Self::Failures => ("failed", "failed calls below the capacity", "0", 0.0),
             Self::DoubleRuns => ("twice", "second runs of a call", "0", 0.0),
+            Self::FurtherLosses => ("further", "failed calls beyond those without a limit", "0", 0.0),
+            Self::LossRatio => ("losses", "failed calls in bursts, relative to no limit", "at most 2", 2.0),
+            Self::Slowdown => ("p99_off", "p99, relative to no limit", "at most 1", 1.0),
+            Self::Succeeded => ("succeeded", "successful calls at shared slots, %", "at least 90", 90.0),
+            Self::IdealWork => ("ideal", "mean useful work at the bottlenecks, % of the ideal", "at least 80", 80.0),
         };
         Definition { key, description, goal, bound }
     }
@@ -68,7 +78,7 @@ impl Goal {
     /// Returns the distance of a value from a perfect result.
     pub(super) fn shortfall(self, value: f64) -> f64 {
         match self {
-            Self::UsefulWork | Self::Protected => 100.0 - value,
+            Self::UsefulWork | Self::Protected | Self::Succeeded | Self::IdealWork => 100.0 - value,
             _ => value,
         }
     }

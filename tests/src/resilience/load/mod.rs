@@ -3,19 +3,22 @@
 //! Each case runs with each call time, number of clients and number of tiers. The basic cells must meet all goals, and each cell must
 //! match its committed `values`. A run has the basic cells and a rotating part of the others, or all with `RPCNET_LONG_TESTS`.
 //! `RPCNET_LOAD_CELLS` selects the cells whose description contains one of several texts, separated by `|`, and prints their values.
+//! Each named `workload` is a further basic cell.
 
 mod cell;
 mod cluster;
 mod goal;
 mod traffic;
 mod values;
+mod workload;
 
-use std::{collections::BTreeSet, env};
+use std::{collections::BTreeSet, env, fmt};
 
 use self::{
     cell::{Case, Cell},
     goal::{Goal, Measurements},
     values::{Values, format_values},
+    workload::Workload,
 };
 use super::{Metric, Report, Scenario, ScenarioFuture, in_virtual_time, sweep};
 
@@ -45,7 +48,23 @@ const CASES: [Case; 14] = [
     Case::RareLongCalls,
 ];
 
-fn cells() -> Vec<Cell> {
+/// A line of the committed values.
+#[derive(Debug, Clone, Copy)]
+enum AnyCell {
+    Case(Cell),
+    Workload(Workload),
+}
+
+impl fmt::Display for AnyCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Case(cell) => cell.fmt(f),
+            Self::Workload(workload) => workload.fmt(f),
+        }
+    }
+}
+
+fn cells() -> Vec<AnyCell> {
     let mut cells = Vec::new();
     for case in CASES {
         for call_time in [2, 50, 5_000] {
@@ -59,11 +78,13 @@ fn cells() -> Vec<Cell> {
         cell.call_time < 1_000 || !matches!(cell.case, Case::SlowProvider | Case::RareLongCalls)
     });
     cells.push(Cell { case: Case::Steady(72_000), call_time: 50, clients: 50, tiers: 1 });
-    cells
+    cells.into_iter().map(AnyCell::Case).chain(Workload::all().map(AnyCell::Workload)).collect()
 }
 
 /// The basic cells have each case, and each call time, number of clients and number of tiers.
-fn is_basic(cell: &Cell) -> bool {
+fn is_basic(cell: &AnyCell) -> bool {
+    let AnyCell::Case(cell) = cell else { return true };
+
     match (cell.call_time, cell.clients, cell.tiers) {
         (50, 1, 1) => cell.case != Case::Slots,
         (50, 50, 1) => matches!(cell.case, Case::Uneven | Case::Slots),
@@ -74,14 +95,17 @@ fn is_basic(cell: &Cell) -> bool {
 
 fn run(seed: u64) -> Report {
     let filter = env::var("RPCNET_LOAD_CELLS").ok();
-    let is_selected = |(index, cell): &(usize, Cell)| match &filter {
+    let is_selected = |(index, cell): &(usize, AnyCell)| match &filter {
         Some(filter) => filter.split('|').any(|part| cell.to_string().contains(part)),
         None => is_basic(cell) || sweep::is_due(*index, ROTATION_PARTS),
     };
     let cells = Vec::from_iter(cells().into_iter().enumerate().filter(is_selected).map(|(_, cell)| cell));
 
     let results = sweep::run_on_all_cores(&cells, |cell| {
-        let measurements = in_virtual_time(seed, cell.run(seed));
+        let measurements = match cell {
+            AnyCell::Case(cell) => in_virtual_time(seed, cell.run(seed)),
+            AnyCell::Workload(workload) => workload.measure(seed),
+        };
         if filter.is_some() || !measurements.iter().all(|(goal, value)| goal.is_met_by(*value)) {
             eprintln!("{cell} | {}", format_values(&measurements));
         }
@@ -91,7 +115,7 @@ fn run(seed: u64) -> Report {
     let goals = results.iter().flat_map(|(_, measurements)| measurements).map(|(goal, _)| *goal);
     let mut metrics =
         Vec::from_iter(BTreeSet::from_iter(goals).into_iter().map(|goal| goal_metric(goal, &results)));
-    if seed == values::SEED {
+    if seed == values::SEED && !workload::is_customized() {
         metrics.push(compare_with_committed(&results));
     }
 
@@ -106,8 +130,8 @@ fn run(seed: u64) -> Report {
     }
 }
 
-/// Returns the worst value of the cells that must meet the goal.
-fn goal_metric(goal: Goal, results: &[(Cell, Measurements)]) -> Metric {
+/// Returns the worst value of the cells that must meet the goal, or the mean of the bottlenecks.
+fn goal_metric(goal: Goal, results: &[(AnyCell, Measurements)]) -> Metric {
     let values = Vec::from_iter(results.iter().filter_map(|(cell, measurements)| {
         measurements.iter().find(|(other, _)| *other == goal).map(|(_, value)| (cell, *value))
     }));
@@ -118,20 +142,25 @@ fn goal_metric(goal: Goal, results: &[(Cell, Measurements)]) -> Metric {
 
     let required =
         values.iter().filter(|(cell, _)| goal.is_rule() || is_basic(cell)).map(|(_, value)| *value);
-    match required.max_by(|one, other| goal.shortfall(*one).total_cmp(&goal.shortfall(*other))) {
-        Some(worst) => Metric::with_goal(
+    let result = match goal {
+        Goal::IdealWork => Some(required.sum::<f64>() / values.len() as f64),
+        _ => required.max_by(|one, other| goal.shortfall(*one).total_cmp(&goal.shortfall(*other))),
+    };
+
+    match result {
+        Some(value) => Metric::with_goal(
             definition.key,
             description,
-            format!("{worst:.2}"),
+            format!("{value:.2}"),
             definition.goal,
-            goal.is_met_by(worst),
+            goal.is_met_by(value),
         ),
         None => Metric::informational(definition.key, description, "-"),
     }
 }
 
 /// Counts and prints the cells whose values have changed. With the variable `BLESS`, commits the new values first.
-fn compare_with_committed(results: &[(Cell, Measurements)]) -> Metric {
+fn compare_with_committed(results: &[(AnyCell, Measurements)]) -> Metric {
     let mut committed = Values::read();
     if env::var_os("BLESS").is_some() {
         results.iter().for_each(|(cell, measurements)| committed.set(&cell.to_string(), measurements));

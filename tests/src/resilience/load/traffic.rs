@@ -15,6 +15,7 @@ pub(super) struct Job {
     pub(super) sender: Sender,
     /// The time until its response, if it has succeeded.
     pub(super) latency: Option<u64>,
+    pub(super) failed_at: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub(super) fn arrivals(
             let half = (call_time as f64 - 1.0) / 2.0;
             let work = (1.0 + exponential(half) + exponential(half)).round() as u64;
 
-            jobs.push(Job { at: at as u64, work, sender, latency: None });
+            jobs.push(Job { at: at as u64, work, sender, latency: None, failed_at: None });
             at += exponential(1.0 / rate);
         }
     }
@@ -85,6 +86,8 @@ pub(super) async fn run(cluster: &Cluster, mut jobs: Vec<Job>, timeout: u64) -> 
         calls.spawn(async move {
             if let Some(work) = call.await {
                 (job.work, job.latency) = (work, Some(at.elapsed().as_millis() as u64));
+            } else {
+                job.failed_at = Some(started_at.elapsed().as_millis() as u64);
             }
             job
         });

@@ -20,8 +20,6 @@ use super::{
     store::Store,
 };
 
-/// Slots that are never all in use. They turn the automatic limit off.
-const UNLIMITED: usize = 1_000_000;
 /// More than the downloads that a plan has at once.
 const DOWNLOAD_SLOTS: usize = 16;
 
@@ -146,15 +144,14 @@ fn add_slots(mut app: App, plan: &Plan, tier: usize) -> App {
         0 => &[
             ("database", pool, &["Payments/*", "Jobs/*"]),
             ("downloads", with_slots.map(|_| DOWNLOAD_SLOTS), &["Feed/download"]),
-            ("other", None, &["Orders/*", "Catalog/*", "Feed/subscribe"]),
         ],
         1 => &[("database", pool, &["Stock/*"])],
         _ => &[("database", pool, &["Ledger/*"])],
     };
     for (name, count, methods) in groups {
-        if let Some(count) = count.or(plan.is_plain.then_some(UNLIMITED)) {
+        if let Some(count) = *count {
             app = app.slots(name, count, methods.iter().copied());
         }
     }
-    app
+    if plan.is_plain { app.without_automatic_limit(["*"]) } else { app }
 }
