@@ -32,7 +32,8 @@ const MONITORING: &str = "monitoring";
 /// Changes the settings of one of the underlying builders.
 type Configure<B, R = B> = Box<dyn FnOnce(B) -> R + Send>;
 
-/// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment.
+/// Settings of an [`App`], created by [`App::from_env`]. Settings in code override those in the environment, except for
+/// `RPCNET_METHOD_LIMITS`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), rpcnet_app::StartError> {
@@ -84,8 +85,12 @@ impl App {
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
     /// | `RPCNET_CLUSTER` | `rpcnet` | the name of the cluster |
     /// | `RPCNET_MONITORING_TOKEN` | none | a bearer token for the metrics and the page. With `RPCNET_SECURITY`, it allows no calls |
+    /// | `RPCNET_METHOD_LIMITS` | none | [slots](App::slots) or no limit for some methods, such as `Orders/*+Reports/get=8,Search/*=off`. It overrides the code |
     /// | `RPCNET_DRAIN_SECONDS` | 20 | the time that running calls have to finish at a shutdown |
     /// | `RPCNET_ALLOW_PLAINTEXT` | `false` | whether a process without `RPCNET_SECURITY` may use other than loopback addresses |
+    ///
+    /// In `RPCNET_METHOD_LIMITS`, all methods of an entry share its slots. Each method follows its most specific pattern, and the last of
+    /// equal ones. A pattern that matches no method causes only a warning, so that several programs can share one value.
     ///
     /// # Errors
     ///
@@ -293,7 +298,8 @@ impl AppBuilder {
             Clients::Anonymous
         };
 
-        let worker = Worker::new(server, &node, clients, shares_records);
+        let limit_overrides = self.environment.method_limits.clone();
+        let worker = Worker::new(server, &node, clients, shares_records, limit_overrides);
         let has_fixed_id = self.environment.node_id.is_some();
 
         let mut app = self.into_app(Some(worker), node.clone(), http)?;
@@ -321,6 +327,7 @@ impl AppBuilder {
     /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
     pub async fn connect(mut self) -> Result<ResilientClient, StartError> {
         self.start_logs()?;
+        self.environment.warn_about_unused_limits();
         let node = self.node_builder();
         let transport = node.configured_transport();
 
@@ -344,6 +351,7 @@ impl AppBuilder {
     /// Returns an error if a port cannot be opened.
     pub async fn join(mut self) -> Result<App, StartError> {
         self.start_logs()?;
+        self.environment.warn_about_unused_limits();
         let http = self.bind_http().await?;
         let node = self.node_builder().http(&http).join().await?;
 

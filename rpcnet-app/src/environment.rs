@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time:
 
 use rpcnet::{
     Address,
-    private::text::{may_be_secret, redact, unquote},
+    private::{
+        LimitOverride,
+        text::{is_blank, may_be_secret, redact, unquote},
+    },
 };
 use rpcnet_cluster::NodeId;
 use uuid::Uuid;
@@ -37,6 +40,7 @@ pub(crate) struct Environment {
     pub(crate) store_url: Option<String>,
     pub(crate) monitoring_token: Option<String>,
     pub(crate) drain_timeout: Duration,
+    pub(crate) method_limits: Vec<LimitOverride>,
     /// Variables with the prefix that have no meaning, and are probably misspelled.
     unknown_names: Vec<String>,
     known_names: Vec<&'static str>,
@@ -83,6 +87,7 @@ impl Environment {
             store_url: vars.text("RPCNET_STORE")?,
             monitoring_token: vars.text("RPCNET_MONITORING_TOKEN")?,
             drain_timeout: Duration::from_secs(drain_seconds.unwrap_or(DRAIN_SECONDS_DEFAULT).into()),
+            method_limits: vars.method_limits("RPCNET_METHOD_LIMITS")?,
             unknown_names: vars.unread.into_keys().filter(|name| !is_from_kubernetes(name)).collect(),
             known_names: vars.read_names,
         })
@@ -91,6 +96,14 @@ impl Environment {
     /// Returns the seeds of a caller. It needs at least one.
     pub(crate) fn rpc_seeds(&self) -> Result<Vec<Address>, StartError> {
         parse_addresses("RPCNET_SEEDS", self.seeds.as_deref())
+    }
+
+    pub(crate) fn warn_about_unused_limits(&self) {
+        if !self.method_limits.is_empty() {
+            tracing::warn!(
+                "this process serves no methods, so RPCNET_METHOD_LIMITS has no effect; set it for the workers"
+            );
+        }
     }
 
     pub(crate) fn warn_about_unknown_names(&self) {
@@ -174,6 +187,38 @@ impl Variables {
         let text = self.text(name)?.unwrap_or_default();
         text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
     }
+
+    fn method_limits(&mut self, name: &'static str) -> Result<Vec<LimitOverride>, StartError> {
+        let parse = |entry| parse_limit(entry).map_err(|expected| invalid(name, entry, expected));
+
+        let text = self.text(name)?.unwrap_or_default();
+        text.split([',', ';', '\n']).map(unquote).filter(|entry| !entry.is_empty()).map(parse).collect()
+    }
+}
+
+/// Parses an entry such as `Orders/*+Reports/get=8`. The error is the expected form.
+fn parse_limit(entry: &str) -> Result<LimitOverride, &'static str> {
+    let Some((patterns, limit)) = entry.split_once('=').filter(|(_, limit)| !limit.contains('=')) else {
+        return Err("entries with commas between them, such as `Orders/get+Orders/list=8,Search/*=off`");
+    };
+
+    let patterns = Vec::from_iter(patterns.split('+').map(|pattern| unquote(pattern).to_owned()));
+    if !patterns.iter().all(|pattern| is_method_pattern(pattern)) {
+        return Err(
+            "`Service/method`, `Service/*` or `*` before the `=`, with `+` between patterns that share slots",
+        );
+    }
+
+    match unquote(limit).parse() {
+        Ok(count @ 1..) => Ok((patterns, Some(count))),
+        _ if unquote(limit).eq_ignore_ascii_case("off") => Ok((patterns, None)),
+        _ => Err("a whole number of slots above 0, or `off`, after the `=`"),
+    }
+}
+
+fn is_method_pattern(text: &str) -> bool {
+    let name = text.strip_suffix("/*").unwrap_or(text);
+    text == "*" || !(name.is_empty() || name.contains('*') || name.contains(is_blank))
 }
 
 /// Parses a list with at least one RPC address.

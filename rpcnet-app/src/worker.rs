@@ -1,6 +1,6 @@
-//! The RPC server of an app: its slots, its access rules and its announcement.
+//! The RPC server of an app: its limits, its access rules and its announcement.
 
-use rpcnet::{DrainReport, Idempotency, Server, ServerHandle, schema::Schema};
+use rpcnet::{DrainReport, Idempotency, Server, ServerHandle, private::LimitOverride, schema::Schema};
 use rpcnet_cluster::{ClusterMembership, membership::DRAINING_TAG};
 use rpcnet_http::HttpServer;
 use tracing::{info, warn};
@@ -14,6 +14,7 @@ pub(crate) struct Worker {
     clients: Clients,
     /// Whether its store is one for several workers.
     shares_records: bool,
+    limit_overrides: Vec<LimitOverride>,
     _membership: LeaveOnDrop,
 }
 
@@ -39,13 +40,14 @@ impl Worker {
         node: &ClusterMembership,
         clients: Clients,
         shares_records: bool,
+        limit_overrides: Vec<LimitOverride>,
     ) -> Self {
         // Each program on this host can call all methods anyway.
         if matches!(clients, Clients::AnonymousOnThisHost) {
             server.trust_anonymous_on_behalf();
         }
 
-        Self { server, clients, shares_records, _membership: LeaveOnDrop(node.clone()) }
+        Self { server, clients, shares_records, limit_overrides, _membership: LeaveOnDrop(node.clone()) }
     }
 
     pub(crate) fn set_limits(
@@ -58,7 +60,11 @@ impl Worker {
                 .slots(name, *count, methods.iter().map(String::as_str))
                 .map_err(StartError::Server)?;
         }
-        self.server.without_automatic_limit(unlimited.iter().map(String::as_str)).map_err(StartError::Server)
+
+        let unlimited = unlimited.iter().map(String::as_str);
+        self.server.without_automatic_limit(unlimited).map_err(StartError::Server)?;
+        self.server.override_limits(&self.limit_overrides);
+        Ok(())
     }
 
     pub(crate) fn add_access_rules(&mut self, rules: &[(String, Vec<String>)]) -> Result<(), StartError> {
@@ -89,7 +95,7 @@ impl Worker {
         http: &HttpServer,
         lifetime: impl FnOnce(ServerHandle) -> F,
     ) -> (DrainReport, T) {
-        let Self { mut server, clients, shares_records, _membership } = self;
+        let Self { mut server, clients, shares_records, _membership, .. } = self;
 
         if !node.has_gossip() && !shares_records {
             warn_about_unrouted_keys(&server.handle().schema());

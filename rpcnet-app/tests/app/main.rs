@@ -7,6 +7,7 @@ mod callers;
 mod environment;
 mod gossip_keys;
 mod keys;
+mod method_limits;
 mod mistakes;
 mod partitions;
 mod readiness;

@@ -217,6 +217,9 @@ pub struct ServerStatus {
     /// The queues of the methods. Empty for releases before 0.2.2.
     #[serde(default)]
     pub queues: BTreeMap<String, QueueStatus>,
+    /// The patterns that set the limit of each of these methods in `RPCNET_METHOD_LIMITS`. Empty if the worker ignores that variable.
+    #[serde(default)]
+    pub limit_patterns: BTreeMap<String, String>,
     /// The time in which any call was waiting, in seconds. `None` for releases before 0.2.2.
     #[serde(default)]
     pub saturated_seconds: Option<f64>,
@@ -264,12 +267,16 @@ impl ServerStatus {
             (name.clone(), callers.as_ref().map(|callers| callers.iter().map(ToString::to_string).collect()))
         });
 
+        let queues = QueueStatus::of(server.load());
+        let patterns = |method: &String| Some((method.clone(), server.limit_patterns(method)?));
+
         Self {
             methods: methods.collect(),
             calls: CallCounts::of_this_process(rpcnet::metrics::Side::Server),
             running: server.load().running(),
             queued: server.load().queued(),
-            queues: QueueStatus::of(server.load()),
+            limit_patterns: queues.keys().filter_map(patterns).collect(),
+            queues,
             saturated_seconds: Some(server.load().saturated_time().as_secs_f64()),
             is_store_failing: server
                 .keyed_gauge()

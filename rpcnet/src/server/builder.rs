@@ -14,6 +14,7 @@ use super::{
     drain::{ServerHandle, ShutdownSignal},
     handler::untyped_handler,
     in_process::InProcessChannel,
+    method_limits::LimitOverride,
     open_ports::{OpenPort, PortKind},
     router::{DuplicateMethod, Router},
     routes::Service,
@@ -212,6 +213,12 @@ impl Server {
         methods: impl IntoIterator<Item = &'a str>,
     ) -> Result<(), BindError> {
         methods.into_iter().try_for_each(|methods| self.router.turn_automatic_limit_off(methods))
+    }
+
+    /// Replaces the limits that the program has set, for `rpcnet-app`. The server must have all its methods and slots.
+    #[doc(hidden)]
+    pub fn override_limits(&mut self, entries: &[LimitOverride]) {
+        self.router.override_limits(entries);
     }
 
     /// Counts clients without an identity as listed if the program has set `allow_on_behalf`, for `rpcnet-app` in development.

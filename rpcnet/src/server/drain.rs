@@ -1,6 +1,7 @@
 //! The handle of a server, and the graceful shutdown that it requests.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -76,6 +77,7 @@ impl ShutdownSignal {
             keyed_gauge,
             services: Arc::clone(&router.services),
             method_callers: Arc::clone(&router.method_callers),
+            limit_patterns: Arc::clone(&router.limit_patterns),
         }
     }
 
@@ -163,6 +165,7 @@ pub struct ServerHandle {
     keyed_gauge: KeyedCallMonitor,
     services: Arc<Mutex<Vec<ServiceLayout>>>,
     method_callers: Arc<OnceLock<MethodCallers>>,
+    limit_patterns: Arc<OnceLock<BTreeMap<String, String>>>,
 }
 
 /// The result of a graceful shutdown.
@@ -215,6 +218,13 @@ impl ServerHandle {
     #[doc(hidden)]
     pub fn method_callers(&self) -> impl Iterator<Item = (&String, &Option<Vec<IdentityPattern>>)> {
         self.method_callers.get().into_iter().flatten()
+    }
+
+    /// Returns the patterns that set the limit of a method in `RPCNET_METHOD_LIMITS`, or `None` if the server ignores that variable.
+    /// For the diagnosis of `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn limit_patterns(&self, method: &str) -> Option<String> {
+        self.limit_patterns.get()?.get(method).cloned()
     }
 
     /// Returns a channel for a gateway in this process that calls the server on behalf of another client. Returns `None` if the

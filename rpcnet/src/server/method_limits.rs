@@ -1,12 +1,21 @@
 //! Selects the kind of limit that each method has.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
+
+use tracing::warn;
 
 use super::{
     access::MethodPattern,
+    admission::SlotGroup,
     bind_error::BindError,
     router::{Route, Router, list_names},
 };
+
+/// The variable of `rpcnet-app` that overrides the limits. It is also the name of its slots, so that errors show their origin.
+pub const LIMITS_VARIABLE: &str = "RPCNET_METHOD_LIMITS";
+
+/// An entry of [`LIMITS_VARIABLE`]: patterns, and the number of slots that their methods share. `None` turns their limit off.
+pub type LimitOverride = (Vec<String>, Option<usize>);
 
 /// The kind of limit of a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,22 +41,65 @@ impl Router {
         Ok(())
     }
 
+    /// Replaces the limits that the program has set. The router must have all its methods and slots.
+    pub(super) fn override_limits(&mut self, entries: &[LimitOverride]) {
+        for (patterns, count) in entries {
+            let mut kind = LimitKind::Off;
+            if let Some(count) = count {
+                kind = LimitKind::Slots(self.slots.len());
+                self.slots.push(SlotGroup::new(LIMITS_VARIABLE, *count, patterns.iter().map(String::as_str)));
+            }
+
+            for text in patterns {
+                // This is no error, because several programs can share one value.
+                if !self.has_match(&MethodPattern::new(text)) {
+                    let methods = list_names(self.own_routes());
+                    warn!(
+                        pattern = text,
+                        methods, "{LIMITS_VARIABLE}: no method matches; check the spelling"
+                    );
+                }
+                self.limit_overrides.insert(MethodPattern::new(text), kind);
+            }
+        }
+
+        self.report_overrides();
+    }
+
+    /// Logs the slots that methods have lost, and passes the patterns of each method's limit to the handles of the server.
+    fn report_overrides(&self) {
+        let mut patterns = BTreeMap::new();
+
+        for route in self.own_routes() {
+            let method = &*route.name;
+            let is_in_code = |group: &SlotGroup| &*group.name != LIMITS_VARIABLE && group.matches(method);
+            if self.find_override(method).is_some() && self.slots.iter().any(is_in_code) {
+                warn!(method, "{LIMITS_VARIABLE} replaces the slots that the program has set");
+            }
+
+            // An entry for the method alone would take it out of its group.
+            let text = match self.limit_kind(route) {
+                LimitKind::Slots(group) => self.slots[group].joined_patterns(),
+                LimitKind::Automatic | LimitKind::Off => method.to_owned(),
+            };
+            patterns.insert(method.to_owned(), text);
+        }
+        self.limit_patterns.get_or_init(|| patterns);
+    }
+
     pub(super) fn limit_kind(&self, route: &Route) -> LimitKind {
         // The client determines how long an upload takes.
         let is_upload = route.method.is_some_and(|method| method.descriptor.kind.has_request_stream());
+        let is_off = self.without_automatic_limit.iter().any(|pattern| pattern.matches(&route.name));
+        let default = if is_upload || is_off { LimitKind::Off } else { LimitKind::Automatic };
 
-        match self.limit_in_code(&route.name) {
-            LimitKind::Automatic if is_upload => LimitKind::Off,
-            kind => kind,
-        }
+        let slots = self.slots.iter().position(|group| group.matches(&route.name)).map(LimitKind::Slots);
+        self.find_override(&route.name).or(slots).unwrap_or(default)
     }
 
-    fn limit_in_code(&self, method: &str) -> LimitKind {
-        match self.slots.iter().position(|group| group.matches(method)) {
-            Some(group) => LimitKind::Slots(group),
-            None if self.without_automatic_limit.iter().any(|off| off.matches(method)) => LimitKind::Off,
-            None => LimitKind::Automatic,
-        }
+    /// Returns the override with the most specific pattern, which is the last one in the order of the patterns.
+    fn find_override(&self, method: &str) -> Option<LimitKind> {
+        self.limit_overrides.iter().rfind(|(pattern, _)| pattern.matches(method)).map(|(_, kind)| *kind)
     }
 
     /// Returns the methods of the program. Those of RpcNet never have a limit.

@@ -23,7 +23,7 @@ pub(crate) mod layers;
 mod local;
 mod local_calls;
 mod local_transport;
-mod method_limits;
+pub(crate) mod method_limits;
 pub(crate) mod open_ports;
 pub(crate) mod resumable;
 pub(crate) mod router;

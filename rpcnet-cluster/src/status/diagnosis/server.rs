@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rpcnet::{Identity, metrics::OTHER_METHOD, transport::IdentityPattern};
+use rpcnet::{Identity, metrics::OTHER_METHOD, private::LIMITS_VARIABLE, transport::IdentityPattern};
 
 use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients};
 use crate::status::QueueStatus;
@@ -47,7 +47,8 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
 
     if let Some(server) = &evidence.server {
         if problems.is_empty() {
-            problems.extend(server.queues.iter().filter_map(|(method, queue)| long_queue(method, queue)));
+            let queues = server.queues.iter();
+            problems.extend(queues.filter_map(|(method, queue)| long_queue(method, queue, evidence)));
         }
         problems.extend(access_problems(server, evidence));
         problems.extend(server.is_store_failing.then(|| {
@@ -129,11 +130,24 @@ fn access_problems(server: &ServerStatus, evidence: &Evidence) -> Vec<Problem> {
 }
 
 /// Reports an overload before its first calls have failed, which takes about one timeout.
-fn long_queue(method: &str, queue: &QueueStatus) -> Option<Problem> {
+fn long_queue(method: &str, queue: &QueueStatus, evidence: &Evidence) -> Option<Problem> {
     let limit = queue.limit.filter(|limit| queue.queued >= QUEUED_CALLS_MIN.max(limit.saturating_mul(2)))?;
     let text =
         format!("is full: {} calls to {method} wait, of which it runs at most {limit} at once", queue.queued);
-    Some(Problem::warning("long_queue", text, OVERLOAD_FIX))
+    Some(Problem::warning("long_queue", text, overload_fix(method, limit, evidence)))
+}
+
+fn overload_fix(method: &str, limit: usize, evidence: &Evidence) -> String {
+    // The patterns come from another process, and an operator pastes the line into a shell.
+    let is_plain = |character: char| character.is_alphanumeric() || "_-.:/*+".contains(character);
+
+    match evidence.server.as_ref().and_then(|server| server.limit_patterns.get(method)) {
+        Some(patterns) if patterns.chars().all(is_plain) => format!(
+            "{OVERLOAD_FIX}; to change the limit, set or extend `{LIMITS_VARIABLE}='{patterns}={limit}'` with your number or \
+             `off`, and restart it"
+        ),
+        _ => format!("{OVERLOAD_FIX}; to change the limit, set `slots` in its code"),
+    }
 }
 
 fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Option<Problem> {
@@ -158,7 +172,7 @@ fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Opt
             "is overloaded: it fails {:.0} % of the calls to {method}, of which it runs at most {limit} at once",
             share * 100.0
         );
-        return Some(Problem::error("failing_calls", text, OVERLOAD_FIX));
+        return Some(Problem::error("failing_calls", text, overload_fix(method, limit, evidence)));
     }
 
     let fix = match outcome.as_str() {

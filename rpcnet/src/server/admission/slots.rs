@@ -11,7 +11,7 @@ use crate::server::{
 /// The slots of [`ServerBuilder::slots`](crate::ServerBuilder::slots).
 #[derive(Debug)]
 pub(crate) struct SlotGroup {
-    pub(super) name: Arc<str>,
+    pub(crate) name: Arc<str>,
     pub(super) count: usize,
     /// Each pattern with its text.
     methods: Vec<(MethodPattern, String)>,
@@ -25,6 +25,11 @@ impl SlotGroup {
 
     pub(crate) fn matches(&self, method: &str) -> bool {
         self.methods.iter().any(|(pattern, _)| pattern.matches(method))
+    }
+
+    /// Returns the patterns as in an entry of `RPCNET_METHOD_LIMITS`.
+    pub(crate) fn joined_patterns(&self) -> String {
+        Vec::from_iter(self.methods.iter().map(|(_, text)| text.as_str())).join("+")
     }
 
     /// Adds the slots to a server that has their methods.
