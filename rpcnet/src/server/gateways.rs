@@ -15,6 +15,7 @@ use crate::{
     base::{Code, Executed, Metadata, Reason, Status},
     call::{Context, HttpCaller, KeyRoute, PeerInfo},
     descriptor::Idempotency,
+    idempotency::http_record_owner,
     transport::{BoxFuture, Identity, IdentityPattern},
     wire::CallHead,
 };
@@ -170,11 +171,6 @@ impl TrustedGateways {
                 || self.patterns.iter().any(|pattern| pattern.matches(node))
         })
     }
-}
-
-/// Adds a prefix, so that no gateway reaches the records of an RPC client. Names in certificates contain no space.
-pub(super) fn http_record_owner(client: &Identity) -> Identity {
-    Identity::new(format!("HTTP client {client}"))
 }
 
 /// Returns the error for a lookup that finds no record.

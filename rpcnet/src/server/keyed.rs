@@ -11,7 +11,7 @@ use super::{
     admission::{Admission, RunPermit},
     dispatcher::{RequestDispatcher, remove_deadline},
     execution::Execution,
-    gateways::{hidden_record_error, http_record_owner, runs_at_port_error},
+    gateways::{hidden_record_error, runs_at_port_error},
     handler::{HandlerFuture, ReceivedRequest},
     router::Route,
     scheduling::requeue,
@@ -23,7 +23,7 @@ use crate::{
     descriptor::MethodLayout,
     idempotency::{
         Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Turn,
-        store::StoredResponse,
+        http_record_owner, store::StoredResponse,
     },
     wire::Reservation,
 };

@@ -18,7 +18,7 @@ use crate::{
     idempotency::{
         CacheLimits, ExecutionLease, IdempotencyCache, KeyedCall, KeyedCallAction,
         store::{
-            StoredResponse,
+            ClaimResult, RecordStore as _, RequestOutcome, StoredResponse,
             conformance::{
                 OUTCOME_UNKNOWN, REQUEST_ID_REUSED, begin_call, begin_execution, check_conformance,
                 keyed_call, now, replay, response, retry_from_another_process_is_rejected,
@@ -148,6 +148,23 @@ async fn error_for_a_full_store_names_the_limits_of_the_store() {
         assert!(error.contains(setting) && error.contains("limits of the store"), "{error}");
         limits.caller_percent = 100;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_stays_in_the_share_of_its_first_run() {
+    let folder = temp_dir();
+    let limits = CacheLimits { entries_max: 4, caller_percent: 25, ..CacheLimits::default() };
+    let store = RedbStore::open(folder.path().join("records"), limits).expect("a new file");
+    let cache = cache_over(&store);
+
+    let mut claim = cache.store_claim(now(), &KeyedCall { rerun_on_unknown: true, ..keyed_call(1, b"") });
+    store.claim(&claim).await.expect("the first run");
+
+    claim.caller = cache.secret().caller_id(Some(&crate::Identity::new("shop")));
+    let Ok(ClaimResult::Run { fence, .. }) = store.claim(&claim).await else { panic!("expected a rerun") };
+    store.finish(claim.record, fence, &RequestOutcome::NotExecuted).await.expect("the record is removed");
+
+    assert!(matches!(begin_call(&cache, &keyed_call(2, b"")).await, KeyedCallAction::Run(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -227,7 +227,8 @@ impl<'t> RecordTransaction<'t> {
             // The record keeps the fingerprint of the first call, by which `92f950c` recognizes its retries.
             let fingerprint =
                 if has_former_fingerprint(&row, claim) { self.insert_value(claim)? } else { row.fingerprint };
-            return self.insert_running(claim, fingerprint, true);
+            // It also stays in the share that counts it, which can be another one if an earlier release has written it.
+            return self.insert_running(claim, row.caller, fingerprint, true);
         }
         for &record in &claim.former_records {
             if let Some(row) = self.row(record.to_bits())? {
@@ -247,13 +248,14 @@ impl<'t> RecordTransaction<'t> {
         if may_have_run && !claim.rerun_on_unknown {
             return Ok(ClaimResult::MaybeForgotten);
         }
-        if let Some(full) = self.make_room(caller_key(claim.caller.to_bits()))? {
+        let caller = caller_key(claim.caller.to_bits());
+        if let Some(full) = self.make_room(caller)? {
             return Ok(full);
         }
         self.header.entries += 1;
-        self.update_caller_usage(caller_key(claim.caller.to_bits()), 1, 0)?;
+        self.update_caller_usage(caller, 1, 0)?;
         let fingerprint = self.insert_value(claim)?;
-        self.insert_running(claim, fingerprint, may_have_run)
+        self.insert_running(claim, caller, fingerprint, may_have_run)
     }
 
     /// Records how a request ended. Returns `false` if the record is missing or belongs to another execution.
@@ -357,12 +359,12 @@ impl<'t> RecordTransaction<'t> {
     fn insert_running(
         &mut self,
         claim: &Claim,
+        caller: u64,
         fingerprint: u128,
         is_rerun: bool,
     ) -> Result<ClaimResult, RedbError> {
         self.header.last_fence += 1;
         let (record, fence) = (claim.record.to_bits(), self.header.last_fence);
-        let caller = caller_key(claim.caller.to_bits());
         let row =
             RecordRow { state: STATE_RUNNING, fingerprint, caller, fence, ended_at: 0, response: Vec::new() };
         self.records.insert(record, row.into_stored())?;
