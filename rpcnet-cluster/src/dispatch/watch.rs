@@ -80,6 +80,11 @@ impl ConnectionWatch {
         (connection.awaits_pong(number) && !connection.has_received_since(sent_at)).then_some(sent_at)
     }
 
+    /// Returns a watch of the further connection that the attempt uses if other callers have filled this one.
+    pub(super) fn of_reserve(&self) -> Option<Self> {
+        Some(Self { connection: WatchedConnection::Open(self.connection()?.reserve()?), ping: None })
+    }
+
     /// Keeps the connection to a draining worker open for the confirmation. Call it before the attempt is cancelled.
     pub(super) fn prepare_cancellation(&self) {
         if let Some(connection) = self.connection() {

@@ -40,8 +40,10 @@ impl ResilientCall<'_> {
     /// Records an attempt that has lost its race, if the call must wait for its cancellation. Its future must still exist.
     pub(super) fn handle_cancelled(&mut self, watch: ConnectionWatch) {
         if self.request.idempotency != Idempotency::Read {
-            watch.prepare_cancellation();
-            self.cancelled_writes.push(watch);
+            for watch in watch.of_reserve().into_iter().chain([watch]) {
+                watch.prepare_cancellation();
+                self.cancelled_writes.push(watch);
+            }
         }
     }
 

@@ -13,6 +13,7 @@ pub(crate) mod otel;
 mod payload;
 mod queue_terms;
 mod replayed;
+pub mod reserve;
 mod response_kind;
 mod resume_mark;
 mod status;

@@ -29,6 +29,11 @@ impl ConnectionProbe {
         self.hold.get_or_init(|| Arc::clone(&self.connection.holds));
     }
 
+    /// Returns the connection that has taken calls for which this one had no room.
+    pub fn reserve(&self) -> Option<Self> {
+        self.connection.reserve.lock().upgrade().map(Self::new)
+    }
+
     /// Returns the id of the server process, also after the connection was closed.
     pub fn process_id(&self) -> Uuid {
         self.connection.server_ids().process

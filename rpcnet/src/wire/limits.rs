@@ -41,6 +41,9 @@ pub struct Limits {
     /// their end after a cancellation. At the limit, further calls wait in the client until their deadline, and the server
     /// rejects calls while cancelled ones still run. A closed connection with running
     /// handlers also still counts towards the server's [`connections_max`](crate::ServerBuilder::connections_max).
+    ///
+    /// A [channel](crate::Channel) with several callers can use a quarter more on a further connection, unless the limit is below
+    /// its default.
     pub calls_max: u32,
     /// The maximum number of concurrent calls with streams that a server accepts on one connection. At most
     /// `calls_max`.
@@ -65,6 +68,9 @@ pub struct Limits {
     /// A call counts with its encoded arguments and metadata plus 1 KiB, from its first frame until its handler and its response
     /// stream have ended. It is large if this is more than 4 KiB. The same amount is available for items that exceed the window
     /// of their stream. [`request_bytes_max`](crate::ServerBuilder::request_bytes_max) limits all connections together.
+    ///
+    /// A [channel](crate::Channel) with several callers can use a quarter more on a further connection, unless this limit or
+    /// `calls_max` is below its default.
     pub buffered_bytes_max: usize,
     /// The size of unsent responses above which a server reads and starts calls of the connection only while the client reads,
     /// in bytes. Above it, a client that reads nothing for `keepalive_interval` plus `keepalive_timeout` is disconnected.

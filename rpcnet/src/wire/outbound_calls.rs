@@ -14,6 +14,7 @@ use super::{
     outbox::OutboxPosition,
     output::{CloseReason, ConnectionOutput},
     partial_message::PartialMessage,
+    shares::{Origin, Share, Shares},
     stream_id::StreamId,
 };
 use crate::base::{Executed, Reason, ResponseKind, Status, text::Printable};
@@ -39,6 +40,8 @@ pub(super) struct OutboundCalls {
     stream_count: u32,
     /// The total of [`OpenCall::large_size`].
     large_calls_bytes: usize,
+    /// Counted only after a call has had to wait, so that other connections do not pay for it.
+    shares: Option<Shares>,
     /// The earliest deadline of all open calls, or an earlier one of a call that has ended.
     ///
     /// Most calls end long before their deadline. Instead of a timer per call, all open calls are scanned when this
@@ -52,12 +55,13 @@ pub(super) struct OutboundCalls {
 enum OutboundSlot {
     Free,
     Open(OpenCall),
-    Done { id: StreamId, streams: Option<Box<CallStreams>> },
+    Done { id: StreamId, origin: Origin, streams: Option<Box<CallStreams>> },
 }
 
 #[derive(Debug)]
 struct OpenCall {
     id: StreamId,
+    origin: Origin,
     deadline: Option<Instant>,
     queued_at: OutboxPosition,
     /// The bytes with which the call counts towards the server's `buffered_bytes_max`.
@@ -115,12 +119,21 @@ impl OutboundCalls {
     /// Frees the table if all calls are closed.
     pub(super) fn release_buffers(&mut self) {
         if self.free_slots.len() == self.slots.len() {
-            (self.slots, self.free_slots) = Default::default();
+            (self.slots, self.free_slots, self.shares) = Default::default();
         }
     }
 
     pub(super) fn large_calls_bytes(&self) -> usize {
         self.large_calls_bytes
+    }
+
+    /// Returns the number of calls that are not closed.
+    pub(super) fn used_slots(&self) -> usize {
+        self.slots.len() - self.free_slots.len()
+    }
+
+    pub(super) fn share_of(&mut self, origin: Origin) -> Share {
+        self.shares.get_or_insert_with(|| count_shares(&self.slots)).get(origin)
     }
 
     pub(super) fn owns(&self, id: StreamId) -> bool {
@@ -159,6 +172,7 @@ impl OutboundCalls {
     pub(super) fn open(
         &mut self,
         id: StreamId,
+        origin: Origin,
         deadline: Option<Instant>,
         queued_at: OutboxPosition,
         large_size: usize,
@@ -167,6 +181,7 @@ impl OutboundCalls {
         self.stream_count += u32::from(streams.is_some());
         let call = OutboundSlot::Open(OpenCall {
             id,
+            origin,
             deadline,
             queued_at,
             large_size,
@@ -183,18 +198,24 @@ impl OutboundCalls {
         self.last_sequence = id.sequence();
         self.open_count += 1;
         self.large_calls_bytes += large_size;
+        if let Some(shares) = &mut self.shares {
+            shares.add_call(origin, large_size);
+        }
         self.earliest_deadline = self.earliest_deadline.into_iter().chain(deadline).min();
     }
 
     /// Frees the slot of a call. Returns true if the call was still open and has to be cancelled at the peer.
     pub(super) fn close(&mut self, id: StreamId) -> bool {
-        let was_open = match self.slots.get(id.slot()) {
-            Some(OutboundSlot::Open(call)) if call.id == id => true,
-            Some(OutboundSlot::Done { id: done, .. }) if *done == id => false,
+        let (was_open, origin) = match self.slots.get(id.slot()) {
+            Some(OutboundSlot::Open(call)) if call.id == id => (true, call.origin),
+            Some(OutboundSlot::Done { id: done, origin, .. }) if *done == id => (false, *origin),
             _ => return false,
         };
         if was_open {
             self.mark_done(id);
+        }
+        if let Some(shares) = &mut self.shares {
+            shares.release(origin, Share { calls: 1, bytes: 0 });
         }
         self.slots[id.slot()] = OutboundSlot::Free;
         self.free_slots.push(id.slot() as u32);
@@ -205,7 +226,7 @@ impl OutboundCalls {
     pub(super) fn streams_mut(&mut self, id: StreamId) -> Option<&mut CallStreams> {
         match self.slots.get_mut(id.slot())? {
             OutboundSlot::Open(call) if call.id == id => call.streams.as_deref_mut(),
-            OutboundSlot::Done { id: done, streams } if *done == id => streams.as_deref_mut(),
+            OutboundSlot::Done { id: done, streams, .. } if *done == id => streams.as_deref_mut(),
             _ => None,
         }
     }
@@ -339,11 +360,26 @@ impl OutboundCalls {
                 streams.sending.close();
                 self.closed_streams.push(id);
             }
-            self.slots[id.slot()] = OutboundSlot::Done { id, streams };
+            self.slots[id.slot()] = OutboundSlot::Done { id, origin: call.origin, streams };
             self.open_count -= 1;
             self.large_calls_bytes -= call.large_size;
+            if let Some(shares) = &mut self.shares {
+                shares.release(call.origin, Share { calls: 0, bytes: call.large_size });
+            }
         }
     }
+}
+
+fn count_shares(slots: &[OutboundSlot]) -> Shares {
+    let mut shares = Shares::default();
+    for slot in slots {
+        match slot {
+            OutboundSlot::Free => {}
+            OutboundSlot::Open(call) => shares.add_call(call.origin, call.large_size),
+            OutboundSlot::Done { origin, .. } => shares.add_call(*origin, 0),
+        }
+    }
+    shares
 }
 
 /// The reason why no further call can be opened.

@@ -12,6 +12,7 @@ use super::{
     super::connect::{ConnectError, Connector},
     Channel, Inner,
     reconnecting::ReconnectingConnection,
+    reserve::Reserve,
     stream_connections::StreamConnections,
 };
 use crate::{
@@ -146,6 +147,7 @@ impl ChannelBuilder {
             address,
             connections,
             stream_connections: StreamConnections::new(ReconnectingConnection::new(self.connector.clone())),
+            reserve: Reserve::new(ReconnectingConnection::new(self.connector.clone())),
             keyed_connection: ReconnectingConnection::new(Connector {
                 is_keyed_only: true,
                 ..self.connector

@@ -8,12 +8,14 @@ use tracing::trace;
 
 use super::{
     super::{
+        capacity::CapacityWaiter,
         connection::{ClientConnection, RejectedCall, RejectionCause},
         in_flight::InFlightCall,
         invoker::CallInvoker,
     },
     Channel, other_runtime,
     reconnecting::ReconnectingConnection,
+    reserve::DisplacedCall,
     silence,
 };
 use crate::{
@@ -241,8 +243,7 @@ impl ChannelCall<'_> {
                 return Ok(call);
             }
 
-            let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.arguments_len());
-            let waiter = current.capacity().register(self.request.streaming, is_large, self.request.flow().0);
+            let waiter = self.register_at(&current);
             let mut freed = std::pin::pin!(waiter.freed());
             freed.as_mut().enable();
             let now = Instant::now();
@@ -262,11 +263,63 @@ impl ChannelCall<'_> {
 
             // The end of a stream on a further connection does not wake this call.
             let wake_at = if needs_room { give_up_at.min(now + ROOM_CHECK_INTERVAL) } else { give_up_at };
-            if tokio::time::timeout_at(wake_at, freed).await.is_err() && wake_at == give_up_at {
+            let mut waits_since = now;
+            let woken = tokio::select! {
+                biased;
+                woken = tokio::time::timeout_at(wake_at, freed) => woken,
+                Some(call) = self.start_in_reserve(&current, &mut waits_since) => return Ok(call),
+            };
+            if woken.is_err() && wake_at == give_up_at {
                 let waited = started_at.elapsed();
                 return Err(status.with_context(format_args!("no capacity within {waited:?}")));
             }
-            self.request.options.add_wait(now.elapsed());
+            self.request.options.add_wait(waits_since.elapsed());
+        }
+    }
+
+    fn register_at<'c>(&self, connection: &'c ClientConnection) -> CapacityWaiter<'c> {
+        let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.arguments_len());
+        connection.capacity().register(self.request.streaming, is_large, self.request.flow().0)
+    }
+
+    /// Waits until the reserve takes the call. Returns `None` if the call can only wait for `full`.
+    async fn start_in_reserve(
+        &mut self,
+        full: &ClientConnection,
+        waits_since: &mut Instant,
+    ) -> Option<InFlightCall> {
+        let reserve = &self.channel.inner.reserve;
+        loop {
+            let displaced = DisplacedCall::find(self.request, full)?;
+            let connection = reserve.connection.connect_unless_backing_off().await.ok()?;
+
+            // Behind a load balancer, the connection can lead to a server without the record of this call.
+            if self.request.request_id.is_some()
+                && connection.server_ids().records != full.server_ids().records
+            {
+                return None;
+            }
+            *full.reserve.lock() = Arc::downgrade(&connection);
+
+            let waiter = self.register_at(&connection);
+            let mut freed = std::pin::pin!(waiter.freed());
+            freed.as_mut().enable();
+
+            let now = Instant::now();
+            self.request.options.add_wait(now - *waits_since);
+            *waits_since = now;
+
+            let start = std::future::poll_fn(|cx| {
+                let _starting = reserve.starting.lock();
+                Poll::Ready(displaced.fits(&connection).then(|| self.try_start(now, connection.clone(), cx)))
+            });
+            if let Some(Ok(call)) = start.await {
+                connection.capacity().notify_one();
+                return Some(call);
+            }
+
+            // A call of a caller that holds more can use up the event that this one needs.
+            let _ = tokio::time::timeout(ROOM_CHECK_INTERVAL, freed).await;
         }
     }
 

@@ -17,6 +17,7 @@ use crate::{
         memory::{SMALL_CALL_BYTES_MAX, call_size},
         outbound_calls::OpenError,
         output::CloseReason,
+        shares::LimitUse,
         stream_id::StreamId,
     },
 };
@@ -53,7 +54,7 @@ impl Connection {
             .then(|| Box::new(CallStreams::for_outbound_call(head.items_follow.then_some(window))));
         let deadline = head.timeout.map(|timeout| saturating_add(now, timeout));
         let queued_at = self.outbox.send_call(id, head, payload);
-        self.outbound_calls.open(id, deadline, queued_at, large_size, call_streams);
+        self.outbound_calls.open(id, head.queue.origin, deadline, queued_at, large_size, call_streams);
         Ok(id)
     }
 
@@ -62,6 +63,33 @@ impl Connection {
     pub(crate) fn needs_room_for_streams(&self) -> bool {
         let ConnectionState::Open(peer) = &self.state else { return false };
         (Limits::default().streams_max..=self.outbound_calls.stream_count()).contains(&peer.hello.streams_max)
+    }
+
+    /// Returns the use of `calls_max` and of `buffered_bytes_max` for a new call, or `None` if the connection is not open.
+    pub(crate) fn limit_uses(&mut self, head: &CallHead, payload_len: usize) -> Option<[LimitUse; 2]> {
+        let ConnectionState::Open(peer) = &self.state else { return None };
+        let defaults = Limits::default();
+        let share = self.outbound_calls.share_of(head.queue.origin);
+
+        let calls = LimitUse {
+            max: peer.hello.calls_max as usize,
+            // A further connection would also have room for further streams.
+            is_lowered: peer.hello.calls_max < defaults.calls_max
+                || head.streaming && peer.hello.streams_max < defaults.streams_max,
+            total: self.outbound_calls.used_slots(),
+            held: share.calls,
+            needed: 1,
+        };
+
+        let size = call_size(head.encoded_len(), payload_len);
+        let bytes = LimitUse {
+            max: self.peer_buffered_bytes_max(),
+            is_lowered: self.peer_buffered_bytes_max() < defaults.buffered_bytes_max,
+            total: self.outbound_calls.large_calls_bytes(),
+            held: share.bytes,
+            needed: if size > SMALL_CALL_BYTES_MAX { size } else { 0 },
+        };
+        Some([calls, bytes])
     }
 
     /// Frees the slot of a call. Sends CANCEL if its response or response stream is incomplete.
@@ -203,14 +231,18 @@ impl Connection {
         Status::new(Reason::TooManyCalls, Executed::No, message)
     }
 
+    fn peer_buffered_bytes_max(&self) -> usize {
+        self.peer_server_info().map_or(u32::MAX, |server| server.buffered_bytes_max) as usize
+    }
+
     /// Rejects a call if the server could not hold it together with the open calls. Returns the bytes with which it counts.
     fn check_peer_can_buffer(&self, size: usize) -> Result<usize, Status> {
         if size <= SMALL_CALL_BYTES_MAX {
             return Ok(0);
         }
-        let max = self.peer_server_info().map_or(u32::MAX, |server| server.buffered_bytes_max);
+        let max = self.peer_buffered_bytes_max();
         let open = self.outbound_calls.large_calls_bytes();
-        if open == 0 || open + size <= max as usize {
+        if open == 0 || open + size <= max {
             return Ok(size);
         }
         let message = format!(
