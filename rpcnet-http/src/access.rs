@@ -55,7 +55,15 @@ pub(crate) struct Caller {
     pub(crate) is_unverified: bool,
 }
 
+/// The name under which a client shares limits and queues with other clients: its identity, or without one its IP address.
+pub(crate) type Origin = (Option<Identity>, Option<IpAddr>);
+
 impl Caller {
+    pub(crate) fn origin(&self) -> Origin {
+        let address = self.peer.socket_addr().filter(|_| self.identity.is_none());
+        (self.identity.clone(), address.map(|address| address.ip()))
+    }
+
     /// Checks that the client may read the metrics, the page and the reports of nodes.
     pub(crate) fn check_insight(&self, needed: Insight) -> Result<(), Status> {
         if self.insight >= needed {

@@ -208,8 +208,21 @@ impl HttpServerBuilder {
 
     /// Sets the maximum size of the bodies of all running requests together. Further requests wait for
     /// [`queue_timeout`](Self::queue_timeout). Default: 128 MiB. It is at least [`body_bytes_max`](Self::body_bytes_max).
+    ///
+    /// A limit that you set has no reserve, unless you also set [`bodies_reserve_bytes`](Self::bodies_reserve_bytes).
     pub fn all_bodies_bytes_max(mut self, bytes: usize) -> Self {
         self.limits.all_bodies_bytes_max = bytes;
+        self.limits.bodies_reserve_bytes.get_or_insert(0);
+        self
+    }
+
+    /// Sets the memory beyond [`all_bodies_bytes_max`](Self::all_bodies_bytes_max) for clients that find that limit full. Default:
+    /// 32 MiB, or 0 if that limit is set.
+    ///
+    /// A client gets room in the reserve only if at least as much stays free as its bodies already take. One client with many
+    /// uploads therefore does not delay the other clients. Clients are told apart by their identity, or else by their IP address.
+    pub fn bodies_reserve_bytes(mut self, bytes: usize) -> Self {
+        self.limits.bodies_reserve_bytes = Some(bytes);
         self
     }
 

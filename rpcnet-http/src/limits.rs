@@ -10,6 +10,9 @@ const OPEN_FILES_ASSUMED: usize = 1024;
 /// The highest default of [`HttpLimits::connections_max`]. So many connections can fill 128 MiB with unfinished headers.
 const CONNECTIONS_DEFAULT_MAX: usize = 2048;
 
+/// The time without a rejection after which an overload has ended. Rejected clients are asked to wait as long.
+pub(crate) const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
+
 /// The settings that [`HttpServerBuilder`](crate::HttpServerBuilder) describes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HttpLimits {
@@ -17,6 +20,8 @@ pub(crate) struct HttpLimits {
     pub(crate) http2_streams_max: u32,
     pub(crate) body_bytes_max: usize,
     pub(crate) all_bodies_bytes_max: usize,
+    /// `None` for the usual part of `all_bodies_bytes_max`.
+    pub(crate) bodies_reserve_bytes: Option<usize>,
     pub(crate) queue_timeout: Duration,
     pub(crate) read_timeout: Duration,
     pub(crate) write_timeout: Duration,
@@ -33,6 +38,7 @@ impl Default for HttpLimits {
             // As in gRPC.
             body_bytes_max: 4 << 20,
             all_bodies_bytes_max: 128 << 20,
+            bodies_reserve_bytes: None,
             queue_timeout: Duration::from_secs(5),
             // Enough for the largest body at about 1 Mbit/s.
             read_timeout: Duration::from_secs(30),

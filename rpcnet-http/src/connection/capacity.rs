@@ -10,16 +10,13 @@ use parking_lot::Mutex;
 use rpcnet::{Executed, Reason, Status};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Duration, Instant, timeout_at},
+    time::{Instant, timeout_at},
 };
 
-use crate::limits::HttpLimits;
+use crate::limits::{HttpLimits, OVERLOAD_PAUSE};
 
 /// The multiple of `queue_timeout` for which a port can be full. With the defaults, it is less than three liveness probes take.
 const FULL_TIMEOUTS_MAX: u32 = 4;
-
-/// The time without a rejection after which an overload has ended. Rejected clients are asked to wait as long.
-const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state that all connections of a port share.
 #[derive(Debug)]

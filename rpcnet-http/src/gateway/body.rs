@@ -1,6 +1,6 @@
 //! Reads and decompresses the body of a request, within the limits of memory and time.
 
-use std::{io::Write, time::Duration};
+use std::io::Write;
 
 use axum::{
     body::{Body, HttpBody},
@@ -8,17 +8,22 @@ use axum::{
 };
 use flate2::write::MultiGzDecoder;
 use futures_util::StreamExt;
-use rpcnet::{Executed, Reason, Status};
+use rpcnet::{Executed, Reason, Status, private::reserve};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
 };
 
-use super::headers::{self, invalid_request, unsupported};
-use crate::{dialect::Dialect, failure::Failure, limits::HttpLimits};
-
-/// The delay after which a request that found no memory should be retried.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+use super::{
+    headers::{self, invalid_request, unsupported},
+    reserve::{Holding, Reserve},
+};
+use crate::{
+    access::Origin,
+    dialect::Dialect,
+    failure::Failure,
+    limits::{HttpLimits, OVERLOAD_PAUSE},
+};
 
 /// The capacity that a body can get before its memory is reserved.
 const UNRESERVED_BYTES_MAX: usize = 4 << 10;
@@ -32,24 +37,30 @@ pub(super) struct Bodies {
     /// Room for one body of the maximum size. A body takes all its remaining bytes from here at once. Otherwise many bodies could each
     /// hold a part of `shared`, and wait for each other.
     spare: Semaphore,
+    /// As from `spare`, a body takes all its remaining bytes from here at once.
+    reserve: Reserve,
 }
 
 /// The memory of one body.
-#[derive(Default)]
 pub(super) struct Reservation<'b> {
     shared: Option<SemaphorePermit<'b>>,
     spare: Option<SemaphorePermit<'b>>,
+    holding: Holding<'b>,
 }
 
 impl Reservation<'_> {
     fn bytes(&self) -> usize {
-        self.shared.iter().chain(&self.spare).map(SemaphorePermit::num_permits).sum()
+        let permits: usize = self.shared.iter().chain(&self.spare).map(SemaphorePermit::num_permits).sum();
+        permits + self.holding.reserved()
     }
 
     /// Releases the bytes that a complete body has not needed.
     fn shrink_to(&mut self, bytes: usize) {
         let unused = self.bytes().saturating_sub(bytes);
         drop(self.spare.as_mut().and_then(|spare| spare.split(unused)));
+        if unused > 0 {
+            self.holding.resize(bytes);
+        }
     }
 }
 
@@ -58,12 +69,20 @@ impl Bodies {
         limits.all_bodies_bytes_max =
             limits.all_bodies_bytes_max.clamp(limits.body_bytes_max, Semaphore::MAX_PERMITS);
         let shared = Semaphore::new(limits.all_bodies_bytes_max - limits.body_bytes_max);
-        Self { limits, shared, spare: Semaphore::new(limits.body_bytes_max) }
+
+        let reserve_bytes = limits.bodies_reserve_bytes.unwrap_or(reserve::size(limits.all_bodies_bytes_max));
+        Self {
+            limits,
+            shared,
+            spare: Semaphore::new(limits.body_bytes_max),
+            reserve: Reserve::new(reserve_bytes),
+        }
     }
 
     /// Returns the JSON of the body behind the prefix of `dialect`, and its memory. An empty body stands for no arguments.
     pub(super) async fn read_arguments(
         &self,
+        origin: Origin,
         dialect: Dialect,
         headers: &HeaderMap,
         body: Body,
@@ -78,7 +97,8 @@ impl Bodies {
         let mut message = Vec::with_capacity(prefix.len() + declared_bytes.min(UNRESERVED_BYTES_MAX));
         message.extend_from_slice(prefix);
 
-        let mut reservation = Reservation::default();
+        let mut reservation =
+            Reservation { shared: None, spare: None, holding: self.reserve.holding(origin) };
         let start = message.len();
 
         let read = async {
@@ -170,23 +190,26 @@ impl Bodies {
         let acquire = async {
             tokio::select! {
                 biased;
-                Ok(permit) = self.shared.acquire_many(missing) => (permit, &mut reservation.shared),
-                Ok(permit) = self.spare.acquire_many(remaining) => (permit, &mut reservation.spare),
+                Ok(permit) = self.shared.acquire_many(missing) => add_permit(&mut reservation.shared, permit),
+                Ok(permit) = self.spare.acquire_many(remaining) => add_permit(&mut reservation.spare, permit),
+                () = reservation.holding.take(reserved, remaining as usize) => {}
             }
         };
 
-        let Ok((permit, held)) = timeout(self.limits.queue_timeout, acquire).await else {
+        if timeout(self.limits.queue_timeout, acquire).await.is_err() {
             let HttpLimits { all_bodies_bytes_max, queue_timeout, .. } = self.limits;
             let message = format!(
                 "request rejected: the bodies of the running HTTP requests left no room within their {all_bodies_bytes_max} bytes \
                  for {queue_timeout:?} (limits: `HttpServerBuilder::all_bodies_bytes_max`, `queue_timeout`); retry later"
             );
-            return Err(Status::new(Reason::Overloaded, Executed::No, message).with_retry_after(RETRY_AFTER));
-        };
+            return Err(
+                Status::new(Reason::Overloaded, Executed::No, message).with_retry_after(OVERLOAD_PAUSE)
+            );
+        }
 
-        match held {
-            Some(held) => held.merge(permit),
-            None => *held = Some(permit),
+        // Small bodies save the lock. It takes tens of thousands of them to fill the limit.
+        if reservation.bytes() > UNRESERVED_BYTES_MAX {
+            reservation.holding.resize(reservation.bytes());
         }
         Ok(())
     }
@@ -210,6 +233,13 @@ impl Bodies {
         );
         Failure::from(Status::new(Reason::DeadlineExceeded, Executed::No, message))
             .with_http_status(StatusCode::REQUEST_TIMEOUT)
+    }
+}
+
+fn add_permit<'b>(held: &mut Option<SemaphorePermit<'b>>, permit: SemaphorePermit<'b>) {
+    match held {
+        Some(held) => held.merge(permit),
+        None => *held = Some(permit),
     }
 }
 

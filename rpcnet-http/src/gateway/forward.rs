@@ -29,9 +29,7 @@ pub(super) async fn invoke(
     caller_timeout: Option<Duration>,
 ) -> Result<Response, Status> {
     let metadata = forwarded_metadata(&request.options, caller, client)?;
-    let identity = caller.identity.as_ref().map(rpcnet::Identity::as_str);
-    let address = caller.peer.socket_addr().filter(|_| identity.is_none()).map(|address| address.ip());
-    request.options = request.options.metadata(metadata).origin((identity, address));
+    request.options = request.options.metadata(metadata).origin(caller.origin());
     if label == OTHER_METHOD {
         request.options = request.options.unverified_name();
     }

@@ -7,6 +7,7 @@ mod headers;
 mod keyed;
 mod keys;
 mod local;
+mod reserve;
 
 use std::{sync::Arc, time::Duration};
 
@@ -116,7 +117,7 @@ impl Gateway {
         }
         self.check_rules(&caller, name).await?;
 
-        let (payload, _permit) = self.bodies.read_arguments(dialect, headers, body).await?;
+        let (payload, _permit) = self.bodies.read_arguments(caller.origin(), dialect, headers, body).await?;
         let is_resumed = options.get_resume_mark().is_some();
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
