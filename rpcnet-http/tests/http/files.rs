@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::prelude::*;
+use rpcnet::{ServerBuilder, prelude::*};
 use rpcnet_http::{HttpExt, HttpServer, HttpServerBuilder};
 use tokio::sync::Semaphore;
 
@@ -37,6 +37,11 @@ pub(crate) struct Gate {
 impl Gate {
     pub(crate) async fn wait_for_calls(&self, count: u32) {
         self.arrived.acquire_many(count).await.unwrap().forget();
+    }
+
+    /// Returns the number of calls that have arrived since the last check.
+    pub(crate) fn take_arrivals(&self) -> usize {
+        self.arrived.forget_permits(usize::MAX)
     }
 
     pub(crate) fn open(&self) {
@@ -81,11 +86,15 @@ pub(crate) async fn start(http: HttpServerBuilder) -> (HttpServer, Arc<Gate>) {
     (http, gate)
 }
 
-pub(crate) async fn serve(http: &HttpServer) -> Arc<Gate> {
+pub(crate) fn add_service(server: ServerBuilder) -> (ServerBuilder, Arc<Gate>) {
     let gate = Arc::new(Gate { arrived: Semaphore::new(0), open: Semaphore::new(0) });
     let service = FilesServer::new(FilesService(Arc::clone(&gate)));
+    (server.service(service), gate)
+}
 
-    let server = Server::builder().service(service).http(http).bind(ANY_PORT).await.unwrap();
+pub(crate) async fn serve(http: &HttpServer) -> Arc<Gate> {
+    let (server, gate) = add_service(Server::builder());
+    let server = server.http(http).bind(ANY_PORT).await.unwrap();
     let handle = server.handle();
     tokio::spawn(server.serve());
 

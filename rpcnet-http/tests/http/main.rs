@@ -28,6 +28,7 @@ mod plain;
 mod readiness;
 mod rejections;
 mod retries;
+mod shares;
 mod streams;
 mod test_server;
 mod timeouts;

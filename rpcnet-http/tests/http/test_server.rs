@@ -94,6 +94,11 @@ impl Shop for ShopService {
     }
 }
 
+pub(crate) fn add_shop(server: ServerBuilder) -> ServerBuilder {
+    let service = ShopService { receipts: AtomicU64::new(1), barrier: Arc::new(Barrier::new(2)) };
+    server.service(ShopServer::new(service))
+}
+
 /// A worker whose server and node share an HTTP server.
 pub(crate) struct TestServer {
     pub(crate) http: HttpServer,
