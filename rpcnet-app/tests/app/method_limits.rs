@@ -234,6 +234,25 @@ async fn the_diagnosis_shows_a_line_that_keeps_shared_slots_together() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_line_of_the_diagnosis_leaves_out_patterns_that_another_entry_overrides() {
+    let two_services: Code = |app| app.slots("database", 2, ["Reports/*", "Inventory/count"]);
+    let cases = [
+        ("Reports/daily+Reports/monthly=2,Reports/monthly=off", DEFAULTS, "Reports/daily=2"),
+        ("Reports/*=2,Reports/monthly=off,*=9", DEFAULTS, "Reports/*=2"),
+        ("Reports/monthly=30", TWO_SLOTS, "Reports/daily=2"),
+        ("Inventory/*=off", two_services, "Reports/*=2"),
+    ];
+
+    for (value, code, entry) in cases {
+        let worker = TestWorker::start(value, code).await;
+        worker.burst().await;
+        assert_contains(first_fix(ServerStatus::of(&worker.server)), &[&format!("='{entry}'`")]);
+
+        assert_eq!(TestWorker::start(&format!("{value},{entry}"), code).await.limits(), worker.limits());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_status_has_the_pattern_of_a_method_with_an_automatic_limit() {
     let worker = TestWorker::start("", DEFAULTS).await;
     assert!(worker.is_limited_in_overload().await);

@@ -79,12 +79,19 @@ impl Router {
 
             // An entry for the method alone would take it out of its group.
             let text = match self.limit_kind(route) {
-                LimitKind::Slots(group) => self.slots[group].joined_patterns(),
+                LimitKind::Slots(group) => self.remaining_patterns(group),
                 LimitKind::Automatic | LimitKind::Off => method.to_owned(),
             };
             patterns.insert(method.to_owned(), text);
         }
         self.limit_patterns.get_or_init(|| patterns);
+    }
+
+    /// Returns the patterns of a group, without those that another entry overrides. Repeating them would undo that entry.
+    fn remaining_patterns(&self, group: usize) -> String {
+        let remains =
+            |text: &&str| self.find_override(text).is_none_or(|kind| kind == LimitKind::Slots(group));
+        Vec::from_iter(self.slots[group].joined_patterns().split('+').filter(remains)).join("+")
     }
 
     pub(super) fn limit_kind(&self, route: &Route) -> LimitKind {
