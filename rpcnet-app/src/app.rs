@@ -131,7 +131,7 @@ impl App {
     }
 
     /// Turns the automatic limit off for `methods`, so that their calls start at once, also during an overload. Their
-    /// [`slots`](Self::slots) still apply.
+    /// [`slots`](Self::slots) still apply, and so does the rejection of a method with many handlers that continue without a client.
     ///
     /// `methods` are names, `Service/*`, or `*` for all methods. [`run`](Self::run) returns an error if a pattern matches no method.
     pub fn without_automatic_limit<'a>(mut self, methods: impl IntoIterator<Item = &'a str>) -> Self {

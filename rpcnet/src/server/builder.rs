@@ -549,8 +549,8 @@ impl ServerBuilder {
     /// Turns the automatic limit off for `methods`, so that their calls start at once, also during an overload. `methods` are names,
     /// `Service/*`, or `*` for all methods.
     ///
-    /// [`slots`](Self::slots) and [`concurrent_calls_max`](Self::concurrent_calls_max) still apply. [`bind`](Self::bind) fails if a
-    /// pattern other than `*` matches no method.
+    /// [`slots`](Self::slots) and [`concurrent_calls_max`](Self::concurrent_calls_max) still apply, and so does the rejection of a
+    /// method with many handlers that continue without a client. [`bind`](Self::bind) fails if a pattern other than `*` matches no method.
     ///
     /// ```
     /// let server = rpcnet::Server::builder()
