@@ -6,7 +6,7 @@ use rpcnet::{Server, ServerHandle, prelude::*};
 use rpcnet_app::{App, AppBuilder, testkit::*};
 use rpcnet_cluster::{
     ResilientClient,
-    status::{Evidence, ServerStatus, diagnose},
+    status::{CallCounts, Evidence, ServerStatus, diagnose},
 };
 use tokio::{
     sync::{Semaphore, oneshot},
@@ -34,6 +34,17 @@ impl Reports for Database {
     }
 
     async fn monthly(&self) -> rpcnet::Result<()> {
+        self.daily().await
+    }
+}
+
+#[rpc_trait]
+trait Ledger {
+    async fn sum(&self) -> rpcnet::Result<()>;
+}
+
+impl Ledger for Database {
+    async fn sum(&self) -> rpcnet::Result<()> {
         self.daily().await
     }
 }
@@ -257,6 +268,31 @@ async fn the_status_has_the_pattern_of_a_method_with_an_automatic_limit() {
     let worker = TestWorker::start("", DEFAULTS).await;
     assert!(worker.is_limited_in_overload().await);
     assert_eq!(ServerStatus::of(&worker.server).limit_patterns["Reports/daily"], "Reports/daily");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_diagnosis_of_a_client_names_the_variable_for_a_method_that_times_out() {
+    discard_other_logs();
+    rpcnet::metrics::enable();
+
+    let cluster = TestCluster::new(1);
+    let wire = |settings: AppBuilder| async move {
+        rpcnet::Result::<_>::Ok(
+            settings.bind().await?.service(LedgerServer::new(Database(Semaphore::new(0)))),
+        )
+    };
+    let app = cluster.app("a").start(wire).await.unwrap();
+
+    let sum = |client: LedgerClient<_>| async move { client.sum().await.unwrap_err() };
+    tokio::task::JoinSet::from_iter((0..50).map(|_| sum(LedgerClient::new(app.client())))).join_all().await;
+
+    // The counts belong to the process, and no other test calls this method.
+    let counts = CallCounts::of_this_process(rpcnet::metrics::Side::Client);
+    let mut recent_calls = counts.since(&CallCounts::default());
+    recent_calls.retain(|method, _| method == "Ledger/sum");
+
+    let problems = diagnose(&Evidence { recent_calls, ..Evidence::default() });
+    assert_contains(&problems[0].fix, &["raise the timeout", VARIABLE]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -180,7 +180,10 @@ fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Opt
             "correct its `allow` rules, or the credentials of its clients"
         }
         "RESOURCE_EXHAUSTED" => "add workers, or raise the limit that the error of a call names",
-        "DEADLINE_EXCEEDED" => "find out what its handler waits for, or raise the timeout",
+        "DEADLINE_EXCEEDED" => {
+            "find out what its handler waits for, or raise the timeout; if the workers overload a shared database, set \
+             `RPCNET_METHOD_LIMITS` or `slots` for them"
+        }
         "INVALID_ARGUMENT" | "FAILED_PRECONDITION" => {
             "compare the versions of the service with `rpcnet services`"
         }
