@@ -17,6 +17,8 @@ pub(super) struct ConnectionWatch {
     connection: WatchedConnection,
     /// The number of the ping, and when it was sent.
     ping: Option<(u64, Instant)>,
+    /// The same for the [reserve](Self::of_reserve), so that a cancellation does not wait for a silent worker again.
+    reserve_ping: Option<(u64, Instant)>,
 }
 
 #[derive(Debug)]
@@ -53,7 +55,7 @@ impl ConnectionWatch {
         let connection = endpoint
             .connection()
             .map_or_else(|| WatchedConnection::Opening(Arc::default()), WatchedConnection::Open);
-        Self { connection, ping: None }
+        Self { connection, ping: None, reserve_ping: None }
     }
 
     #[inline]
@@ -71,6 +73,9 @@ impl ConnectionWatch {
         if self.silent_since().is_none() {
             self.ping = self.connection().map(|connection| (connection.ping(), now));
         }
+        if let Some(reserve) = self.of_reserve().filter(|reserve| reserve.silent_since().is_none()) {
+            self.reserve_ping = reserve.connection().map(|connection| (connection.ping(), now));
+        }
     }
 
     /// Returns when the last ping was sent, if the worker has been silent since then.
@@ -82,7 +87,8 @@ impl ConnectionWatch {
 
     /// Returns a watch of the further connection that the attempt uses if other callers have filled this one.
     pub(super) fn of_reserve(&self) -> Option<Self> {
-        Some(Self { connection: WatchedConnection::Open(self.connection()?.reserve()?), ping: None })
+        let connection = WatchedConnection::Open(self.connection()?.reserve()?);
+        Some(Self { connection, ping: self.reserve_ping, reserve_ping: None })
     }
 
     /// Keeps the connection to a draining worker open for the confirmation. Call it before the attempt is cancelled.

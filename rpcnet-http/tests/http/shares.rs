@@ -275,6 +275,26 @@ async fn a_keyed_call_uses_the_reserve_only_at_the_server_with_its_records() {
     }
 }
 
+/// Returns a cluster client, and the calls that fill its connection to the first worker.
+async fn start_client_with_photos(system: &TestSystem) -> (ResilientClient, JoinSet<impl Sized + use<>>) {
+    // A hedge needs a worker that the call has not tried, so the second one is listed during the call.
+    let lists =
+        stream::iter([(0, &[WORKER][..]), (2, &[WORKER, OTHER_WORKER])]).then(|(seconds, workers)| {
+            let list = workers.iter().map(|worker| ListedWorker::new(worker.parse().unwrap())).collect();
+            sleep(Duration::from_secs(seconds)).map(|()| list)
+        });
+    let proxy = Proxy::new(&system.network, None);
+    let client = ResilientClient::new(WorkerRegistry::from_lists(lists, proxy, LoadBalancing::default()));
+
+    let mut photos = JoinSet::new();
+    for _ in 0..22 {
+        let files = FilesClient::new(client.clone()).with(on_behalf_of("ann"));
+        photos.spawn(async move { files.lock(Some("x".repeat(PHOTO_BYTES))).await });
+    }
+    system.gate.wait_for_calls(22).await;
+    (client, photos)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_hedged_write_returns_after_its_attempt_in_the_reserve_has_stopped() {
     // The first attempt keeps the lock until it is cancelled.
@@ -294,21 +314,7 @@ async fn a_hedged_write_returns_after_its_attempt_in_the_reserve_has_stopped() {
     let system = TestSystem::start(with_tenants(), with_save()).await;
     start_other_worker(&system.network, with_save()).await;
 
-    // A hedge needs a worker that the call has not tried, so the second one is listed during the call.
-    let lists =
-        stream::iter([(0, &[WORKER][..]), (2, &[WORKER, OTHER_WORKER])]).then(|(seconds, workers)| {
-            let list = workers.iter().map(|worker| ListedWorker::new(worker.parse().unwrap())).collect();
-            sleep(Duration::from_secs(seconds)).map(|()| list)
-        });
-    let proxy = Proxy::new(&system.network, None);
-    let client = ResilientClient::new(WorkerRegistry::from_lists(lists, proxy, LoadBalancing::default()));
-
-    let mut photos = JoinSet::new();
-    for _ in 0..22 {
-        let files = FilesClient::new(client.clone()).with(on_behalf_of("ann"));
-        photos.spawn(async move { files.lock(Some("x".repeat(PHOTO_BYTES))).await });
-    }
-    system.gate.wait_for_calls(22).await;
+    let (client, _photos) = start_client_with_photos(&system).await;
 
     // The second connection is the reserve of the first attempt.
     system.network.set_extra_latency([10, 0, 1, 2].into(), SOON);
@@ -316,6 +322,28 @@ async fn a_hedged_write_returns_after_its_attempt_in_the_reserve_has_stopped() {
         client.hedge(Hedge::After(Duration::from_secs(3))).with(on_behalf_of("bob").idempotent(true));
     client.call("save", vec![0; 2_000_000]).await.unwrap();
     assert!(document.try_lock().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_reserve_does_not_delay_the_backup_of_a_write_to_a_silent_worker() {
+    let with_save = || Server::builder().register("save", |_: Bytes| async { Ok(Bytes::new()) });
+    let mut durations = Vec::new();
+
+    // Only the large call opens the reserve.
+    for bytes in [0, PHOTO_BYTES] {
+        let system = TestSystem::start(with_tenants(), with_save()).await;
+        start_other_worker(&system.network, with_save()).await;
+        let (client, _photos) = start_client_with_photos(&system).await;
+        let client = client.with(on_behalf_of("bob").idempotent(true));
+        client.call("save", vec![0; bytes]).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+
+        system.network.set_extra_latency([10, 0, 0, 1].into(), Duration::from_secs(60));
+        let started_at = tokio::time::Instant::now();
+        client.call("save", "").await.unwrap();
+        durations.push(started_at.elapsed());
+    }
+    assert!(durations[1] < durations[0] + SOON, "{durations:?}");
 }
 
 #[tokio::test(start_paused = true)]
