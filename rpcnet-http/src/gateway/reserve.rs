@@ -56,15 +56,17 @@ impl Holding<'_> {
 
     /// Sets the size of the body. If it shrinks, it first returns the bytes that it has in the reserve.
     pub(super) fn resize(&mut self, bytes: usize) {
-        let unused = self.held.unwrap_or(0).saturating_sub(bytes).min(self.reserved);
+        let released = self.held.unwrap_or(0).saturating_sub(bytes);
+        let unused = released.min(self.reserved);
         self.reserved -= unused;
 
         let mut state = self.reserve.state.lock();
         state.free += unused;
-        self.count(&mut state, bytes);
+        let has_waiting_body = Arc::strong_count(&self.count(&mut state, bytes).turn) > 1;
         drop(state);
 
-        if unused > 0 {
+        // A client that holds less can get room in the reserve even if none was returned.
+        if unused > 0 || released > 0 && has_waiting_body {
             self.reserve.released.notify_waiters();
         }
     }

@@ -385,6 +385,19 @@ async fn the_bodies_of_two_tenants_leave_room_for_a_burst_of_a_third() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_body_gets_the_reserve_when_the_other_bodies_of_its_tenant_end() {
+    let system = start_with_small_reserve().await;
+    let mut earlier = system.post_locks("bob", 4, 10_000).await;
+    let _photos = system.post_locks("ann", 20, 10_000).await;
+
+    let mut upload = Box::pin(system.post("bob", "upload", 10_000));
+    assert!(timeout(SOON, &mut upload).await.is_err());
+
+    earlier.shutdown().await;
+    assert_eq!(timeout(SOON, upload).await, Ok(200));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_body_without_a_length_returns_the_reserve_that_it_has_not_needed() {
     let system = start_with_small_reserve().await;
     let _photos = system.post_locks("ann", 10, 10_000).await;
