@@ -258,6 +258,21 @@ async fn start_other_worker(network: &MemoryNetwork, server: ServerBuilder) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_call_uses_the_reserve_after_a_failed_attempt_to_connect() {
+    let mut system = TestSystem::start(with_tenants(), Server::builder()).await;
+    let proxy = Proxy::new(&system.network, Some(OTHER_WORKER.into()));
+    system.channel = Channel::builder(WORKER).transport(proxy).connect_lazy();
+    let _polls = system.call_locks("ann", 4_200, 0).await;
+
+    let client = system.client("bob");
+    let upload = tokio::spawn(async move { client.upload(String::new()).await });
+    sleep(Channel::CONNECT_TIMEOUT_DEFAULT + SOON).await;
+
+    start_other_worker(&system.network, Server::builder()).await;
+    timeout(Duration::from_secs(4), upload).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_keyed_call_uses_the_reserve_only_at_the_server_with_its_records() {
     for (later_target, uses_reserve) in [(WORKER, true), (OTHER_WORKER, false)] {
         let mut system = TestSystem::start(with_tenants(), add_shop(Server::builder())).await;

@@ -291,7 +291,10 @@ impl ChannelCall<'_> {
         let reserve = &self.channel.inner.reserve;
         loop {
             let displaced = DisplacedCall::find(self.request, full)?;
-            let connection = reserve.connection.connect_unless_backing_off().await.ok()?;
+            let Ok(connection) = reserve.connection.connect_unless_backing_off().await else {
+                tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+                continue;
+            };
 
             // Behind a load balancer, the connection can lead to a server without the record of this call.
             if self.request.request_id.is_some()
