@@ -181,6 +181,23 @@ async fn ended_calls_do_not_count_against_their_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_call_gets_the_reserve_when_the_other_calls_of_its_tenant_end() {
+    // With 22 photos, the tenant is alone on the connection when its call arrives.
+    for count in [6, 22] {
+        let system = TestSystem::start(with_tenants(), Server::builder()).await;
+        let mut earlier = system.call_locks("bob", count, PHOTO_BYTES).await;
+        let _photos = system.call_locks("ann", 120, PHOTO_BYTES).await;
+
+        let client = system.client("bob");
+        let mut upload = tokio::spawn(async move { client.upload("x".repeat(PHOTO_BYTES)).await });
+        assert!(timeout(Duration::from_secs(1), &mut upload).await.is_err());
+
+        earlier.shutdown().await;
+        timeout(Duration::from_secs(1), upload).await.unwrap().unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_server_with_a_lowered_limit_gets_no_calls_beyond_it() {
     let (mut few_calls, mut few_bytes) = (Limits::default(), Limits::default());
     few_calls.calls_max = 8;

@@ -289,8 +289,20 @@ impl ChannelCall<'_> {
         waits_since: &mut Instant,
     ) -> Option<InFlightCall> {
         let reserve = &self.channel.inner.reserve;
+        let started_at = Instant::now();
         loop {
-            let displaced = DisplacedCall::find(self.request, full)?;
+            let displaced = DisplacedCall::new(self.request, full)?;
+            if !displaced.fits_empty_reserve() {
+                // Other callers that wait ahead of this call would have opened the reserve.
+                if displaced.is_of_only_caller() && reserve.connection.current().is_none() {
+                    return None;
+                }
+
+                // Its caller can hold less later. The pauses double, so that a long backlog causes few checks.
+                tokio::time::sleep(started_at.elapsed().max(ROOM_CHECK_INTERVAL)).await;
+                continue;
+            }
+
             let Ok(connection) = reserve.connection.connect_unless_backing_off().await else {
                 tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
                 continue;

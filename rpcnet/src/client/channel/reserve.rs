@@ -26,7 +26,7 @@ impl Reserve {
     }
 }
 
-/// A call that has no room on its connection because of other callers.
+/// A call that has no room on its connection.
 #[derive(Debug)]
 pub(super) struct DisplacedCall {
     head: CallHead,
@@ -35,15 +35,22 @@ pub(super) struct DisplacedCall {
 }
 
 impl DisplacedCall {
-    /// Returns `None` if not even an empty reserve would take the call.
-    pub(super) fn find(request: &Request, full: &ClientConnection) -> Option<Self> {
+    /// Returns `None` if the call waits for no limit that has a reserve.
+    pub(super) fn new(request: &Request, full: &ClientConnection) -> Option<Self> {
         let head = request.head(None);
         let payload_len = request.arguments_len();
         let limits = full.limit_uses(&head, payload_len)?;
 
-        let is_displaced =
-            limits.iter().any(LimitUse::is_full) && limits.iter().all(|limit| admits(limit, 0, 0));
+        let is_displaced = limits.iter().any(|limit| limit.is_full() && !limit.is_lowered);
         is_displaced.then_some(Self { head, payload_len, limits })
+    }
+
+    pub(super) fn is_of_only_caller(&self) -> bool {
+        self.limits.iter().all(|limit| limit.held == limit.total)
+    }
+
+    pub(super) fn fits_empty_reserve(&self) -> bool {
+        self.limits.iter().all(|limit| admits(limit, 0, 0))
     }
 
     pub(super) fn fits(&self, reserve: &ClientConnection) -> bool {
