@@ -329,6 +329,29 @@ async fn start_client_with_photos(system: &TestSystem) -> (ResilientClient, Join
 
 #[tokio::test(start_paused = true)]
 async fn a_hedged_write_returns_after_its_attempt_in_the_reserve_has_stopped() {
+    assert_hedged_write_stops(async |_, _| {}).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hedged_write_also_waits_for_a_reserve_that_the_channel_has_replaced() {
+    assert_hedged_write_stops(async |network, client| {
+        sleep(9 * SOON).await;
+        network.set_extra_latency([10, 0, 1, 2].into(), 8 * SOON);
+        sleep(3 * SOON).await;
+
+        // After a timeout, the next call opens a new connection unless the server has replied to a ping.
+        let impatient = client.clone().with(on_behalf_of("eve").timeout(SOON));
+        impatient.call("save", vec![0; 2_000_000]).await.unwrap_err();
+
+        // Only the full connection has replied by then.
+        sleep(SOON / 5).await;
+        network.set_extra_latency([10, 0, 1, 2].into(), SOON);
+        client.with(on_behalf_of("eve")).call("save", vec![0; 2_000_000]).await.unwrap();
+    })
+    .await;
+}
+
+async fn assert_hedged_write_stops(during_write: impl AsyncFnOnce(&MemoryNetwork, ResilientClient)) {
     // The first attempt keeps the lock until it is cancelled.
     let document = Arc::new(tokio::sync::Mutex::new(()));
     let with_save = || {
@@ -350,10 +373,14 @@ async fn a_hedged_write_returns_after_its_attempt_in_the_reserve_has_stopped() {
 
     // The second connection is the reserve of the first attempt.
     system.network.set_extra_latency([10, 0, 1, 2].into(), SOON);
+    let during_write = during_write(&system.network, client.clone());
     let client =
         client.hedge(Hedge::After(Duration::from_secs(3))).with(on_behalf_of("bob").idempotent(true));
-    client.call("save", vec![0; 2_000_000]).await.unwrap();
-    assert!(document.try_lock().is_ok());
+    let write = async {
+        client.call("save", vec![0; 2_000_000]).await.unwrap();
+        assert!(document.try_lock().is_ok());
+    };
+    tokio::join!(write, during_write);
 }
 
 #[tokio::test(start_paused = true)]

@@ -307,6 +307,7 @@ impl ChannelCall<'_> {
                 tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
                 continue;
             };
+            let connection = full.select_reserve(connection);
 
             // Behind a load balancer, the connection can lead to a server without the record of this call.
             if self.request.request_id.is_some()
@@ -314,7 +315,6 @@ impl ChannelCall<'_> {
             {
                 return None;
             }
-            *full.reserve.lock() = Arc::downgrade(&connection);
 
             let waiter = self.register_at(&connection);
             let mut freed = std::pin::pin!(waiter.freed());
