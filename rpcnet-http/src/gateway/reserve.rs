@@ -1,6 +1,9 @@
 //! The reserve of `all_bodies_bytes_max`, for clients whose bodies find it full of those of other clients.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use parking_lot::Mutex;
 use rpcnet::private::reserve;
@@ -25,8 +28,9 @@ struct Client {
     bodies: usize,
     /// The bytes of these bodies, within the limit and in the reserve.
     held: usize,
-    /// Only one body of a client waits for the reserve, so that a release does not wake thousands.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    /// The bodies of a client take turns to wait for the reserve, so that a release does not wake thousands. Each power of two of
+    /// their size has its own turn, so that a small body does not wait behind a large one.
+    turns: BTreeMap<Option<u32>, Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// Counts one body towards its client until it is dropped.
@@ -62,7 +66,8 @@ impl Holding<'_> {
 
         let mut state = self.reserve.state.lock();
         state.free += unused;
-        let has_waiting_body = Arc::strong_count(&self.count(&mut state, bytes).turn) > 1;
+        let turns = &self.count(&mut state, bytes).turns;
+        let has_waiting_body = turns.values().any(|turn| Arc::strong_count(turn) > 1);
         drop(state);
 
         // A client that holds less can get room in the reserve even if none was returned.
@@ -74,9 +79,10 @@ impl Holding<'_> {
     /// Waits until a body that has `bytes` gets `needed` further ones from the reserve.
     pub(super) async fn take(&mut self, bytes: usize, needed: usize) {
         let reserve = self.reserve;
-        let turn = Arc::clone(&self.count(&mut reserve.state.lock(), bytes).turn);
+        let size = needed.checked_ilog2();
+        let turn = Arc::clone(self.count(&mut reserve.state.lock(), bytes).turns.entry(size).or_default());
 
-        // A small body does not wait for the turn of a large one.
+        // The body that has the turn can be up to twice as large.
         if self.try_take(bytes, needed) {
             return;
         }

@@ -457,6 +457,22 @@ async fn a_waiting_body_gets_the_reserve_when_the_other_bodies_of_its_tenant_end
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_small_body_does_not_wait_for_a_large_one_of_its_tenant() {
+    let system = start_with_small_reserve().await;
+    let _of_ann = system.post_locks("ann", 20, 10_000).await;
+    let _of_eve = system.post_locks("eve", 2, 10_000).await;
+    let _running = system.post_locks("bob", 1, 7_000).await;
+    let mut ending = system.post_locks("bob", 1, 5_000).await;
+    let _large = system.post_locks("bob", 1, 10_000).await;
+
+    let mut small = Box::pin(system.post("bob", "upload", 13));
+    assert!(timeout(SOON, &mut small).await.is_err());
+
+    ending.shutdown().await;
+    assert_eq!(timeout(SOON, small).await, Ok(200));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_body_without_a_length_returns_the_reserve_that_it_has_not_needed() {
     let system = start_with_small_reserve().await;
     let _photos = system.post_locks("ann", 10, 10_000).await;
