@@ -190,7 +190,7 @@ async fn a_waiting_call_gets_the_reserve_when_the_other_calls_of_its_tenant_end(
 
         let client = system.client("bob");
         let mut upload = tokio::spawn(async move { client.upload("x".repeat(PHOTO_BYTES)).await });
-        assert!(timeout(Duration::from_secs(1), &mut upload).await.is_err());
+        assert!(timeout(7 * SOON, &mut upload).await.is_err());
 
         earlier.shutdown().await;
         timeout(Duration::from_secs(1), upload).await.unwrap().unwrap().unwrap();
