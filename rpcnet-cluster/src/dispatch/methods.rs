@@ -130,10 +130,17 @@ impl MethodRecord {
         self.throttle.handle_ended(now, false);
     }
 
-    pub(super) fn handle_failed(&mut self, now: Instant, verdict: Verdict, retry_after: Option<Duration>) {
+    /// The throttle fails calls at once, which uses up the input of a batch job. It therefore counts only early rejections.
+    pub(super) fn handle_failed(
+        &mut self,
+        now: Instant,
+        verdict: Verdict,
+        retry_after: Option<Duration>,
+        is_early: bool,
+    ) {
         if verdict.was_sent() {
             self.exists = true;
-            self.throttle.handle_ended(now, verdict.is_overload);
+            self.throttle.handle_ended(now, verdict.is_overload && is_early);
         }
         if verdict.is_overload {
             self.hedging.handle_overloaded(now, retry_after);

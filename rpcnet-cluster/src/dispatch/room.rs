@@ -157,6 +157,11 @@ impl RoomSearch {
         self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
+    /// Returns whether the call has waited for less than half of its time, including the attempt from `started_at`.
+    pub(super) fn is_early(&self, now: Instant, started_at: Instant, deadline: Instant) -> bool {
+        now - self.waiting_since.unwrap_or(started_at) < deadline.saturating_duration_since(now)
+    }
+
     /// Returns the budget of a search that has found room.
     #[inline]
     pub(super) fn handle_responded(&self, now: Instant, budget: &mut SearchBudget) {

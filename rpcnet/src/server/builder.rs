@@ -579,11 +579,12 @@ impl ServerBuilder {
 
     /// Sets the number of calls that can wait for [`concurrent_calls_max`](Self::concurrent_calls_max), and for the
     /// [`slots`](Self::slots) of each method. The default is [`Server::QUEUED_CALLS_MAX_DEFAULT`]; with 0, no call waits for them.
+    /// Without this setting, further calls wait for slots as long as they can meet their deadline.
     ///
     /// Calls that wait for a limit which the server has found can also take the unused places of running calls. In a full queue, a
     /// call replaces one of a lower priority or of a busier caller.
     pub fn queued_calls_max(mut self, calls: usize) -> Self {
-        self.settings.queued_calls_max = calls;
+        self.settings.queued_calls_max = Some(calls);
         self
     }
 

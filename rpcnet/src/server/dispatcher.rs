@@ -210,7 +210,7 @@ impl RequestDispatcher {
         }
 
         if let Some(&method) = route.admission_index.get() {
-            request.permits.server = self.admission.try_admit(method);
+            request.permits.server = self.admission.try_admit(method, &request.context);
 
             if request.permits.server.as_ref().is_none_or(RunPermit::computes) {
                 return Ok(Box::pin(Arc::clone(self).wait_and_start(Arc::clone(route), method, request)));

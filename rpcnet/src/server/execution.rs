@@ -87,7 +87,12 @@ impl Future for Execution {
             let _memory = std::mem::take(&mut self.request.permits.memory);
             response.items =
                 Some(Streaming::from_source(ResponseItems { route, context, items, ended: false, _memory }));
-            self.request.permits.server.take().into_iter().for_each(|permit| permit.pass_slot_to(response));
+            self.request
+                .permits
+                .server
+                .take()
+                .into_iter()
+                .for_each(|permit| permit.pass_place_to(response, &self.request.context));
         }
         Poll::Ready(result)
     }
@@ -100,12 +105,8 @@ impl Drop for Execution {
             return;
         }
 
-        let ReceivedRequest { context, permits, .. } = &mut self.request;
-        context.cancel();
-
-        if let (Some(permit), Some(time_left)) = (&mut permits.server, context.time_remaining()) {
-            permit.handle_dropped(time_left);
-        }
+        self.request.context.cancel();
+        self.request.permits.server.iter_mut().for_each(RunPermit::handle_dropped);
     }
 }
 

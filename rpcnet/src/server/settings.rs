@@ -27,7 +27,7 @@ pub(crate) struct ServerSettings {
     pub(crate) node_id: OnceLock<Uuid>,
     pub(crate) connections_max: usize,
     pub(crate) concurrent_calls_max: usize,
-    pub(crate) queued_calls_max: usize,
+    pub(crate) queued_calls_max: Option<usize>,
     pub(crate) request_bytes_max: usize,
     /// The admission control of the server. Created at the first use, when the limits are final.
     pub(crate) admission: OnceLock<Arc<Admission>>,
@@ -49,7 +49,7 @@ impl Default for ServerSettings {
             node_id: OnceLock::new(),
             connections_max: Server::CONNECTIONS_MAX_DEFAULT,
             concurrent_calls_max: Server::CONCURRENT_CALLS_MAX_DEFAULT,
-            queued_calls_max: Server::QUEUED_CALLS_MAX_DEFAULT,
+            queued_calls_max: None,
             request_bytes_max: Server::REQUEST_BYTES_MAX_DEFAULT,
             admission: OnceLock::new(),
             shutdown_timeout: Server::SHUTDOWN_TIMEOUT_DEFAULT,

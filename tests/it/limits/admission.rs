@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::stream;
 use parking_lot::Mutex;
 use rpcnet::{Priority, Reason, ServerBuilder, ServerLoad, prelude::*, transport::memory::MemoryNetwork};
 use tokio::{
@@ -33,6 +34,12 @@ trait Media {
 
     /// Returns a stream that never ends.
     async fn progress(&self) -> rpcnet::Result<Streaming<u32>>;
+
+    /// Returns a stream that always has a further item.
+    async fn export(&self) -> rpcnet::Result<Streaming<String>>;
+
+    /// Returns a stream that uses one of four connections.
+    async fn rows(&self, millis: u64) -> rpcnet::Result<Streaming<()>>;
 
     async fn charge(&self, request_id: Uuid, seconds: u64) -> rpcnet::Result<()>;
 
@@ -79,6 +86,15 @@ impl Media for MediaService {
         let (sender, items) = Streaming::channel(1);
         tokio::spawn(async move { sender.closed().await });
         Ok(items)
+    }
+
+    async fn export(&self) -> rpcnet::Result<Streaming<String>> {
+        Ok(Streaming::new(stream::repeat("x".repeat(16 << 10))))
+    }
+
+    async fn rows(&self, millis: u64) -> rpcnet::Result<Streaming<()>> {
+        let media = self.clone();
+        Ok(Streaming::new(stream::once(async move { media.query(millis, false).await.unwrap() })))
     }
 
     async fn charge(&self, _request_id: Uuid, seconds: u64) -> rpcnet::Result<()> {
@@ -166,16 +182,43 @@ impl MediaFixture {
         self.load.methods().into_iter().find(|load| &*load.method == method).unwrap().limit
     }
 
-    /// Sends twice the calls that the pool can serve, until the server has a limit and an empty queue.
-    async fn overload_pool(&self) {
-        let mut calls = JoinSet::new();
-        for _ in 0..400 {
-            let client = self.client.clone();
-            calls.spawn(async move { client.query(40, false).await.unwrap() });
-            sleep(SECOND / 200).await;
-        }
-        calls.join_all().await;
+    async fn with_two_export_slots() -> Self {
+        Self::start(|server| server.slots("exports", 2, ["Media/export", "Media/progress", "Media/render"]))
+            .await
     }
+
+    /// Sends twice the calls that the pool can serve, and waits for their end.
+    async fn overload_pool(&self, seconds: u32) {
+        for _ in 0..100 {
+            self.client.query(200, false).await.unwrap();
+        }
+
+        overload(seconds, || {
+            let client = self.client.clone();
+            async move { _ = client.query(200, false).await }
+        })
+        .await;
+    }
+}
+
+/// Makes 40 calls per second.
+async fn overload<F: Future<Output = ()> + Send + 'static>(seconds: u32, call: impl Fn() -> F) {
+    let mut calls = JoinSet::new();
+    for _ in 0..40 * seconds {
+        calls.spawn(call());
+        sleep(SECOND / 40).await;
+    }
+    calls.join_all().await;
+}
+
+/// Reads more than a stream can buffer, and returns its error.
+async fn read_export(export: &mut Streaming<String>) -> Option<rpcnet::Status> {
+    for _ in 0..200 {
+        if let Err(status) = export.next().await.unwrap() {
+            return Some(status);
+        }
+    }
+    None
 }
 
 async fn start_render(calls: &mut JoinSet<Result<(), CallError>>, client: &MediaClient<Channel>, name: &str) {
@@ -187,7 +230,7 @@ async fn start_render(calls: &mut JoinSet<Result<(), CallError>>, client: &Media
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_method_gets_a_limit_and_the_others_get_none() {
     let media = MediaFixture::start(|server| server).await;
-    media.overload_pool().await;
+    media.overload_pool(35).await;
 
     assert!(
         media.limit("Media/query").is_some_and(|limit| (5..=12).contains(&limit)),
@@ -196,13 +239,119 @@ async fn an_overloaded_method_gets_a_limit_and_the_others_get_none() {
     );
     assert_eq!(media.limit("Media/render"), None);
     assert!(media.load.saturated_time() > 2 * SECOND);
-    assert_eq!(media.load.shed(), 0, "the calls fit their deadline");
+
+    sleep(30 * SECOND).await;
+    assert_eq!(media.limit("Media/query"), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn handlers_that_wait_for_each_other_raise_the_limit() {
+async fn an_overload_that_fits_its_deadline_gets_no_limit() {
     let media = MediaFixture::start(|server| server).await;
-    media.overload_pool().await;
+    overload(6, || {
+        let client = media.client.clone();
+        async move { client.query(200, false).await.unwrap() }
+    })
+    .await;
+
+    assert_eq!((media.limit("Media/query"), media.load.saturated_time()), (None, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_streams_get_a_limit_only_if_they_have_a_deadline() {
+    for (options, gets_limit) in
+        [(CallOptions::new().timeout(10 * SECOND), true), (CallOptions::new(), false)]
+    {
+        let media = MediaFixture::start(|server| server).await;
+        overload(15, || {
+            let client = media.client.with(options.clone());
+            async move {
+                let Ok(mut rows) = client.rows(200).await else { return };
+                while let Some(Ok(())) = rows.next().await {}
+            }
+        })
+        .await;
+
+        assert_eq!(media.limit("Media/rows").is_some(), gets_limit);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_at_slots_only_waits_unless_the_queue_has_a_set_limit() {
+    for (queued_max, expected_losses) in [(None, 0), (Some(1_024), 1_500 - 1_024 - 4)] {
+        let server =
+            |server: ServerBuilder| queued_max.into_iter().fold(server, ServerBuilder::queued_calls_max);
+        let media = MediaFixture::start(|builder| server(builder.slots("polls", 4, ["Media/poll"]))).await;
+
+        let poll = |client: MediaClient<Channel>| async move { client.poll(100).await };
+        let results = (0..1_500).map(|_| poll(media.client.clone())).collect::<JoinSet<_>>().join_all().await;
+        assert_eq!(results.iter().filter(|result| result.is_err()).count(), expected_losses);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_stream_loses_its_slot_to_another_caller() {
+    let media = MediaFixture::with_two_export_slots().await;
+    let mut first = media.client.export().await.unwrap();
+    sleep(SECOND).await;
+    let mut second = media.client.export().await.unwrap();
+
+    let other = media.other_client();
+    let mut export = tokio::time::timeout(6 * SECOND, other.export()).await.unwrap().unwrap();
+    assert!(read_export(&mut export).await.is_none());
+
+    // Each caller now has its share.
+    other.render("refused".into()).await.unwrap_err();
+    assert!(read_export(&mut second).await.is_none());
+
+    let status = read_export(&mut first).await.unwrap();
+    assert!(status.message().contains("another caller was waiting for its slot"), "{status}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_with_a_deadline_gets_the_slot_of_the_unread_stream_that_it_has_ended() {
+    let media = MediaFixture::with_two_export_slots().await;
+    let _exports = [media.client.export().await.unwrap(), media.client.export().await.unwrap()];
+    sleep(2 * SECOND).await;
+
+    let other = media.other_client().with(CallOptions::new().timeout(10 * SECOND));
+    assert!(other.export().await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_can_pause_while_only_its_own_calls_or_lower_priorities_wait() {
+    let media = MediaFixture::with_two_export_slots().await;
+    let mut exports = [media.client.export().await.unwrap(), media.client.export().await.unwrap()];
+    sleep(60 * SECOND).await;
+
+    let low = media.other_client().with(CallOptions::new().priority(Priority::Low));
+    low.render("low".into()).await.unwrap_err();
+    media.client.render("own".into()).await.unwrap_err();
+
+    for export in &mut exports {
+        assert!(read_export(export).await.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_and_a_silent_subscription_keep_their_slots() {
+    let media = MediaFixture::with_two_export_slots().await;
+    let _progress = media.client.progress().await.unwrap();
+    let mut export = media.client.export().await.unwrap();
+
+    let other = media.other_client();
+    let waiting = tokio::spawn(async move { other.export().await.is_ok() });
+    for _ in 0..120 {
+        export.next().await.unwrap().unwrap();
+        sleep(SECOND / 2).await;
+    }
+    assert!(!waiting.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn handlers_that_wait_for_each_other_end_the_limit() {
+    let media = MediaFixture::start(|server| server).await;
+    media.overload_pool(13).await;
+    assert!(media.limit("Media/query").is_some());
 
     let meet = |client: MediaClient<Channel>| async move { client.query(1, true).await.unwrap() };
     (0..500).map(|_| meet(media.client.clone())).collect::<JoinSet<_>>().join_all().await;

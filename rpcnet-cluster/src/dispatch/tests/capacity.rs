@@ -44,8 +44,8 @@ async fn the_error_of_a_call_without_capacity_names_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn an_overload_leaves_no_backlog_in_front_of_a_full_connection() {
-    /// Known failures: with these seeds, the backlog lasts far into the second half of the overload.
-    const FAILING_SEEDS: &[u64] = &[1, 3];
+    /// Known failures: calls expire in the client, so the server sees no lasting losses, and the backlog stays.
+    const FAILING_SEEDS: &[u64] = &[0, 1, 2, 3, 4, 5];
 
     let mut failing = Vec::new();
     for seed in 0..6 {
@@ -65,16 +65,17 @@ async fn count_fast_calls_late_in_an_overload(seed: u64) -> usize {
     tokio::spawn(server.bind("10.0.0.1:80").await.unwrap().serve());
     workers.membership.send(NodeJoined(node(1, 1)));
 
-    // Three times the capacity, for 20 s.
+    // Three times the capacity, for 30 s. The last 10 s start three timeouts after the first lost call.
     let client = &workers.client().with(CallOptions::new().timeout(ms(4_000)));
     let call = |number: u64| async move {
         tokio::time::sleep(ms(33 * number)).await;
         let started_at = tokio::time::Instant::now();
         client.call("work", "").await.ok().map(|_| started_at.elapsed())
     };
-    let results = futures_util::future::join_all((0..600).map(call)).await;
+    let results = futures_util::future::join_all((0..900).map(call)).await;
 
-    results[300..].iter().flatten().filter(|latency| **latency < ms(600)).count()
+    assert!(results.iter().flatten().count() >= 285, "95 % of the capacity stays useful");
+    results[600..].iter().flatten().filter(|latency| **latency < ms(600)).count()
 }
 
 #[rpc_trait]

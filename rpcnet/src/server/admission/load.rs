@@ -44,7 +44,7 @@ pub struct MethodLoad {
     pub method: MethodName,
     /// The number of its [slots](crate::ServerBuilder::slots), or the limit that the server has found. `None` while it needs none.
     pub limit: Option<usize>,
-    /// The number of running calls. With slots, this includes those whose response stream still holds one.
+    /// The number of running calls. While the method has a `limit`, this includes the response streams that count towards it.
     pub running: usize,
     /// The number of calls in the queue.
     pub queued: usize,
@@ -93,7 +93,7 @@ impl ServerLoad {
     pub fn methods(&self) -> Vec<MethodLoad> {
         let state = self.0.state.lock();
         let loads = state.methods.iter().enumerate().map(|(index, method)| {
-            let (counts, queued, limit) = state.scheduler.method_load(index);
+            let (counts, queued, limit) = state.scheduler.method_load(now(), index);
             MethodLoad {
                 method: method.name.clone(),
                 limit,

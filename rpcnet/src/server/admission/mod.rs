@@ -3,9 +3,11 @@
 //! `scheduler` decides. This file gives it the time, and wakes the calls that wait.
 
 mod load;
+mod permit;
 mod refusal;
 mod scheduler;
 mod slots;
+mod stream;
 
 use std::{
     collections::HashMap,
@@ -23,17 +25,17 @@ use tokio::{
 };
 
 pub use self::load::{MethodLoad, ServerLoad};
-use self::scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket};
-pub(crate) use self::slots::SlotGroup;
-use super::{method_limits::LimitKind, router::Router, scheduling::requeue};
+pub(crate) use self::{permit::RunPermit, slots::SlotGroup};
+use self::{
+    scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket},
+    stream::SlotStreams,
+};
+use super::{builder::Server, method_limits::LimitKind, router::Router};
 use crate::{
     base::{Status, WaitLimit},
-    call::{Context, MethodName, Response},
+    call::{Context, MethodName},
     wire::ServerMemory,
 };
-
-/// The time in one poll from which a handler counts as computing.
-const COMPUTING_MIN: Duration = Duration::from_micros(500);
 
 /// The admission control of a server.
 #[derive(Debug)]
@@ -44,6 +46,7 @@ pub(crate) struct Admission {
     /// The number of connections since the server was created.
     pub(super) connections_opened: AtomicU64,
     state: Mutex<State>,
+    slot_streams: SlotStreams,
     /// Wakes the task of the timer.
     timer_changed: Notify,
 }
@@ -72,13 +75,17 @@ impl Admission {
     /// `calls_max` is the limit of one connection.
     pub(crate) fn new(
         running_max: usize,
-        queued_max: usize,
+        queued_max: Option<usize>,
         calls_max: u32,
         memory: Arc<ServerMemory>,
     ) -> Arc<Self> {
         let running_max = running_max.max(1);
-        let ceilings =
-            Ceilings { running_max, queued_max, hanging_max: running_max.min(calls_max as usize) / 2 };
+        let ceilings = Ceilings {
+            running_max,
+            queued_max: queued_max.unwrap_or(Server::QUEUED_CALLS_MAX_DEFAULT),
+            is_queue_elastic: queued_max.is_none(),
+            hanging_max: running_max.min(calls_max as usize) / 2,
+        };
 
         let state = State {
             scheduler: Scheduler::new(ceilings),
@@ -91,6 +98,7 @@ impl Admission {
             connections: AtomicUsize::new(0),
             connections_opened: AtomicU64::new(0),
             state: Mutex::new(state),
+            slot_streams: SlotStreams::default(),
             timer_changed: Notify::new(),
         })
     }
@@ -117,11 +125,17 @@ impl Admission {
 
     /// Admits a call to a method if it need not wait.
     #[inline]
-    pub(super) fn try_admit(self: &Arc<Self>, method: usize) -> Option<RunPermit> {
+    pub(super) fn try_admit(self: &Arc<Self>, method: usize, context: &Context) -> Option<RunPermit> {
         let now = now();
         let mut state = self.state.lock();
-        let run = state.scheduler.try_start(now, method)?;
-        Some(self.permit(&state, run))
+
+        // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
+        if context.request_id().is_some() && state.scheduler.wait_in_line(now, method).is_some() {
+            return None;
+        }
+
+        let run = state.scheduler.try_start(now, method, context.deadline())?;
+        Some(RunPermit::new(self, &state, run))
     }
 
     /// Waits until the call may run. Dropping the future removes it from the queue.
@@ -139,21 +153,20 @@ impl Admission {
             waited: limit.map_or(Duration::ZERO, WaitLimit::waited),
         };
 
-        let arrived_at = now();
         let mut waiter = self.enqueue(method, call);
-        let decision = (&mut waiter.decision).await.expect("the sender stays until the waiter is dropped");
+        let decision = tokio::select! {
+            biased;
+            decision = &mut waiter.decision => decision.expect("the sender stays until the waiter is dropped"),
+            never = self.reclaim_slots(method, call) => match never {},
+        };
+
         let mut permit = {
             let state = self.state.lock();
             let run = decision.map_err(|refusal| state.refusal_status(method, refusal))?;
-            self.permit(&state, run)
+            RunPermit::new(self, &state, run)
         };
 
-        // A line of handlers that compute would keep the runtime from reading its sockets, also those of gossip. A timer needs that.
-        if permit.computes {
-            tokio::time::sleep(Duration::from_nanos(1)).await;
-        }
-        permit.polled_at = now();
-        permit.waited = call.waited + permit.polled_at.saturating_duration_since(arrived_at);
+        permit.let_runtime_read().await;
         Ok(permit)
     }
 
@@ -177,22 +190,6 @@ impl Admission {
     pub(crate) fn in_flight(&self) -> usize {
         let state = self.state.lock();
         state.scheduler.running + state.scheduler.queued
-    }
-
-    #[inline]
-    fn permit(self: &Arc<Self>, state: &State, run: Run) -> RunPermit {
-        let method = &state.methods[run.method];
-        RunPermit {
-            admission: Arc::clone(self),
-            run,
-            polled_at: run.started_at,
-            waited: Duration::ZERO,
-            ending: Ending::Unused,
-            computes: method.computes,
-            took_one_poll: false,
-            is_running: true,
-            has_slot: method.slots.is_some(),
-        }
     }
 
     fn enqueue(self: &Arc<Self>, method: usize, call: Call) -> Waiter<'_> {
@@ -288,96 +285,10 @@ impl Drop for Waiter<'_> {
         state.waiters.remove(&self.ticket);
 
         if let Ok(Ok(run)) = self.decision.try_recv() {
-            state.scheduler.handle_ended(now, run, Ending::Unused);
+            state.scheduler.handle_ended(now, run);
             state.scheduler.handle_released(now, run, Ending::Unused);
         }
         self.admission.flush(state);
-    }
-}
-
-/// Counts a call as running until it is dropped.
-#[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(crate) struct RunPermit {
-    admission: Arc<Admission>,
-    run: Run,
-    /// When the task of the call got its turn.
-    polled_at: std::time::Instant,
-    /// The time that the call has spent in queues.
-    waited: Duration,
-    ending: Ending,
-    computes: bool,
-    took_one_poll: bool,
-    is_running: bool,
-    has_slot: bool,
-}
-
-impl RunPermit {
-    #[inline]
-    pub(super) fn computes(&self) -> bool {
-        self.computes
-    }
-
-    /// Lets the calls that have arrived be admitted first. Those of a handler that never awaits would otherwise wait in the runtime,
-    /// where no limit counts them.
-    pub(super) async fn let_others_arrive(&mut self) {
-        requeue().await;
-        self.polled_at = now();
-    }
-
-    #[inline]
-    pub(super) fn handle_started(&mut self) {
-        self.ending = Ending::Finished;
-    }
-
-    #[inline]
-    pub(super) fn handle_returned_at_once(&mut self) {
-        self.took_one_poll = true;
-    }
-
-    /// Records that the handler is dropped, with this time left until its deadline.
-    pub(super) fn handle_dropped(&mut self, time_left: Duration) {
-        let run_time = now().saturating_duration_since(self.run.started_at);
-
-        // The client cancels the call slightly before the deadline of the server.
-        if self.ending == Ending::Finished && time_left <= run_time / 16 && run_time >= self.waited {
-            self.ending = Ending::TimedOut;
-        }
-    }
-
-    /// Ends the call, but lets the stream of its response keep the slot.
-    pub(super) fn pass_slot_to(mut self, response: &mut Response) {
-        let Some(items) = response.items.take_if(|_| self.has_slot) else { return };
-
-        self.end(false);
-        response.items = Some(items.try_map(move |item| {
-            let _slot = &self;
-            Ok(item)
-        }));
-    }
-
-    #[inline]
-    fn end(&mut self, releases_slot: bool) {
-        let (now, state) = (now(), &mut *self.admission.state.lock());
-
-        if std::mem::take(&mut self.is_running) {
-            if self.ending != Ending::Unused {
-                state.methods[self.run.method].computes =
-                    self.took_one_poll && now >= self.polled_at + COMPUTING_MIN;
-            }
-            state.scheduler.handle_ended(now, self.run, self.ending);
-        }
-        if self.has_slot && releases_slot {
-            state.scheduler.handle_released(now, self.run, self.ending);
-        }
-        self.admission.flush(state);
-    }
-}
-
-impl Drop for RunPermit {
-    #[inline]
-    fn drop(&mut self) {
-        self.end(true);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    State,
+    State, now,
     scheduler::{Ceilings, Refusal},
 };
 use crate::base::{Code, Executed, FULL, Reason, Status};
@@ -14,7 +14,7 @@ const RETRY_AFTER_RANGE: (Duration, Duration) = (Duration::from_millis(10), Dura
 
 impl State {
     pub(super) fn refusal_status(&self, method: usize, refusal: Refusal) -> Status {
-        let (counts, queued, _) = self.scheduler.method_load(method);
+        let (counts, queued, _) = self.scheduler.method_load(now(), method);
         let Ceilings { running_max, queued_max, .. } = self.scheduler.ceilings;
 
         let message = match refusal {
@@ -44,7 +44,7 @@ impl State {
     }
 
     fn describe_limit(&self, method: usize) -> String {
-        let (counts, _, limit) = self.scheduler.method_load(method);
+        let (counts, _, limit) = self.scheduler.method_load(now(), method);
         let limit = limit.unwrap_or(counts.running);
 
         match &self.methods[method].slots {

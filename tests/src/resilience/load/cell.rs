@@ -148,9 +148,11 @@ impl Cell {
         let slow = (6 * (self.call_time + round_trip)).max(50);
 
         // The calls at a killed worker are not lost to the overload.
-        let counted = jobs.iter().filter(|job| job.at > during.start + self.timeout() || self.case != Case::Kill);
+        let counted =
+            jobs.iter().filter(|job| job.at > during.start + self.timeout() || self.case != Case::Kill);
         let first_loss = counted.filter_map(|job| job.failed_at).min().unwrap_or(during.start);
-        let settled_at = (first_loss + SETTLING_TIMEOUTS * self.timeout()).min(during.end - self.timeout() / 2);
+        let settled_at =
+            (first_loss + SETTLING_TIMEOUTS * self.timeout()).min(during.end - self.timeout() / 2);
         let median = latency(jobs.iter().filter(|job| (settled_at..during.end).contains(&job.at)), 0.5);
 
         let abnormal = jobs.iter().filter(|job| job.latency.is_none_or(|latency| latency > job.work + slow));

@@ -38,15 +38,15 @@ impl Goal {
             Self::UsefulWork => {
                 ("useful", "useful work under overload, % of the capacity", "at least 95", 95.0)
             }
-            Self::Median => {
-                ("median", "median of the successes from 3 timeouts after the first loss, relative to 6 unloaded times or 50 ms", "at most 1", 1.0)
-            }
-            Self::Recovery => (
-                "recovery",
-                "last abnormal call after the load, relative to the timeout",
+            Self::Median => (
+                "median",
+                "median of the successes from 3 timeouts after the first loss, relative to 6 unloaded times or 50 ms",
                 "at most 1",
                 1.0,
             ),
+            Self::Recovery => {
+                ("recovery", "last abnormal call after the load, relative to the timeout", "at most 1", 1.0)
+            }
             Self::Protected => {
                 ("protected", "quiet and urgent calls that succeed beside a flood, %", "at least 99.9", 99.9)
             }
@@ -58,10 +58,14 @@ impl Goal {
             Self::Failures => ("failed", "failed calls below the capacity", "0", 0.0),
             Self::DoubleRuns => ("twice", "second runs of a call", "0", 0.0),
             Self::FurtherLosses => ("further", "failed calls beyond those without a limit", "0", 0.0),
-            Self::LossRatio => ("losses", "failed calls in bursts, relative to no limit", "at most 2", 2.0),
+            Self::LossRatio => {
+                ("losses", "failed calls in short overloads, relative to no limit", "at most 2", 2.0)
+            }
             Self::Slowdown => ("p99_off", "p99, relative to no limit", "at most 1", 1.0),
             Self::Succeeded => ("succeeded", "successful calls at shared slots, %", "at least 90", 90.0),
-            Self::IdealWork => ("ideal", "mean useful work at the bottlenecks, % of the ideal", "at least 80", 80.0),
+            Self::IdealWork => {
+                ("ideal", "mean useful work at the bottlenecks, % of the ideal", "at least 80", 80.0)
+            }
         };
         Definition { key, description, goal, bound }
     }

@@ -24,20 +24,58 @@ pub(crate) struct Call {
 pub(crate) struct Run {
     pub(crate) method: usize,
     pub(crate) started_at: Instant,
+    pub(super) deadline: Option<Instant>,
+    /// Whether it counts towards the slots or the automatic limit of its method.
+    pub(crate) has_place: bool,
+    /// The number of calls of the method that had returned before its start.
+    pub(super) returned_before: u64,
     pub(super) concurrency: usize,
-    /// The number of calls of the method that had ended before its start.
-    pub(super) ended_before: usize,
 }
 
-/// How a handler has ended.
+/// How a call has ended, including its response stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// It has not started, for example because the call had a recorded response.
+    /// Its duration shows nothing about the method, for example because the call had a recorded response.
     Unused,
-    /// It was dropped at its deadline, and had most of the time of its call.
-    TimedOut,
-    /// It has returned, or its caller has cancelled it.
-    Finished,
+    /// It was cancelled, or has reached its deadline.
+    Dropped,
+    Returned,
+    /// Its handler has kept its thread busy from its start until it returned.
+    Computed,
+}
+
+/// The measurements of a call that has returned or timed out.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EndedCall {
+    pub(super) duration: Duration,
+    /// The time that it had left at its start.
+    pub(super) timeout: Duration,
+    pub(super) has_returned: bool,
+    pub(super) has_computed: bool,
+    /// The calls that were running at its start, and those that have returned since. Both include the call itself.
+    pub(super) concurrency: usize,
+    pub(super) returned_meanwhile: usize,
+}
+
+impl EndedCall {
+    /// A handler that cannot be cancelled returns after its deadline.
+    #[inline]
+    pub(super) fn has_timed_out(self) -> bool {
+        !self.has_returned || self.duration >= self.timeout
+    }
+
+    /// Returns the duration, but at least the resolution of a timer.
+    #[inline]
+    pub(super) fn seconds(self) -> f64 {
+        self.duration.max(Duration::from_millis(1)).as_secs_f64()
+    }
+}
+
+/// Returns the duration from which a call is close to this timeout.
+#[inline]
+pub(super) fn most_of(timeout: Duration) -> Duration {
+    const REST_DIVISOR: u32 = 4;
+    timeout.saturating_sub(timeout / REST_DIVISOR)
 }
 
 /// Why a call does not start.

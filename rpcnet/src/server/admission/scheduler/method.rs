@@ -3,33 +3,29 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    Gate, RECENT_CALLS, Run,
-    common::{CommonLimit, Member},
-    control::Change,
-    curve::EndedCall,
-    limit::{Congestion, Limit},
+    Ending, Gate, RECENT_CALLS, Run, SAMPLE_CALLS,
+    call::{EndedCall, most_of},
+    limit::Limit,
+    line::Line,
     queue::Queue,
-    times::Times,
 };
 
 #[derive(Debug)]
 pub(super) struct Method {
     pub(super) gate: Gate,
-    pub(super) limit: Limit,
-    /// `Some` while the common limit of several methods applies too.
-    pub(super) member: Option<Member>,
-    /// The common limits that it has left, because its calls wait for something else.
-    pub(super) has_left: [bool; CommonLimit::COUNT_MAX],
+    pub(super) line: Line,
+    pub(super) limit: Option<Limit>,
     pub(super) queue: Queue,
     pub(super) counts: Counts,
-    /// The slots that its handlers and response streams hold.
-    pub(super) held_slots: usize,
+    /// The calls that count towards its slots or its limit, including their response streams.
+    pub(super) places: usize,
     /// The running handlers whose callers have given up.
     pub(super) abandoned: usize,
-    /// The handlers that have ended. Recorded responses do not count, because they would raise the measured throughput.
-    pub(super) ended: usize,
-    /// The time for which recent calls have kept others waiting. With slots, this includes their streams.
-    pub(super) recent: Times,
+    /// The calls that have returned. Recorded responses do not count, because they would raise the measured throughput.
+    pub(super) returned: u64,
+    /// The moving average of the time for which calls have held their place, and the number of calls in it.
+    mean_seconds: f64,
+    pub(super) measured_calls: u32,
     /// When a waiting call last started.
     pub(super) served_at: Option<Instant>,
 }
@@ -48,68 +44,90 @@ impl Method {
     pub(super) fn new(gate: Gate) -> Self {
         Self {
             gate,
-            limit: Limit::new(),
-            member: None,
-            has_left: Default::default(),
+            line: Line::default(),
+            limit: None,
             queue: Queue::default(),
             counts: Counts::default(),
-            held_slots: 0,
+            places: 0,
             abandoned: 0,
-            ended: 0,
-            recent: Times::default(),
+            returned: 0,
+            mean_seconds: 0.0,
+            measured_calls: 0,
             served_at: None,
         }
     }
 
-    /// Records the duration of a handler without slots. Returns whether a cut of the limit is being tested.
-    #[inline]
-    pub(super) fn measure(&mut self, now: Instant, run: Run, has_timed_out: bool) -> bool {
-        let seconds = now.saturating_duration_since(run.started_at).as_secs_f64();
-        self.recent.add(seconds, RECENT_CALLS);
-        if self.gate != Gate::Automatic {
-            return false;
-        }
-
-        let Run { concurrency, started_at, ended_before, .. } = run;
-        let ended_meanwhile = self.ended.wrapping_sub(ended_before);
-        let call = EndedCall { concurrency, seconds, has_timed_out, started_at, ended_meanwhile };
-
-        let change = self.limit.handle_ended(now, call, self.counts.running);
-        if change != Change::None {
-            self.accept_slowdown(now, change, 0);
-        }
-        self.limit.is_testing()
-    }
-
-    /// Takes the current durations as usual. `demand` is the number of calls that ran before the common limit.
-    #[cold]
-    pub(super) fn accept_slowdown(&mut self, now: Instant, change: Change, demand: usize) {
-        let shed_timeout = self.queue.shed_timeout().filter(|_| change == Change::Slower);
-        self.limit.accept_slowdown(now, change, self.recent, (self.counts.running, demand), shed_timeout);
-
-        if self.queue.len() > 0 {
-            self.limit.handle_held(now, self.queue.time_left(now));
-        }
-    }
-
-    /// Returns its state under this common limit.
-    pub(super) fn member_of(&self, group: usize) -> Option<Member> {
-        self.member.filter(|member| member.group == group)
-    }
-
-    /// Returns its measurements if it needs a common limit, and can join this one.
-    pub(super) fn congestion(&self, now: Instant, group: usize) -> Option<Congestion> {
-        let can_join = self.member.is_none() && !self.has_left[group];
-        can_join.then(|| self.limit.congestion(now, self.recent, self.counts.running))?
-    }
-
     /// Returns the expected duration of a call that starts after a wait.
+    #[inline]
     pub(super) fn call_time(&self) -> Duration {
-        Duration::from_secs_f64(self.recent.mean.min(self.limit.seconds_max()))
+        let mean = Duration::from_secs_f64(self.mean_seconds);
+        self.limit.as_ref().map_or(mean, |limit| mean.clamp(limit.target, 2 * limit.target))
     }
 
-    pub(super) fn limit_timeout(&self) -> Option<Instant> {
-        let is_reached = self.counts.running >= self.limit.value();
-        is_reached.then(|| self.limit.next_timeout(self.recent))?
+    /// Returns whether enough calls have ended to rely on their mean duration.
+    #[inline]
+    pub(super) fn has_call_time(&self) -> bool {
+        self.measured_calls >= SAMPLE_CALLS
+    }
+
+    /// Returns when the limit ends, unless a call returns before.
+    pub(super) fn stalls_at(&self) -> Option<Instant> {
+        self.limit.as_ref().filter(|limit| self.places >= limit.value()).map(|limit| limit.stalls_at)
+    }
+
+    /// Returns the limit, unless it has become unused since the last call.
+    #[inline]
+    pub(super) fn limit_at(&self, now: Instant) -> Option<&Limit> {
+        self.limit.as_ref().filter(|limit| self.queue.len() > 0 || !limit.is_unused(now))
+    }
+
+    /// Records a call that has run, and has freed its place.
+    #[inline]
+    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending) {
+        let duration = now.saturating_duration_since(run.started_at);
+        let has_computed = ending == Ending::Computed;
+        let has_returned = has_computed || ending == Ending::Returned;
+        self.returned += u64::from(has_returned && run.has_place);
+
+        // Under a limit, calls from before it and timeouts show the old line instead of the next call.
+        let is_typical = match &self.limit {
+            Some(limit) => has_returned && run.has_place && run.started_at > limit.started_at,
+            None => has_returned && run.has_place || self.gate != Gate::Automatic,
+        };
+        if is_typical {
+            self.measured_calls = RECENT_CALLS.min(self.measured_calls + 1);
+            self.mean_seconds +=
+                (duration.as_secs_f64() - self.mean_seconds) / f64::from(self.measured_calls);
+        }
+
+        let Some(deadline) = run.deadline.filter(|_| self.gate == Gate::Automatic) else { return };
+        let timeout = deadline.saturating_duration_since(run.started_at);
+
+        // A client cancels its call slightly before the deadline of the server.
+        if has_returned || duration > most_of(timeout) {
+            let returned_meanwhile = (self.returned - run.returned_before) as usize;
+            let concurrency = run.concurrency;
+            self.adjust_limit(
+                now,
+                EndedCall { duration, timeout, has_returned, has_computed, concurrency, returned_meanwhile },
+            );
+        }
+    }
+
+    #[inline]
+    fn adjust_limit(&mut self, now: Instant, call: EndedCall) {
+        let mean = self.has_call_time().then_some(self.mean_seconds);
+        if let Some(mean) = mean {
+            self.line.handle_mean(mean);
+        }
+
+        if let Some(limit) = &mut self.limit {
+            limit.handle_ended(now, call, self.places, self.queue.len() > 0);
+            self.limit.take_if(|limit| mean.is_some_and(|mean| limit.is_useless(mean)));
+        } else if let Some(last) = self.line.handle_ended(now, call, self.places) {
+            self.limit = Some(Limit::new(now, last, self.line.target()));
+            self.mean_seconds = 0.0;
+            self.measured_calls = 0;
+        }
     }
 }

@@ -1,23 +1,16 @@
 //! Decides when each call of a server starts, and which calls are refused. Contains no I/O.
 //!
 //! A call starts if its method is below its automatic `limit` or has a free slot, and the server is below `concurrent_calls_max`.
-//! Otherwise `waiting` puts it into the `queue` of its method. `curve` and `collapse` recognize an overload, and `control` adjusts the limit
-//! during one. Methods that are overloaded together also get a common limit, in `common`.
+//! Otherwise `waiting` puts it into the `queue` of its method. A method gets a limit only if `line` finds that its calls wait for each other.
 
-mod baseline;
 mod call;
-mod collapse;
-mod common;
-mod control;
-mod curve;
 mod limit;
+mod line;
 mod method;
 mod overload;
 mod queue;
 #[cfg(test)]
 mod tests;
-mod times;
-mod trend;
 mod waiting;
 
 use std::{
@@ -27,7 +20,7 @@ use std::{
 
 pub(super) use self::call::{Call, Ending, Refusal, Run, Ticket};
 use self::{
-    common::CommonLimit,
+    limit::Limit,
     method::{Counts, Method},
 };
 
@@ -40,20 +33,27 @@ pub(super) enum Gate {
     None,
 }
 
+impl Gate {
+    /// A call without a deadline, such as a subscription, cannot be too late. An automatic limit could only harm it.
+    #[inline]
+    fn applies_to(self, deadline: Option<Instant>) -> bool {
+        match self {
+            Self::Automatic => deadline.is_some(),
+            Self::Slots(_) => true,
+            Self::None => false,
+        }
+    }
+}
+
 /// The limits of the whole server.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ceilings {
     pub(super) running_max: usize,
     pub(super) queued_max: usize,
+    /// Whether `queued_max` is the default. More calls can then wait for slots, if they fit their deadline.
+    pub(super) is_queue_elastic: bool,
     /// The number of handlers from which a method counts as hanging, if many of them have no caller.
     pub(super) hanging_max: usize,
-}
-
-impl Ceilings {
-    /// Returns whether these calls nearly fill one connection. Its limit is twice `hanging_max`, and some calls are still in transit.
-    fn fills_connection(self, calls: usize) -> bool {
-        calls + self.hanging_max / 32 >= 2 * self.hanging_max
-    }
 }
 
 /// The running and waiting calls of a server.
@@ -62,7 +62,6 @@ pub(super) struct Scheduler {
     pub(super) ceilings: Ceilings,
     methods: Vec<Method>,
     slots: Vec<Slots>,
-    commons: [Option<CommonLimit>; CommonLimit::COUNT_MAX],
     pub(super) running: usize,
     pub(super) queued: usize,
     /// The methods with waiting calls.
@@ -83,7 +82,17 @@ struct Slots {
 /// The number of handlers without a caller that a hanging method has at least.
 const ABANDONED_MIN: usize = 64;
 
-const RECENT_CALLS: f64 = 32.0;
+/// The number of calls in a moving average.
+const RECENT_CALLS: u32 = 32;
+
+/// The fewest calls that show anything beyond chance.
+const SAMPLE_CALLS: u32 = 8;
+
+/// The ratio from which one mean is clearly higher than another.
+const CLEAR_RATIO: f64 = 1.2;
+
+/// Delays up to this time are normal on a busy machine.
+const NOISE_TIME: Duration = Duration::from_millis(10);
 
 impl Scheduler {
     pub(super) fn new(ceilings: Ceilings) -> Self {
@@ -91,7 +100,6 @@ impl Scheduler {
             ceilings,
             methods: Vec::new(),
             slots: Vec::new(),
-            commons: Default::default(),
             running: 0,
             queued: 0,
             waiting: BTreeSet::new(),
@@ -114,51 +122,59 @@ impl Scheduler {
         self.methods.len() - 1
     }
 
+    /// Returns how long a call would wait inside the handlers of a method, if they have a line but no limit.
+    #[inline]
+    pub(super) fn wait_in_line(&self, now: Instant, method: usize) -> Option<Duration> {
+        let method = &self.methods[method];
+        method.line.expected_delay(now, method.places)
+    }
+
     /// Starts a call if it need not wait.
     #[inline]
-    pub(super) fn try_start(&mut self, now: Instant, method: usize) -> Option<Run> {
+    pub(super) fn try_start(
+        &mut self,
+        now: Instant,
+        method: usize,
+        deadline: Option<Instant>,
+    ) -> Option<Run> {
+        if self.methods[method].limit_at(now).is_none() {
+            self.methods[method].limit = None;
+        }
+
         // Waiting calls start as soon as there is room, so a call cannot pass them here.
-        if !self.has_room(method) {
+        let needs_place = self.methods[method].gate.applies_to(deadline);
+        if !self.can_run(method) || needs_place && !self.has_place(method) {
             return None;
         }
 
-        self.methods[method].queue.handle_started();
-        Some(self.start(now, method))
+        if let Some(limit) = self.methods[method].limit.as_mut().filter(|_| needs_place) {
+            limit.handle_started(now);
+        }
+        Some(self.start(now, method, deadline))
     }
 
-    /// Records that a handler has ended. With slots, call [`handle_released`](Self::handle_released) as well.
+    /// Records that a handler has ended. Its call keeps its place until [`handle_released`](Self::handle_released).
     #[inline]
-    pub(super) fn handle_ended(&mut self, now: Instant, run: Run, ending: Ending) {
-        let method = &mut self.methods[run.method];
-        method.limit.count(now, method.counts.running);
-        method.counts.running -= 1;
+    pub(super) fn handle_ended(&mut self, now: Instant, run: Run) {
+        self.methods[run.method].counts.running -= 1;
         self.running -= 1;
-
-        let has_run = ending != Ending::Unused;
-        method.ended = method.ended.wrapping_add(has_run.into());
-        if method.member.is_some() {
-            self.handle_common_ended(now, run.method, has_run.then_some(run.started_at));
-        }
-
-        let method = &mut self.methods[run.method];
-        if has_run
-            && !matches!(method.gate, Gate::Slots(_))
-            && method.measure(now, run, ending == Ending::TimedOut)
-        {
-            self.start_common_limit(now);
-        }
         self.start_waiting(now);
     }
 
-    /// Frees the slot of a call whose handler and stream have ended.
+    /// Frees the place of a call whose handler and response stream have ended.
+    #[inline]
     pub(super) fn handle_released(&mut self, now: Instant, run: Run, ending: Ending) {
         let method = &mut self.methods[run.method];
-        let Gate::Slots(slots) = method.gate else { return };
+        method.places -= usize::from(run.has_place);
+        if let Gate::Slots(slots) = method.gate {
+            self.slots[slots].used -= 1;
+        }
 
-        self.slots[slots].used -= 1;
-        method.held_slots -= 1;
         if ending != Ending::Unused {
-            method.recent.add(now.saturating_duration_since(run.started_at).as_secs_f64(), RECENT_CALLS);
+            method.measure(now, run, ending);
+        }
+        if method.limit.is_some() {
+            self.aim_limit(now, run.method);
         }
         self.start_waiting(now);
     }
@@ -176,17 +192,19 @@ impl Scheduler {
     }
 
     /// Returns the numbers of a method, its waiting calls, and its slots or the limit that it has found.
-    pub(super) fn method_load(&self, method: usize) -> (Counts, usize, Option<usize>) {
+    pub(super) fn method_load(&self, now: Instant, method: usize) -> (Counts, usize, Option<usize>) {
         let method = &self.methods[method];
         let limit = match method.gate {
             Gate::Slots(slots) => Some(self.slots[slots].max),
-            _ => {
-                let common = self.common_limit(method).map(|common| common.limit);
-                [method.limit.found(), common].into_iter().flatten().min()
-            }
+            _ => method.limit_at(now).map(Limit::value),
         };
-        let running = method.counts.running.max(method.held_slots);
+        let running = method.counts.running.max(limit.map_or(0, |_| method.places));
         (Counts { running, ..method.counts }, method.queue.len(), limit)
+    }
+
+    /// Returns the index of the slots of a method.
+    pub(super) fn slots_of(&self, method: usize) -> Option<usize> {
+        if let Gate::Slots(slots) = self.methods[method].gate { Some(slots) } else { None }
     }
 
     /// Returns the time in which any call was waiting.
@@ -203,10 +221,10 @@ impl Scheduler {
         let method = &self.methods[method];
         let at_once = match method.gate {
             Gate::Slots(slots) => self.slots[slots].max,
-            _ => method.counts.running.min(method.limit.found().unwrap_or(usize::MAX)),
+            _ => method.limit.as_ref().map_or(method.counts.running, Limit::value),
         };
 
-        let call_time = if method.recent.count > 0.0 { method.call_time() } else { UNKNOWN_CALL_TIME };
+        let call_time = if method.measured_calls > 0 { method.call_time() } else { UNKNOWN_CALL_TIME };
         call_time.mul_f64((calls_ahead + 1) as f64 / at_once.max(1) as f64)
     }
 
@@ -216,25 +234,30 @@ impl Scheduler {
         self.running >= self.ceilings.running_max
     }
 
+    /// Gives a limit the target of the others. On a shared pool, the method with the highest target would displace them.
+    fn aim_limit(&mut self, now: Instant, index: usize) {
+        let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
+        let highest_need = limits().map(|limit| limit.need).max().unwrap_or_default();
+        let is_early = limits().all(|limit| limit.is_early(now));
+
+        if let Some(limit) = &mut self.methods[index].limit {
+            limit.aim(highest_need, is_early);
+        }
+    }
+
+    /// Returns whether the limits of the whole server permit a further call of a method.
     #[inline]
-    fn has_room(&self, index: usize) -> bool {
-        let method = &self.methods[index];
-        let is_open = match method.gate {
-            Gate::Automatic => {
-                // Each method can run one call, because the handlers of the others may wait for it.
-                let is_common_full =
-                    self.common_limit(method).is_some_and(CommonLimit::is_full) && method.counts.running > 0;
-                method.counts.running < method.limit.value() && !is_common_full
-            }
-            Gate::Slots(slots) => self.slots[slots].used < self.slots[slots].max,
-            Gate::None => true,
-        };
-        is_open && !self.is_at_ceiling() && !self.is_hanging(method)
+    fn can_run(&self, index: usize) -> bool {
+        !self.is_at_ceiling() && !self.is_hanging(&self.methods[index])
     }
 
     #[inline]
-    fn common_limit(&self, method: &Method) -> Option<&CommonLimit> {
-        self.commons[method.member.as_ref()?.group].as_ref()
+    pub(super) fn has_place(&self, index: usize) -> bool {
+        let method = &self.methods[index];
+        match method.gate {
+            Gate::Slots(slots) => self.slots[slots].used < self.slots[slots].max,
+            _ => method.limit.as_ref().is_none_or(|limit| method.places < limit.value()),
+        }
     }
 
     #[inline]
@@ -243,19 +266,23 @@ impl Scheduler {
     }
 
     #[inline]
-    fn start(&mut self, now: Instant, index: usize) -> Run {
+    fn start(&mut self, now: Instant, index: usize, deadline: Option<Instant>) -> Run {
         let method = &mut self.methods[index];
-        method.limit.handle_started(now, method.counts.running);
+        let has_place = method.gate.applies_to(deadline);
+        method.places += usize::from(has_place);
         method.counts.running += 1;
 
         self.running += 1;
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
-            method.held_slots += 1;
         }
-        if let Some(common) = method.member.as_ref().and_then(|member| self.commons[member.group].as_mut()) {
-            common.running += 1;
+        Run {
+            method: index,
+            started_at: now,
+            deadline,
+            has_place,
+            concurrency: method.places,
+            returned_before: method.returned,
         }
-        Run { method: index, started_at: now, concurrency: method.counts.running, ended_before: method.ended }
     }
 }

@@ -1,112 +1,150 @@
-//! A period in which a queue loses calls, and its end.
+//! A period in which a queue loses calls, and the part of it in which the queue rejects calls early.
 //!
-//! Shedding can keep itself going: a fixed number of busy callers replaces each rejected call at once, although all of its calls could
-//! wait. It therefore pauses from time to time. The queue of such callers then stops growing, and that of a real overload does not.
+//! ```text
+//!          losses for one timeout              from time to time
+//! Losing ──────────────────────────► Shedding ───────────────────► Paused
+//!                                        ▲      the queue grows       │
+//!                                        └────────────────────────────┘
+//! ```
+//!
+//! A batch job replaces each rejected call at once, so early rejections would use up its input. They therefore end if they multiply
+//! the calls. A job that is too small for that shows in a pause: its queue does not grow.
 
 use std::time::{Duration, Instant};
 
+use super::SAMPLE_CALLS;
+
 #[derive(Debug)]
 pub(super) struct Overload {
-    /// The longest timeout of a lost call.
-    pub(super) timeout: Duration,
-    lost_at: Instant,
-    /// Rises with each loss, and falls with each start outside of a pause.
-    pressure: u32,
+    /// The timeout of the first lost call.
+    timeout: Duration,
+    started_at: Instant,
+    /// When it is over, unless a further call is lost.
+    ends_at: Instant,
+    /// The most early rejections per timeout. It follows from the calls of the first phase.
+    rejections_max: f64,
+    /// Each early rejection moves this time ahead, as in a leaky bucket.
+    rejected_until: Instant,
     phase: Phase,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    Shedding {
-        until: Instant,
-    },
-    /// The pause has begun, and the rejected callers return.
-    Filling {
-        until: Instant,
-    },
-    /// The pause goes on while the queue is not longer than this.
-    Paused {
-        len_max: usize,
-    },
+    Losing,
+    Shedding { until: Instant },
+    Paused { len_max: usize },
 }
 
-/// The result of [`Overload::review`].
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Review {
-    Unchanged,
-    WaitChanged,
-    Over,
-}
+/// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, or if the early rejections are
+/// this far ahead of their rate.
+const PERIOD_SHARE: f64 = 0.1;
+
+/// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
+const CALL_TIMES_MIN: u32 = 32;
+
+/// The early rejections that each lost call permits: they leave time for two retries. This many started calls permit one more, because a
+/// short wait loses calls by chance.
+const REJECTIONS_PER_LOSS: f64 = 4.0;
 
 impl Overload {
-    /// An overload ends if less than one call is lost per this many starts. The short wait alone loses a few calls of a high load.
-    const STARTS_PER_LOSS: u32 = 16;
-    const PRESSURE_MAX: u32 = 64 * Self::STARTS_PER_LOSS;
-
-    /// An overload also ends after this many call times without a loss, but not before this time.
-    const CALM_CALL_TIMES: u32 = 16;
-    const CALM_MIN: Duration = Duration::from_secs(3);
-
-    const SHORT_WAIT_MIN: Duration = Duration::from_millis(10);
-
-    /// The time in which rejected callers return, in call times and at least.
-    const FILL_CALL_TIMES: u32 = 3;
-    const FILL_MIN: Duration = Duration::from_millis(150);
-    /// The time between two pauses, as a multiple of that time.
-    const FILLS_PER_PAUSE: u32 = 64;
-
-    pub(super) fn new(now: Instant, call_time: Duration) -> Self {
-        let phase = Self::shedding(now, call_time);
-        Self { timeout: Duration::ZERO, lost_at: now, pressure: Self::PRESSURE_MAX / 2, phase }
+    pub(super) fn new(now: Instant, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            started_at: now,
+            ends_at: now,
+            rejections_max: 1.0,
+            rejected_until: now,
+            phase: Phase::Losing,
+        }
     }
 
-    pub(super) fn is_paused(&self) -> bool {
-        !matches!(self.phase, Phase::Shedding { .. })
+    /// Returns whether the losses show anything about calls with this timeout. A call with twice the time can still be served.
+    pub(super) fn applies_to(&self, timeout: Duration) -> bool {
+        timeout / 2 <= self.timeout
     }
 
-    /// Returns the longest wait in a flow that has lost a call.
-    pub(super) fn short_wait(&self, call_time: Duration) -> Option<Duration> {
-        (!self.is_paused()).then(|| call_time.max(Self::SHORT_WAIT_MIN))
+    pub(super) fn is_lasting(&self) -> bool {
+        self.phase != Phase::Losing
     }
 
-    #[inline]
+    /// Returns whether a call is rejected early. The calls from before the shedding keep their time, because it can end at once.
+    pub(super) fn sheds(&self, waits_since: Instant, timeout: Duration) -> bool {
+        self.is_shedding() && self.applies_to(timeout) && self.has_lasted(waits_since)
+    }
+
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        let ahead = self.rejected_until.saturating_duration_since(now).div_duration_f64(self.timeout);
+        let by_chance = f64::from(SAMPLE_CALLS) / self.rejections_max;
+
+        now > self.ends_at || ahead > PERIOD_SHARE + by_chance
+    }
+
     pub(super) fn handle_started(&mut self) {
-        self.pressure = self.pressure.saturating_sub(u32::from(!self.is_paused()));
-    }
-
-    pub(super) fn handle_loss(&mut self, now: Instant, timeout: Option<Duration>) {
-        self.lost_at = now;
-        self.pressure = Self::PRESSURE_MAX.min(self.pressure + Self::STARTS_PER_LOSS);
-        self.timeout = self.timeout.max(timeout.unwrap_or(Duration::MAX));
-
-        if self.is_paused() {
-            self.phase = Phase::Paused { len_max: 0 };
+        if !self.is_lasting() {
+            self.rejections_max += 1.0 / REJECTIONS_PER_LOSS;
         }
     }
 
-    /// Starts or ends a pause if that is due. `len` is the number of waiting calls.
-    pub(super) fn review(&mut self, now: Instant, len: usize, call_time: Duration) -> Review {
-        if self.pressure == 0 || now > self.lost_at + Self::CALM_MIN.max(call_time * Self::CALM_CALL_TIMES) {
-            return Review::Over;
+    /// Records a call that has waited for as long as it could, or has found no place in the queue.
+    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
+        if !self.is_lasting() {
+            self.rejections_max += REJECTIONS_PER_LOSS;
         }
+        if !self.is_shedding() && self.has_lasted(now) {
+            self.shed(now, call_time);
+        }
+        self.extend(now, call_time);
+    }
 
-        let was_paused = self.is_paused();
-        self.phase = match self.phase {
+    /// Lets the next review end a pause, because a full queue cannot grow.
+    pub(super) fn handle_queue_full(&mut self) {
+        if let Phase::Paused { len_max } = &mut self.phase {
+            *len_max = 0;
+        }
+    }
+
+    /// `waited` is the wait of the call before its arrival. A backlog in the client is no sign of a batch job.
+    pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
+        if waited < self.timeout.mul_f64(PERIOD_SHARE).max(call_time.mul_f64(REJECTIONS_PER_LOSS)) {
+            self.rejected_until = self.rejected_until.max(now) + self.timeout.div_f64(self.rejections_max);
+        }
+        self.extend(now, call_time);
+    }
+
+    /// Starts or ends a pause if that is due. `len` is the number of waiting calls. Returns whether a pause has ended.
+    pub(super) fn review(&mut self, now: Instant, len: usize, call_time: Duration) -> bool {
+        match self.phase {
             Phase::Shedding { until } if now >= until => {
-                Phase::Filling { until: now + Self::fill_time(call_time) }
+                self.phase = Phase::Paused { len_max: 2 * len + SAMPLE_CALLS as usize };
+
+                // The queue of a slight overload needs time to grow.
+                self.ends_at = self.ends_at.max(now + self.timeout);
+                false
             }
-            Phase::Filling { until } if now >= until => Phase::Paused { len_max: len + len / 4 + 4 },
-            Phase::Paused { len_max } if len > len_max => Self::shedding(now, call_time),
-            phase => phase,
-        };
-        if self.is_paused() == was_paused { Review::Unchanged } else { Review::WaitChanged }
+            Phase::Paused { len_max } if len > len_max => {
+                self.shed(now, call_time);
+                true
+            }
+            _ => false,
+        }
     }
 
-    fn shedding(now: Instant, call_time: Duration) -> Phase {
-        Phase::Shedding { until: now + Self::fill_time(call_time) * Self::FILLS_PER_PAUSE }
+    fn is_shedding(&self) -> bool {
+        matches!(self.phase, Phase::Shedding { .. })
     }
 
-    fn fill_time(call_time: Duration) -> Duration {
-        Self::FILL_MIN.max(call_time * Self::FILL_CALL_TIMES)
+    fn has_lasted(&self, until: Instant) -> bool {
+        until.saturating_duration_since(self.started_at) >= self.timeout
+    }
+
+    fn shed(&mut self, now: Instant, call_time: Duration) {
+        self.phase = Phase::Shedding { until: now + self.timeout.max(call_time * CALL_TIMES_MIN) };
+    }
+
+    fn extend(&mut self, now: Instant, call_time: Duration) {
+        let calm = self.timeout.mul_f64(PERIOD_SHARE).max(call_time * CALL_TIMES_MIN);
+
+        // Two losses that are a timeout apart are no lasting overload.
+        self.ends_at = now + if self.is_lasting() { calm } else { calm.min(self.timeout) };
     }
 }

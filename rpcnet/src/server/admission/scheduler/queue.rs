@@ -4,12 +4,12 @@
 //!
 //! | state | order in a flow | longest wait |
 //! |---|---|---|
-//! | the queue is new, steady or shrinking | oldest first | until the call can no longer finish |
-//! | the queue keeps growing | newest first | the same |
-//! | the flow has lost a call | newest first | about one call time |
+//! | normal | oldest first | until the call can no longer finish |
+//! | the flow has lost a call under an automatic limit | newest first | the same |
+//! | the queue has lost calls for one timeout, also of this flow | newest first | about one call time |
 //!
-//! A burst that fits its deadline therefore loses nothing, and a lasting overload fails quickly, but only for the flows that get less
-//! than they ask for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015).
+//! A burst or a batch job that fits its deadline therefore loses nothing. A lasting `overload` fails quickly, but only for the flows that
+//! get less than they ask for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015).
 
 use std::{
     cmp::Reverse,
@@ -17,11 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    Call, Refusal, Ticket,
-    overload::{Overload, Review},
-    trend::Trend,
-};
+use super::{Call, NOISE_TIME, Refusal, Ticket, call::most_of, overload::Overload};
 use crate::base::Priority;
 
 #[derive(Debug, Default)]
@@ -36,7 +32,6 @@ pub(super) struct Queue {
     turn: u64,
     /// The number of flows at which the idle ones are removed.
     flows_max: usize,
-    trend: Trend,
     overload: Option<Overload>,
 }
 
@@ -51,13 +46,13 @@ struct Flow {
     calls: BTreeSet<(Instant, Ticket)>,
     turn: u64,
     rank: Option<Rank>,
-    /// The longest timeout of the calls that the flow has lost in this overload. A call with far more time can still be served.
-    lost_timeout: Option<Duration>,
+    /// Whether it has lost a call in the current overload.
+    has_lost: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct Waiter {
-    call: Call,
+    pub(super) call: Call,
     pub(super) arrived_at: Instant,
     due_at: Option<Instant>,
 }
@@ -74,11 +69,6 @@ impl Queue {
         self.waiters.len()
     }
 
-    /// Returns the longest timeout of the lost calls, while calls are being lost.
-    pub(super) fn shed_timeout(&self) -> Option<Duration> {
-        Some(self.overload.as_ref()?.timeout)
-    }
-
     pub(super) fn next_priority(&self) -> Option<Priority> {
         self.order.first_key_value().map(|(_, (priority, _))| *priority)
     }
@@ -87,16 +77,11 @@ impl Queue {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// Returns the time until the deadline of the call that has arrived first.
-    pub(super) fn time_left(&self, now: Instant) -> Option<Duration> {
-        Some(self.waiters.first_key_value()?.1.call.deadline?.saturating_duration_since(now))
-    }
-
     /// Returns the number of calls that would start before this one, or `None` if its flow is being shed.
     pub(super) fn calls_ahead(&mut self, now: Instant, call: &Call, call_time: Duration) -> Option<usize> {
         self.review_overload(now, call_time);
 
-        let is_shed = self.is_shed(call.flow(), call.timeout(now));
+        let is_shed = self.is_shed(&Waiter::new(now, *call));
         (!is_shed).then(|| self.len().min((self.flow_len(call) + 1) * self.order.len()))
     }
 
@@ -104,9 +89,7 @@ impl Queue {
         self.review_overload(now, call_time);
         self.remove_idle_flows();
 
-        let waiter = Waiter { call, arrived_at: now, due_at: None };
-        self.trend.handle_queued(waiter.timeout());
-
+        let waiter = Waiter::new(now, call);
         let is_outranked = self.next_priority() > Some(call.priority);
         let flow = self.flows.entry(call.flow()).or_default();
         flow.calls.insert((waiter.waits_since(), ticket));
@@ -114,7 +97,7 @@ impl Queue {
         if flow.rank.is_none() {
             // It takes less than its share, unless a higher priority has had its turns. It can have lost a call before they showed that.
             if flow.turn + SAVED_TURNS_MAX < self.turn && !is_outranked {
-                flow.lost_timeout = None;
+                flow.has_lost = false;
             }
 
             flow.turn = flow.turn.max(self.turn.saturating_sub(SAVED_TURNS_MAX));
@@ -135,10 +118,6 @@ impl Queue {
         if let Some(rank) = flow.rank.take_if(|_| flow.calls.is_empty()) {
             self.order.remove(&rank);
         }
-
-        if self.waiters.is_empty() {
-            self.trend = Trend::default();
-        }
         Some(waiter)
     }
 
@@ -147,24 +126,18 @@ impl Queue {
         &mut self,
         now: Instant,
         call_time: Duration,
+        has_limit: bool,
     ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
-        let ticket = self.next_ticket()?;
-        if self.waiters[&ticket].expires_at(call_time).is_some_and(|at| at <= now) {
+        self.review_overload(now, call_time);
+
+        let ticket = self.next_ticket(has_limit)?;
+        if self.is_too_late(now, &self.waiters[&ticket], call_time) {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
         }
 
         self.take_turn(self.waiters[&ticket].call.flow());
-        self.trend.handle_started(now, self.waiters.len());
-        self.handle_started();
+        self.overload.iter_mut().for_each(Overload::handle_started);
         Some((ticket, Ok(self.remove(ticket)?)))
-    }
-
-    /// Records a start, with or without a wait.
-    #[inline]
-    pub(super) fn handle_started(&mut self) {
-        if let Some(overload) = &mut self.overload {
-            overload.handle_started();
-        }
     }
 
     /// Removes a call whose wait is over. `full` is the refusal for a call that moves on.
@@ -207,51 +180,38 @@ impl Queue {
         self.flows.get(&call.flow()).map_or(0, |flow| flow.calls.len())
     }
 
-    /// Records a call for which the queue has no place. One burst that is slightly too large does not count as an overload.
+    /// Records a call for which the queue has no place.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
-        if !self.waiters.is_empty() {
-            self.trend.handle_overflow();
-        }
-        if self.trend.is_growing() {
-            self.handle_loss(now, call.flow(), call.timeout(now), call_time);
-        }
+        self.overload.iter_mut().for_each(Overload::handle_queue_full);
+        self.review_overload(now, call_time);
+        self.handle_loss(now, &Waiter::new(now, *call), call_time);
     }
 
-    /// Records that one flow has as many calls as a connection permits.
-    pub(super) fn handle_connection_full(&mut self) {
-        self.trend.handle_connection_full();
+    /// Returns whether a call has the short wait now.
+    fn is_shed(&self, waiter: &Waiter) -> bool {
+        let Some((overload, timeout)) = self.overload.as_ref().zip(waiter.timeout()) else { return false };
+        overload.sheds(waiter.waits_since(), timeout)
+            && self.flows.get(&waiter.call.flow()).is_some_and(|flow| flow.has_lost)
     }
 
-    fn is_shedding(&self) -> bool {
-        self.overload.as_ref().is_some_and(|overload| !overload.is_paused())
+    fn next_ticket(&self, has_limit: bool) -> Option<Ticket> {
+        let Flow { calls, has_lost, .. } = &self.flows[self.order.first_key_value()?.1];
+        let (_, oldest) = calls.first()?;
+        let (_, newest) = calls.last()?;
+
+        // Under a new limit, calls can still take much longer than their mean. At slots, the order would only harm a batch job.
+        let is_new_overload = self.overload.as_ref().is_some_and(|overload| !overload.is_lasting());
+        let is_newest_first =
+            *has_lost && has_limit && is_new_overload || self.is_shed(&self.waiters[newest]);
+        Some(if is_newest_first { *newest } else { *oldest })
     }
 
-    /// Returns whether the calls of a flow with this timeout have the short wait now.
-    fn is_shed(&self, id: FlowId, timeout: Option<Duration>) -> bool {
-        let lost = self.flows.get(&id).and_then(|flow| flow.lost_timeout);
-        self.is_shedding()
-            && lost.zip(timeout).is_some_and(|(lost, timeout)| timeout <= lost.saturating_mul(2))
-    }
+    /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
+    fn is_too_late(&self, now: Instant, waiter: &Waiter, call_time: Duration) -> bool {
+        let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost);
+        let needed = timeout.map_or(call_time, |timeout| most_of(timeout).clamp(call_time, 2 * call_time));
 
-    fn next_ticket(&self) -> Option<Ticket> {
-        /// The flows that are this many turns ahead of the next one can go first.
-        const TURNS_AHEAD_MAX: u64 = 8;
-        const SEARCHED_FLOWS: usize = 64;
-
-        // With many busy flows, strict turns would start only calls that have waited for a whole round.
-        let (&(priority, turn, _), mut id) = self.order.first_key_value()?;
-        if self.trend.is_growing() || self.is_shedding() {
-            let is_backlogged = self.flows[id].calls.len() > 2;
-            let last_turn = if is_backlogged { turn + TURNS_AHEAD_MAX } else { turn };
-
-            let flows = self.order.range(..=(priority, last_turn, Ticket::MAX)).rev().take(SEARCHED_FLOWS);
-            id = flows.map(|(_, id)| id).max_by_key(|id| self.flows[id].calls.last())?;
-        }
-
-        let flow = &self.flows[id];
-        let (oldest, newest) = (flow.calls.first()?.1, flow.calls.last()?.1);
-        let is_shed = self.is_shed(*id, self.waiters[&oldest].timeout());
-        Some(if is_shed || self.trend.is_growing() { newest } else { oldest })
+        waiter.expires_at(needed).is_some_and(|at| at <= now)
     }
 
     fn take_turn(&mut self, id: FlowId) {
@@ -269,8 +229,8 @@ impl Queue {
     /// Returns when a call leaves, and why. Without a refusal, its client tries another server.
     fn due(&self, ticket: Ticket, call_time: Duration) -> Option<(Instant, Option<Refusal>)> {
         let waiter = &self.waiters[&ticket];
-        let is_shed = self.is_shed(waiter.call.flow(), waiter.timeout());
-        let short_wait = self.short_wait(call_time).filter(|_| is_shed);
+        let is_shed = self.is_shed(waiter);
+        let short_wait = is_shed.then(|| call_time.max(NOISE_TIME));
 
         let ends = [
             (waiter.expires_at(call_time), Some(Refusal::Expired)),
@@ -293,50 +253,40 @@ impl Queue {
     fn refuse(&mut self, now: Instant, ticket: Ticket, refusal: Refusal, call_time: Duration) -> Refusal {
         if let Some(waiter) = self.remove(ticket) {
             match refusal {
-                Refusal::Expired => self.handle_loss(now, waiter.call.flow(), waiter.timeout(), call_time),
-                Refusal::Shed => self.add_pressure(now, waiter.timeout(), call_time),
+                Refusal::Expired => self.handle_loss(now, &waiter, call_time),
+                Refusal::Shed => self
+                    .overload
+                    .iter_mut()
+                    .for_each(|overload| overload.handle_rejected_early(now, waiter.call.waited, call_time)),
                 _ => {}
             }
         }
         refusal
     }
 
-    fn handle_loss(&mut self, now: Instant, id: FlowId, timeout: Option<Duration>, call_time: Duration) {
-        self.add_pressure(now, timeout, call_time);
+    fn handle_loss(&mut self, now: Instant, waiter: &Waiter, call_time: Duration) {
+        let Some(timeout) = waiter.timeout() else { return };
 
-        // Small steps are ignored, so that the timers of a flow are set again only a few times.
-        let Some((flow, timeout)) = self.flows.get_mut(&id).zip(timeout) else { return };
-        if flow.lost_timeout.is_none_or(|lost| timeout > lost.saturating_add(lost / 2)) {
-            flow.lost_timeout = Some(timeout);
+        // The losses of an impatient caller do not count for a patient one, once that has waited longer.
+        let waited = now.saturating_duration_since(waiter.waits_since());
+        self.overload.take_if(|overload| !overload.applies_to(waited));
+        self.overload.get_or_insert_with(|| Overload::new(now, timeout)).handle_lost(now, call_time);
 
-            let tickets: Vec<_> = flow.calls.iter().map(|(_, ticket)| *ticket).collect();
-            tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
+        if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
+            flow.has_lost = true;
         }
-    }
-
-    fn add_pressure(&mut self, now: Instant, timeout: Option<Duration>, call_time: Duration) {
-        self.overload.get_or_insert_with(|| Overload::new(now, call_time)).handle_loss(now, timeout);
     }
 
     fn review_overload(&mut self, now: Instant, call_time: Duration) {
         let Some(overload) = &mut self.overload else { return };
 
-        match overload.review(now, self.waiters.len(), call_time) {
-            Review::Unchanged => return,
-            Review::WaitChanged => {}
-            Review::Over => {
-                self.overload = None;
-                self.flows.values_mut().for_each(|flow| flow.lost_timeout = None);
-            }
+        if overload.is_over(now) {
+            self.overload = None;
+            self.flows.values_mut().for_each(|flow| flow.has_lost = false);
+        } else if overload.review(now, self.waiters.len(), call_time) {
+            let tickets: Vec<_> = self.waiters.keys().copied().collect();
+            tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
         }
-
-        let tickets: Vec<_> = self.waiters.keys().copied().collect();
-        tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
-    }
-
-    /// Returns how long the calls of a flow that has lost a call wait at most.
-    fn short_wait(&self, call_time: Duration) -> Option<Duration> {
-        self.overload.as_ref()?.short_wait(call_time)
     }
 
     fn remove_idle_flows(&mut self) {
@@ -346,15 +296,19 @@ impl Queue {
 
         let (forgotten_turn, mut kept) = (self.turn.saturating_sub(SAVED_TURNS_MAX), 0);
         self.flows.retain(|_, flow| {
-            let is_remembered = flow.turn > forgotten_turn || flow.lost_timeout.is_some();
+            let is_remembered = flow.turn > forgotten_turn || flow.has_lost;
             kept += usize::from(flow.rank.is_none() && is_remembered);
             flow.rank.is_some() || is_remembered && kept <= IDLE_FLOWS_MAX
         });
-        self.flows_max = 2 * self.flows.len() + 16;
+        self.flows_max = 2 * self.flows.len();
     }
 }
 
 impl Waiter {
+    fn new(now: Instant, call: Call) -> Self {
+        Self { call, arrived_at: now, due_at: None }
+    }
+
     fn waits_since(&self) -> Instant {
         self.arrived_at.checked_sub(self.call.waited).unwrap_or(self.arrived_at)
     }
@@ -365,10 +319,13 @@ impl Waiter {
 
     /// Returns the time from which the call is not expected to finish. Its refusal then still reaches the client.
     fn expires_at(&self, call_time: Duration) -> Option<Instant> {
+        /// This part of the timeout is kept for the way back.
+        const RETURN_DIVISOR: u32 = 100;
+
         let (deadline, timeout) = self.call.deadline.zip(self.timeout())?;
 
         // A caller with a shorter timeout than the usual time expects a cheap call.
-        let needed = if call_time < timeout { call_time.max(timeout / 100) } else { timeout / 2 };
+        let needed = if call_time < timeout { call_time.max(timeout / RETURN_DIVISOR) } else { timeout / 2 };
         Some(deadline.checked_sub(needed).unwrap_or(self.arrived_at))
     }
 }
@@ -379,7 +336,7 @@ impl Call {
     }
 
     /// Returns the time that the call had at the start of its first wait.
-    fn timeout(&self, arrived_at: Instant) -> Option<Duration> {
+    pub(crate) fn timeout(&self, arrived_at: Instant) -> Option<Duration> {
         Some(self.deadline?.saturating_duration_since(arrived_at).saturating_add(self.waited))
     }
 }

@@ -13,19 +13,23 @@ impl Scheduler {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
 
-        if let Some(run) = self.try_start(now, method) {
+        // Another worker can have room. If none has, the call returns and starts.
+        let expected_wait = self.wait_in_line(now, method);
+        if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) {
+            self.refuse(method, ticket, Refusal::Full { expected_wait });
+            return ticket;
+        }
+        if let Some(run) = self.try_start(now, method, call.deadline) {
             self.outputs.push_back((ticket, Ok(run)));
-        } else if let Some(refusal) = self.refusal_at_arrival(now, method, &call) {
+            return ticket;
+        }
+
+        self.methods[method].limit.iter_mut().for_each(|limit| limit.handle_reached(now));
+        if let Some(refusal) = self.refusal_at_arrival(now, method, &call) {
             self.refuse(method, ticket, refusal);
         } else {
-            let (call_time, state) = (self.time_needed(method), &mut self.methods[method]);
-            state
-                .limit
-                .handle_held(now, call.deadline.map(|deadline| deadline.saturating_duration_since(now)));
-            state.queue.push(now, ticket, call, call_time);
-            if self.ceilings.fills_connection(state.counts.running + state.queue.flow_len(&call)) {
-                state.queue.handle_connection_full();
-            }
+            let call_time = self.methods[method].call_time();
+            self.methods[method].queue.push(now, ticket, call, call_time);
 
             self.queued += 1;
             self.waiting.insert(method);
@@ -44,38 +48,20 @@ impl Scheduler {
 
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let methods = self.waiting.iter().map(|method| &self.methods[*method]);
-        let timeouts = methods.flat_map(|method| [method.queue.next_timeout(), method.limit_timeout()]);
-        timeouts.chain((0..self.commons.len()).map(|group| self.common_timeout(group))).flatten().min()
+        methods.flat_map(|method| [method.queue.next_timeout(), method.stalls_at()]).flatten().min()
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        for group in 0..self.commons.len() {
-            if self.common_timeout(group).is_some_and(|at| at <= now) {
-                self.end_common_limit(group);
-            }
-        }
-
         let mut next = self.waiting.first().copied();
         while let Some(index) = next {
-            let method = &mut self.methods[index];
-            while method.limit_timeout().is_some_and(|at| at <= now) {
-                method.limit.handle_timeout(now, method.counts.running, method.queue.len());
+            if self.methods[index].stalls_at().is_some_and(|at| at <= now) {
+                self.methods[index].limit = None;
             }
 
             self.start_waiting(now);
             self.refuse_due(now, index);
             next = self.waiting.range(index + 1..).next().copied();
         }
-    }
-
-    /// Returns the time that a waiting call needs to be worth starting. A surge that is only held back loses no call to an estimate.
-    fn time_needed(&self, index: usize) -> Duration {
-        let method = &self.methods[index];
-        let is_limited = matches!(method.gate, Gate::Slots(_))
-            || method.limit.found().is_some()
-            || method.member.is_some()
-            || self.running + 1 >= self.ceilings.running_max;
-        if is_limited { method.call_time() } else { Duration::ZERO }
     }
 
     fn refusal_at_arrival(&mut self, now: Instant, index: usize, call: &Call) -> Option<Refusal> {
@@ -85,8 +71,8 @@ impl Scheduler {
 
         // A call that an automatic limit holds back takes the place that it would have had among the running ones.
         let Ceilings { running_max, queued_max, .. } = self.ceilings;
-        let (call_time, method) = (self.time_needed(index), &self.methods[index]);
-        let are_slots_full = matches!(method.gate, Gate::Slots(_)) && method.queue.len() >= queued_max;
+        let call_time = self.methods[index].call_time();
+        let are_slots_full = self.is_queue_of_slots_full(now, index, call);
         let is_queue_full =
             are_slots_full || self.running + self.queued >= running_max.saturating_add(queued_max);
 
@@ -108,6 +94,19 @@ impl Scheduler {
             self.refuse(method, ticket, Refusal::QueueFull);
         }
         None
+    }
+
+    fn is_queue_of_slots_full(&self, now: Instant, index: usize, call: &Call) -> bool {
+        let method = &self.methods[index];
+        if !matches!(method.gate, Gate::Slots(_)) || method.queue.len() < self.ceilings.queued_max {
+            return false;
+        }
+
+        // Calls that will expire anyway must not fill the connection, which other methods need too. The wait is only an estimate.
+        let wait_min = self.expected_wait(index, method.queue.len()) / 2;
+        let will_expire =
+            method.has_call_time() && call.deadline.is_some_and(|deadline| deadline < now + wait_min);
+        will_expire || !self.ceilings.is_queue_elastic
     }
 
     /// Returns a waiting call of a lower priority or of a busier flow than `call`, with its method.
@@ -134,24 +133,31 @@ impl Scheduler {
     fn start_next(&mut self, now: Instant) -> bool {
         let rank = |index: &usize| {
             let method = &self.methods[*index];
-            // Under the common limit, turns would let a method with long calls take almost all places.
-            let places = if method.member.is_some() { method.counts.running } else { 0 };
+            // Turns would let a method with long calls take almost all shared slots.
+            let places = if matches!(method.gate, Gate::Slots(_)) { method.places } else { 0 };
             (method.queue.next_priority(), Reverse(places), Reverse(method.served_at))
         };
-        let Some(index) = self.waiting.iter().copied().filter(|index| self.has_room(*index)).max_by_key(rank)
+        let Some(index) = self
+            .waiting
+            .iter()
+            .copied()
+            .filter(|index| self.can_run(*index) && self.has_place(*index))
+            .max_by_key(rank)
         else {
             return false;
         };
 
-        let (call_time, method) = (self.time_needed(index), &mut self.methods[index]);
-        let Some((ticket, result)) = method.queue.pop(now, call_time) else { return false };
+        let method = &mut self.methods[index];
+        let Some((ticket, result)) = method.queue.pop(now, method.call_time(), method.limit.is_some()) else {
+            return false;
+        };
         match result {
             Ok(waiter) => {
                 method.served_at = Some(now);
                 method.counts.waits += 1;
                 method.counts.wait_time += now.saturating_duration_since(waiter.arrived_at);
 
-                let run = self.start(now, index);
+                let run = self.start(now, index, waiter.call.deadline);
                 self.outputs.push_back((ticket, Ok(run)));
             }
             Err(refusal) => self.refuse(index, ticket, refusal),
@@ -166,7 +172,7 @@ impl Scheduler {
             let full = Refusal::Full {
                 expected_wait: Some(self.expected_wait(index, self.methods[index].queue.len())),
             };
-            let call_time = self.time_needed(index);
+            let call_time = self.methods[index].call_time();
             let Some((ticket, refusal)) = self.methods[index].queue.pop_due(now, call_time, full) else {
                 return;
             };
@@ -182,12 +188,9 @@ impl Scheduler {
     }
 
     fn handle_dequeued(&mut self, now: Instant, index: usize) {
-        let method = &mut self.methods[index];
-        method.limit.set_shedding(method.queue.shed_timeout().is_some());
         self.queued -= 1;
 
-        if method.queue.len() == 0 {
-            method.limit.handle_queue_empty();
+        if self.methods[index].queue.len() == 0 {
             self.waiting.remove(&index);
         }
         if self.queued == 0 {

@@ -34,7 +34,8 @@ pub(super) enum Workload {
 
 impl Workload {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        let overloads = overload::BOTTLENECKS.map(|bottleneck| [150, 300].map(|load| Self::Overload(bottleneck, load)));
+        let overloads =
+            overload::BOTTLENECKS.map(|bottleneck| [150, 300].map(|load| Self::Overload(bottleneck, load)));
         Ordinary::ALL.map(Self::Ordinary).into_iter().chain(overloads.into_iter().flatten())
     }
 

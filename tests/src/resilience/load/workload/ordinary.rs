@@ -76,9 +76,10 @@ impl Ordinary {
 
         let off = run(System { limit: Limit::Off, ..self.system() });
         let further_losses = (Goal::FurtherLosses, (losses(&results) - losses(&off)).max(0.0));
-        eprintln!("DBG {self:?} {} off {}", losses(&results), losses(&off));
         match self {
-            Self::Bursts => vec![(Goal::LossRatio, losses(&results) / losses(&off).max(1.0))],
+            Self::Bursts | Self::SlowJobAtSlots => {
+                vec![(Goal::LossRatio, losses(&results) / losses(&off).max(1.0))]
+            }
             Self::HotLock | Self::ColdCache | Self::Surge => {
                 vec![further_losses, (Goal::Slowdown, p99(&results) / p99(&off))]
             }
@@ -98,7 +99,9 @@ impl Ordinary {
             Self::HotLock => System { bottleneck: Bottleneck::Pool(1), ..ONE_POOL },
             Self::Surge => System { timeout: 60.0, ..ONE_POOL },
             Self::Stall => System { stall: (30.0, 50.0), ..ONE_POOL },
-            Self::SharedSlots => System { bottleneck: Bottleneck::Pool(8), limit: Limit::Slots(8), ..ONE_POOL },
+            Self::SharedSlots => {
+                System { bottleneck: Bottleneck::Pool(8), limit: Limit::Slots(8), ..ONE_POOL }
+            }
             Self::ColdCache | Self::VerySlowProvider | Self::Bursts => ONE_POOL,
         }
     }
@@ -107,9 +110,12 @@ impl Ordinary {
         let mut calls = match self {
             Self::JobBesideLoad => [steady(rng, 0.0..200.0, 20.0, 0.1), at_once(rng, 3_000, 0.1)].concat(),
             Self::WideJob | Self::JobInStall | Self::SlowJobAtSlots => at_once(rng, 4_000, 0.1),
-            Self::TwoJobs => {
-                [steady(rng, 0.0..20.0, 20.0, 0.1), steady(rng, 20.0..50.0, 100.0, 0.1), at_once(rng, 1_000, 0.1)].concat()
-            }
+            Self::TwoJobs => [
+                steady(rng, 0.0..20.0, 20.0, 0.1),
+                steady(rng, 20.0..50.0, 100.0, 0.1),
+                at_once(rng, 1_000, 0.1),
+            ]
+            .concat(),
             Self::BurstAtSlots => at_once(rng, 3_000, 0.05),
             Self::HotLock => steady(rng, 0.0..150.0, 100.0, 0.05),
             Self::ColdCache | Self::VerySlowProvider => steady(rng, 0.0..120.0, 100.0, 0.1),

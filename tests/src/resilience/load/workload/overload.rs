@@ -48,11 +48,13 @@ pub(super) fn measure(bottleneck: Bottleneck, load: f64, seed: u64) -> f64 {
     let calls = setup.draw_calls(&mut Rng::with_seed(seed), bottleneck, start, load);
 
     let limit = setup.limit(bottleneck);
-    let system = System { workers: setup.workers, bottleneck, limit, timeout: setup.timeout, ..super::ONE_POOL };
+    let system =
+        System { workers: setup.workers, bottleneck, limit, timeout: setup.timeout, ..super::ONE_POOL };
     let results = super::run(system, seed, &calls);
 
     let useful = results.iter().filter(|call| call.at > start && call.latency.is_some());
-    100.0 * useful.map(|call| call.work).sum::<f64>() / setup.ideal_work(calls.iter().filter(|call| call.at > start))
+    100.0 * useful.map(|call| call.work).sum::<f64>()
+        / setup.ideal_work(calls.iter().filter(|call| call.at > start))
 }
 
 impl Setup {
@@ -60,7 +62,9 @@ impl Setup {
         match env::var("RPCNET_LOAD_LIMIT").as_deref() {
             Err(_) => Limit::Automatic,
             Ok("off") => Limit::Off,
-            Ok("slots") if matches!(bottleneck, Bottleneck::GroupCommit | Bottleneck::RateLimit) => Limit::Slots(PLACES),
+            Ok("slots") if matches!(bottleneck, Bottleneck::GroupCommit | Bottleneck::RateLimit) => {
+                Limit::Slots(PLACES)
+            }
             Ok("slots") => Limit::Slots(self.places / self.workers),
             Ok(other) => panic!("RPCNET_LOAD_LIMIT is {other:?}: set it to `off` or `slots`"),
         }
@@ -73,7 +77,12 @@ impl Setup {
         let first = rng.usize(..trace.len());
 
         let mut calls = trace.calls(first, 0.0..start, capacity / 2.0, self.work);
-        calls.extend(trace.calls(first + calls.len(), start..start + self.duration, load * capacity, self.work));
+        calls.extend(trace.calls(
+            first + calls.len(),
+            start..start + self.duration,
+            load * capacity,
+            self.work,
+        ));
 
         for call in &mut calls {
             call.caller = rng.usize(..2);
@@ -96,7 +105,8 @@ impl Setup {
         let mut work = 0.0;
 
         for call in calls {
-            let free_at = places.iter_mut().min_by(|one, other| one.total_cmp(other)).expect("there are places");
+            let free_at =
+                places.iter_mut().min_by(|one, other| one.total_cmp(other)).expect("there are places");
             let ends_at = free_at.max(call.at) + call.work / self.speed;
 
             if ends_at <= call.at + self.timeout {

@@ -91,7 +91,8 @@ impl System {
         let resource = Resource::new(self.bottleneck);
         let mut apps = Vec::new();
         for number in 0..self.workers {
-            let handler = Handler { resource: resource.for_worker(), stall: time(self.stall.0)..time(self.stall.1) };
+            let handler =
+                Handler { resource: resource.for_worker(), stall: time(self.stall.0)..time(self.stall.1) };
             let app = cluster.app(&format!("worker-{number}")).start(|settings| self.wire(settings, handler));
             apps.push(Box::pin(app).await.expect("a worker starts"));
         }
@@ -131,7 +132,8 @@ impl System {
 
 async fn make_call(client: ResilientClient, call: Call) -> rpcnet::Result<()> {
     let library = LibraryClient::new(client);
-    let task = Task { millis: (call.work * 1e3).round().max(1.0) as u64, needs_bottleneck: call.needs_bottleneck };
+    let task =
+        Task { millis: (call.work * 1e3).round().max(1.0) as u64, needs_bottleneck: call.needs_bottleneck };
 
     match call.method {
         0 => library.get(task).await?,

@@ -70,22 +70,28 @@ impl Trace {
             return Self::normalized(std::iter::repeat_with(generate).take(GENERATED_REQUESTS).collect());
         };
 
-        let trace = fs::read_to_string(&path).map_err(|error| error.to_string()).and_then(|text| Self::parse(&text));
+        let trace =
+            fs::read_to_string(&path).map_err(|error| error.to_string()).and_then(|text| Self::parse(&text));
         trace.unwrap_or_else(|problem| panic!("cannot read the trace {path} of {VARIABLE}: {problem}"))
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let number = |field: &str| field.trim().parse().ok().filter(|number| (0.0..f64::MAX).contains(number));
+        let number =
+            |field: &str| field.trim().parse().ok().filter(|number| (0.0..f64::MAX).contains(number));
 
         let mut rows = Vec::new();
         for (index, line) in text.lines().enumerate().skip(1).filter(|(_, line)| !line.trim().is_empty()) {
             let time = line.split_once(',').and_then(|(time, _)| number(time));
             let size = line.rsplit_once(',').and_then(|(_, size)| number(size));
-            rows.push(time.zip(size).ok_or_else(|| format!("line {} must have the form `TIME,SIZE`", index + 1))?);
+            rows.push(
+                time.zip(size).ok_or_else(|| format!("line {} must have the form `TIME,SIZE`", index + 1))?,
+            );
         }
         rows.sort_by(|one, other| one.0.total_cmp(&other.0));
 
-        let requests = Vec::from_iter(rows.windows(2).map(|pair| Request { gap: pair[1].0 - pair[0].0, size: pair[1].1 }));
+        let requests = Vec::from_iter(
+            rows.windows(2).map(|pair| Request { gap: pair[1].0 - pair[0].0, size: pair[1].1 }),
+        );
         if !requests.iter().any(|request| request.gap > 0.0 && request.size > 0.0) {
             return Err("it needs requests with different times and a size above 0".to_owned());
         }
@@ -99,7 +105,12 @@ impl Trace {
         let gap = mean(|request| request.gap);
         let size = mean(|request| request.size);
 
-        Self(requests.into_iter().map(|request| Request { gap: request.gap / gap, size: request.size / size }).collect())
+        Self(
+            requests
+                .into_iter()
+                .map(|request| Request { gap: request.gap / gap, size: request.size / size })
+                .collect(),
+        )
     }
 }
 

@@ -114,7 +114,7 @@ fn a_limit_rises_although_some_calls_time_out_under_any_limit() {
 }
 
 #[test]
-fn a_common_limit_rises_for_methods_that_have_become_slower_for_good() {
+fn a_limit_rises_for_methods_that_have_become_slower_for_good() {
     let mut losses = Vec::new();
 
     for (seconds, calm) in [(0.01, 20.0), (0.01, 50.0), (0.01, 900.0), (600.0, 900.0)] {
@@ -137,6 +137,20 @@ fn a_common_limit_rises_for_methods_that_have_become_slower_for_good() {
         }
     }
     assert_eq!(losses, [0; 16]);
+}
+
+#[test]
+fn a_provider_with_room_that_slows_down_to_half_of_the_timeout_holds_no_call() {
+    for (seed, ramp) in (0..6).zip([0.1, 30.0].into_iter().cycle()) {
+        let rng = &mut Rng::with_seed(seed);
+        let jobs = arrivals(rng, &[(20.0, 90.0)]).into_iter().map(|at| {
+            let mean = 0.2 + 4.8 * ((at - 30.0) / ramp).clamp(0.0, 1.0);
+            Job::new(at, if seed < 2 { mean } else { gamma(rng, mean) }, 10.0)
+        });
+
+        let jobs = simulate(&[ROOMY], jobs.collect());
+        assert!(jobs.iter().all(|job| job.has_started && job.waited == 0.0), "seed {seed}");
+    }
 }
 
 /// Returns calls that overload pool 0 for 120 s, so that their method has a limit. They take 1 s.

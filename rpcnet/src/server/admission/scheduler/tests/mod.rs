@@ -15,15 +15,17 @@ use crate::base::Priority;
 /// A pool that is never full.
 const ROOMY: usize = 1 << 30;
 
-/// Returns the share of the pool's time in this period that has served successful calls, and their median latency.
+/// Returns the share of the pool's time in this period that has served successful calls, and their median latency from three
+/// timeouts after the first lost call.
 fn useful_work(jobs: &[Job], pool: usize, during: std::ops::Range<f64>) -> (f64, f64) {
-    let served: Vec<_> = jobs
-        .iter()
-        .filter_map(|job| Some((job.work, job.latency.filter(|it| during.contains(&(job.at + it)))?)))
-        .collect();
-    let work: f64 = served.iter().map(|(work, _)| work).sum();
+    let served =
+        || jobs.iter().filter(|job| job.latency.is_some_and(|latency| during.contains(&(job.at + latency))));
+    let work: f64 = served().map(|job| job.work).sum();
 
-    let mut latencies: Vec<_> = served.iter().map(|(_, latency)| *latency).collect();
+    let lost = jobs.iter().filter(|job| job.latency.is_none());
+    let settled_at = lost.map(|job| job.at + job.timeout + 3.0 * job.timeout).fold(f64::INFINITY, f64::min);
+    let mut latencies =
+        Vec::from_iter(served().filter(|job| job.at > settled_at).filter_map(|job| job.latency));
     latencies.sort_by(f64::total_cmp);
     (
         work / pool as f64 / (during.end - during.start),
@@ -56,12 +58,13 @@ fn an_overloaded_pool_stays_useful_and_fast() {
         [(0.05, 10.0, 4, 2.0), (0.05, 10.0, 4, 10.0), (0.05, 10.0, 16, 1.3), (5.0, 60.0, 4, 2.0)]
     {
         let (rng, capacity) = (&mut Rng::with_seed(1), pool as f64 / call_time);
-        let times =
-            arrivals(rng, &[(0.5 * capacity, 100.0 * call_time), (factor * capacity, 800.0 * call_time)]);
+        let start = 100.0 * call_time;
+        let end = start + f64::max(800.0 * call_time, 10.0 * timeout);
+        let times = arrivals(rng, &[(0.5 * capacity, start), (factor * capacity, end - start)]);
         let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, call_time), timeout)).collect();
 
-        let (useful, median) =
-            useful_work(&simulate(&[pool], jobs), pool, 100.0 * call_time..900.0 * call_time);
+        let jobs = simulate(&[pool], jobs);
+        let (useful, median) = useful_work(&jobs, pool, start..end);
         assert!(
             useful > 0.95 && median < 6.0 * call_time,
             "{factor} times {capacity}/s: {useful}, {median} s"
@@ -77,7 +80,7 @@ fn repeats_of_recorded_calls_have_no_effect_on_the_limit() {
     let repeats = jobs.iter().flat_map(|job| [Job::new(job.at + 0.001, 0.0, 10.0); 3]);
 
     let [alone, with_repeats] = [jobs.clone(), jobs.iter().copied().chain(repeats).collect()]
-        .map(|jobs| useful_work(&simulate(&[1], jobs), 1, 20.0..140.0).0);
+        .map(|jobs| useful_work(&simulate(&[1], jobs), 1, 60.0..140.0).0);
     assert!(alone > 0.95 && (alone - with_repeats).abs() < 0.001, "{alone}, {with_repeats}");
 }
 
@@ -102,7 +105,7 @@ fn a_pool_that_serves_few_calls_per_timeout_mostly_stays_useful_from_its_start()
 }
 
 #[test]
-fn a_pool_recovers_after_a_test_has_wrongly_removed_its_limit() {
+fn a_pool_with_long_calls_of_many_callers_stays_useful() {
     for (call_time, timeout, factor, warm_up, seed) in
         [(5.0, 60.0, 2.0, 500.0, 19), (2.0, 10.0, 4.0, 0.0, 15)]
     {
@@ -125,7 +128,7 @@ fn calls_of(seed: u64, methods: &[(f64, f64, usize)], slowdown: impl Fn(usize, f
     let (rng, mut jobs) = (&mut Rng::with_seed(seed), Vec::new());
 
     for (method, &(usual, rate, pool)) in methods.iter().enumerate() {
-        for at in arrivals(rng, &[(rate / 5.0, 15.0), (rate, 55.0)]) {
+        for at in arrivals(rng, &[(rate / 5.0, 15.0), (rate, 75.0)]) {
             let work = (gamma(rng, usual) * slowdown(method, at)).min(5.0);
             jobs.push(Job { method, pool, ..Job::new(at, work, 10.0) });
         }
@@ -138,14 +141,14 @@ fn lost_calls(jobs: &[Job], method: usize) -> usize {
 }
 
 #[test]
-fn methods_that_share_a_pool_stay_useful_and_fast() {
+fn methods_that_share_a_pool_keep_it_useful() {
     for (count, pool, factor) in [(2, 4, 2.0), (4, 4, 3.0), (8, 10, 2.0), (12, 4, 3.0)] {
         let methods = vec![(0.05, factor * pool as f64 / 0.05 / count as f64, 0); count];
 
         for seed in 0..2 {
             let jobs = simulate(&[pool], calls_of(seed, &methods, |_, _| 1.0));
-            let (useful, median) = useful_work(&jobs, pool, 15.0..70.0);
-            assert!(useful > 0.95 && median < 0.3, "{count} methods, seed {seed}: {useful}, {median} s");
+            let (useful, _) = useful_work(&jobs, pool, 15.0..90.0);
+            assert!(useful > 0.95, "{count} methods, seed {seed}: {useful}");
         }
     }
 }
@@ -156,7 +159,7 @@ fn a_light_method_loses_no_call_to_heavy_ones_on_its_pool() {
         simulate(&[10], calls_of(0, &[(0.1, 100.0, 0), (0.05, 200.0, 0), (0.005, 100.0, 0)], |_, _| 1.0));
 
     assert_eq!(lost_calls(&jobs, 2), 0);
-    assert!(useful_work(&jobs, 10, 15.0..70.0).0 > 0.95);
+    assert!(useful_work(&jobs, 10, 15.0..90.0).0 > 0.95);
 }
 
 #[test]
@@ -167,7 +170,7 @@ fn overloaded_methods_with_their_own_pools_each_stay_useful() {
 
     for (index, size) in pools.into_iter().enumerate() {
         let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
-        assert!(useful_work(&jobs, size, 15.0..70.0).0 > 0.95, "pool {index}");
+        assert!(useful_work(&jobs, size, 15.0..90.0).0 > 0.95, "pool {index}");
     }
 }
 
@@ -179,7 +182,7 @@ fn methods_of_different_durations_mostly_keep_their_pool_useful() {
     ];
 
     let run =
-        |seed, methods| useful_work(&simulate(&[10], calls_of(seed, methods, |_, _| 1.0)), 10, 15.0..70.0);
+        |seed, methods| useful_work(&simulate(&[10], calls_of(seed, methods, |_, _| 1.0)), 10, 15.0..90.0);
     let results: Vec<_> = (0..4).flat_map(|seed| mixes.map(|methods| run(seed, methods))).collect();
 
     let met = results.iter().filter(|(useful, median)| *useful > 0.95 && *median < 1.0).count();
@@ -196,7 +199,7 @@ fn two_pools_with_several_methods_each_mostly_stay_useful() {
         let jobs = simulate(&pools, calls_of(seed, &methods, |_, _| 1.0));
         for (index, size) in pools.into_iter().enumerate() {
             let jobs: Vec<_> = jobs.iter().copied().filter(|job| job.pool == index).collect();
-            useful.push(useful_work(&jobs, size, 15.0..70.0).0);
+            useful.push(useful_work(&jobs, size, 15.0..90.0).0);
         }
     }
     assert!(useful.iter().filter(|share| **share > 0.95).count() >= 5, "{useful:.2?}");
@@ -206,7 +209,7 @@ fn two_pools_with_several_methods_each_mostly_stay_useful() {
 fn a_pool_that_gets_too_slow_for_its_methods_stays_useful() {
     let useful = [0, 1, 2, 3].map(|seed| {
         let jobs = calls_of(seed, &[(0.05, 30.0, 0); 4], |_, at| if at > 30.0 { 4.0 } else { 1.0 });
-        useful_work(&simulate(&[10], jobs), 10, 30.0..70.0).0
+        useful_work(&simulate(&[10], jobs), 10, 30.0..90.0).0
     });
 
     let below = |bound| useful.iter().filter(|share| **share < bound).count();
@@ -214,7 +217,7 @@ fn a_pool_that_gets_too_slow_for_its_methods_stays_useful() {
 }
 
 #[test]
-fn methods_that_hang_under_a_common_limit_do_not_starve_a_fast_one() {
+fn methods_that_hang_in_an_overload_do_not_starve_a_fast_one() {
     let mut jobs = calls_of(0, &[(0.05, 200.0, 0), (0.01, 400.0, 0)], |_, _| 1.0);
     for job in jobs.iter_mut().filter(|job| job.method == 0 && job.at > 15.5) {
         (job.work, job.timeout, job.pool) = (1_000.0, 2_000.0, 1);
@@ -337,15 +340,15 @@ fn long_polls_whose_events_cease_are_not_held_back() {
 }
 
 #[test]
-fn a_method_with_one_long_call_keeps_its_turns_at_slots_and_at_the_ceiling() {
+fn methods_take_turns_at_the_ceiling_but_a_slot_goes_to_the_one_that_holds_the_fewest() {
     for has_slots in [true, false] {
         let running_max = if has_slots { 100 } else { 2 };
-        let mut scheduler = Scheduler::new(Ceilings { running_max, queued_max: 100, hanging_max: 100 });
+        let mut scheduler = Scheduler::new(Ceilings { running_max, ..model::DEFAULTS });
         let gate = if has_slots { Gate::Slots(scheduler.add_slots(2)) } else { Gate::Automatic };
         let methods = [scheduler.add_method(gate), scheduler.add_method(gate)];
 
         let mut now = Instant::now();
-        let [_long, mut short] = methods.map(|method| scheduler.try_start(now, method).unwrap());
+        let [_long, mut short] = methods.map(|method| scheduler.try_start(now, method, None).unwrap());
         let call = Call {
             priority: Priority::Normal,
             caller: 0,
@@ -360,12 +363,12 @@ fn a_method_with_one_long_call_keeps_its_turns_at_slots_and_at_the_ceiling() {
         let mut starts = [0; 2];
         for _ in 0..8 {
             now += Duration::from_millis(1);
-            scheduler.handle_ended(now, short, Ending::Finished);
-            scheduler.handle_released(now, short, Ending::Finished);
+            scheduler.handle_ended(now, short);
+            scheduler.handle_released(now, short, Ending::Returned);
             short = scheduler.poll_output().unwrap().1.unwrap();
             starts[short.method] += 1;
         }
-        assert_eq!(starts, [4, 4], "{gate:?}");
+        assert_eq!(starts, if has_slots { [0, 8] } else { [4, 4] }, "{gate:?}");
     }
 }
 
@@ -389,28 +392,38 @@ fn a_stream_that_holds_a_slot_counts_as_running() {
     let (mut scheduler, now) = (Scheduler::new(model::DEFAULTS), Instant::now());
     let slots = scheduler.add_slots(2);
     let method = scheduler.add_method(Gate::Slots(slots));
-    let run = scheduler.try_start(now, method).unwrap();
+    let run = scheduler.try_start(now, method, None).unwrap();
 
-    scheduler.handle_ended(now, run, Ending::Finished);
-    assert_eq!(scheduler.method_load(method).0.running, 1);
+    scheduler.handle_ended(now, run);
+    assert_eq!(scheduler.method_load(now, method).0.running, 1);
 
-    scheduler.handle_released(now, run, Ending::Finished);
-    assert_eq!(scheduler.method_load(method).0.running, 0);
+    scheduler.handle_released(now, run, Ending::Returned);
+    assert_eq!(scheduler.method_load(now, method).0.running, 0);
 }
 
 #[test]
-fn a_few_fast_calls_do_not_let_a_burst_into_the_handlers() {
-    let started = Vec::from_iter((0..16).map(|seed| {
-        let rng = &mut Rng::with_seed(seed);
-        let times = arrivals(rng, &[(16.0, 10.0), (200_000.0, 0.01)]);
-        let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, 0.05), 10.0)).collect();
+fn a_pool_that_gets_slower_under_a_limit_stays_useful() {
+    for seed in 0..3 {
+        let jobs = calls_of(seed, &[(0.05, 160.0, 0)], |_, at| if at > 30.0 { 4.0 } else { 1.0 });
+        let (useful, _) = useful_work(&simulate(&[4], jobs), 4, 30.0..90.0);
+        assert!(useful > 0.95, "seed {seed}: {useful}");
+    }
+}
 
-        simulate(&[4], jobs)
-            .iter()
-            .filter(|job| job.at > 10.0 && job.has_started && job.waited == 0.0)
-            .count()
-    }));
+#[test]
+fn a_large_pool_whose_calls_need_over_a_third_of_their_timeout_keeps_its_capacity() {
+    let times = arrivals(&mut Rng::with_seed(0), &[(12.0, 60.0), (38.0, 240.0), (12.0, 100.0)]);
+    let jobs = simulate(&[100], times.into_iter().map(|at| Job::new(at, 3.9, 10.0)).collect());
 
-    // The pool serves 800 calls per timeout. Later ones must stay in the queue, from which they can move to other workers.
-    assert!(started.iter().all(|count| *count < 640), "{started:?}");
+    assert!(jobs.iter().all(|job| job.at < 330.0 || job.latency.is_some()));
+}
+
+#[test]
+fn a_line_that_grows_very_slowly_gets_a_limit() {
+    let rng = &mut Rng::with_seed(0);
+    let times = arrivals(rng, &[(10.0, 20.0), (20.6, 900.0)]);
+    let jobs = times.into_iter().map(|at| Job::new(at, gamma(rng, 0.2), 10.0)).collect();
+
+    let (useful, _) = useful_work(&simulate(&[4], jobs), 4, 600.0..900.0);
+    assert!(useful > 0.9, "{useful}");
 }

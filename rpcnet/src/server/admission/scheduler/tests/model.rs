@@ -8,7 +8,8 @@ use std::{
 use super::super::{Call, Ceilings, Ending, Gate, Run, Scheduler, Ticket};
 use crate::base::Priority;
 
-pub(super) const DEFAULTS: Ceilings = Ceilings { running_max: 16_384, queued_max: 1_024, hanging_max: 2_048 };
+pub(super) const DEFAULTS: Ceilings =
+    Ceilings { running_max: 16_384, queued_max: 1_024, is_queue_elastic: true, hanging_max: 2_048 };
 
 /// A call. All times are seconds.
 #[derive(Debug, Clone, Copy)]
@@ -146,7 +147,7 @@ impl Model {
         match *event {
             Event::Arrival(index) if self.jobs[index].work == 0.0 => {
                 // A repeat of a recorded call takes a free place for a moment, and never waits.
-                if let Some(run) = self.scheduler.try_start(now, self.jobs[index].method) {
+                if let Some(run) = self.scheduler.try_start(now, self.jobs[index].method, Some(now)) {
                     self.end(now, run, Ending::Unused);
                 }
             }
@@ -160,20 +161,19 @@ impl Model {
                 self.pools[self.jobs[index].pool].0 += 1;
                 if let Some(run) = self.runs.remove(&index) {
                     self.jobs[index].latency = Some((now - self.time(self.jobs[index].at)).as_secs_f64());
-                    self.end(now, run, Ending::Finished);
+                    self.end(now, run, Ending::Returned);
                 }
             }
             Event::Deadline(index) => {
                 if let Some(run) = self.runs.remove(&index) {
-                    let had_most_time = self.jobs[index].waited < self.jobs[index].timeout / 2.0;
-                    self.end(now, run, if had_most_time { Ending::TimedOut } else { Ending::Finished });
+                    self.end(now, run, Ending::Dropped);
                 }
             }
         }
     }
 
     fn end(&mut self, now: Instant, run: Run, ending: Ending) {
-        self.scheduler.handle_ended(now, run, ending);
+        self.scheduler.handle_ended(now, run);
         self.scheduler.handle_released(now, run, ending);
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    super::{Call, Ending, Gate, Refusal, Run, Scheduler, Ticket, trend::Trend},
+    super::{Call, Ending, Gate, Refusal, Run, Scheduler, Ticket},
     model::DEFAULTS,
 };
 use crate::base::Priority;
@@ -36,6 +36,28 @@ impl Server {
         }
     }
 
+    /// Returns a server that has had twice its capacity for so long that it rejects calls early.
+    fn shedding() -> Self {
+        let mut server = Self::new();
+        for _ in 0..900 {
+            (0..2).for_each(|_| server.call(0));
+            server.step();
+        }
+
+        assert_eq!(server.refusals.values().last(), Some(&Refusal::Shed));
+        server
+    }
+
+    /// Keeps `width` calls in the queue, and returns the number of rejected ones.
+    fn run_job(&mut self, width: usize, steps: usize) -> usize {
+        let before = self.refusals.len();
+        for _ in 0..steps {
+            (self.callers.len()..width).for_each(|_| self.call(0));
+            self.step();
+        }
+        self.refusals.len() - before
+    }
+
     /// Adds a call that can wait for 200 steps.
     fn call(&mut self, caller: u64) {
         self.call_with(caller, Priority::Normal, None);
@@ -54,8 +76,8 @@ impl Server {
     fn step(&mut self) -> Vec<(u64, bool)> {
         self.now += Self::STEP;
         if let Some(run) = self.running.take() {
-            self.scheduler.handle_ended(self.now, run, Ending::Finished);
-            self.scheduler.handle_released(self.now, run, Ending::Finished);
+            self.scheduler.handle_ended(self.now, run);
+            self.scheduler.handle_released(self.now, run, Ending::Returned);
         }
         self.scheduler.handle_timeout(self.now);
 
@@ -70,18 +92,36 @@ impl Server {
 }
 
 #[test]
-fn a_fixed_number_of_busy_callers_stops_losing_calls_after_a_burst() {
+fn a_burst_causes_no_early_rejections() {
     let mut server = Server::new();
-    let (mut last_loss, busy_callers) = (0, 50);
     (0..400).for_each(|_| server.call(0));
 
-    for step in 0..4_000 {
-        if server.step().iter().any(|(_, has_started)| !has_started) {
-            last_loss = step;
-        }
-        (server.callers.len()..busy_callers).for_each(|_| server.call(0));
-    }
-    assert!((200..1_300).contains(&last_loss), "{last_loss}");
+    server.run_job(50, 1_000);
+    assert!(server.refusals.values().all(|refusal| *refusal == Refusal::Expired));
+    assert!(server.refusals.keys().all(|ticket| *ticket < 400));
+}
+
+#[test]
+fn a_wide_batch_job_ends_the_early_rejections_at_once() {
+    let mut server = Server::shedding();
+    server.run_job(50, 10);
+    assert_eq!(server.run_job(50, 1_000), 0);
+}
+
+#[test]
+fn a_narrow_batch_job_stops_losing_calls_within_one_timeout() {
+    let mut server = Server::shedding();
+    assert!(server.run_job(3, 200) > 0);
+    assert_eq!(server.run_job(3, 1_000), 0);
+}
+
+#[test]
+fn the_default_queue_of_slots_takes_no_further_calls_that_will_expire() {
+    let mut server = Server::new();
+    server.run_job(1, 20);
+
+    (0..2_000).for_each(|_| server.call(0));
+    assert_eq!(server.scheduler.queued, DEFAULTS.queued_max);
 }
 
 #[test]
@@ -92,7 +132,7 @@ fn a_lasting_overload_keeps_the_queue_short_for_all_of_its_callers() {
         (0..1 + usize::from(step % 3 == 0)).for_each(|_| server.call(rng.u64(..10)));
         server.step();
         assert!(
-            step < 1_100 || server.callers.len() < 30,
+            step < 1_400 || server.callers.len() < 30,
             "{} calls wait at step {step}",
             server.callers.len()
         );
@@ -100,43 +140,15 @@ fn a_lasting_overload_keeps_the_queue_short_for_all_of_its_callers() {
 }
 
 #[test]
-fn a_queue_that_has_stopped_growing_stays_newest_first_at_a_full_connection_or_if_no_call_could_wait_for_all_others()
- {
-    let is_growing = |timeout: Option<u64>, is_full: bool, count: u16| {
-        let (mut trend, started_at) = (Trend::default(), Instant::now());
-        trend.handle_queued(None);
-
-        // The queue grows to 4000 calls, which take 4 s.
-        for starts in 0..count {
-            if is_full {
-                trend.handle_connection_full();
-            }
-
-            let len = usize::from(4 * starts).min(4_000);
-            trend.handle_queued(timeout.map(Duration::from_secs));
-            trend.handle_started(started_at + Duration::from_millis(starts.into()), len);
-        }
-        trend.is_growing()
-    };
-
-    assert_eq!([1_800, 2_200].map(|count| is_growing(Some(8), false, count)), [true, false]);
-    assert_eq!([4_000, 6_000].map(|count| is_growing(None, true, count)), [true, false]);
-    assert_eq!(
-        [Some(3), Some(5), None].map(|timeout| is_growing(timeout, false, 4_000)),
-        [true, false, false]
-    );
-}
-
-#[test]
 fn a_caller_that_has_become_quiet_can_wait_again_beside_a_flood() {
     let (mut server, mut quiet_results) = (Server::new(), Vec::new());
 
-    for step in 0..900 {
-        let quiet_calls = if step < 300 { 2 } else { 4 * usize::from(step % 100 == 99) };
+    for step in 0..1_400 {
+        let quiet_calls = if step < 800 { 2 } else { 4 * usize::from(step % 100 == 99) };
         (0..quiet_calls).for_each(|_| server.call(1));
         (0..2).for_each(|_| server.call(0));
 
-        let decisions = server.step().into_iter().filter(|(caller, _)| *caller == 1 && step >= 450);
+        let decisions = server.step().into_iter().filter(|(caller, _)| *caller == 1 && step >= 950);
         quiet_results.extend(decisions.map(|(_, has_started)| has_started));
     }
     assert!(quiet_results.len() >= 16 && !quiet_results.contains(&false), "{quiet_results:?}");
@@ -144,15 +156,8 @@ fn a_caller_that_has_become_quiet_can_wait_again_beside_a_flood() {
 
 #[test]
 fn a_call_can_move_to_another_server_while_the_shedding_pauses() {
-    let mut server = Server::new();
-    (0..400).for_each(|_| server.call(0));
-
-    // The first loss is at step 200, and the pause begins 9.6 s later.
-    for _ in 0..1_250 {
-        server.step();
-        (server.callers.len()..50).for_each(|_| server.call(0));
-    }
-    assert!(server.scheduler.methods[0].queue.shed_timeout().is_some());
+    let mut server = Server::shedding();
+    while server.run_job(4, 2) > 0 {}
 
     let tickets = [0, 2].map(|steps| server.call_with(0, Priority::Normal, Some(steps * Server::STEP)));
     (0..2).for_each(|_| _ = server.step());
@@ -167,7 +172,7 @@ fn a_priority_that_gets_no_turns_keeps_failing_fast() {
     let (mut server, mut tickets) = (Server::new(), Vec::new());
     (0..5).for_each(|_| _ = server.call_with(0, Priority::High, None));
 
-    for step in 0..900 {
+    for step in 0..590 {
         server.call_with(0, Priority::High, None);
         if step % 10 == 0 {
             tickets.push(server.call_with(1, Priority::Low, None));
@@ -175,6 +180,7 @@ fn a_priority_that_gets_no_turns_keeps_failing_fast() {
         server.step();
     }
 
-    let refusals: Vec<_> = tickets[30..].iter().map(|ticket| server.refusals.get(ticket)).collect();
-    assert_eq!(refusals, [Some(&Refusal::Shed); 60]);
+    // The first call is lost after 200 steps, and the losses have lasted after 400.
+    let refusals: Vec<_> = tickets[40..].iter().map(|ticket| server.refusals.get(ticket)).collect();
+    assert_eq!(refusals, [Some(&Refusal::Shed); 19]);
 }

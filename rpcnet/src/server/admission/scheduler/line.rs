@@ -1,0 +1,227 @@
+//! Recognizes a line inside the handlers of a method, such as that of a pool, and the moment at which it needs a limit.
+//!
+//! In a line, calls get slower and more numerous together, and hardly any call passes the others. A provider that gets slower, a surge,
+//! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only if it
+//! outgrows the timeout.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    CLEAR_RATIO, NOISE_TIME, RECENT_CALLS, SAMPLE_CALLS,
+    call::{EndedCall, most_of},
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Line {
+    usual: Option<Usual>,
+    growth: Growth,
+    /// The share of the recent calls that have passed the others. In a line, it is less than one per sample.
+    passing_share: f64,
+    /// The last call that has returned, if it was at the end of a long line.
+    last_in_line: Option<EndedCall>,
+    /// The timeouts since then, less the calls that have returned between them.
+    timeouts: u32,
+    delay: Option<Delay>,
+}
+
+/// The duration of calls that do not wait, in seconds.
+///
+/// The lowest mean alone is a matter of chance, and workers with different targets would displace each other at a database.
+#[derive(Debug, Clone, Copy)]
+struct Usual {
+    lowest: f64,
+    /// The average of the means that were at most twice the lowest one, and their number.
+    seconds: f64,
+    count: u32,
+}
+
+/// The last sign that a line delays the calls. It counts for one timeout.
+#[derive(Debug, Clone, Copy)]
+struct Delay {
+    seen_at: Instant,
+    timeout: Duration,
+    seconds_per_call: f64,
+}
+
+/// Counts the steps in which the number of calls and their duration have both clearly grown.
+#[derive(Debug, Default)]
+struct Growth {
+    steps: u32,
+    at_last_step: Sample,
+    calls_since_step: u32,
+    /// Incomplete.
+    sample: Sample,
+}
+
+/// The means of [`SAMPLE_CALLS`] returned calls.
+#[derive(Debug, Default, Clone, Copy)]
+struct Sample {
+    concurrency: f64,
+    seconds: f64,
+}
+
+/// Calls are late from this multiple of the usual time. At that duration, a pool is hardly ever idle.
+const SLOWDOWN_MAX: f64 = 2.5;
+
+/// The number of steps that show a line. A sudden slowdown of a provider makes up to two.
+const STEPS_MIN: u32 = 3;
+
+/// The steps start again if the throughput changes by this factor. It is high, because a worker's part of a shared bottleneck varies.
+const THROUGHPUT_CHANGE_MAX: f64 = 3.0;
+
+/// A line has stopped growing if all of its calls were replaced this often without a step.
+const GENERATIONS_PER_STEP_MAX: f64 = 2.0;
+
+/// A call has passed the others if it has waited for less than this share of them. Small calls on shared processors wait for more.
+const PASSING_WAIT_MAX: f64 = 0.25;
+
+/// The predicted duration at which a limit starts, in timeouts. With 1, calls that only come close to their deadline would get one.
+const PREDICTED_TIMEOUTS_MAX: f64 = 1.1;
+
+/// The number of standard deviations by which the number of running calls varies by chance.
+const DEVIATIONS: f64 = 2.0;
+
+impl Line {
+    /// Returns the duration up to which calls are on time.
+    pub(super) fn target(&self) -> Option<Duration> {
+        Some(Duration::from_secs_f64(self.usual?.seconds * SLOWDOWN_MAX).max(NOISE_TIME))
+    }
+
+    /// Returns by how much a call would be late behind `running` others.
+    #[inline]
+    pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
+        let delay = self.delay.filter(|delay| delay.is_current(now))?;
+        Duration::from_secs_f64(running as f64 * delay.seconds_per_call).checked_sub(self.target()?)
+    }
+
+    #[inline]
+    pub(super) fn handle_mean(&mut self, seconds: f64) {
+        let usual = self.usual.get_or_insert(Usual { lowest: seconds, seconds, count: 0 });
+        usual.lowest = usual.lowest.min(seconds);
+
+        // Consecutive means have almost the same calls, so the average needs a much longer window.
+        if seconds <= 2.0 * usual.lowest {
+            usual.count = RECENT_CALLS.pow(2).min(usual.count + 1);
+            usual.seconds += (seconds - usual.seconds) / f64::from(usual.count);
+        }
+    }
+
+    /// Records a call after which `running` others remain. If they need a limit, returns the last call that has passed the line.
+    #[inline]
+    pub(super) fn handle_ended(
+        &mut self,
+        now: Instant,
+        call: EndedCall,
+        running: usize,
+    ) -> Option<EndedCall> {
+        let needs_limit = if call.has_timed_out() {
+            self.handle_timed_out(call, running)
+        } else {
+            self.handle_returned(now, call, running)
+        };
+        if !needs_limit {
+            return None;
+        }
+
+        // If the limit ends and still no call returns, timeouts start it again.
+        *self = Self { usual: self.usual, last_in_line: self.last_in_line, ..Self::default() };
+        self.last_in_line
+    }
+
+    /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
+    fn handle_timed_out(&mut self, call: EndedCall, running: usize) -> bool {
+        let had_time = |last: EndedCall| call.timeout > last.duration.max(most_of(last.timeout));
+        if !self.last_in_line.is_some_and(had_time) {
+            return false;
+        }
+
+        self.timeouts += 1;
+        self.timeouts >= SAMPLE_CALLS && self.timeouts as usize > running.isqrt()
+    }
+
+    #[inline]
+    fn handle_returned(&mut self, now: Instant, call: EndedCall, running: usize) -> bool {
+        let target = self.target().unwrap_or_default();
+
+        // A call that is on time has also passed if it ends before half of the others.
+        let waited_share = call.returned_meanwhile as f64 / call.concurrency as f64;
+        let has_passed =
+            waited_share < PASSING_WAIT_MAX || call.duration <= target && 2.0 * waited_share < 1.0;
+        self.passing_share += (f64::from(has_passed) - self.passing_share) / f64::from(RECENT_CALLS);
+
+        let sample = self.growth.add(call);
+        let is_in_order = self.passing_share * f64::from(SAMPLE_CALLS) < 1.0;
+        let steps = if is_in_order { self.growth.current_steps() } else { 0 };
+
+        if let Some(sample) = sample.filter(|sample| is_in_order && sample.seconds > target.as_secs_f64())
+            && (steps >= STEPS_MIN || self.delay.is_some_and(|delay| delay.is_current(now)))
+        {
+            let seconds_per_call = sample.seconds / sample.concurrency;
+            self.delay = Some(Delay { seen_at: now, timeout: call.timeout, seconds_per_call });
+        }
+
+        // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.
+        let blocks_runtime = call.has_computed && call.duration > target && running >= SAMPLE_CALLS as usize;
+        let is_growing = steps > 0 && blocks_runtime || steps >= STEPS_MIN && will_time_out(call, running);
+
+        // A line that grows very fast or very slowly reaches the timeout before its steps show.
+        let is_long = steps > 0 && call.duration > target.min(call.timeout / 2)
+            || is_in_order && call.duration > most_of(call.timeout);
+
+        self.last_in_line = (is_growing || is_long).then_some(call);
+        self.timeouts = if is_long { self.timeouts.saturating_sub(1) } else { 0 };
+        is_growing
+    }
+}
+
+/// Returns whether calls time out if the line grows once more by as much as during this call.
+fn will_time_out(call: EndedCall, running: usize) -> bool {
+    let throughput = call.returned_meanwhile.max(call.concurrency) as f64 / call.seconds();
+    let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
+
+    let growth = seconds - call.seconds();
+    seconds + growth > PREDICTED_TIMEOUTS_MAX * call.timeout.as_secs_f64()
+}
+
+impl Delay {
+    #[inline]
+    fn is_current(self, now: Instant) -> bool {
+        now.saturating_duration_since(self.seen_at) < self.timeout
+    }
+}
+
+impl Growth {
+    #[inline]
+    fn current_steps(&self) -> u32 {
+        let calls_max = GENERATIONS_PER_STEP_MAX * self.at_last_step.concurrency;
+        if f64::from(self.calls_since_step.saturating_sub(SAMPLE_CALLS)) <= calls_max {
+            self.steps
+        } else {
+            0
+        }
+    }
+
+    /// Returns the sample that this call completes.
+    #[inline]
+    fn add(&mut self, call: EndedCall) -> Option<Sample> {
+        self.sample.concurrency += call.concurrency as f64 / f64::from(SAMPLE_CALLS);
+        self.sample.seconds += call.seconds() / f64::from(SAMPLE_CALLS);
+
+        self.calls_since_step = self.calls_since_step.wrapping_add(1);
+        if !self.calls_since_step.is_multiple_of(SAMPLE_CALLS) {
+            return None;
+        }
+
+        // Both are infinite for the first sample, which is therefore a step.
+        let sample = std::mem::take(&mut self.sample);
+        let more = sample.concurrency / self.at_last_step.concurrency;
+        let slower = sample.seconds / self.at_last_step.seconds;
+
+        if more * CLEAR_RATIO < 1.0 || more.max(slower) > THROUGHPUT_CHANGE_MAX * more.min(slower) {
+            *self = Self { at_last_step: sample, ..Self::default() };
+        } else if more.min(slower) >= CLEAR_RATIO {
+            *self = Self { at_last_step: sample, steps: self.steps + 1, ..Self::default() };
+        }
+        Some(sample)
+    }
+}
