@@ -91,8 +91,9 @@ impl Cluster {
         let cluster = TestCluster::new(seed);
         cluster.network().set_latency(Duration::from_millis(1));
         let caller = cluster.node("caller").start().await;
-        let new_client =
-            || ResilientClient::new(WorkerRegistry::new(caller.membership(), LoadBalancing::default()));
+        let new_client = |node: &TestNode| {
+            ResilientClient::new(WorkerRegistry::new(node.membership(), LoadBalancing::default()))
+        };
 
         let (mut workers, runs) = (Vec::new(), Arc::<Mutex<Runs>>::default());
         for (number, slowness) in layout.slowness.iter().copied().enumerate() {
@@ -114,11 +115,11 @@ impl Cluster {
             });
 
             let node = node.start().await;
-            tier.0.get_or_init(|| ResilientClient::new(node.registry()));
+            tier.0.get_or_init(|| new_client(&node));
         }
 
         cluster.converged().await;
-        let clients = (0..=layout.clients).map(|_| new_client()).collect();
+        let clients = (0..=layout.clients).map(|_| new_client(&caller)).collect();
         Self { layout, workers, clients, runs, _cluster: cluster }
     }
 
