@@ -199,7 +199,9 @@ impl Variables {
 /// Parses an entry such as `Orders/*+Reports/get=8`. The error is the expected form.
 fn parse_limit(entry: &str) -> Result<LimitOverride, &'static str> {
     let Some((patterns, limit)) = entry.split_once('=').filter(|(_, limit)| !limit.contains('=')) else {
-        return Err("entries with commas between them, such as `Orders/get+Orders/list=8,Search/*=off`");
+        return Err(
+            "`PATTERN=NUMBER` or `PATTERN=off` in each entry, such as `Orders/get+Orders/list=8,Search/*=off`",
+        );
     };
 
     let patterns = Vec::from_iter(patterns.split('+').map(|pattern| unquote(pattern).to_owned()));

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::{DrainNotice, HttpCaller, RetryHistory};
 use crate::{
     base::{
-        Attachment, CallError, Executed, Metadata, Priority, QueueTerms, TraceContext,
+        Attachment, CallError, Executed, Metadata, Priority, QueueTerms, TraceContext, WaitLimit,
         trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
     },
     transport::Identity,
@@ -310,6 +310,24 @@ impl Context {
             wait: None,
         };
         CURRENT.try_with(terms).unwrap_or_default()
+    }
+
+    /// Returns the time that the call has waited for room before its arrival.
+    #[inline]
+    pub(crate) fn waited(&self) -> Duration {
+        self.head().queue.wait.map_or(Duration::ZERO, WaitLimit::waited)
+    }
+
+    /// Returns the wait that a call with this timeout inherits with the deadline of the current task.
+    ///
+    /// Without it, an inner tier would mistake a backlog in front of an outer one for callers with short timeouts.
+    #[inline]
+    pub(crate) fn inherited_wait(timeout: Option<Duration>) -> Option<Duration> {
+        let wait = |parent: &Self| {
+            let waited = Some(parent.waited()).filter(|waited| !waited.is_zero())?;
+            (parent.time_remaining()? <= timeout?).then_some(waited)
+        };
+        CURRENT.try_with(wait).ok()?
     }
 
     /// Returns the request id (idempotency key) of a keyed call.

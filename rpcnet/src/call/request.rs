@@ -307,6 +307,11 @@ impl Request {
         let parent = self.options.current_parent();
         let metadata = self.options.sent_metadata(parent.as_ref());
 
+        let mut queue = self.options.queue_terms(self.method_priority());
+        if let Some(waited) = super::Context::inherited_wait(timeout) {
+            queue.wait = queue.wait.map(|limit| limit.after_waiting(waited));
+        }
+
         CallHead {
             method: self.method,
             timeout,
@@ -320,7 +325,7 @@ impl Request {
             accepts_named: self.accepts_named(),
             names_http_caller: self.options.names_http_caller(),
             handover: self.request_id.and_then(|_| self.options.get_handover()).map(Box::new),
-            queue: self.options.queue_terms(self.method_priority()),
+            queue,
             on_behalf_of: self.options.get_on_behalf_of().cloned(),
         }
     }

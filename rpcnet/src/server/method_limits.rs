@@ -51,7 +51,7 @@ impl Router {
             }
 
             for text in patterns {
-                // This is no error, because several programs can share one value.
+                // Only a warning, because several programs can share one value.
                 if !self.has_match(&MethodPattern::new(text)) {
                     let methods = list_names(self.own_routes());
                     warn!(

@@ -134,7 +134,7 @@ impl Admission {
             return None;
         }
 
-        let run = state.scheduler.try_start(now, method, context.deadline())?;
+        let run = state.scheduler.try_start(now, method, context.deadline(), context.waited())?;
         Some(RunPermit::new(self, &state, run))
     }
 

@@ -46,13 +46,11 @@ impl State {
     fn describe_limit(&self, method: usize) -> String {
         let (counts, _, limit) = self.scheduler.method_load(now(), method);
         let limit = limit.unwrap_or(counts.running);
+        let running = self.scheduler.running;
 
         match &self.methods[method].slots {
             _ if self.scheduler.is_at_ceiling() => {
-                format!(
-                    "{} calls are running (limit: `ServerBuilder::concurrent_calls_max`)",
-                    self.scheduler.running
-                )
+                format!("{running} calls are running (limit: `ServerBuilder::concurrent_calls_max`)")
             }
             Some(name) => format!("the {limit} slots `{name}` are in use"),
             None => {

@@ -19,7 +19,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::{
     Admission, RunPermit, now,
-    scheduler::{Call, Ending},
+    scheduler::{Call, Ending, half_of},
 };
 use crate::{
     base::{Executed, Priority, Reason, Status},
@@ -95,7 +95,7 @@ impl Admission {
             return std::future::pending().await;
         };
 
-        let patience = call.timeout(now()).map_or(PAUSE_MAX, |timeout| timeout / 2);
+        let patience = call.timeout(now()).map_or(PAUSE_MAX, half_of);
         sleep(patience.saturating_sub(call.waited)).await;
 
         loop {

@@ -25,10 +25,13 @@ pub(crate) struct Run {
     pub(crate) method: usize,
     pub(crate) started_at: Instant,
     pub(super) deadline: Option<Instant>,
+    /// The time that it has waited before its arrival.
+    pub(super) waited: Duration,
     /// Whether it counts towards the slots or the automatic limit of its method.
     pub(crate) has_place: bool,
     /// The number of calls of the method that had returned before its start.
     pub(super) returned_before: u64,
+    /// The calls that were running at its start, including itself.
     pub(super) concurrency: usize,
 }
 
@@ -47,13 +50,12 @@ pub(crate) enum Ending {
 /// The measurements of a call that has returned or timed out.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EndedCall {
+    pub(super) run: Run,
+    pub(super) ending: Ending,
     pub(super) duration: Duration,
     /// The time that it had left at its start.
     pub(super) timeout: Duration,
-    pub(super) has_returned: bool,
-    pub(super) has_computed: bool,
-    /// The calls that were running at its start, and those that have returned since. Both include the call itself.
-    pub(super) concurrency: usize,
+    /// The calls that have returned since its start, including itself.
     pub(super) returned_meanwhile: usize,
 }
 
@@ -61,7 +63,7 @@ impl EndedCall {
     /// A handler that cannot be cancelled returns after its deadline.
     #[inline]
     pub(super) fn has_timed_out(self) -> bool {
-        !self.has_returned || self.duration >= self.timeout
+        self.ending == Ending::Dropped || self.duration >= self.timeout
     }
 
     /// Returns the duration, but at least the resolution of a timer.
@@ -76,6 +78,12 @@ impl EndedCall {
 pub(super) fn most_of(timeout: Duration) -> Duration {
     const REST_DIVISOR: u32 = 4;
     timeout.saturating_sub(timeout / REST_DIVISOR)
+}
+
+/// Returns the longest wait or run that leaves as much time for the other one.
+#[inline]
+pub(crate) fn half_of(timeout: Duration) -> Duration {
+    timeout / 2
 }
 
 /// Why a call does not start.

@@ -1,33 +1,34 @@
 //! The automatic limit of an overloaded method.
 //!
 //! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
-//! 2. Then as many calls run as return within a target time, and at least two.
+//! 2. Then as many calls run as return within a target time, but at least the *floor*: as many as the line has served at once.
 //! 3. By Little's law, the limit thus rises while calls are faster than the target, and falls while they are slower.
 //! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout.
 //! 5. All limited methods of a server aim at the highest of their needs, because they can share a pool.
-//! 6. For the first two timeouts, the target is at least a tenth of the timeout, on which workers at one database agree.
-//! 7. If calls are late although they run almost alone, the method needs three times their duration.
-//! 8. The limit ends if that exceeds the timeout, or if its calls take more than half of the timeout.
-//! 9. It ends if no call returns for too long, because handlers can wait for further calls.
-//! 10. It also ends when no call has reached it for two timeouts.
+//! 6. If calls are late even at the floor, the method needs three times their duration.
+//! 7. The limit ends if its target exceeds the timeout, or if its calls take more than half of the timeout.
+//! 8. It ends if no call returns for too long, because handlers can wait for further calls.
+//! 9. It also ends when no call has reached it for two timeouts.
 
 use std::time::{Duration, Instant};
 
-use super::{CLEAR_RATIO, RECENT_CALLS, call::EndedCall};
+use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
 
 #[derive(Debug)]
 pub(super) struct Limit {
     pub(super) started_at: Instant,
     timeout: Duration,
-    /// The target after the first timeouts.
-    pub(super) need: Duration,
     pub(super) target: Duration,
+    /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
+    is_crowded: bool,
     /// The moving average of the returned calls per second.
     throughput: f64,
     measured_at: Instant,
+    /// By Little's law, the size of the pool. It stays the same if calls get slower, or if other workers displace them.
+    floor: usize,
     /// The throughput without the limit.
     throughput_before: f64,
-    /// The durations of calls that have run almost alone while others waited.
+    /// The durations of calls that have run at the floor while others waited.
     lone_calls: Vec<Duration>,
     /// When the limit ends, unless a call returns before.
     pub(super) stalls_at: Instant,
@@ -37,18 +38,17 @@ pub(super) struct Limit {
 /// With two calls, one can run while the other is on its way.
 const LIMIT_MIN: usize = 2;
 
-/// The shares of the timeout in the rules 4 and 6. The rest of the timeout is for the queue, and for calls that are slower than the mean.
+/// The share of the timeout in rule 4. The rest of the timeout is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
-const EARLY_TARGET_SHARE: f64 = 0.1;
 
 /// The period of the moving average, in target times. With a shorter one, the limit varies so much that the bottleneck is sometimes idle.
 const WINDOW_TARGETS: f64 = 2.0;
 
-/// The number of calls and the factor in rule 7. With a lower factor, the limit would rise only slowly at a provider with room.
+/// The number of calls and the factor in rule 6. With a lower factor, the limit would rise only slowly at a provider with room.
 const LONE_CALLS: usize = 16;
 const LONE_SLOWDOWN: u32 = 3;
 
-/// The timeouts that a line can need to drain, in the rules 6, 9 and 10. Other workers at the same database can start their limits later.
+/// The timeouts that a line can need to drain, in the rules 8 and 9. Other workers at the same database can start their limits later.
 const DRAIN_TIMEOUTS: u32 = 2;
 
 impl Limit {
@@ -57,36 +57,35 @@ impl Limit {
         let timeout = last.timeout;
 
         // Half of the target is still above the usual duration. Below that, the limit would fall without end. If only few calls
-        // return per timeout, the usual duration can include a wait, and rule 7 is soon reached.
+        // return per timeout, the usual duration can include a wait, and rule 6 is soon reached.
         let reliable_target = target.filter(|_| last.returned_meanwhile > RECENT_CALLS as usize);
         let need = target.unwrap_or(timeout).min(timeout.mul_f64(NEED_SHARE_MAX));
-        let need = need.max(reliable_target.unwrap_or_default() / 2);
+        let need = need.max(reliable_target.unwrap_or_default() / TOLERANCE);
         let throughput = last.returned_meanwhile as f64 / last.seconds();
 
-        let mut limit = Self {
+        Self {
             started_at: now,
             timeout,
-            need,
             target: need,
+            is_crowded: false,
             throughput,
             measured_at: now,
+            floor: LIMIT_MIN.max((throughput * need.as_secs_f64() / SLOWDOWN_MAX) as usize),
             throughput_before: throughput,
             lone_calls: Vec::new(),
             stalls_at: now + DRAIN_TIMEOUTS * timeout,
             reached_at: now,
-        };
-        limit.aim(need, true);
-        limit
+        }
     }
 
     /// Returns the number of calls that can run now.
     #[inline]
     pub(super) fn value(&self) -> usize {
-        ((self.throughput * self.target.as_secs_f64()).ceil() as usize).max(LIMIT_MIN)
+        ((self.throughput * self.target.as_secs_f64()).ceil() as usize).max(self.floor)
     }
 
     pub(super) fn is_useless(&self, mean_seconds: f64) -> bool {
-        self.need > self.timeout || mean_seconds > self.timeout.as_secs_f64() / 2.0
+        self.target > self.timeout || mean_seconds > half_of(self.timeout).as_secs_f64()
     }
 
     #[inline]
@@ -94,18 +93,14 @@ impl Limit {
         now > self.reached_at + DRAIN_TIMEOUTS * self.timeout
     }
 
-    pub(super) fn is_early(&self, now: Instant) -> bool {
-        now < self.started_at + DRAIN_TIMEOUTS * self.timeout
+    pub(super) fn keeps_throughput(&self) -> bool {
+        CLEAR_RATIO * self.throughput > self.throughput_before
     }
 
-    /// Sets the target from the highest need of the server's methods. That need still counts after its own limit has ended.
-    pub(super) fn aim(&mut self, highest_need: Duration, is_early: bool) {
-        self.need = highest_need.min(self.timeout.mul_f64(NEED_SHARE_MAX)).max(self.need);
-        self.target = self.need;
-
-        if is_early {
-            self.target = self.target.max(self.timeout.mul_f64(EARLY_TARGET_SHARE));
-        }
+    /// Adopts the highest target of the server's methods. That target still counts after its own limit has ended.
+    pub(super) fn aim(&mut self, highest_target: Duration, is_crowded: bool) {
+        self.target = highest_target.min(self.timeout.mul_f64(NEED_SHARE_MAX)).max(self.target);
+        self.is_crowded = is_crowded;
     }
 
     /// Records a call that could not start at once.
@@ -113,38 +108,34 @@ impl Limit {
         self.reached_at = now;
     }
 
-    /// Records a call that has started at once. The silence of an idle method is no stall.
+    /// Records a call that has started at once. The time for which the method was idle does not count towards a stall.
     pub(super) fn handle_started(&mut self, now: Instant) {
-        self.stalls_at = self.stalls_at.max(now + self.target + self.timeout / 2);
+        self.stalls_at = self.stalls_at.max(now + self.target + half_of(self.timeout));
     }
 
-    /// Records a call after which `running` others remain.
-    pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, running: usize, calls_wait: bool) {
+    pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, calls_wait: bool) {
         let window = WINDOW_TARGETS * self.target.as_secs_f64();
         let elapsed = now.saturating_duration_since(self.measured_at).as_secs_f64();
         self.measured_at = now;
 
-        // Far below the limit, the throughput shows only the demand.
-        if 2 * (running + 1) >= self.value() {
-            self.throughput =
-                self.throughput * (-elapsed / window).exp() + f64::from(call.has_returned) / window;
-        }
+        let returned = f64::from(call.ending != Ending::Dropped);
+        self.throughput = self.throughput * (-elapsed / window).exp() + returned / window;
 
         self.postpone_stall(now, call);
-        if calls_wait && call.concurrency <= LIMIT_MIN + 1 && !call.has_timed_out() {
+        if calls_wait && call.run.concurrency <= self.floor + 1 && !call.has_timed_out() {
             self.handle_lone_call(call.duration);
         }
     }
 
     fn postpone_stall(&mut self, now: Instant, call: EndedCall) {
-        if !call.has_returned {
+        if call.ending == Ending::Dropped {
             // Its work can go on. The calls under the limit alone must not postpone the end forever.
-            let work = Duration::from_secs_f64(2.0 / self.throughput_before);
-            self.stalls_at += work.min(call.duration / (2 * LIMIT_MIN as u32));
-        } else if call.has_timed_out() || call.duration > 2 * self.target {
+            let work = Duration::from_secs_f64(f64::from(TOLERANCE) / self.throughput_before);
+            self.stalls_at += work.min(call.duration / (TOLERANCE * self.floor as u32));
+        } else if call.has_timed_out() || call.duration > TOLERANCE * self.target {
             self.stalls_at = now + DRAIN_TIMEOUTS * self.timeout;
         } else {
-            self.stalls_at = now + self.target + self.timeout / 2;
+            self.stalls_at = now + self.target + half_of(self.timeout);
         }
     }
 
@@ -158,10 +149,8 @@ impl Limit {
         let median = *self.lone_calls.select_nth_unstable(LONE_CALLS / 2).1;
         self.lone_calls.clear();
 
-        if median > self.target.mul_f64(CLEAR_RATIO) {
-            self.need = LONE_SLOWDOWN * median;
-            self.target = self.need;
-            self.throughput = self.throughput_before;
+        if median > self.target.mul_f64(CLEAR_RATIO + f64::from(self.is_crowded)) {
+            self.target = LONE_SLOWDOWN * median;
         }
     }
 }

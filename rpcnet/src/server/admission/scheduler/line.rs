@@ -7,8 +7,8 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    CLEAR_RATIO, NOISE_TIME, RECENT_CALLS, SAMPLE_CALLS,
-    call::{EndedCall, most_of},
+    CLEAR_RATIO, Ending, NOISE_TIME, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE,
+    call::{EndedCall, half_of, most_of},
 };
 
 #[derive(Debug, Default)]
@@ -22,6 +22,8 @@ pub(super) struct Line {
     /// The timeouts since then, less the calls that have returned between them.
     timeouts: u32,
     delay: Option<Delay>,
+    /// The mean wait of the recent calls before their arrival. At a full connection, the line goes on in the client.
+    waited_seconds: f64,
 }
 
 /// The duration of calls that do not wait, in seconds.
@@ -38,8 +40,7 @@ struct Usual {
 /// The last sign that a line delays the calls. It counts for one timeout.
 #[derive(Debug, Clone, Copy)]
 struct Delay {
-    seen_at: Instant,
-    timeout: Duration,
+    ends_at: Instant,
     seconds_per_call: f64,
 }
 
@@ -59,9 +60,6 @@ struct Sample {
     concurrency: f64,
     seconds: f64,
 }
-
-/// Calls are late from this multiple of the usual time. At that duration, a pool is hardly ever idle.
-const SLOWDOWN_MAX: f64 = 2.5;
 
 /// The number of steps that show a line. A sudden slowdown of a provider makes up to two.
 const STEPS_MIN: u32 = 3;
@@ -90,8 +88,13 @@ impl Line {
     /// Returns by how much a call would be late behind `running` others.
     #[inline]
     pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
-        let delay = self.delay.filter(|delay| delay.is_current(now))?;
+        let delay = self.delay.filter(|delay| now < delay.ends_at)?;
         Duration::from_secs_f64(running as f64 * delay.seconds_per_call).checked_sub(self.target()?)
+    }
+
+    #[inline]
+    pub(super) fn handle_started(&mut self, waited: Duration) {
+        self.waited_seconds += (waited.as_secs_f64() - self.waited_seconds) / f64::from(RECENT_CALLS);
     }
 
     #[inline]
@@ -100,7 +103,7 @@ impl Line {
         usual.lowest = usual.lowest.min(seconds);
 
         // Consecutive means have almost the same calls, so the average needs a much longer window.
-        if seconds <= 2.0 * usual.lowest {
+        if seconds <= f64::from(TOLERANCE) * usual.lowest {
             usual.count = RECENT_CALLS.pow(2).min(usual.count + 1);
             usual.seconds += (seconds - usual.seconds) / f64::from(usual.count);
         }
@@ -115,7 +118,7 @@ impl Line {
         running: usize,
     ) -> Option<EndedCall> {
         let needs_limit = if call.has_timed_out() {
-            self.handle_timed_out(call, running)
+            self.handle_timed_out(call)
         } else {
             self.handle_returned(now, call, running)
         };
@@ -129,14 +132,14 @@ impl Line {
     }
 
     /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
-    fn handle_timed_out(&mut self, call: EndedCall, running: usize) -> bool {
-        let had_time = |last: EndedCall| call.timeout > last.duration.max(most_of(last.timeout));
+    fn handle_timed_out(&mut self, call: EndedCall) -> bool {
+        let had_time = |last: EndedCall| call.timeout > most_of(last.timeout);
         if !self.last_in_line.is_some_and(had_time) {
             return false;
         }
 
         self.timeouts += 1;
-        self.timeouts >= SAMPLE_CALLS && self.timeouts as usize > running.isqrt()
+        self.timeouts >= SAMPLE_CALLS
     }
 
     #[inline]
@@ -144,49 +147,47 @@ impl Line {
         let target = self.target().unwrap_or_default();
 
         // A call that is on time has also passed if it ends before half of the others.
-        let waited_share = call.returned_meanwhile as f64 / call.concurrency as f64;
-        let has_passed =
-            waited_share < PASSING_WAIT_MAX || call.duration <= target && 2.0 * waited_share < 1.0;
+        let waited_share = call.returned_meanwhile as f64 / call.run.concurrency as f64;
+        let tolerance = if call.duration <= target { TOLERANCE } else { 1 };
+        let has_passed = waited_share < PASSING_WAIT_MAX * f64::from(tolerance);
         self.passing_share += (f64::from(has_passed) - self.passing_share) / f64::from(RECENT_CALLS);
 
         let sample = self.growth.add(call);
         let is_in_order = self.passing_share * f64::from(SAMPLE_CALLS) < 1.0;
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
-        if let Some(sample) = sample.filter(|sample| is_in_order && sample.seconds > target.as_secs_f64())
-            && (steps >= STEPS_MIN || self.delay.is_some_and(|delay| delay.is_current(now)))
-        {
+        let is_line =
+            steps >= STEPS_MIN || is_in_order && self.delay.is_some_and(|delay| now < delay.ends_at);
+        if let Some(sample) = sample.filter(|sample| is_line && sample.seconds > target.as_secs_f64()) {
             let seconds_per_call = sample.seconds / sample.concurrency;
-            self.delay = Some(Delay { seen_at: now, timeout: call.timeout, seconds_per_call });
+            self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
         }
 
         // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.
-        let blocks_runtime = call.has_computed && call.duration > target && running >= SAMPLE_CALLS as usize;
-        let is_growing = steps > 0 && blocks_runtime || steps >= STEPS_MIN && will_time_out(call, running);
+        let blocks_runtime =
+            call.ending == Ending::Computed && call.duration > target && running >= SAMPLE_CALLS as usize;
+        let is_growing = steps > 0 && blocks_runtime || is_line && self.will_time_out(call, running, steps);
 
         // A line that grows very fast or very slowly reaches the timeout before its steps show.
-        let is_long = steps > 0 && call.duration > target.min(call.timeout / 2)
+        let is_long = steps > 0 && call.duration > target.min(half_of(call.timeout))
             || is_in_order && call.duration > most_of(call.timeout);
 
         self.last_in_line = (is_growing || is_long).then_some(call);
         self.timeouts = if is_long { self.timeouts.saturating_sub(1) } else { 0 };
         is_growing
     }
-}
 
-/// Returns whether calls time out if the line grows once more by as much as during this call.
-fn will_time_out(call: EndedCall, running: usize) -> bool {
-    let throughput = call.returned_meanwhile.max(call.concurrency) as f64 / call.seconds();
-    let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
+    /// Returns whether calls time out if the line grows once more by as much as during this call.
+    fn will_time_out(&self, call: EndedCall, running: usize, steps: u32) -> bool {
+        let throughput = call.returned_meanwhile.max(call.run.concurrency) as f64 / call.seconds();
+        let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
 
-    let growth = seconds - call.seconds();
-    seconds + growth > PREDICTED_TIMEOUTS_MAX * call.timeout.as_secs_f64()
-}
+        // Without steps, further calls show only that this worker has a larger part of a shared line.
+        let own_growth = if steps >= STEPS_MIN { seconds - call.seconds() } else { 0.0 };
+        let growth = own_growth + self.waited_seconds - call.run.waited.as_secs_f64();
 
-impl Delay {
-    #[inline]
-    fn is_current(self, now: Instant) -> bool {
-        now.saturating_duration_since(self.seen_at) < self.timeout
+        let seconds_now = call.seconds() + growth;
+        seconds_now + growth > PREDICTED_TIMEOUTS_MAX * call.timeout.as_secs_f64()
     }
 }
 
@@ -204,7 +205,7 @@ impl Growth {
     /// Returns the sample that this call completes.
     #[inline]
     fn add(&mut self, call: EndedCall) -> Option<Sample> {
-        self.sample.concurrency += call.concurrency as f64 / f64::from(SAMPLE_CALLS);
+        self.sample.concurrency += call.run.concurrency as f64 / f64::from(SAMPLE_CALLS);
         self.sample.seconds += call.seconds() / f64::from(SAMPLE_CALLS);
 
         self.calls_since_step = self.calls_since_step.wrapping_add(1);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    Ending, Gate, RECENT_CALLS, Run, SAMPLE_CALLS,
+    Ending, Gate, RECENT_CALLS, Run, SAMPLE_CALLS, TOLERANCE,
     call::{EndedCall, most_of},
     limit::Limit,
     line::Line,
@@ -61,7 +61,13 @@ impl Method {
     #[inline]
     pub(super) fn call_time(&self) -> Duration {
         let mean = Duration::from_secs_f64(self.mean_seconds);
-        self.limit.as_ref().map_or(mean, |limit| mean.clamp(limit.target, 2 * limit.target))
+        self.limit.as_ref().map_or(mean, |limit| mean.clamp(limit.target, TOLERANCE * limit.target))
+    }
+
+    /// Returns whether calls under its limit can take much longer than the call time.
+    pub(super) fn is_late(&self) -> bool {
+        let is_late = |limit: &Limit| self.call_time() >= TOLERANCE * limit.target || !self.has_call_time();
+        self.limit.as_ref().is_some_and(is_late)
     }
 
     /// Returns whether enough calls have ended to rely on their mean duration.
@@ -85,8 +91,7 @@ impl Method {
     #[inline]
     pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending) {
         let duration = now.saturating_duration_since(run.started_at);
-        let has_computed = ending == Ending::Computed;
-        let has_returned = has_computed || ending == Ending::Returned;
+        let has_returned = ending != Ending::Dropped;
         self.returned += u64::from(has_returned && run.has_place);
 
         // Under a limit, calls from before it and timeouts show the old line instead of the next call.
@@ -106,11 +111,7 @@ impl Method {
         // A client cancels its call slightly before the deadline of the server.
         if has_returned || duration > most_of(timeout) {
             let returned_meanwhile = (self.returned - run.returned_before) as usize;
-            let concurrency = run.concurrency;
-            self.adjust_limit(
-                now,
-                EndedCall { duration, timeout, has_returned, has_computed, concurrency, returned_meanwhile },
-            );
+            self.adjust_limit(now, EndedCall { run, ending, duration, timeout, returned_meanwhile });
         }
     }
 
@@ -122,7 +123,7 @@ impl Method {
         }
 
         if let Some(limit) = &mut self.limit {
-            limit.handle_ended(now, call, self.places, self.queue.len() > 0);
+            limit.handle_ended(now, call, self.queue.len() > 0);
             self.limit.take_if(|limit| mean.is_some_and(|mean| limit.is_useless(mean)));
         } else if let Some(last) = self.line.handle_ended(now, call, self.places) {
             self.limit = Some(Limit::new(now, last, self.line.target()));

@@ -18,8 +18,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(super) use self::call::{Call, Ending, Refusal, Run, Ticket};
+pub(super) use self::call::{Call, Ending, Refusal, Run, Ticket, half_of};
 use self::{
+    call::{EndedCall, most_of},
     limit::Limit,
     method::{Counts, Method},
 };
@@ -91,6 +92,12 @@ const SAMPLE_CALLS: u32 = 8;
 /// The ratio from which one mean is clearly higher than another.
 const CLEAR_RATIO: f64 = 1.2;
 
+/// The factor by which a value can differ from its estimate without any change of the load.
+const TOLERANCE: u32 = 2;
+
+/// Calls are late from this multiple of their usual duration. At that duration, a pool is hardly ever idle.
+const SLOWDOWN_MAX: f64 = 2.5;
+
 /// Delays up to this time are normal on a busy machine.
 const NOISE_TIME: Duration = Duration::from_millis(10);
 
@@ -129,13 +136,14 @@ impl Scheduler {
         method.line.expected_delay(now, method.places)
     }
 
-    /// Starts a call if it need not wait.
+    /// Starts a call if it need not wait. `waited` is its wait before its arrival.
     #[inline]
     pub(super) fn try_start(
         &mut self,
         now: Instant,
         method: usize,
         deadline: Option<Instant>,
+        waited: Duration,
     ) -> Option<Run> {
         if self.methods[method].limit_at(now).is_none() {
             self.methods[method].limit = None;
@@ -150,7 +158,7 @@ impl Scheduler {
         if let Some(limit) = self.methods[method].limit.as_mut().filter(|_| needs_place) {
             limit.handle_started(now);
         }
-        Some(self.start(now, method, deadline))
+        Some(self.start(now, method, deadline, waited))
     }
 
     /// Records that a handler has ended. Its call keeps its place until [`handle_released`](Self::handle_released).
@@ -237,11 +245,11 @@ impl Scheduler {
     /// Gives a limit the target of the others. On a shared pool, the method with the highest target would displace them.
     fn aim_limit(&mut self, now: Instant, index: usize) {
         let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
-        let highest_need = limits().map(|limit| limit.need).max().unwrap_or_default();
-        let is_early = limits().all(|limit| limit.is_early(now));
+        let highest_target = limits().map(|limit| limit.target).max().unwrap_or_default();
+        let is_crowded = limits().any(Limit::keeps_throughput);
 
         if let Some(limit) = &mut self.methods[index].limit {
-            limit.aim(highest_need, is_early);
+            limit.aim(highest_target, is_crowded);
         }
     }
 
@@ -266,8 +274,10 @@ impl Scheduler {
     }
 
     #[inline]
-    fn start(&mut self, now: Instant, index: usize, deadline: Option<Instant>) -> Run {
+    fn start(&mut self, now: Instant, index: usize, deadline: Option<Instant>, waited: Duration) -> Run {
         let method = &mut self.methods[index];
+        method.line.handle_started(waited);
+
         let has_place = method.gate.applies_to(deadline);
         method.places += usize::from(has_place);
         method.counts.running += 1;
@@ -280,6 +290,7 @@ impl Scheduler {
             method: index,
             started_at: now,
             deadline,
+            waited,
             has_place,
             concurrency: method.places,
             returned_before: method.returned,

@@ -12,7 +12,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::SAMPLE_CALLS;
+use super::{SAMPLE_CALLS, TOLERANCE};
 
 #[derive(Debug)]
 pub(super) struct Overload {
@@ -32,7 +32,7 @@ pub(super) struct Overload {
 enum Phase {
     Losing,
     Shedding { until: Instant },
-    Paused { len_max: usize },
+    Paused { len_max: usize, wait_max: Duration },
 }
 
 /// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, or if the early rejections are
@@ -60,7 +60,16 @@ impl Overload {
 
     /// Returns whether the losses show anything about calls with this timeout. A call with twice the time can still be served.
     pub(super) fn applies_to(&self, timeout: Duration) -> bool {
-        timeout / 2 <= self.timeout
+        timeout / TOLERANCE <= self.timeout
+    }
+
+    /// Returns the wait from which a call is part of a backlog. Early rejections and their retries take less time.
+    fn backlog_wait(&self, call_time: Duration) -> Duration {
+        self.timeout.mul_f64(PERIOD_SHARE).max(call_time.mul_f64(REJECTIONS_PER_LOSS))
+    }
+
+    fn age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.started_at)
     }
 
     pub(super) fn is_lasting(&self) -> bool {
@@ -69,7 +78,7 @@ impl Overload {
 
     /// Returns whether a call is rejected early. The calls from before the shedding keep their time, because it can end at once.
     pub(super) fn sheds(&self, waits_since: Instant, timeout: Duration) -> bool {
-        self.is_shedding() && self.applies_to(timeout) && self.has_lasted(waits_since)
+        self.is_shedding() && self.applies_to(timeout) && self.age(waits_since) >= self.timeout
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
@@ -79,9 +88,12 @@ impl Overload {
         now > self.ends_at || ahead > PERIOD_SHARE + by_chance
     }
 
-    pub(super) fn handle_started(&mut self) {
-        if !self.is_lasting() {
-            self.rejections_max += 1.0 / REJECTIONS_PER_LOSS;
+    pub(super) fn handle_started(&mut self, now: Instant, waited: Duration, call_time: Duration) {
+        match self.phase {
+            Phase::Losing => self.rejections_max += 1.0 / REJECTIONS_PER_LOSS,
+            // At a full connection, the queue grows in the client.
+            Phase::Paused { wait_max, .. } if waited > wait_max => self.shed(now, call_time),
+            _ => {}
         }
     }
 
@@ -90,51 +102,38 @@ impl Overload {
         if !self.is_lasting() {
             self.rejections_max += REJECTIONS_PER_LOSS;
         }
-        if !self.is_shedding() && self.has_lasted(now) {
+        if !self.is_shedding() && self.age(now) >= self.timeout {
             self.shed(now, call_time);
         }
         self.extend(now, call_time);
     }
 
-    /// Lets the next review end a pause, because a full queue cannot grow.
-    pub(super) fn handle_queue_full(&mut self) {
-        if let Phase::Paused { len_max } = &mut self.phase {
-            *len_max = 0;
-        }
-    }
-
-    /// `waited` is the wait of the call before its arrival. A backlog in the client is no sign of a batch job.
+    /// A backlog is rejected faster than it was made, so only new calls count towards the rate.
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
-        if waited < self.timeout.mul_f64(PERIOD_SHARE).max(call_time.mul_f64(REJECTIONS_PER_LOSS)) {
+        if waited < self.backlog_wait(call_time) {
             self.rejected_until = self.rejected_until.max(now) + self.timeout.div_f64(self.rejections_max);
         }
         self.extend(now, call_time);
     }
 
-    /// Starts or ends a pause if that is due. `len` is the number of waiting calls. Returns whether a pause has ended.
-    pub(super) fn review(&mut self, now: Instant, len: usize, call_time: Duration) -> bool {
+    /// Starts or ends a pause if that is due. `len` is the number of waiting calls.
+    pub(super) fn review(&mut self, now: Instant, len: usize, call_time: Duration) {
         match self.phase {
             Phase::Shedding { until } if now >= until => {
-                self.phase = Phase::Paused { len_max: 2 * len + SAMPLE_CALLS as usize };
+                let grown = TOLERANCE as usize * len;
+                let wait_max = call_time.mul_f64(grown as f64).max(self.backlog_wait(call_time));
+                self.phase = Phase::Paused { len_max: grown + SAMPLE_CALLS as usize, wait_max };
 
                 // The queue of a slight overload needs time to grow.
                 self.ends_at = self.ends_at.max(now + self.timeout);
-                false
             }
-            Phase::Paused { len_max } if len > len_max => {
-                self.shed(now, call_time);
-                true
-            }
-            _ => false,
+            Phase::Paused { len_max, .. } if len > len_max => self.shed(now, call_time),
+            _ => {}
         }
     }
 
-    fn is_shedding(&self) -> bool {
+    pub(super) fn is_shedding(&self) -> bool {
         matches!(self.phase, Phase::Shedding { .. })
-    }
-
-    fn has_lasted(&self, until: Instant) -> bool {
-        until.saturating_duration_since(self.started_at) >= self.timeout
     }
 
     fn shed(&mut self, now: Instant, call_time: Duration) {
@@ -144,7 +143,7 @@ impl Overload {
     fn extend(&mut self, now: Instant, call_time: Duration) {
         let calm = self.timeout.mul_f64(PERIOD_SHARE).max(call_time * CALL_TIMES_MIN);
 
-        // Two losses that are a timeout apart are no lasting overload.
+        // Two losses that are a timeout apart belong to separate overloads.
         self.ends_at = now + if self.is_lasting() { calm } else { calm.min(self.timeout) };
     }
 }

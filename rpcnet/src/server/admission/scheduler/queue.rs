@@ -5,7 +5,7 @@
 //! | state | order in a flow | longest wait |
 //! |---|---|---|
 //! | normal | oldest first | until the call can no longer finish |
-//! | the flow has lost a call under an automatic limit | newest first | the same |
+//! | the flow has lost a call, and calls are far slower than the target of their limit | newest first | the same |
 //! | the queue has lost calls for one timeout, also of this flow | newest first | about one call time |
 //!
 //! A burst or a batch job that fits its deadline therefore loses nothing. A lasting `overload` fails quickly, but only for the flows that
@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, NOISE_TIME, Refusal, Ticket, call::most_of, overload::Overload};
+use super::{Call, NOISE_TIME, Refusal, TOLERANCE, Ticket, half_of, most_of, overload::Overload};
 use crate::base::Priority;
 
 #[derive(Debug, Default)]
@@ -33,6 +33,8 @@ pub(super) struct Queue {
     /// The number of flows at which the idle ones are removed.
     flows_max: usize,
     overload: Option<Overload>,
+    /// Whether the timers are set for early rejections.
+    is_shedding: bool,
 }
 
 type FlowId = (Priority, u64);
@@ -126,18 +128,19 @@ impl Queue {
         &mut self,
         now: Instant,
         call_time: Duration,
-        has_limit: bool,
+        are_calls_late: bool,
     ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
         self.review_overload(now, call_time);
 
-        let ticket = self.next_ticket(has_limit)?;
+        let ticket = self.next_ticket(are_calls_late)?;
         if self.is_too_late(now, &self.waiters[&ticket], call_time) {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
         }
 
         self.take_turn(self.waiters[&ticket].call.flow());
-        self.overload.iter_mut().for_each(Overload::handle_started);
-        Some((ticket, Ok(self.remove(ticket)?)))
+        let waiter = self.remove(ticket)?;
+        self.overload.iter_mut().for_each(|it| it.handle_started(now, waiter.waited(now), call_time));
+        Some((ticket, Ok(waiter)))
     }
 
     /// Removes a call whose wait is over. `full` is the refusal for a call that moves on.
@@ -182,7 +185,6 @@ impl Queue {
 
     /// Records a call for which the queue has no place.
     pub(super) fn handle_overflow(&mut self, now: Instant, call: &Call, call_time: Duration) {
-        self.overload.iter_mut().for_each(Overload::handle_queue_full);
         self.review_overload(now, call_time);
         self.handle_loss(now, &Waiter::new(now, *call), call_time);
     }
@@ -194,22 +196,23 @@ impl Queue {
             && self.flows.get(&waiter.call.flow()).is_some_and(|flow| flow.has_lost)
     }
 
-    fn next_ticket(&self, has_limit: bool) -> Option<Ticket> {
+    fn next_ticket(&self, are_calls_late: bool) -> Option<Ticket> {
         let Flow { calls, has_lost, .. } = &self.flows[self.order.first_key_value()?.1];
         let (_, oldest) = calls.first()?;
         let (_, newest) = calls.last()?;
 
-        // Under a new limit, calls can still take much longer than their mean. At slots, the order would only harm a batch job.
+        // While calls are late, the oldest one would time out. Otherwise the reverse order would only harm a burst or a batch job.
         let is_new_overload = self.overload.as_ref().is_some_and(|overload| !overload.is_lasting());
         let is_newest_first =
-            *has_lost && has_limit && is_new_overload || self.is_shed(&self.waiters[newest]);
+            *has_lost && are_calls_late && is_new_overload || self.is_shed(&self.waiters[newest]);
         Some(if is_newest_first { *newest } else { *oldest })
     }
 
     /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
     fn is_too_late(&self, now: Instant, waiter: &Waiter, call_time: Duration) -> bool {
         let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost);
-        let needed = timeout.map_or(call_time, |timeout| most_of(timeout).clamp(call_time, 2 * call_time));
+        let needed =
+            timeout.map_or(call_time, |timeout| most_of(timeout).clamp(call_time, TOLERANCE * call_time));
 
         waiter.expires_at(needed).is_some_and(|at| at <= now)
     }
@@ -251,15 +254,12 @@ impl Queue {
     }
 
     fn refuse(&mut self, now: Instant, ticket: Ticket, refusal: Refusal, call_time: Duration) -> Refusal {
-        if let Some(waiter) = self.remove(ticket) {
-            match refusal {
-                Refusal::Expired => self.handle_loss(now, &waiter, call_time),
-                Refusal::Shed => self
-                    .overload
-                    .iter_mut()
-                    .for_each(|overload| overload.handle_rejected_early(now, waiter.call.waited, call_time)),
-                _ => {}
-            }
+        let Some(waiter) = self.remove(ticket) else { return refusal };
+
+        if refusal == Refusal::Expired {
+            self.handle_loss(now, &waiter, call_time);
+        } else if let Some(overload) = self.overload.as_mut().filter(|_| refusal == Refusal::Shed) {
+            overload.handle_rejected_early(now, waiter.waited(now), call_time);
         }
         refusal
     }
@@ -268,8 +268,7 @@ impl Queue {
         let Some(timeout) = waiter.timeout() else { return };
 
         // The losses of an impatient caller do not count for a patient one, once that has waited longer.
-        let waited = now.saturating_duration_since(waiter.waits_since());
-        self.overload.take_if(|overload| !overload.applies_to(waited));
+        self.overload.take_if(|overload| !overload.applies_to(waiter.waited(now)));
         self.overload.get_or_insert_with(|| Overload::new(now, timeout)).handle_lost(now, call_time);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
@@ -278,12 +277,15 @@ impl Queue {
     }
 
     fn review_overload(&mut self, now: Instant, call_time: Duration) {
-        let Some(overload) = &mut self.overload else { return };
-
-        if overload.is_over(now) {
-            self.overload = None;
+        if self.overload.take_if(|overload| overload.is_over(now)).is_some() {
             self.flows.values_mut().for_each(|flow| flow.has_lost = false);
-        } else if overload.review(now, self.waiters.len(), call_time) {
+        }
+
+        let Some(overload) = &mut self.overload else { return };
+        overload.review(now, self.waiters.len(), call_time);
+
+        let was_shedding = std::mem::replace(&mut self.is_shedding, overload.is_shedding());
+        if self.is_shedding && !was_shedding {
             let tickets: Vec<_> = self.waiters.keys().copied().collect();
             tickets.into_iter().for_each(|ticket| self.set_timer(ticket, call_time));
         }
@@ -313,6 +315,10 @@ impl Waiter {
         self.arrived_at.checked_sub(self.call.waited).unwrap_or(self.arrived_at)
     }
 
+    fn waited(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.waits_since())
+    }
+
     fn timeout(&self) -> Option<Duration> {
         self.call.timeout(self.arrived_at)
     }
@@ -325,7 +331,8 @@ impl Waiter {
         let (deadline, timeout) = self.call.deadline.zip(self.timeout())?;
 
         // A caller with a shorter timeout than the usual time expects a cheap call.
-        let needed = if call_time < timeout { call_time.max(timeout / RETURN_DIVISOR) } else { timeout / 2 };
+        let needed =
+            if call_time < timeout { call_time.max(timeout / RETURN_DIVISOR) } else { half_of(timeout) };
         Some(deadline.checked_sub(needed).unwrap_or(self.arrived_at))
     }
 }

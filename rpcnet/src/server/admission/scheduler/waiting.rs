@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Ceilings, Gate, Refusal, Scheduler, Ticket};
+use super::{Call, Ceilings, Gate, Refusal, Scheduler, TOLERANCE, Ticket};
 
 impl Scheduler {
     /// Adds a call that has not started at once. [`poll_output`](Self::poll_output) returns its ticket with the decision.
@@ -13,13 +13,13 @@ impl Scheduler {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
 
-        // Another worker can have room. If none has, the call returns and starts.
+        // Another worker can have room. A call moves only once, because the next worker can have a longer wait.
         let expected_wait = self.wait_in_line(now, method);
-        if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) {
+        if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) && call.waited.is_zero() {
             self.refuse(method, ticket, Refusal::Full { expected_wait });
             return ticket;
         }
-        if let Some(run) = self.try_start(now, method, call.deadline) {
+        if let Some(run) = self.try_start(now, method, call.deadline, call.waited) {
             self.outputs.push_back((ticket, Ok(run)));
             return ticket;
         }
@@ -103,7 +103,7 @@ impl Scheduler {
         }
 
         // Calls that will expire anyway must not fill the connection, which other methods need too. The wait is only an estimate.
-        let wait_min = self.expected_wait(index, method.queue.len()) / 2;
+        let wait_min = self.expected_wait(index, method.queue.len()) / TOLERANCE;
         let will_expire =
             method.has_call_time() && call.deadline.is_some_and(|deadline| deadline < now + wait_min);
         will_expire || !self.ceilings.is_queue_elastic
@@ -148,7 +148,7 @@ impl Scheduler {
         };
 
         let method = &mut self.methods[index];
-        let Some((ticket, result)) = method.queue.pop(now, method.call_time(), method.limit.is_some()) else {
+        let Some((ticket, result)) = method.queue.pop(now, method.call_time(), method.is_late()) else {
             return false;
         };
         match result {
@@ -157,7 +157,7 @@ impl Scheduler {
                 method.counts.waits += 1;
                 method.counts.wait_time += now.saturating_duration_since(waiter.arrived_at);
 
-                let run = self.start(now, index, waiter.call.deadline);
+                let run = self.start(now, index, waiter.call.deadline, waiter.call.waited);
                 self.outputs.push_back((ticket, Ok(run)));
             }
             Err(refusal) => self.refuse(index, ticket, refusal),

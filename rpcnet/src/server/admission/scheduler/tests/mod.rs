@@ -147,8 +147,11 @@ fn methods_that_share_a_pool_keep_it_useful() {
 
         for seed in 0..2 {
             let jobs = simulate(&[pool], calls_of(seed, &methods, |_, _| 1.0));
-            let (useful, _) = useful_work(&jobs, pool, 15.0..90.0);
+            let (useful, median) = useful_work(&jobs, pool, 15.0..90.0);
             assert!(useful > 0.95, "{count} methods, seed {seed}: {useful}");
+
+            // Each method runs two calls at least, which alone take that long with 12 methods.
+            assert!(median < 0.3 || count == 12, "{count} methods, seed {seed}: {median} s");
         }
     }
 }
@@ -348,7 +351,8 @@ fn methods_take_turns_at_the_ceiling_but_a_slot_goes_to_the_one_that_holds_the_f
         let methods = [scheduler.add_method(gate), scheduler.add_method(gate)];
 
         let mut now = Instant::now();
-        let [_long, mut short] = methods.map(|method| scheduler.try_start(now, method, None).unwrap());
+        let [_long, mut short] =
+            methods.map(|method| scheduler.try_start(now, method, None, Duration::ZERO).unwrap());
         let call = Call {
             priority: Priority::Normal,
             caller: 0,
@@ -392,7 +396,7 @@ fn a_stream_that_holds_a_slot_counts_as_running() {
     let (mut scheduler, now) = (Scheduler::new(model::DEFAULTS), Instant::now());
     let slots = scheduler.add_slots(2);
     let method = scheduler.add_method(Gate::Slots(slots));
-    let run = scheduler.try_start(now, method, None).unwrap();
+    let run = scheduler.try_start(now, method, None, Duration::ZERO).unwrap();
 
     scheduler.handle_ended(now, run);
     assert_eq!(scheduler.method_load(now, method).0.running, 1);
@@ -408,6 +412,25 @@ fn a_pool_that_gets_slower_under_a_limit_stays_useful() {
         let (useful, _) = useful_work(&simulate(&[4], jobs), 4, 30.0..90.0);
         assert!(useful > 0.95, "seed {seed}: {useful}");
     }
+}
+
+#[test]
+fn a_large_pool_keeps_its_capacity_if_its_calls_slow_down_to_about_the_target() {
+    let mut useful = Vec::new();
+
+    // The slowdown causes the overload, or comes under the limit.
+    for (methods, from) in
+        [(&[(0.2, 150.0, 0)][..], 20.0), (&[(0.2, 50.0, 0); 3], 20.0), (&[(0.2, 400.0, 0)], 30.0)]
+    {
+        for factor in [2.5, 2.8, 3.1, 3.5, 4.5] {
+            let jobs = calls_of(0, methods, |_, at| if at > from { factor } else { 1.0 });
+            useful.push(useful_work(&simulate(&[40], jobs), 40, 70.0..90.0).0);
+        }
+    }
+
+    // If calls take exactly the target, every limit meets it, and only the floor holds.
+    let mean = useful.iter().sum::<f64>() / useful.len() as f64;
+    assert!(mean > 0.9 && useful.iter().all(|share| *share > 0.4), "{useful:.2?}");
 }
 
 #[test]

@@ -147,7 +147,9 @@ impl Model {
         match *event {
             Event::Arrival(index) if self.jobs[index].work == 0.0 => {
                 // A repeat of a recorded call takes a free place for a moment, and never waits.
-                if let Some(run) = self.scheduler.try_start(now, self.jobs[index].method, Some(now)) {
+                if let Some(run) =
+                    self.scheduler.try_start(now, self.jobs[index].method, Some(now), Duration::ZERO)
+                {
                     self.end(now, run, Ending::Unused);
                 }
             }

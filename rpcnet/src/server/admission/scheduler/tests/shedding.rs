@@ -36,7 +36,7 @@ impl Server {
         }
     }
 
-    /// Returns a server that has had twice its capacity for so long that it rejects calls early.
+    /// Returns a server that rejects calls early, after a lasting load of twice its capacity.
     fn shedding() -> Self {
         let mut server = Self::new();
         for _ in 0..900 {
