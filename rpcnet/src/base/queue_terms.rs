@@ -46,7 +46,7 @@ impl WaitLimit {
     pub fn new(max: Duration, waited: Duration) -> Self {
         Self {
             max_millis: u16::try_from(max.as_millis()).unwrap_or(u16::MAX).min(u16::MAX - 1),
-            // Rounded up, because zero marks a call that has not tried another server.
+            // Rounded up, because zero marks a call that has not waited.
             waited_millis: u32::try_from(waited.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX),
         }
     }

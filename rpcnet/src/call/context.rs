@@ -567,3 +567,21 @@ impl Context {
         CURRENT.sync_scope(self.clone(), run)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_nested_call_inherits_the_wait_only_with_the_deadline() {
+        let seconds = Duration::from_secs;
+        let mut head = CallHead::plain("Orders/list");
+        head.queue.wait = Some(WaitLimit::new(Duration::ZERO, seconds(7)));
+
+        let deadline = tokio::time::Instant::now().into_std() + seconds(3);
+        let parent = Context::new(head, Some(deadline), &Arc::default());
+
+        let waits = parent.enter(|| [Some(seconds(3)), Some(seconds(1)), None].map(Context::inherited_wait));
+        assert_eq!(waits, [Some(seconds(7)), None, None]);
+    }
+}

@@ -308,7 +308,9 @@ impl Request {
         let metadata = self.options.sent_metadata(parent.as_ref());
 
         let mut queue = self.options.queue_terms(self.method_priority());
-        if let Some(waited) = super::Context::inherited_wait(timeout) {
+        if let Some(waited) = super::Context::inherited_wait(timeout)
+            && self.options.get_inherit_deadline() != Some(false)
+        {
             queue.wait = queue.wait.map(|limit| limit.after_waiting(waited));
         }
 

@@ -84,6 +84,7 @@ impl Admission {
             running_max,
             queued_max: queued_max.unwrap_or(Server::QUEUED_CALLS_MAX_DEFAULT),
             is_queue_elastic: queued_max.is_none(),
+            // The other methods keep as much room as a hanging one has.
             hanging_max: running_max.min(calls_max as usize) / 2,
         };
 

@@ -15,7 +15,7 @@ pub(crate) struct Call {
     pub(crate) deadline: Option<Instant>,
     /// The time after which the client would rather try another server.
     pub(crate) wait_max: Option<Duration>,
-    /// The time that the call has waited before, at any server.
+    /// The time that the call has waited before: at any server, for a connection, or as part of an outer call.
     pub(crate) waited: Duration,
 }
 

@@ -1,11 +1,11 @@
 //! The automatic limit of an overloaded method.
 //!
 //! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
-//! 2. Then as many calls run as return within a target time, but at least the *floor*: as many as the line has served at once.
+//! 2. Then as many calls run as return within a target time, but at least the *floor*: about as many as the line has served at once.
 //! 3. By Little's law, the limit thus rises while calls are faster than the target, and falls while they are slower.
 //! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout.
 //! 5. All limited methods of a server aim at the highest of their needs, because they can share a pool.
-//! 6. If calls are late even at the floor, the method needs three times their duration.
+//! 6. If calls are late even at the floor, by more than other methods can cause, the method needs three times their duration.
 //! 7. The limit ends if its target exceeds the timeout, or if its calls take more than half of the timeout.
 //! 8. It ends if no call returns for too long, because handlers can wait for further calls.
 //! 9. It also ends when no call has reached it for two timeouts.
@@ -29,7 +29,7 @@ pub(super) struct Limit {
     /// The throughput without the limit.
     throughput_before: f64,
     /// The durations of calls that have run at the floor while others waited.
-    lone_calls: Vec<Duration>,
+    calls_at_floor: Vec<Duration>,
     /// When the limit ends, unless a call returns before.
     pub(super) stalls_at: Instant,
     reached_at: Instant,
@@ -45,8 +45,8 @@ const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
 const WINDOW_TARGETS: f64 = 2.0;
 
 /// The number of calls and the factor in rule 6. With a lower factor, the limit would rise only slowly at a provider with room.
-const LONE_CALLS: usize = 16;
-const LONE_SLOWDOWN: u32 = 3;
+const FLOOR_CALLS: usize = 16;
+const FLOOR_SLOWDOWN: u32 = 3;
 
 /// The timeouts that a line can need to drain, in the rules 8 and 9. Other workers at the same database can start their limits later.
 const DRAIN_TIMEOUTS: u32 = 2;
@@ -72,7 +72,7 @@ impl Limit {
             measured_at: now,
             floor: LIMIT_MIN.max((throughput * need.as_secs_f64() / SLOWDOWN_MAX) as usize),
             throughput_before: throughput,
-            lone_calls: Vec::new(),
+            calls_at_floor: Vec::new(),
             stalls_at: now + DRAIN_TIMEOUTS * timeout,
             reached_at: now,
         }
@@ -122,8 +122,10 @@ impl Limit {
         self.throughput = self.throughput * (-elapsed / window).exp() + returned / window;
 
         self.postpone_stall(now, call);
+
+        // The limit is rounded up, so it can stay one above its floor.
         if calls_wait && call.run.concurrency <= self.floor + 1 && !call.has_timed_out() {
-            self.handle_lone_call(call.duration);
+            self.handle_call_at_floor(call.duration);
         }
     }
 
@@ -139,18 +141,19 @@ impl Limit {
         }
     }
 
-    fn handle_lone_call(&mut self, duration: Duration) {
-        self.lone_calls.push(duration);
-        if self.lone_calls.len() < LONE_CALLS {
+    fn handle_call_at_floor(&mut self, duration: Duration) {
+        self.calls_at_floor.push(duration);
+        if self.calls_at_floor.len() < FLOOR_CALLS {
             return;
         }
 
         // The first of them can have waited for the work of calls that had timed out.
-        let median = *self.lone_calls.select_nth_unstable(LONE_CALLS / 2).1;
-        self.lone_calls.clear();
+        let median = *self.calls_at_floor.select_nth_unstable(FLOOR_CALLS / 2).1;
+        self.calls_at_floor.clear();
 
-        if median > self.target.mul_f64(CLEAR_RATIO + f64::from(self.is_crowded)) {
-            self.target = LONE_SLOWDOWN * median;
+        let wait_for_others = if self.is_crowded { self.target } else { Duration::ZERO };
+        if median > wait_for_others + self.target.mul_f64(CLEAR_RATIO) {
+            self.target = FLOOR_SLOWDOWN * median;
         }
     }
 }

@@ -22,8 +22,8 @@ pub(super) struct Line {
     /// The timeouts since then, less the calls that have returned between them.
     timeouts: u32,
     delay: Option<Delay>,
-    /// The mean wait of the recent calls before their arrival. At a full connection, the line goes on in the client.
-    waited_seconds: f64,
+    /// The share of their timeouts that the recent calls have waited before their arrival, as they do for a full connection.
+    backlog_share: f64,
 }
 
 /// The duration of calls that do not wait, in seconds.
@@ -93,8 +93,9 @@ impl Line {
     }
 
     #[inline]
-    pub(super) fn handle_started(&mut self, waited: Duration) {
-        self.waited_seconds += (waited.as_secs_f64() - self.waited_seconds) / f64::from(RECENT_CALLS);
+    pub(super) fn handle_started(&mut self, waited: Duration, time_left: Duration) {
+        let share = if waited.is_zero() { 0.0 } else { waited.div_duration_f64(waited + time_left) };
+        self.backlog_share += (share - self.backlog_share) / f64::from(RECENT_CALLS);
     }
 
     #[inline]
@@ -184,7 +185,8 @@ impl Line {
 
         // Without steps, further calls show only that this worker has a larger part of a shared line.
         let own_growth = if steps >= STEPS_MIN { seconds - call.seconds() } else { 0.0 };
-        let growth = own_growth + self.waited_seconds - call.run.waited.as_secs_f64();
+        let backlog = self.backlog_share * (call.run.waited + call.timeout).as_secs_f64();
+        let growth = own_growth + backlog - call.run.waited.as_secs_f64();
 
         let seconds_now = call.seconds() + growth;
         seconds_now + growth > PREDICTED_TIMEOUTS_MAX * call.timeout.as_secs_f64()

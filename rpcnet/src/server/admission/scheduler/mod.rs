@@ -276,7 +276,9 @@ impl Scheduler {
     #[inline]
     fn start(&mut self, now: Instant, index: usize, deadline: Option<Instant>, waited: Duration) -> Run {
         let method = &mut self.methods[index];
-        method.line.handle_started(waited);
+        if let Some(deadline) = deadline {
+            method.line.handle_started(waited, deadline.saturating_duration_since(now));
+        }
 
         let has_place = method.gate.applies_to(deadline);
         method.places += usize::from(has_place);

@@ -12,7 +12,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{SAMPLE_CALLS, TOLERANCE};
+use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE};
 
 #[derive(Debug)]
 pub(super) struct Overload {
@@ -32,7 +32,7 @@ pub(super) struct Overload {
 enum Phase {
     Losing,
     Shedding { until: Instant },
-    Paused { len_max: usize, wait_max: Duration },
+    Paused { len_max: usize },
 }
 
 /// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, or if the early rejections are
@@ -63,11 +63,6 @@ impl Overload {
         timeout / TOLERANCE <= self.timeout
     }
 
-    /// Returns the wait from which a call is part of a backlog. Early rejections and their retries take less time.
-    fn backlog_wait(&self, call_time: Duration) -> Duration {
-        self.timeout.mul_f64(PERIOD_SHARE).max(call_time.mul_f64(REJECTIONS_PER_LOSS))
-    }
-
     fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.started_at)
     }
@@ -88,12 +83,9 @@ impl Overload {
         now > self.ends_at || ahead > PERIOD_SHARE + by_chance
     }
 
-    pub(super) fn handle_started(&mut self, now: Instant, waited: Duration, call_time: Duration) {
-        match self.phase {
-            Phase::Losing => self.rejections_max += 1.0 / REJECTIONS_PER_LOSS,
-            // At a full connection, the queue grows in the client.
-            Phase::Paused { wait_max, .. } if waited > wait_max => self.shed(now, call_time),
-            _ => {}
+    pub(super) fn handle_started(&mut self) {
+        if !self.is_lasting() {
+            self.rejections_max += 1.0 / REJECTIONS_PER_LOSS;
         }
     }
 
@@ -110,7 +102,8 @@ impl Overload {
 
     /// A backlog is rejected faster than it was made, so only new calls count towards the rate.
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
-        if waited < self.backlog_wait(call_time) {
+        let retries_time = call_time.max(NOISE_TIME).mul_f64(REJECTIONS_PER_LOSS);
+        if waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time) {
             self.rejected_until = self.rejected_until.max(now) + self.timeout.div_f64(self.rejections_max);
         }
         self.extend(now, call_time);
@@ -120,14 +113,12 @@ impl Overload {
     pub(super) fn review(&mut self, now: Instant, len: usize, call_time: Duration) {
         match self.phase {
             Phase::Shedding { until } if now >= until => {
-                let grown = TOLERANCE as usize * len;
-                let wait_max = call_time.mul_f64(grown as f64).max(self.backlog_wait(call_time));
-                self.phase = Phase::Paused { len_max: grown + SAMPLE_CALLS as usize, wait_max };
+                self.phase = Phase::Paused { len_max: TOLERANCE as usize * len + SAMPLE_CALLS as usize };
 
                 // The queue of a slight overload needs time to grow.
                 self.ends_at = self.ends_at.max(now + self.timeout);
             }
-            Phase::Paused { len_max, .. } if len > len_max => self.shed(now, call_time),
+            Phase::Paused { len_max } if len > len_max => self.shed(now, call_time),
             _ => {}
         }
     }

@@ -138,9 +138,8 @@ impl Queue {
         }
 
         self.take_turn(self.waiters[&ticket].call.flow());
-        let waiter = self.remove(ticket)?;
-        self.overload.iter_mut().for_each(|it| it.handle_started(now, waiter.waited(now), call_time));
-        Some((ticket, Ok(waiter)))
+        self.overload.iter_mut().for_each(Overload::handle_started);
+        Some((ticket, Ok(self.remove(ticket)?)))
     }
 
     /// Removes a call whose wait is over. `full` is the refusal for a call that moves on.
@@ -163,7 +162,7 @@ impl Queue {
         }
     }
 
-    /// Returns a waiting call that has less right to its place than `call`, with its priority and the length of its flow.
+    /// Returns a waiting call of a lower priority or a longer flow than `call`, with its priority and the length of its flow.
     pub(super) fn displaceable(
         &self,
         call: &Call,

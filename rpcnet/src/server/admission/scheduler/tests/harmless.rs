@@ -53,6 +53,18 @@ fn a_burst_that_fits_its_deadline_is_served_beside_a_high_load() {
 }
 
 #[test]
+fn the_long_earlier_wait_of_a_patient_call_causes_no_limit() {
+    // A burst leaves a line of 2.5 s, which the later calls keep.
+    let call = job(0, 0.01, 10.0);
+    let jobs =
+        evenly(100, 0.0..2.0, call).chain(evenly(250, 2.0..2.0, call)).chain(evenly(2_000, 2.0..22.0, call));
+    let patient = Job { at: 15.0, waited: 300.0, ..job(1, 0.01, 600.0) };
+
+    let jobs = simulate(&[1], jobs.chain([patient]).collect());
+    assert!(jobs.iter().all(|job| job.has_started && job.waited == 0.0));
+}
+
+#[test]
 fn a_caller_with_too_short_a_timeout_causes_no_limit() {
     let losses = [2.0, 30.0].map(|at| {
         // No other call ends between its timeouts.

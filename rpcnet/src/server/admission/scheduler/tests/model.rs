@@ -22,6 +22,7 @@ pub(super) struct Job {
     pub(super) method: usize,
     /// The index of the pool that the handler uses.
     pub(super) pool: usize,
+    /// The wait before its arrival. From its start, the wait in the queue.
     pub(super) waited: f64,
     pub(super) has_started: bool,
     /// The time until a response within the timeout.
@@ -156,7 +157,8 @@ impl Model {
             Event::Arrival(index) => {
                 let Job { at, timeout, caller, priority, method, .. } = self.jobs[index];
                 let deadline = Some(self.time(at + timeout));
-                let call = Call { priority, caller, deadline, wait_max: None, waited: Duration::ZERO };
+                let waited = Duration::from_secs_f64(self.jobs[index].waited);
+                let call = Call { priority, caller, deadline, wait_max: None, waited };
                 self.tickets.insert(self.scheduler.enqueue(now, method, call), index);
             }
             Event::WorkDone(index) => {
