@@ -12,7 +12,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE};
+use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of};
 
 #[derive(Debug)]
 pub(super) struct Overload {
@@ -42,9 +42,8 @@ const PERIOD_SHARE: f64 = 0.1;
 /// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
 const CALL_TIMES_MIN: u32 = 32;
 
-/// The early rejections that each lost call permits: they leave time for two retries. This many started calls permit one more, because a
-/// short wait loses calls by chance.
-const REJECTIONS_PER_LOSS: f64 = 4.0;
+/// The short waits that a rejected call can take with its retries. A call that has waited longer is part of a backlog.
+const SHORT_WAITS_MAX: u32 = 4;
 
 impl Overload {
     pub(super) fn new(now: Instant, timeout: Duration) -> Self {
@@ -83,16 +82,17 @@ impl Overload {
         now > self.ends_at || ahead > PERIOD_SHARE + by_chance
     }
 
+    /// A short wait loses about one of these calls per sample by chance.
     pub(super) fn handle_started(&mut self) {
         if !self.is_lasting() {
-            self.rejections_max += 1.0 / REJECTIONS_PER_LOSS;
+            self.rejections_max += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
         }
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
     pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
         if !self.is_lasting() {
-            self.rejections_max += REJECTIONS_PER_LOSS;
+            self.rejections_max += f64::from(TOLERANCE);
         }
         if !self.is_shedding() && self.age(now) >= self.timeout {
             self.shed(now, call_time);
@@ -102,7 +102,7 @@ impl Overload {
 
     /// A backlog is rejected faster than it was made, so only new calls count towards the rate.
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
-        let retries_time = call_time.max(NOISE_TIME).mul_f64(REJECTIONS_PER_LOSS);
+        let retries_time = call_time.max(NOISE_TIME) * SHORT_WAITS_MAX;
         if waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time) {
             self.rejected_until = self.rejected_until.max(now) + self.timeout.div_f64(self.rejections_max);
         }
@@ -134,7 +134,7 @@ impl Overload {
     fn extend(&mut self, now: Instant, call_time: Duration) {
         let calm = self.timeout.mul_f64(PERIOD_SHARE).max(call_time * CALL_TIMES_MIN);
 
-        // Two losses that are a timeout apart belong to separate overloads.
-        self.ends_at = now + if self.is_lasting() { calm } else { calm.min(self.timeout) };
+        // A batch job that starts its calls at once loses them in waves, about one timeout apart.
+        self.ends_at = now + if self.is_lasting() { calm } else { calm.min(half_of(self.timeout)) };
     }
 }
