@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of each published crate form no cycle.
+//! Checks that the top-level modules of each published crate form no cycle, and neither do the files of `dispatch/`.
 //!
 //! A module uses another one if it contains a path that leads there through `crate` or `super`: in an import, in code or in a
 //! macro, directly or through a re-export of the crate root. Comments and code under `#[cfg(test)]` do not count.
@@ -9,7 +9,7 @@ use std::{
 };
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
-use rpcnet_tests::repository::repository_root;
+use rpcnet_tests::repository::{assert_no_violations, files_with_extensions, repository_root};
 
 const CRATE_ROOTS: &[&str] = &[
     "rpcnet/src/lib.rs",
@@ -32,6 +32,52 @@ fn top_level_modules_form_no_cycle() {
         "modules use each other; move what they share into a lower module:\n\n{}",
         cycles.join("\n\n")
     );
+}
+
+#[test]
+fn the_files_of_dispatch_form_no_cycle() {
+    let repository = repository_root();
+    let read = |file: &str| fs::read_to_string(repository.join(file)).ok();
+
+    let graph = Crate::read("rpcnet-cluster/src/lib.rs", &read).file_graph("dispatch");
+    assert_no_violations("files that use each other", cycles_of(&graph));
+}
+
+#[test]
+fn the_methods_of_a_type_of_dispatch_stand_in_one_file() {
+    let mut files_by_type = BTreeMap::<_, BTreeSet<_>>::new();
+    let files = files_with_extensions(&["rs"]);
+
+    for file in
+        files.iter().filter(|file| file.path.starts_with("rpcnet-cluster/src/dispatch/") && !file.is_test())
+    {
+        for line in file.text.lines().filter(|line| line.starts_with("impl") && !line.contains(" for ")) {
+            let (_, rest) = line.split_once(if line.starts_with("impl<") { "> " } else { " " }).unwrap();
+            files_by_type.entry(rest.split(['<', ' ']).next().unwrap()).or_default().insert(&file.path);
+        }
+    }
+
+    assert!(files_by_type.contains_key("Plan"));
+    files_by_type.retain(|_, files| files.len() > 1);
+    assert!(files_by_type.is_empty(), "types with methods in several files: {files_by_type:#?}");
+}
+
+#[test]
+fn finds_a_cycle_between_siblings_and_with_a_parent() {
+    for (low, count) in [("use crate::Other;", 0), ("use super::high::Call;", 1), ("use super::Shared;", 1)] {
+        let files = BTreeMap::from([
+            ("src/lib.rs", "mod folder;"),
+            ("src/folder/mod.rs", "mod high; mod low;"),
+            ("src/folder/high.rs", "use crate::folder::low::Id;"),
+            ("src/folder/low.rs", low),
+        ]);
+        let read = |file: &str| files.get(file).map(ToString::to_string);
+        assert_eq!(
+            cycles_of(&Crate::read("src/lib.rs", &read).file_graph("folder")).len().min(1),
+            count,
+            "{low}"
+        );
+    }
 }
 
 #[test]
@@ -76,7 +122,7 @@ fn finds_a_cycle_through_each_kind_of_path() {
 /// The segments of a path.
 type Segments = Vec<String>;
 
-/// For each top-level module, the modules that it uses, with one example.
+/// For each module or file, those that it uses, with one example.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The paths in the source code of a crate.
@@ -86,6 +132,8 @@ struct Crate<'a> {
     /// The names that the root declares or imports, each with the module or crate that provides it. `*` stands for a glob import.
     root_names: Vec<(String, String)>,
     references: Vec<Reference>,
+    /// The file of each module that has one.
+    files: BTreeMap<Segments, String>,
 }
 
 /// A path that a top-level module contains.
@@ -100,7 +148,13 @@ impl<'a> Crate<'a> {
     fn read(root: &'a str, read: &'a dyn Fn(&str) -> Option<String>) -> Self {
         let (source_folder, _) = root.rsplit_once('/').expect("the root is in a folder");
 
-        let mut this = Self { read, source_folder, root_names: Vec::new(), references: Vec::new() };
+        let mut this = Self {
+            read,
+            source_folder,
+            root_names: Vec::new(),
+            references: Vec::new(),
+            files: BTreeMap::new(),
+        };
         this.scan_module(&[root.to_owned()], &[]);
         this
     }
@@ -111,6 +165,7 @@ impl<'a> Crate<'a> {
         let (file, text) = found.unwrap_or_else(|| panic!("none of {files:?} exists"));
 
         let tokens = text.parse().unwrap_or_else(|error| panic!("{file} is not valid Rust: {error}"));
+        self.files.insert(module.to_vec(), file.clone());
         self.scan(tokens, file, module);
     }
 
@@ -200,23 +255,43 @@ impl<'a> Crate<'a> {
         graph
     }
 
-    /// Describes the shortest cycle through each module, with one line per edge.
-    fn cycles(&self) -> Vec<String> {
-        let graph = self.graph();
-        let describe = |edge: &[&String]| format!("{} -> {}: {}", edge[0], edge[1], graph[edge[0]][edge[1]]);
+    /// Returns the uses between the files of a top-level module. A file also uses the modules that it declares.
+    fn file_graph(&self, top_level: &str) -> Graph {
+        let file_of = |path: &[String]| (0..=path.len()).rev().find_map(|len| self.files.get(&path[..len]));
+        let declared = self.files.keys().filter_map(|path| Some((file_of(path.split_last()?.1)?, path)));
+        let used = self.references.iter().map(|reference| (&reference.file, &reference.path));
 
-        let mut cycles = Vec::new();
-        let mut reported = Vec::new();
-        for module in graph.keys() {
-            if !reported.contains(&module)
-                && let Some(cycle) = shortest_cycle(&graph, module)
-            {
-                cycles.push(cycle.windows(2).map(describe).collect::<Vec<_>>().join("\n"));
-                reported.extend(cycle);
+        let mut graph = Graph::new();
+        for (user, path) in
+            declared.chain(used).filter(|(_, path)| path.first().is_some_and(|name| name == top_level))
+        {
+            if let Some(file) = file_of(path).filter(|file| *file != user) {
+                graph.entry(user.clone()).or_default().insert(file.clone(), path.join("::"));
             }
         }
-        cycles
+        graph
     }
+
+    fn cycles(&self) -> Vec<String> {
+        cycles_of(&self.graph())
+    }
+}
+
+/// Describes the shortest cycle through each module, with one line per edge.
+fn cycles_of(graph: &Graph) -> Vec<String> {
+    let describe = |edge: &[&String]| format!("{} -> {}: {}", edge[0], edge[1], graph[edge[0]][edge[1]]);
+
+    let mut cycles = Vec::new();
+    let mut reported = Vec::new();
+    for module in graph.keys() {
+        if !reported.contains(&module)
+            && let Some(cycle) = shortest_cycle(graph, module)
+        {
+            cycles.push(cycle.windows(2).map(describe).collect::<Vec<_>>().join("\n"));
+            reported.extend(cycle);
+        }
+    }
+    cycles
 }
 
 /// Returns the modules on the shortest way from `start` back to it, with `start` at both ends.

@@ -3,7 +3,7 @@
 use rpcnet_tests::repository::{assert_no_violations, files_with_extensions};
 
 /// The files and folders that must not use clocks, sockets, tasks or unseeded randomness. ARCHITECTURE.md explains the rule.
-const PURE_PATHS: [&str; 32] = [
+const PURE_PATHS: &[&str] = &[
     "rpcnet/src/idempotency/table/",
     "rpcnet/src/client/resume/schedule.rs",
     "rpcnet/src/idempotency/notes.rs",
@@ -28,7 +28,12 @@ const PURE_PATHS: [&str; 32] = [
     "rpcnet-cluster/src/base/slow_start.rs",
     "rpcnet-cluster/src/circuit_breaker/state_machine.rs",
     "rpcnet-cluster/src/circuit_breaker/success_rate.rs",
-    "rpcnet-cluster/src/dispatch/select/load_shedding.rs",
+    "rpcnet-cluster/src/dispatch/plan/",
+    "rpcnet-cluster/src/dispatch/attempts.rs",
+    "rpcnet-cluster/src/dispatch/call.rs",
+    "rpcnet-cluster/src/dispatch/overloaded.rs",
+    "rpcnet-cluster/src/dispatch/search_budget.rs",
+    "rpcnet-cluster/src/dispatch/turn.rs",
     "rpcnet-cluster/src/dispatch/methods.rs",
     "rpcnet-cluster/src/dispatch/throttle.rs",
     "rpcnet-cluster/src/endpoint/rank.rs",

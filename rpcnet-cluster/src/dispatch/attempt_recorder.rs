@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use rpcnet::{Code, MethodLayout, MethodName, Request, Response, ResponseKind, Status};
 
-use super::verdict::{Cost, Verdict};
+use super::{
+    call::Call,
+    verdict::{Cost, Verdict},
+};
 use crate::{
     balance::AttemptOutcome,
     endpoint::{Endpoint, InFlightGuard},
@@ -31,6 +34,20 @@ impl Routing {
         is_hedged: false,
         is_parallel: false,
     };
+
+    pub(super) fn of(call: &Call<'_>, is_parallel: bool) -> Self {
+        let key = match call.request.request_id {
+            Some(id) => Some(id.as_u64_pair().0 ^ id.as_u64_pair().1),
+            None => call.affinity(),
+        };
+        let preference = Preference { key, has_zone: call.shared.selection.prefers_zone() };
+        Self {
+            selection: call.shared.selection.id(),
+            preference,
+            is_hedged: call.hedge_policy().is_some(),
+            is_parallel,
+        }
+    }
 }
 
 /// A running attempt, which counts as in flight. Dropping it before the response records it as cancelled.
@@ -277,6 +294,6 @@ fn no_response() -> ErrorSummary {
     (EjectedMethod::NO_RESPONSE, "no response in the time in which other workers respond".to_owned())
 }
 
-fn now() -> Instant {
+pub(super) fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }

@@ -1,11 +1,16 @@
 //! The log of the attempts of a call. [`FailedAttempts`] and [`CallReport`] are views of it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use rpcnet::Status;
-use tokio::time::Instant;
 
-use super::{AttemptEnd, AttemptReport, CallReport, FailedAttempt, FailedAttempts};
+use super::{
+    call_report::{AttemptEnd, AttemptReport, CallReport},
+    failed_attempts::{FailedAttempt, FailedAttempts},
+};
 use crate::{base::NodeId, endpoint::Endpoint};
 
 /// The attempts of a call that have ended, in the order of their end.
@@ -37,6 +42,7 @@ impl AttemptLog {
     #[inline]
     pub(super) fn add_attempt(
         &mut self,
+        now: Instant,
         endpoint: &Endpoint,
         started_at: Instant,
         is_hedge: bool,
@@ -58,7 +64,7 @@ impl AttemptLog {
             label: Arc::clone(endpoint.label()),
             addr: endpoint.addr(),
             started_after: started_at - self.started_at,
-            elapsed: started_at.elapsed(),
+            elapsed: now - started_at,
             is_hedge,
             end,
         });
@@ -88,13 +94,18 @@ impl AttemptLog {
         FailedAttempts { omitted: self.failure_count - attempts.len(), attempts }
     }
 
-    pub(super) fn into_report(mut self, method: String, failure: Option<&Status>) -> CallReport {
+    pub(super) fn into_report(
+        mut self,
+        now: Instant,
+        method: String,
+        failure: Option<&Status>,
+    ) -> CallReport {
         self.attempts.sort_by_key(|attempt| attempt.started_after);
         CallReport {
             method,
             attempts: self.attempts,
             attempts_omitted: self.omitted_count,
-            elapsed: self.started_at.elapsed(),
+            elapsed: now - self.started_at,
             wait_time: self.wait_time,
             failure: failure.cloned(),
         }

@@ -14,120 +14,39 @@ use rpcnet::{CallError, CallOptions, Executed, Reason, Status};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::{attempt::connect_deadline, resilient_client::ResilientClient};
+use super::{attempt::connect_deadline, call::ClientShared};
 use crate::{
     base::add_clamped,
     endpoint::BroadcastDeadline,
-    registry::{Selector, SelectorError, Worker},
+    registry::{Selector, Worker},
 };
 
 /// The default of [`Broadcast::concurrency_max`]. With 10 ms per call, a thousand workers take 160 ms.
 const CONCURRENCY_MAX_DEFAULT: usize = 64;
 
-impl ResilientClient {
-    /// Runs `call` once for each worker that matches `selector`, for example to invalidate a cache. Await the returned
-    /// [`Broadcast`] to get one result per worker, sorted by node id.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use rpcnet::prelude::*;
-    /// # use rpcnet_cluster::prelude::*;
-    /// #[rpc_trait]
-    /// trait Cache {
-    ///     async fn invalidate(&self, key: String) -> rpcnet::Result<()>;
-    /// }
-    /// # struct EmptyCache;
-    /// # impl Cache for EmptyCache {
-    /// #     async fn invalidate(&self, _: String) -> rpcnet::Result<()> { Ok(()) }
-    /// # }
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let server = Server::builder().service(CacheServer::new(EmptyCache)).bind("127.0.0.1:0").await?;
-    /// # let registry = WorkerRegistry::static_list([server.local_addr().to_string()]).tag("role", "cache").build();
-    /// # tokio::spawn(server.serve());
-    /// # let client = ResilientClient::new(registry);
-    ///
-    /// let results = client
-    ///     .broadcast("role=cache", |worker| async { CacheClient::new(worker).invalidate("user-17".into()).await })?
-    ///     .timeout(Duration::from_secs(2))
-    ///     .await;
-    /// for (worker, result) in &results {
-    ///     if let Err(error) = result {
-    ///         eprintln!("{worker} may still have the old value: {error}");
-    ///     }
-    /// }
-    /// # assert!(matches!(results[..], [(_, Ok(()))]));
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// **Delivery is at most once, and nothing is stored.** Calls are not retried. A worker that joins later, or that the
-    /// cluster has marked as failed, gets no call and has no result. If each worker must get each message, use a durable log
-    /// such as NATS JetStream, Kafka or Redis Streams.
-    ///
-    /// `call` runs after the connection is open. If connecting fails, the result is [`Reason::ConnectFailed`](rpcnet::Reason::ConnectFailed). Workers that lead
-    /// to the same server process count as one, and have one result.
-    ///
-    /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
-    /// draining ones are not. The result for an `App` that is still starting is [`Reason::Draining`]. If all matching workers
-    /// are starting, or none matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout). The DNS
-    /// names of a [static list](crate::WorkerRegistry::static_list) are resolved first, for at most 1 s.
-    ///
-    /// The calls have the client's [options](Self::with), such as its metadata. Dropping the future cancels them. A keyed
-    /// method needs a different request id for each worker.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the selector is invalid.
-    pub fn broadcast<F, Fut, T, E>(&self, selector: &str, call: F) -> Result<Broadcast<'_, F>, SelectorError>
-    where
-        F: FnMut(Worker) -> Fut,
-        Fut: Future<Output = Result<T, CallError<E>>>,
-    {
-        let selector = selector.parse()?;
-        Ok(Broadcast {
-            client: self,
-            selector,
-            timeout: None,
-            concurrency_max: CONCURRENCY_MAX_DEFAULT,
-            call,
-        })
-    }
-
-    /// Returns the workers of a broadcast. Waits while there are none, because a new registry can still be empty.
-    async fn wait_for_workers(&self, selector: &Selector, deadline: Instant) -> Vec<Worker> {
-        let matches =
-            |worker: &Worker| self.shared.selection.matches(worker) && selector.matches(&worker.tags);
-        // A lookup that hangs must leave time for the calls to the other workers.
-        let loaded_by = connect_deadline(deadline);
-        let deadline = deadline.min(add_clamped(Instant::now().into_std(), self.policy.ready_timeout).into());
-        let load = async {
-            self.registry().refresh().await;
-            self.registry().wait_until_loaded().await;
-        };
-        let _ = timeout_at(loaded_by.min(deadline), load).await;
-
-        let mut snapshots = self.registry().watch();
-        let _ =
-            timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await;
-
-        // A starting worker can already have loaded the state that the broadcast changes.
-        let own_selector = self.shared.selection.selector();
-        let is_starting = |worker: &Worker| {
-            worker.is_starting()
-                && own_selector.into_iter().chain([selector]).all(|each| each.matches(&worker.tags))
-        };
-        let snapshot = self.registry().snapshot();
-        snapshot.workers.iter().filter(|worker| matches(worker) || is_starting(worker)).cloned().collect()
-    }
-}
-
-/// A call to all matching workers, which starts when it is awaited. See [`ResilientClient::broadcast`] for an example.
+/// A call to all matching workers, which starts when it is awaited. See [`ResilientClient::broadcast`](crate::ResilientClient::broadcast) for an example.
 #[must_use = "a broadcast starts when it is awaited"]
 pub struct Broadcast<'a, F> {
-    client: &'a ResilientClient,
+    shared: &'a ClientShared,
+    options: &'a CallOptions,
+    ready_timeout: Duration,
     selector: Selector,
     timeout: Option<Duration>,
     concurrency_max: usize,
     call: F,
+}
+
+impl<'a, F> Broadcast<'a, F> {
+    pub(super) fn new(
+        shared: &'a ClientShared,
+        options: &'a CallOptions,
+        ready_timeout: Duration,
+        selector: Selector,
+        call: F,
+    ) -> Self {
+        let concurrency_max = CONCURRENCY_MAX_DEFAULT;
+        Self { shared, options, ready_timeout, selector, timeout: None, concurrency_max, call }
+    }
 }
 
 impl<F> Broadcast<'_, F> {
@@ -160,14 +79,14 @@ where
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let deadline =
-                Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, &self.client.options));
-            let mut workers = self.client.wait_for_workers(&self.selector, deadline.get()).await;
+            let deadline = Arc::new(BroadcastDeadline::new(Instant::now(), self.timeout, self.options));
+            let mut workers =
+                wait_for_workers(self.shared, self.ready_timeout, &self.selector, deadline.get()).await;
             // Healthy workers first: unresponsive ones can occupy all concurrent calls until the deadline.
             workers.sort_by_cached_key(Worker::is_degraded);
             let run = BroadcastRun {
                 call: Mutex::new(self.call),
-                options: self.client.options.clone(),
+                options: self.options.clone(),
                 deadline,
                 called_processes: Mutex::default(),
             };
@@ -241,4 +160,32 @@ impl<F> fmt::Debug for Broadcast<'_, F> {
             .field("concurrency_max", &self.concurrency_max)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns the workers of a broadcast. Waits while there are none, because a new registry can still be empty.
+async fn wait_for_workers(
+    shared: &ClientShared,
+    ready_timeout: Duration,
+    selector: &Selector,
+    deadline: Instant,
+) -> Vec<Worker> {
+    let matches = |worker: &Worker| shared.selection.matches(worker) && selector.matches(&worker.tags);
+    // A lookup that hangs must leave time for the calls to the other workers.
+    let loaded_by = connect_deadline(deadline);
+    let deadline = deadline.min(add_clamped(Instant::now().into_std(), ready_timeout).into());
+    let load = async {
+        shared.registry.refresh().await;
+        shared.registry.wait_until_loaded().await;
+    };
+    let _ = timeout_at(loaded_by.min(deadline), load).await;
+
+    let mut snapshots = shared.registry.watch();
+    let _ = timeout_at(deadline, snapshots.wait_for(|snapshot| snapshot.workers.iter().any(matches))).await;
+
+    // A starting worker can already have loaded the state that the broadcast changes.
+    let is_starting = |worker: &Worker| {
+        worker.is_starting() && shared.selection.selects(worker) && selector.matches(&worker.tags)
+    };
+    let snapshot = shared.registry.snapshot();
+    snapshot.workers.iter().filter(|worker| matches(worker) || is_starting(worker)).cloned().collect()
 }

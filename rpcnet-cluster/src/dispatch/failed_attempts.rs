@@ -5,7 +5,7 @@ use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 use rpcnet::{Executed, Reason, Status, private::text::Printable};
 
 use super::{
-    CallReport,
+    call_report::CallReport,
     retry::GiveUpReason,
     verdict::{Cost, Verdict},
 };

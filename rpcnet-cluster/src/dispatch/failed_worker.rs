@@ -6,32 +6,30 @@ use std::{net::SocketAddr, sync::Arc};
 
 use rpcnet::{Executed, MethodName, Reason, Response, Status};
 
-use super::resilient_call::ResilientCall;
+use super::call::Call;
 use crate::{
     endpoint::Endpoint,
     registry::{Selector, Snapshot},
 };
 
-impl ResilientCall<'_> {
-    #[cold]
-    pub(super) fn end_if_worker_fails(&self, response: Response, endpoint: &Arc<Endpoint>) -> Response {
-        let (mut snapshots, endpoint) = (self.shared.registry.watch(), Arc::clone(endpoint));
-        let (method, selector) = (self.request.name.clone(), self.shared.selection.selector().cloned());
+#[cold]
+pub(super) fn end_if_worker_fails(call: &Call<'_>, response: Response, endpoint: &Arc<Endpoint>) -> Response {
+    let (mut snapshots, endpoint) = (call.shared.registry.watch(), Arc::clone(endpoint));
+    let (method, selector) = (call.request.name.clone(), call.shared.selection.selector().cloned());
 
-        let failure = async move {
-            let must_move = |snapshot: &Arc<Snapshot>| {
-                has_failed(snapshot, endpoint.addr()) && has_successor(snapshot, &method, selector.as_ref())
-            };
-            if snapshots.wait_for(must_move).await.is_err() {
-                // The source of the registry has ended.
-                std::future::pending::<()>().await;
-            }
-
-            let message = format!("{method}: the cluster has reported {endpoint} as failed");
-            Status::new(Reason::ConnectionLost, Executed::Yes, message)
+    let failure = async move {
+        let must_move = |snapshot: &Arc<Snapshot>| {
+            has_failed(snapshot, endpoint.addr()) && has_successor(snapshot, &method, selector.as_ref())
         };
-        Response { items: response.items.map(|items| items.abort_on(failure)), ..response }
-    }
+        if snapshots.wait_for(must_move).await.is_err() {
+            // The source of the registry has ended.
+            std::future::pending::<()>().await;
+        }
+
+        let message = format!("{method}: the cluster has reported {endpoint} as failed");
+        Status::new(Reason::ConnectionLost, Executed::Yes, message)
+    };
+    Response { items: response.items.map(|items| items.abort_on(failure)), ..response }
 }
 
 /// Compares addresses, not node ids: after a restart, the endpoint of the old process leads to the new one.

@@ -11,7 +11,7 @@ use rpcnet::MethodId;
 
 use super::{
     hedge::HedgeController, overloaded::OverloadedWorkers, refusals::CommonRefusals, retry::Budget,
-    room::SearchBudget, settings::Resilience, throttle::Throttle, verdict::Verdict,
+    search_budget::SearchBudget, settings::Resilience, throttle::Throttle, verdict::Verdict,
 };
 use crate::balance::MethodSpeed;
 

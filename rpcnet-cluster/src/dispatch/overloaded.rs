@@ -1,14 +1,11 @@
-//! Sends a call that overloaded workers reject to one that is not overloaded.
+//! Remembers the overloaded workers, so that a call which they reject can go to one that is not overloaded.
 //!
 //! The throttle and the retry budget limit an overload of all workers, and must not keep calls from such a worker. Otherwise the first
 //! worker that sheds load would reject the excess of all, and calls would wait for seconds at the others.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Instant,
-};
+use std::collections::{BTreeMap, VecDeque};
 
-use super::{resilient_call::ResilientCall, select::AvailableWorkers, throttle::Flow};
+use super::throttle::Flow;
 use crate::base::Instance;
 
 /// The workers that have recently rejected a call of one method as overloaded.
@@ -74,66 +71,8 @@ impl OverloadedWorkers {
         }
     }
 
-    fn contains(&self, worker: Instance, flow: Flow) -> bool {
+    pub(super) fn contains(&self, worker: Instance, flow: Flow) -> bool {
         self.0.get(&worker).is_some_and(|overload| overload.applies_to(flow))
-    }
-}
-
-impl ResilientCall<'_> {
-    /// Returns whether the call can go to a healthy and untried worker that is not overloaded.
-    pub(super) fn can_avoid_overload(&self, now: Instant) -> bool {
-        if self.is_bound() {
-            return false;
-        }
-
-        let snapshot = self.shared.registry.snapshot();
-        let Ok(available) = self.available_workers(now, &snapshot) else { return false };
-
-        let is_next = |index: &usize| {
-            let status = available.statuses[*index];
-            status.is_healthy() && !self.schedule.has_tried(status.instance)
-        };
-        let mut indexes: Vec<_> = (0..available.workers.len()).filter(is_next).collect();
-
-        // A retry goes to the next worker of its request id. A new call can still reach each of them.
-        if self.last_failure.is_some() && !indexes.is_empty() && self.needs_handover(&available) {
-            let candidates: Vec<_> =
-                indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
-            indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));
-        }
-        !self.without_overloaded(now, &available, &indexes).is_empty()
-    }
-
-    /// Removes the overloaded workers from the candidates of a retry, unless none would remain.
-    pub(super) fn avoid_overload(
-        &self,
-        now: Instant,
-        available: &AvailableWorkers<'_>,
-        indexes: Vec<usize>,
-    ) -> Vec<usize> {
-        if self.last_failure.is_none() || self.needs_handover(available) {
-            return indexes;
-        }
-
-        let remaining = self.without_overloaded(now, available, &indexes);
-        if remaining.is_empty() { indexes } else { remaining }
-    }
-
-    /// Returns those of these workers that get calls and are not overloaded.
-    fn without_overloaded(
-        &self,
-        now: Instant,
-        available: &AvailableWorkers<'_>,
-        indexes: &[usize],
-    ) -> Vec<usize> {
-        let mut indexes = indexes.to_vec();
-        indexes.retain(|index| available.workers[*index].candidate(now).weight() > 0);
-
-        let flow = self.request.flow();
-        self.with_record(now, |record| {
-            indexes.retain(|index| !record.overloaded.contains(available.statuses[*index].instance, flow));
-        });
-        indexes
     }
 }
 

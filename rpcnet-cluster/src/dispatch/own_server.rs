@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use rpcnet::{Context, Executed, Identity, Request, Response, ServerHandle, Status, metrics::CallTimer};
 use tokio::time::Instant;
 
-use super::resilient_client::ResilientClient;
+use super::call::ClientShared;
 use crate::registry::Worker;
 
 /// The server of this process, during its drain.
@@ -24,63 +24,35 @@ pub(super) struct OwnServer {
 }
 
 impl OwnServer {
-    /// Returns whether a new call can belong to accepted work, which includes the tasks of a handler. Otherwise a background loop
-    /// could keep the drain from ending.
-    fn accepts_call(&self) -> bool {
-        self.handle.is_serving()
-            || Context::current().is_some()
-            || self.other_servers.strong_count() > 0
-            || self.handle.load().running() >= Arc::strong_count(&self.own_calls)
-    }
-}
-
-impl ResilientClient {
-    /// Lets this client, and those that are derived from it, call the server of this process during its drain. For `rpcnet-app`.
-    #[doc(hidden)]
-    pub fn use_draining_server(
-        &self,
-        handle: ServerHandle,
-        identity: Option<Identity>,
-        other_servers: Weak<()>,
-    ) {
-        self.own_server.get_or_init(|| OwnServer {
-            handle,
-            identity,
-            other_servers,
-            own_calls: Arc::default(),
-        });
+    pub(super) fn new(handle: ServerHandle, identity: Option<Identity>, other_servers: Weak<()>) -> Self {
+        Self { handle, identity, other_servers, own_calls: Arc::default() }
     }
 
     /// Returns the entry of this process if it is the only worker that can take the call.
-    pub(super) fn only_own_worker(&self, server: &OwnServer, request: &Request) -> Option<Worker> {
-        let own_id = self.registry().balancer().own_node?;
-        let (snapshot, selector) = (self.registry().snapshot(), self.shared.selection.selector());
+    pub(super) fn only_worker(&self, shared: &ClientShared, request: &Request) -> Option<Worker> {
+        let own_id = shared.registry.balancer().own_node?;
+        let snapshot = shared.registry.snapshot();
 
-        let has_method = |worker: &&Worker| {
-            worker.may_serve(&request.name)
-                && !worker.endpoint().lacks_method(request.method)
-                && selector.is_none_or(|selector| selector.matches(&worker.tags))
-        };
+        let has_method = |worker: &&Worker| shared.selection.serves(worker, request);
         let (mut own, others): (Vec<_>, Vec<_>) =
             snapshot.workers.iter().filter(has_method).partition(|worker| worker.id == own_id);
 
         // Another draining worker can have the record of a keyed call.
-        let needs_handover = request.request_id.is_some() && server.handle.keyed_gauge().has_own_records();
+        let needs_handover = request.request_id.is_some() && self.handle.keyed_gauge().has_own_records();
         let is_alone =
             others.iter().all(|other| other.is_starting() || other.is_draining() && !needs_handover);
-        own.pop().filter(|_| is_alone && server.accepts_call()).cloned()
+        own.pop().filter(|_| is_alone && self.accepts_call()).cloned()
     }
 
     /// Makes one attempt, without a connection.
-    pub(super) async fn invoke_own(
+    pub(super) async fn invoke(
         &self,
-        server: &OwnServer,
+        shared: &ClientShared,
         worker: Worker,
         mut request: Request,
     ) -> Result<Response, Status> {
-        let _running = Arc::clone(&server.own_calls);
-        let (now, request_ids) = (Instant::now(), &self.shared.request_ids);
-        request.options = std::mem::take(&mut request.options).or(&self.options);
+        let _running = Arc::clone(&self.own_calls);
+        let (now, request_ids) = (Instant::now(), &shared.request_ids);
 
         // The server rejects a request id that has gone to another worker before.
         let id = request.tracking_id();
@@ -90,7 +62,7 @@ impl ResilientClient {
         request.prior_attempt = prior;
 
         let mut timer = CallTimer::start(&mut request, now);
-        let result = server.handle.invoke_own(worker.addr.into(), server.identity.clone(), request).await;
+        let result = self.handle.invoke_own(worker.addr.into(), self.identity.clone(), request).await;
         timer.finish(result.as_ref());
 
         if let (Some(id), None, Err(status)) = (id, prior, &result)
@@ -99,5 +71,14 @@ impl ResilientClient {
             request_ids.forget(id);
         }
         result
+    }
+
+    /// Returns whether a new call can belong to accepted work, which includes the tasks of a handler. Otherwise a background loop
+    /// could keep the drain from ending.
+    fn accepts_call(&self) -> bool {
+        self.handle.is_serving()
+            || Context::current().is_some()
+            || self.other_servers.strong_count() > 0
+            || self.handle.load().running() >= Arc::strong_count(&self.own_calls)
     }
 }

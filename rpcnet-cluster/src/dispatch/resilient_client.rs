@@ -1,31 +1,32 @@
 //! The client for calls to the workers of a registry.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
 use rpcnet::{
-    CallError, CallInvoker, CallOptions, Request, RequestIdTracker, Response, Status,
+    CallError, CallInvoker, CallOptions, Identity, Request, Response, ServerHandle, Status,
     metrics::CallTimer,
     private::{Codecs, Destination, MethodLayout},
 };
 use tokio::time::Instant;
 
 use super::{
+    broadcast::Broadcast,
+    call::ClientShared,
     call_report::{CallReport, ReportCallback},
+    driver::Driver,
     hedge::Hedge,
     methods::Methods,
     own_server::OwnServer,
-    resilient_call::ResilientCall,
-    select::WorkerSelection,
     settings::{CallPolicy, Resilience},
 };
 use crate::{
     balance::hash_key,
-    base::{Instance, NodeId},
-    registry::{Selector, SelectorError, WorkerRegistry},
+    base::NodeId,
+    registry::{Selector, SelectorError, Worker, WorkerRegistry},
 };
 
 /// A client that sends each call to one of the workers of a registry, and retries it on another worker where that is safe.
@@ -168,21 +169,11 @@ use crate::{
 ///   for successful calls.
 #[derive(Debug, Clone)]
 pub struct ResilientClient {
-    pub(super) shared: Arc<ClientShared>,
-    pub(super) options: CallOptions,
-    pub(super) policy: CallPolicy,
+    shared: Arc<ClientShared>,
+    options: CallOptions,
+    policy: CallPolicy,
     report_callback: Option<ReportCallback>,
-    pub(super) own_server: Arc<OnceLock<OwnServer>>,
-}
-
-/// The state that clones of a client share.
-#[derive(Debug)]
-pub(super) struct ClientShared {
-    pub(super) registry: WorkerRegistry,
-    pub(super) selection: WorkerSelection,
-    pub(super) methods: Arc<Methods>,
-    /// The request ids of keyed calls with the process that each was sent to. Shared by all clients of the registry.
-    pub(super) request_ids: Arc<RequestIdTracker<Instance>>,
+    own_server: Arc<OnceLock<OwnServer>>,
 }
 
 impl ResilientClient {
@@ -194,10 +185,18 @@ impl ResilientClient {
     /// rarely succeeds.
     pub const ATTEMPTS_MAX_DEFAULT: u32 = 3;
 
+    const POLICY_DEFAULT: CallPolicy = CallPolicy {
+        ready_timeout: Self::READY_TIMEOUT_DEFAULT,
+        attempts_max: Self::ATTEMPTS_MAX_DEFAULT,
+        hedge: None,
+        load_max: None,
+        affinity: None,
+    };
+
     /// Creates a client for all workers of the registry.
     pub fn new(registry: WorkerRegistry) -> Self {
         let shared = ClientShared::new(registry, None, Arc::new(Methods::new(Resilience::default())));
-        let (options, policy) = (CallOptions::new(), CallPolicy::default());
+        let (options, policy) = (CallOptions::new(), Self::POLICY_DEFAULT);
         Self { shared: Arc::new(shared), options, policy, report_callback: None, own_server: Arc::default() }
     }
 
@@ -299,11 +298,10 @@ impl ResilientClient {
     /// Returns whether the node is a worker of the registry, and matches the selector. For `rpcnet-http`.
     #[doc(hidden)]
     pub fn selects(&self, node: NodeId) -> bool {
-        let selector = self.shared.selection.selector();
         let snapshot = self.registry().snapshot();
 
         let worker = snapshot.workers.iter().find(|worker| worker.id == node);
-        worker.is_some_and(|worker| selector.is_none_or(|selector| selector.matches(&worker.tags)))
+        worker.is_some_and(|worker| self.shared.selection.selects(worker))
     }
 
     /// Sets options for all calls, such as the timeout. Options that a call sets itself have priority.
@@ -373,16 +371,86 @@ impl ResilientClient {
         Self { report_callback: Some(ReportCallback(Arc::new(callback))), ..self.clone() }
     }
 
+    /// Runs `call` once for each worker that matches `selector`, for example to invalidate a cache. Await the returned
+    /// [`Broadcast`] to get one result per worker, sorted by node id.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use rpcnet::prelude::*;
+    /// # use rpcnet_cluster::prelude::*;
+    /// #[rpc_trait]
+    /// trait Cache {
+    ///     async fn invalidate(&self, key: String) -> rpcnet::Result<()>;
+    /// }
+    /// # struct EmptyCache;
+    /// # impl Cache for EmptyCache {
+    /// #     async fn invalidate(&self, _: String) -> rpcnet::Result<()> { Ok(()) }
+    /// # }
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let server = Server::builder().service(CacheServer::new(EmptyCache)).bind("127.0.0.1:0").await?;
+    /// # let registry = WorkerRegistry::static_list([server.local_addr().to_string()]).tag("role", "cache").build();
+    /// # tokio::spawn(server.serve());
+    /// # let client = ResilientClient::new(registry);
+    ///
+    /// let results = client
+    ///     .broadcast("role=cache", |worker| async { CacheClient::new(worker).invalidate("user-17".into()).await })?
+    ///     .timeout(Duration::from_secs(2))
+    ///     .await;
+    /// for (worker, result) in &results {
+    ///     if let Err(error) = result {
+    ///         eprintln!("{worker} may still have the old value: {error}");
+    ///     }
+    /// }
+    /// # assert!(matches!(results[..], [(_, Ok(()))]));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// **Delivery is at most once, and nothing is stored.** Calls are not retried. A worker that joins later, or that the
+    /// cluster has marked as failed, gets no call and has no result. If each worker must get each message, use a durable log
+    /// such as NATS JetStream, Kafka or Redis Streams.
+    ///
+    /// `call` runs after the connection is open. If connecting fails, the result is [`Reason::ConnectFailed`](rpcnet::Reason::ConnectFailed). Workers that lead
+    /// to the same server process count as one, and have one result.
+    ///
+    /// The workers must also match the client's own [selector](Self::select). Ejected and suspected workers are included, and
+    /// draining ones are not. The result for an `App` that is still starting is [`Draining`](rpcnet::Reason::Draining). If all matching workers
+    /// are starting, or none matches, the broadcast first waits for up to [`ready_timeout`](Self::ready_timeout). The DNS
+    /// names of a [static list](crate::WorkerRegistry::static_list) are resolved first, for at most 1 s.
+    ///
+    /// The calls have the client's [options](Self::with), such as its metadata. Dropping the future cancels them. A keyed
+    /// method needs a different request id for each worker.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the selector is invalid.
+    pub fn broadcast<F, Fut, T, E>(&self, selector: &str, call: F) -> Result<Broadcast<'_, F>, SelectorError>
+    where
+        F: FnMut(Worker) -> Fut,
+        Fut: Future<Output = Result<T, CallError<E>>>,
+    {
+        Ok(Broadcast::new(&self.shared, &self.options, self.policy.ready_timeout, selector.parse()?, call))
+    }
+
+    /// Lets this client, and those that are derived from it, call the server of this process during its drain. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub fn use_draining_server(
+        &self,
+        handle: ServerHandle,
+        identity: Option<Identity>,
+        other_servers: Weak<()>,
+    ) {
+        self.own_server.get_or_init(|| OwnServer::new(handle, identity, other_servers));
+    }
+
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {
         let now = Instant::now();
         let mut timer = CallTimer::start(&mut request, now);
-        let method = request.name.to_string();
 
         let mut call = self.new_call(&mut request, now, true);
         let result = call.run().await;
         timer.finish(result.as_ref());
 
-        let report = call.log.into_report(method, result.as_ref().err());
+        let report = call.into_report(result.as_ref().err());
         (result, report)
     }
 
@@ -398,14 +466,9 @@ impl ResilientClient {
 
     /// Creates a call with the options of this client.
     #[inline]
-    fn new_call<'a>(
-        &'a self,
-        request: &'a mut Request,
-        now: Instant,
-        is_reported: bool,
-    ) -> ResilientCall<'a> {
+    fn new_call<'a>(&'a self, request: &'a mut Request, now: Instant, is_reported: bool) -> Driver<'a> {
         request.options = std::mem::take(&mut request.options).or(&self.options);
-        ResilientCall::new(&self.shared, request, now, &self.policy, is_reported)
+        Driver::new(&self.shared, request, now, &self.policy, is_reported)
     }
 
     fn with_policy(&self, change: impl FnOnce(&mut CallPolicy)) -> Self {
@@ -420,13 +483,6 @@ impl ResilientClient {
     }
 }
 
-impl ClientShared {
-    fn new(registry: WorkerRegistry, selector: Option<Selector>, methods: Arc<Methods>) -> Self {
-        let selection = WorkerSelection::new(registry.clone(), selector, Arc::clone(&methods));
-        Self { request_ids: Arc::clone(registry.request_ids()), registry, selection, methods }
-    }
-}
-
 impl CallInvoker for ResilientClient {
     #[expect(
         clippy::manual_async_fn,
@@ -436,9 +492,10 @@ impl CallInvoker for ResilientClient {
     fn invoke(&self, mut request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
         async move {
             if let Some(server) = self.own_server.get()
-                && let Some(worker) = self.only_own_worker(server, &request)
+                && let Some(worker) = server.only_worker(&self.shared, &request)
             {
-                return Box::pin(self.invoke_own(server, worker, request)).await;
+                request.options = std::mem::take(&mut request.options).or(&self.options);
+                return Box::pin(server.invoke(&self.shared, worker, request)).await;
             }
             if let Some(callback) = &self.report_callback {
                 // Boxed, because most clients have no callback.

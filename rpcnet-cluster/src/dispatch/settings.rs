@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{hedge::Hedge, resilient_client::ResilientClient};
+use super::hedge::Hedge;
 use crate::base::{Backoff, DELAY_MAX};
 
 /// The retry, backoff and throttling settings of a [`ResilientClient`](crate::ResilientClient). Each method has its own
@@ -90,7 +90,7 @@ impl Resilience {
     }
 }
 
-/// The settings that apply to each call of a client. [`ResilientClient`] documents them.
+/// The settings that apply to each call of a client. `ResilientClient` documents them.
 #[derive(Debug, Clone)]
 pub(super) struct CallPolicy {
     pub(super) ready_timeout: Duration,
@@ -98,16 +98,4 @@ pub(super) struct CallPolicy {
     pub(super) hedge: Option<Hedge>,
     pub(super) load_max: Option<f64>,
     pub(super) affinity: Option<u64>,
-}
-
-impl Default for CallPolicy {
-    fn default() -> Self {
-        Self {
-            ready_timeout: ResilientClient::READY_TIMEOUT_DEFAULT,
-            attempts_max: ResilientClient::ATTEMPTS_MAX_DEFAULT,
-            hedge: None,
-            load_max: None,
-            affinity: None,
-        }
-    }
 }

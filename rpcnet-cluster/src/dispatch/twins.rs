@@ -9,7 +9,7 @@ use rpcnet::{Executed, Reason, Status, private::watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{keyed, resilient_call::ResilientCall};
+use super::call::Call;
 use crate::registry::MovingIds;
 
 /// The time in which a refusal arrives. An attempt that exceeds its wait limit by this much has been accepted.
@@ -40,42 +40,33 @@ impl Drop for MovingId {
     }
 }
 
-impl ResilientCall<'_> {
-    /// Waits until no other call of this process moves the request id, and binds this call to the worker that has got it.
-    pub(super) async fn wait_for_twin(&mut self, id: Uuid) -> Result<(), Status> {
-        let ids = self.shared.registry.moving_ids();
-        let deadline = Instant::from_std(self.schedule.deadline());
+/// Waits until no other call of this process moves the request id. Returns `Some` if this is the first call with it.
+pub(super) async fn wait_for_twin(call: &Call<'_>, id: Uuid) -> Result<Option<MovingId>, Status> {
+    let ids = call.shared.registry.moving_ids();
+    let deadline = Instant::from_std(call.deadline);
 
-        loop {
-            let mut twin = match ids.lock().entry(id) {
-                Entry::Occupied(entry) => entry.get().clone(),
-                Entry::Vacant(entry) => {
-                    if keyed::first_target(self.shared, self.request).is_none() {
-                        let (until, receiver) = watch::channel(None);
-                        entry.insert(receiver);
-                        self.moving_id = Some(MovingId { ids: Arc::clone(ids), id, until });
-                    }
-                    break;
-                }
-            };
-
-            let until = twin.borrow_and_update().unwrap_or(deadline);
-            if tokio::time::timeout_at(until.min(deadline), twin.changed()).await.is_ok() {
-                continue;
+    loop {
+        let mut twin = match ids.lock().entry(id) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(_) if call.first_target().is_some() => return Ok(None),
+            Entry::Vacant(entry) => {
+                let (until, receiver) = watch::channel(None);
+                entry.insert(receiver);
+                return Ok(Some(MovingId { ids: Arc::clone(ids), id, until }));
             }
-            if until < deadline {
-                break;
-            }
-            let message = format!(
-                "{}: the deadline has passed while another call with the same request id was in progress",
-                self.request.name
-            );
-            return Err(Status::new(Reason::DeadlineExceeded, Executed::Unknown, message));
-        }
+        };
 
-        if let Some(instance) = keyed::first_target(self.shared, self.request) {
-            self.schedule.pin(instance);
+        let until = twin.borrow_and_update().unwrap_or(deadline);
+        if tokio::time::timeout_at(until.min(deadline), twin.changed()).await.is_ok() {
+            continue;
         }
-        Ok(())
+        if until < deadline {
+            return Ok(None);
+        }
+        let message = format!(
+            "{}: the deadline has passed while another call with the same request id was in progress",
+            call.request.name
+        );
+        return Err(Status::new(Reason::DeadlineExceeded, Executed::Unknown, message));
     }
 }

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::query;
 use crate::{
     base::{NodeId, add_clamped},
-    dispatch::resilient_call::{ResilientCall, now},
+    dispatch::{attempt_recorder::now, call::Call},
     registry::{MissedWorkers, Snapshot},
 };
 
@@ -48,36 +48,34 @@ struct Report {
     records: Uuid,
 }
 
-impl ResilientCall<'_> {
-    /// Reports in the background that this call goes to a worker with these `records`, without a note on `workers`.
-    pub(super) fn report_missed(&self, workers: Vec<NodeId>, records: &ServerRecords) {
-        if workers.is_empty() {
-            return;
-        }
+/// Reports in the background that this call goes to a worker with these `records`, without a note on `workers`.
+pub(super) fn report_missed(call: &Call<'_>, workers: Vec<NodeId>, records: &ServerRecords) {
+    if workers.is_empty() {
+        return;
+    }
 
-        let window = records.terms.map_or(CacheLimits::default().window, |terms| terms.window);
-        let until = add_clamped(now(), Handover::record_lifetime(window, self.timeout()));
+    let window = records.terms.map_or(CacheLimits::default().window, |terms| terms.window);
+    let until = add_clamped(now(), Handover::record_lifetime(window, call.timeout()));
 
-        let mut pending = self.shared.registry.missed_workers().lock();
-        for worker in workers {
-            match pending.get_mut(&worker) {
-                // A task ends early if its runtime is shut down.
-                Some((latest, task)) if !task.is_finished() => {
-                    *latest = until.max(*latest + Duration::from_nanos(1));
-                }
-                _ => _ = pending.insert(worker, (until, self.spawn_report(worker, records.id))),
+    let mut pending = call.shared.registry.missed_workers().lock();
+    for worker in workers {
+        match pending.get_mut(&worker) {
+            // A task ends early if its runtime is shut down.
+            Some((latest, task)) if !task.is_finished() => {
+                *latest = until.max(*latest + Duration::from_nanos(1));
             }
+            _ => _ = pending.insert(worker, (until, spawn_report(call, worker, records.id))),
         }
     }
+}
 
-    fn spawn_report(&self, worker: NodeId, records: Uuid) -> JoinHandle<()> {
-        let request = Request::untyped(&self.request.name, Bytes::new(), CallOptions::new());
-        let request = Request { request_id: self.request.request_id, measure: false, ..request };
+fn spawn_report(call: &Call<'_>, worker: NodeId, records: Uuid) -> JoinHandle<()> {
+    let request = Request::untyped(&call.request.name, Bytes::new(), CallOptions::new());
+    let request = Request { request_id: call.request.request_id, measure: false, ..request };
 
-        let registry = &self.shared.registry;
-        let pending = Arc::downgrade(registry.missed_workers());
-        tokio::spawn(Report { worker, pending, registry: registry.watch(), request, records }.run())
-    }
+    let registry = &call.shared.registry;
+    let pending = Arc::downgrade(registry.missed_workers());
+    tokio::spawn(Report { worker, pending, registry: registry.watch(), request, records }.run())
 }
 
 impl Report {

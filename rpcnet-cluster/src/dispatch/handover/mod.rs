@@ -17,162 +17,54 @@
 //! | it fails in another way, for example in its store | the attempt fails |
 //!
 //! Two clients cannot both run the request if they contact one common worker. That worker names the target of the earlier turn to the
-//! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See [`Handover`].
+//! later turn. The later turn then finds the record there, or leaves a note that blocks the earlier one. See `rpcnet::private::Handover`.
 
 mod missed;
 mod owners;
 mod query;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
-    Executed, Response, Status,
-    private::{Handover, HandoverNote, HandoverStep, ServerRecords, text::Printable},
+    Executed,
+    private::{CallSpan, HandoverNote, text::Printable},
 };
-use tokio::time::Instant;
 
-use self::query::Reply;
+use self::{missed::report_missed, owners::possible_owners, query::Failure};
 use super::{
     attempt::connect_deadline,
-    resilient_call::{ResilientCall, now},
+    attempt_recorder::now,
+    call::Call,
+    plan::Plan,
+    turn::{Release, Tie, Turn, TurnEnd, name_of},
 };
 use crate::{
     base::{NodeId, jittered_backoff},
     endpoint::Endpoint,
-    registry::{FailedWorker, Snapshot, listed_node_id},
 };
 
 /// The time after its start until which a call waits for a worker that a note names and the registry lacks. Gossip announces a new
 /// worker within one second.
 const UNKNOWN_WORKER_WAIT: Duration = Duration::from_secs(2);
-/// The number of skipped workers up to which a search continues behind those that were missed. After a partition, all have been.
-const SKIPPED_MAX: usize = 8;
-/// The time for which a client remembers that a worker was missed. The worker then rejects one more attempt, if this still holds.
-const MISSED_DURATION: Duration = Duration::from_secs(60);
 
-/// One try to hand the request id over. The sets of numbers contain the names of workers.
-struct Turn<'a> {
-    number: u64,
-    target: &'a Arc<Endpoint>,
-    /// The records of the target.
-    records: ServerRecords,
-    /// The workers that can have run the request according to a note.
-    named: BTreeSet<u64>,
-    /// The names that this client has for the connected workers, by the names of their nodes. They differ in a list of addresses.
-    own_names: BTreeMap<u64, u64>,
-    asked: BTreeSet<u64>,
-    /// The asked workers whose note can be missing. The workers after them can then have owned the request id.
-    skipped: BTreeSet<u64>,
-    /// The workers before the target. A later call goes there without asking the target, so they need a note.
-    preceding: BTreeSet<NodeId>,
-    /// The workers that have returned a note, or need none.
-    reached: BTreeSet<NodeId>,
-    denied: BTreeSet<NodeId>,
-    /// Whether the workers after the target can omit their notes: all clients know the target, and no other turn has shown up.
-    allows_optional_notes: bool,
-    has_optional_notes: bool,
-    /// Whether the search continues behind the target, because it was missed.
-    has_searched: bool,
+/// The handover before one attempt.
+pub(super) struct HandoverRun<'a> {
+    plan: &'a Plan<'a>,
+    call: &'a Call<'a>,
+    span: &'a CallSpan,
 }
 
-impl Turn<'_> {
-    /// Replaces the names of the workers that were connected after a note had named them.
-    fn translate_names(&mut self) {
-        self.named = self.named.iter().map(|name| *self.own_names.get(name).unwrap_or(name)).collect();
+impl<'a> HandoverRun<'a> {
+    pub(super) fn new(plan: &'a Plan<'a>, span: &'a CallSpan) -> Self {
+        Self { plan, call: plan.call(), span }
     }
 
-    /// Returns whether a note names a worker that was not asked, and is not known to have departed. It can be alive and have the record.
-    ///
-    /// A departed worker does not count: it may only have refused the request, which could then not run anywhere.
-    fn names_unknown_worker(&self, snapshot: &Snapshot) -> bool {
-        let has_departed = |name: &u64| snapshot.departed.iter().any(|id| name_of(*id) == *name);
-        !self.named.difference(&self.asked).all(has_departed)
-    }
-}
-
-/// The result of a turn.
-enum TurnEnd {
-    /// The attempt can go to its target.
-    Released(Release),
-    /// This worker has the record.
-    Found(Arc<Endpoint>),
-    /// This worker cannot release the request id.
-    Stays(Arc<Endpoint>),
-    /// A worker has accepted this later turn.
-    Lost(u64),
-    /// The request can have run on a worker that this client cannot ask for its result.
-    Untraceable,
-}
-
-/// The result of a handover.
-struct Release {
-    worker: Arc<Endpoint>,
-    turn: u64,
-    has_searched: bool,
-    /// The preceding workers that have denied access.
-    denied: Vec<NodeId>,
-}
-
-impl Release {
-    /// Sends the attempt to a worker that can have its record. If it has none and was missed, it returns a note.
-    fn to_record(worker: Arc<Endpoint>, turn: u64) -> Self {
-        Self { worker, turn, has_searched: false, denied: Vec::new() }
-    }
-}
-
-/// A worker that has not replied, and the cause.
-type Failure = (Arc<Endpoint>, Status);
-
-impl ResilientCall<'_> {
-    /// Hands the request id over to `target`, and sends the call there or to the worker that has its record. Returns `None` if this
-    /// fails; the schedule then decides how to go on.
-    pub(super) async fn run_keyed_attempt(&mut self, target: Arc<Endpoint>) -> Option<Response> {
-        let started_at = Instant::now();
-        let selected = target.instance();
-
-        match self.hand_over(target).await {
-            Ok(Release { worker, turn, has_searched, denied }) => {
-                let handover = Handover { turn, step: HandoverStep::Run { has_searched } };
-                self.request.options = std::mem::take(&mut self.request.options).handover(handover);
-
-                let is_only_worker = worker.instance() != selected || self.schedule.pinned_to().is_some();
-                let response = self.run_attempt(Arc::clone(&worker), Instant::now(), is_only_worker).await;
-
-                if !has_searched
-                    && self.notes().any(|(id, note)| id == worker.instance().id && note.was_missed)
-                {
-                    worker.handle_missed(now());
-                }
-                // A caller that all workers deny has no record anywhere, and must not slow the calls of other callers.
-                if !denied.is_empty()
-                    && (response.is_some() || self.schedule.executed() != Executed::No)
-                    && let Some(records) = worker.channel().server_records()
-                {
-                    self.report_missed(denied, &records);
-                }
-                response
-            }
-            Err((endpoint, status)) => {
-                let is_target = endpoint.instance() == selected;
-                self.fail_attempt(endpoint, started_at, status);
-                if !is_target {
-                    // Each other target needs the same query.
-                    self.schedule.delay_untried_workers();
-                }
-                None
-            }
-        }
-    }
-
-    async fn hand_over(&mut self, mut target: Arc<Endpoint>) -> Result<Release, Failure> {
+    /// Takes turns until the attempt can go to `target`, or to the worker that keeps the request id.
+    pub(super) async fn run(&self, mut target: Arc<Endpoint>) -> Result<Release, Failure> {
         let mut turn = turn_after(self.notes().map(|(_, note)| note.turn).max().unwrap_or(0));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
-        if self.schedule.pinned_to() == Some(target.instance()) {
+        if self.plan.schedule().pinned_to() == Some(target.instance()) {
             return Ok(Release::to_record(target, turn));
         }
 
@@ -185,14 +77,12 @@ impl ResilientCall<'_> {
             }
 
             match self.take_turn(&target, turn, conflicts == 0).await? {
-                TurnEnd::Released(release) => {
-                    if !staying.is_empty() {
-                        self.schedule.pin(target.instance());
-                    }
-                    return Ok(release);
+                TurnEnd::Released { release, missed, records } => {
+                    report_missed(self.call, missed, &records);
+                    return Ok(Release { tie: (!staying.is_empty()).then_some(Tie::Stays), ..release });
                 }
                 TurnEnd::Found(worker) => {
-                    tracing::debug!(call = %Printable(&self.request.name), %worker, "request id stays with its record");
+                    tracing::debug!(call = %Printable(&self.call.request.name), %worker, "request id stays with its record");
                     // The turn is not complete, so it must not permit a run.
                     return Ok(Release::to_record(worker, turn_after(turn)));
                 }
@@ -201,49 +91,49 @@ impl ResilientCall<'_> {
                 }
                 // Two workers that cannot release the request id can each have its record.
                 TurnEnd::Stays(_) | TurnEnd::Untraceable => {
-                    self.mark_as_old_retry();
+                    let tie = Some(Tie::Untraceable);
                     // A further search would end here again.
-                    return Ok(Release { has_searched: true, ..Release::to_record(target, turn) });
+                    return Ok(Release { has_searched: true, tie, ..Release::to_record(target, turn) });
                 }
                 TurnEnd::Lost(later) => (turn, conflicts) = (turn_after(later), conflicts + 1),
             }
         }
     }
 
+    /// Records what the attempt after the handover has shown.
+    pub(super) fn finish(&self, release: Release, has_response: bool) {
+        let Release { worker, has_searched, denied, .. } = release;
+        if !has_searched && self.notes().any(|(id, note)| id == worker.instance().id && note.was_missed) {
+            worker.handle_missed(now());
+        }
+        // A caller that all workers deny has no record anywhere, and must not slow the calls of other callers.
+        if !denied.is_empty()
+            && (has_response || self.plan.schedule().executed() != Executed::No)
+            && let Some(records) = worker.channel().server_records()
+        {
+            report_missed(self.call, denied, &records);
+        }
+    }
+
     /// Asks the possible owners of the request id, and then the workers that their notes name.
     async fn take_turn(&self, target: &Arc<Endpoint>, turn: u64, is_first: bool) -> Result<TurnEnd, Failure> {
-        let deadline = connect_deadline(self.schedule.deadline().into());
+        let deadline = connect_deadline(self.call.deadline.into());
         let records =
             query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))?;
 
-        let mut state = Turn {
-            number: turn,
-            target,
-            records,
-            asked: BTreeSet::new(),
-            named: BTreeSet::new(),
-            own_names: BTreeMap::new(),
-            skipped: BTreeSet::new(),
-            preceding: BTreeSet::new(),
-            reached: BTreeSet::new(),
-            denied: BTreeSet::new(),
-            allows_optional_notes: is_first,
-            has_optional_notes: false,
-            has_searched: target.missed_at().is_some_and(|at| now() < at + MISSED_DURATION),
-        };
-        // A worker that has replied to an attempt with its note is asked like one that a note names.
-        state.named.extend(self.notes().map(|(worker, _)| name_of(worker)));
+        let named = self.notes().map(|(worker, _)| name_of(worker)).collect();
+        let mut state = Turn::new(now(), turn, target, records, named, is_first);
 
         loop {
             // A named worker can have started to serve since this client last tried it. In a list, only its hello shows its name.
-            if !state.named.is_subset(&state.asked) {
-                let snapshot = self.shared.registry.snapshot();
+            if state.open_names().next().is_some() {
+                let snapshot = self.call.shared.registry.snapshot();
                 snapshot.workers.iter().for_each(|worker| worker.endpoint().permit_reconnect());
             }
 
-            let mut workers = self.possible_owners(&mut state).await?;
+            let mut workers = possible_owners(self.call, &mut state).await?;
             state.translate_names();
-            workers.retain(|worker| !state.asked.contains(&name_of(worker.instance().id)));
+            workers.retain(|worker| !state.has_asked(worker.instance().id));
             if workers.is_empty() {
                 workers = self.find_named(&state).await;
             }
@@ -256,30 +146,7 @@ impl ResilientCall<'_> {
             }
         }
 
-        Ok(self.end_turn(&state))
-    }
-
-    /// Ends a turn in which no worker has had the record.
-    fn end_turn(&self, turn: &Turn<'_>) -> TurnEnd {
-        let snapshot = self.shared.registry.snapshot();
-        if turn.names_unknown_worker(&snapshot) {
-            return TurnEnd::Untraceable;
-        }
-        // The call of another turn can be on its way to a worker that has omitted its note.
-        if turn.has_optional_notes && !turn.named.is_empty() {
-            return TurnEnd::Lost(turn.number);
-        }
-
-        let (denied, mut missed): (Vec<_>, Vec<_>) = turn
-            .preceding
-            .difference(&turn.reached)
-            .copied()
-            .partition(|worker| turn.denied.contains(worker));
-        missed.extend(snapshot.failed_workers.iter().map(FailedWorker::id));
-        self.report_missed(missed, &turn.records);
-
-        let worker = Arc::clone(turn.target);
-        TurnEnd::Released(Release { worker, turn: turn.number, has_searched: turn.has_searched, denied })
+        Ok(state.end(&self.call.shared.registry.snapshot()))
     }
 
     /// Asks these workers at the same time. Returns `None` if the turn goes on.
@@ -288,91 +155,40 @@ impl ResilientCall<'_> {
         workers: Vec<Arc<Endpoint>>,
         turn: &mut Turn<'_>,
     ) -> Result<Option<TurnEnd>, Failure> {
-        turn.asked.extend(workers.iter().map(|worker| name_of(worker.instance().id)));
-
-        let (target, records) = (turn.target, turn.records);
-        let target_name = name_of(target.instance().id);
-        let mut queries = Vec::new();
-        for worker in workers {
-            let is_note_optional =
-                turn.allows_optional_notes && !turn.preceding.contains(&worker.instance().id);
-            turn.has_optional_notes |= is_note_optional;
-
-            let step = HandoverStep::Query { target: target_name, is_note_optional };
-            queries.push((worker, Handover { turn: turn.number, step }));
-        }
-        let ask = |(worker, query): (Arc<Endpoint>, Handover)| async move {
-            let of_target = (!Arc::ptr_eq(&worker, target)).then_some(&records);
-            let reply = self.ask(&worker, query, of_target).await;
-            (worker, reply)
+        let ask = |worker: Arc<Endpoint>| {
+            let query = turn.start_query(worker.instance().id);
+            let of_target = (!Arc::ptr_eq(&worker, turn.target)).then_some(turn.records);
+            async move { (query::ask(self.call, self.span, &worker, query, of_target.as_ref()).await, worker) }
         };
+        let mut replies: FuturesUnordered<_> = workers.into_iter().map(ask).collect();
 
         // A record ends the turn at once. Any other end waits for the remaining replies, which can still have a record.
         let mut end = Ok(None);
-        let mut replies: FuturesUnordered<_> = queries.into_iter().map(ask).collect();
-        while let Some((worker, reply)) = replies.next().await {
-            let id = worker.instance().id;
-            match reply {
-                Ok(Reply::Unreachable) => {}
-                Ok(Reply::Denied) => _ = turn.denied.insert(id),
-                _ => _ = turn.reached.insert(id),
-            }
+        while let Some((reply, worker)) = replies.next().await {
+            let rejects_call = self.was_rejected_by(&worker);
+            let snapshot = self.call.shared.registry.snapshot();
 
-            match reply {
-                Ok(Reply::Note(HandoverNote { has_record: true, .. })) if !self.was_rejected_by(&worker) => {
-                    return Ok(Some(TurnEnd::Found(worker)));
-                }
-                Ok(Reply::Note(HandoverNote { has_record: true, .. })) => {
-                    end = Ok(Some(TurnEnd::Untraceable));
-                }
-                Ok(Reply::NoHandover) if !self.was_rejected_by(&worker) && !Arc::ptr_eq(&worker, target) => {
-                    end = end.map(|end| end.or(Some(TurnEnd::Stays(worker))));
-                }
-                Ok(Reply::Note(note)) => {
-                    if note.turn != turn.number {
-                        end = end.map(|end| end.or(Some(TurnEnd::Lost(note.turn))));
-                    }
-                    if note.was_missed && turn.skipped.len() < SKIPPED_MAX {
-                        turn.skipped.insert(name_of(id));
-                    }
-                    // The attempt itself finds a note on its target.
-                    let names =
-                        Vec::from_iter(note.targets.into_iter().map(|name| self.own_name(name, turn)));
-                    turn.named.extend(names.into_iter().filter(|name| *name != target_name));
-                }
-                Ok(Reply::SameRecords) => {}
-                Ok(Reply::NoHandover | Reply::Rejected | Reply::Denied | Reply::Unreachable) => {
-                    turn.skipped.insert(name_of(id));
-                }
-                Err(status) => end = Err((worker, status)),
-            }
+            end = match reply
+                .map(|reply| turn.handle_reply(Arc::clone(&worker), reply, rejects_call, &snapshot))
+            {
+                Ok(found @ Some(TurnEnd::Found(_))) => return Ok(found),
+                Ok(untraceable @ Some(TurnEnd::Untraceable)) => Ok(untraceable),
+                Ok(other) => end.map(|end| end.or(other)),
+                Err(status) => Err((worker, status)),
+            };
         }
         end
     }
 
-    /// Translates a name in a note. Clients with a list name a worker after its address, and other clients after its node.
-    fn own_name(&self, name: u64, turn: &Turn<'_>) -> u64 {
-        if let Some(own) = turn.own_names.get(&name) {
-            return *own;
-        }
-
-        let workers = &self.shared.registry.snapshot().workers;
-        if workers.iter().any(|worker| name_of(worker.id) == name) {
-            return name;
-        }
-        let listed = workers.iter().find(|worker| name_of(listed_node_id(worker.endpoint().addr())) == name);
-        listed.map_or(name, |worker| name_of(worker.id))
-    }
-
     /// Returns the named workers that were not asked yet. Waits briefly if the registry has none of them: they can have just joined.
     async fn find_named(&self, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
-        let mut registry = self.shared.registry.watch();
-        let until =
-            connect_deadline(self.schedule.deadline().into()).min(self.started_at + UNKNOWN_WORKER_WAIT);
+        let mut registry = self.call.shared.registry.watch();
+        let until = connect_deadline(self.call.deadline.into())
+            .min((self.call.started_at + UNKNOWN_WORKER_WAIT).into());
 
         loop {
             let snapshot = Arc::clone(&registry.borrow_and_update());
-            let is_due = |name| turn.named.contains(&name) && !turn.asked.contains(&name);
+            let is_due = |name| turn.open_names().any(|open| *open == name);
             let found = snapshot.workers.iter().filter(|worker| is_due(name_of(worker.id)));
             let found: Vec<_> = found.map(|worker| Arc::clone(worker.endpoint())).collect();
 
@@ -388,23 +204,15 @@ impl ResilientCall<'_> {
 
     /// Returns the workers that have replied to an attempt of this call with a note, and their notes.
     fn notes(&self) -> impl Iterator<Item = (NodeId, &HandoverNote)> {
-        self.log.failures().filter_map(|(worker, status)| Some((worker, HandoverNote::of(status)?)))
+        self.plan.log().failures().filter_map(|(worker, status)| Some((worker, HandoverNote::of(status)?)))
     }
 
     /// Returns whether an attempt has shown that this worker does not serve the call.
     fn was_rejected_by(&self, worker: &Endpoint) -> bool {
-        self.log.failures().any(|(id, status)| id == worker.instance().id && query::is_rejection(status))
-    }
-
-    /// Lets the target return a recorded result, but not run the request unless its method permits a second run.
-    #[cold]
-    fn mark_as_old_retry(&mut self) {
-        /// Older than the attempts that this client has tracked, so that the attempt is marked as sent to another worker.
-        const AGE: Duration = Duration::from_secs(24 * 3600);
-
-        let started_at = self.started_at.into_std();
-        let first_sent_at = started_at.checked_sub(AGE).unwrap_or(started_at);
-        self.request.options = std::mem::take(&mut self.request.options).first_sent_at(first_sent_at);
+        self.plan
+            .log()
+            .failures()
+            .any(|(id, status)| id == worker.instance().id && query::is_rejection(status))
     }
 }
 
@@ -416,10 +224,4 @@ fn conflict_pause(conflicts: usize) -> Duration {
 /// Returns a turn that is later than `turn`. Its lower half is random, so that no two clients have the same.
 fn turn_after(turn: u64) -> u64 {
     (turn | u64::from(u32::MAX)).saturating_add(1) | u64::from(fastrand::u32(..))
-}
-
-/// Returns the name of a worker in notes. It stays the same after a restart, because the records in a file do too.
-fn name_of(worker: NodeId) -> u64 {
-    let (high, low) = worker.as_uuid().as_u64_pair();
-    high ^ low
 }

@@ -9,11 +9,15 @@ use std::{
 use futures_util::future::join_all;
 use rpcnet::private::{Handover, ServerRecords};
 
-use super::{Failure, Turn, name_of};
+use super::query::{Failure, reach};
 use crate::{
     balance::request_id_score,
     base::NodeId,
-    dispatch::resilient_call::{ResilientCall, now},
+    dispatch::{
+        attempt_recorder::now,
+        call::Call,
+        turn::{Turn, name_of},
+    },
     endpoint::Endpoint,
 };
 
@@ -22,102 +26,93 @@ const CONNECTS_AHEAD: usize = 8;
 /// The time after which all clients know a new worker. Gossip needs one second.
 const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(10);
 
-impl ResilientCall<'_> {
-    /// Returns the workers that must be asked before `target` runs the request. In a stable cluster, there are none.
-    ///
-    /// All clients rank the workers alike, and the first one that is reachable and not skipped owns the request id. The result has:
-    ///
-    /// - each worker before the target, because a later call can go there;
-    /// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
-    /// - each further worker that is older than all before it, while those are new. These are about ln n of n workers.
-    ///
-    /// A list of addresses has its own ranking. Each member of a cluster can come before the target in that of other clients.
-    pub(super) async fn possible_owners(&self, turn: &mut Turn<'_>) -> Result<Vec<Arc<Endpoint>>, Failure> {
-        let target = turn.target;
-        let mut ranking = self.ranking();
-        ranking.retain(|worker| {
-            !turn.skipped.contains(&name_of(worker.instance().id)) || Arc::ptr_eq(worker, target)
-        });
+/// Returns the workers that must be asked before `target` runs the request. In a stable cluster, there are none.
+///
+/// All clients rank the workers alike, and the first one that is reachable and not skipped owns the request id. The result has:
+///
+/// - each worker before the target, because a later call can go there;
+/// - the second worker while the owner is new: it has had the request id until the owner joined or came back;
+/// - each further worker that is older than all before it, while those are new. These are about ln n of n workers.
+///
+/// A list of addresses has its own ranking. Each member of a cluster can come before the target in that of other clients.
+pub(super) async fn possible_owners(
+    call: &Call<'_>,
+    turn: &mut Turn<'_>,
+) -> Result<Vec<Arc<Endpoint>>, Failure> {
+    let target = turn.target;
+    let mut ranking = ranking(call);
+    ranking.retain(|worker| {
+        !turn.skipped.contains(&name_of(worker.instance().id)) || Arc::ptr_eq(worker, target)
+    });
 
-        let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
-        let tenure = Tenure::of(target, &turn.records, self.timeout());
-        turn.allows_optional_notes &=
-            is_before_target && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
+    let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
+    let tenure = Tenure::of(target, &turn.records, call.timeout());
+    turn.allows_optional_notes &=
+        is_before_target && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
 
-        let asks_all_members = self.shared.registry.balancer().shares_request_ids
-            && !turn.records.is_shared
-            && node_of(&turn.records).is_some();
+    let asks_all_members = call.shared.registry.balancer().shares_request_ids
+        && !turn.records.is_shared
+        && node_of(&turn.records).is_some();
 
-        // One after the other, each silent address would add its wait.
-        let of_target = turn.records;
-        let all_members = ranking.iter().filter(|worker| asks_all_members && !Arc::ptr_eq(worker, target));
-        let mut reached =
-            join_all(all_members.map(|worker| self.reach(worker, Some(&of_target)))).await.into_iter();
+    // One after the other, each silent address would add its wait.
+    let of_target = turn.records;
+    let all_members = ranking.iter().filter(|worker| asks_all_members && !Arc::ptr_eq(worker, target));
+    let mut reached =
+        join_all(all_members.map(|worker| reach(call, worker, Some(&of_target)))).await.into_iter();
 
-        let mut search = Search::Start;
-        let mut owners = Vec::new();
+    let mut search = Search::Start;
+    let mut owners = Vec::new();
 
-        for (index, worker) in ranking.iter().enumerate() {
-            let is_target = Arc::ptr_eq(worker, target);
-            is_before_target &= !is_target;
+    for (index, worker) in ranking.iter().enumerate() {
+        let is_target = Arc::ptr_eq(worker, target);
+        is_before_target &= !is_target;
 
-            let records = if is_target {
-                Some(turn.records)
-            } else if let Some(records) = reached.next() {
-                records.map_err(|status| (Arc::clone(worker), status))?
-            } else {
-                ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
-                self.reach(worker, Some(&turn.records))
-                    .await
-                    .map_err(|status| (Arc::clone(worker), status))?
-            };
+        let records = if is_target {
+            Some(turn.records)
+        } else if let Some(records) = reached.next() {
+            records.map_err(|status| (Arc::clone(worker), status))?
+        } else {
+            ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
+            reach(call, worker, Some(&turn.records)).await.map_err(|status| (Arc::clone(worker), status))?
+        };
 
-            let may_be_member = records.is_none_or(|records| node_of(&records).is_some());
-            let precedes = is_before_target || asks_all_members && may_be_member && !is_target;
-            if precedes {
-                turn.preceding.insert(worker.instance().id);
-            }
-
-            let Some(records) = records else { continue };
-            if let Some(node) = node_of(&records) {
-                turn.own_names.insert(name_of(node), name_of(worker.instance().id));
-            }
-
-            // A target that was missed can lack the request ids of any time.
-            let can_have_owned = !(is_target && turn.has_searched)
-                && search.pass(Tenure::of(worker, &records, self.timeout()), now());
-            if !is_target && (precedes || can_have_owned) {
-                owners.push(Arc::clone(worker));
-            }
-            if !asks_all_members && !is_before_target && search == Search::Done {
-                break;
-            }
+        let may_be_member = records.is_none_or(|records| node_of(&records).is_some());
+        let precedes = is_before_target || asks_all_members && may_be_member && !is_target;
+        if precedes {
+            turn.preceding.insert(worker.instance().id);
         }
-        Ok(owners)
-    }
 
-    pub(super) fn timeout(&self) -> Duration {
-        self.schedule.deadline().saturating_duration_since(self.started_at.into_std())
-    }
+        let Some(records) = records else { continue };
+        if let Some(node) = node_of(&records) {
+            turn.own_names.insert(name_of(node), name_of(worker.instance().id));
+        }
 
-    /// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.
-    ///
-    /// A starting worker without records has no service. If it has begun to serve meanwhile, the notes of other workers name it.
-    fn ranking(&self) -> Vec<Arc<Endpoint>> {
-        let snapshot = self.shared.registry.snapshot();
-        let selector = self.shared.selection.selector();
-        let id = self.request.request_id.unwrap_or_default();
-
-        let mut ranking: Vec<_> = (snapshot.workers.iter())
-            .filter(|worker| selector.is_none_or(|selector| selector.matches(&worker.tags)))
-            .filter(|worker| {
-                worker.may_serve(&self.request.name) && !worker.endpoint().lacks_method(self.request.method)
-            })
-            .map(|worker| Arc::clone(worker.endpoint()))
-            .collect();
-        ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance())));
-        ranking
+        // A target that was missed can lack the request ids of any time.
+        let can_have_owned = !(is_target && turn.has_searched)
+            && search.pass(Tenure::of(worker, &records, call.timeout()), now());
+        if !is_target && (precedes || can_have_owned) {
+            owners.push(Arc::clone(worker));
+        }
+        if !asks_all_members && !is_before_target && search == Search::Done {
+            break;
+        }
     }
+    Ok(owners)
+}
+
+/// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.
+///
+/// A starting worker without records has no service. If it has begun to serve meanwhile, the notes of other workers name it.
+fn ranking(call: &Call<'_>) -> Vec<Arc<Endpoint>> {
+    let snapshot = call.shared.registry.snapshot();
+    let id = call.request.request_id.unwrap_or_default();
+
+    let mut ranking: Vec<_> = (snapshot.workers.iter())
+        .filter(|worker| call.shared.selection.serves(worker, call.request))
+        .map(|worker| Arc::clone(worker.endpoint()))
+        .collect();
+    ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance())));
+    ranking
 }
 
 /// Returns the id by which the members of its cluster know a worker.

@@ -4,14 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Reason, Request, Response, Status,
-    private::{Handover, HandoverNote, ServerRecords, plain_json},
+    private::{CallSpan, Handover, HandoverNote, ServerRecords, plain_json},
 };
 use tokio::time::Instant;
 
 use crate::{
     dispatch::{
         attempt::{may_be_draining, record_fault},
-        resilient_call::{ResilientCall, now},
+        attempt_recorder::now,
+        call::Call,
+        turn::Reply,
         verdict::{Cost, Verdict},
     },
     endpoint::Endpoint,
@@ -26,145 +28,131 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The time between two connections to such a worker.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// The result of a query.
-pub(super) enum Reply {
-    Note(HandoverNote),
-    /// The worker is of an earlier release, and would run a query like a call.
-    NoHandover,
-    /// The worker shares its records with the target.
-    SameRecords,
-    /// The worker does not run this call.
-    Rejected,
-    /// The worker does not accept the caller. It can do so later.
-    Denied,
-    /// Connecting has failed, or the worker has stopped or has left the registry.
-    Unreachable,
+/// A worker that has not replied, and the cause.
+pub(super) type Failure = (Arc<Endpoint>, Status);
+
+/// Sends a query to a worker, unless it shares the records of `target`.
+///
+/// `target` is `None` if the query goes to the target itself. The status of a failure has [`Executed::No`].
+pub(super) async fn ask(
+    call: &Call<'_>,
+    span: &CallSpan,
+    worker: &Arc<Endpoint>,
+    query: Handover,
+    target: Option<&ServerRecords>,
+) -> Result<Reply, Status> {
+    let Some(records) = reach(call, worker, target).await? else { return Ok(Reply::Unreachable) };
+    if target.is_some_and(|target| target.id == records.id) {
+        return Ok(Reply::SameRecords);
+    }
+    if !records.reads_plain_json && call.request.payload.starts_with(plain_json::PREFIX) {
+        return Ok(Reply::Rejected);
+    }
+    if records.terms.is_none() {
+        return Ok(Reply::NoHandover);
+    }
+
+    let started_at = Instant::now();
+    let result = tokio::select! {
+        biased;
+        result = send_query(call, span, worker, query) => result,
+        () = left_registry(call, worker) => return Ok(Reply::Unreachable),
+        () = found_unreachable(call, worker, target, started_at) => return Ok(Reply::Unreachable),
+    };
+
+    // A layer can respond in place of the method. It will do the same for the call.
+    let Err(status) = result else { return Ok(Reply::Rejected) };
+    match HandoverNote::of(&status) {
+        Some(note) => Ok(Reply::Note(note.clone())),
+        // A draining worker replies to queries for as long as it has records.
+        None if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
+        None if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => Ok(Reply::Denied),
+        None if is_rejection(&status) => Ok(Reply::Rejected),
+        None => Err(query_error(status)),
+    }
 }
 
-impl ResilientCall<'_> {
-    /// Sends a query to a worker, unless it shares the records of `target`.
-    ///
-    /// `target` is `None` if the query goes to the target itself. The status of a failure has [`Executed::No`].
-    pub(super) async fn ask(
-        &self,
-        worker: &Arc<Endpoint>,
-        query: Handover,
-        target: Option<&ServerRecords>,
-    ) -> Result<Reply, Status> {
-        let Some(records) = self.reach(worker, target).await? else { return Ok(Reply::Unreachable) };
-        if target.is_some_and(|target| target.id == records.id) {
-            return Ok(Reply::SameRecords);
-        }
-        if !records.reads_plain_json && self.request.payload.starts_with(plain_json::PREFIX) {
-            return Ok(Reply::Rejected);
-        }
-        if records.terms.is_none() {
-            return Ok(Reply::NoHandover);
-        }
+/// Connects to a worker other than the target. Returns `None` if it cannot be reached.
+///
+/// Unless the target has a shared store, this waits for a worker that has just become silent. Its process can be paused or its
+/// threads blocked, and it then still has its records.
+pub(super) async fn reach(
+    call: &Call<'_>,
+    worker: &Arc<Endpoint>,
+    target: Option<&ServerRecords>,
+) -> Result<Option<ServerRecords>, Status> {
+    let needs_records = target.is_some_and(|target| !target.is_shared);
+    let may_be_paused =
+        || needs_records && worker.silent_since().is_some_and(|since| now() < since + PAUSE_MAX);
+    let may_be_draining = || worker.last_connect_error().is_some_and(|error| error.may_be_draining());
+    if worker.is_unreachable(now()) && !may_be_draining() && !may_be_paused() {
+        return Ok(None);
+    }
 
-        let started_at = Instant::now();
-        let result = tokio::select! {
+    let deadline = call.deadline;
+    loop {
+        let connected = tokio::select! {
             biased;
-            result = self.send_query(worker, query) => result,
-            () = self.left_registry(worker) => return Ok(Reply::Unreachable),
-            () = self.found_unreachable(worker, target, started_at) => return Ok(Reply::Unreachable),
+            connected = connect(worker, deadline.into()) => connected,
+            () = left_registry(call, worker), if may_be_paused() => return Ok(None),
         };
 
-        // A layer can respond in place of the method. It will do the same for the call.
-        let Err(status) = result else { return Ok(Reply::Rejected) };
-        match HandoverNote::of(&status) {
-            Some(note) => Ok(Reply::Note(note.clone())),
-            // A draining worker replies to queries for as long as it has records.
-            None if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
-            None if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
-                Ok(Reply::Denied)
-            }
-            None if is_rejection(&status) => Ok(Reply::Rejected),
-            None => Err(query_error(status)),
+        match connected {
+            Ok(records) => return Ok(Some(records)),
+            Err(status) if worker.last_connect_error().is_none() => return Err(status),
+            Err(_) if !may_be_paused() => return Ok(None),
+            Err(status) if now() + RECONNECT_DELAY >= deadline => return Err(query_error(status)),
+            Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
         }
     }
+}
 
-    /// Connects to a worker other than the target. Returns `None` if it cannot be reached.
-    ///
-    /// Unless the target has a shared store, this waits for a worker that has just become silent. Its process can be paused or its
-    /// threads blocked, and it then still has its records.
-    pub(super) async fn reach(
-        &self,
-        worker: &Arc<Endpoint>,
-        target: Option<&ServerRecords>,
-    ) -> Result<Option<ServerRecords>, Status> {
-        let needs_records = target.is_some_and(|target| !target.is_shared);
-        let may_be_paused =
-            || needs_records && worker.silent_since().is_some_and(|since| now() < since + PAUSE_MAX);
-        let may_be_draining = || worker.last_connect_error().is_some_and(|error| error.may_be_draining());
-        if worker.is_unreachable(now()) && !may_be_draining() && !may_be_paused() {
-            return Ok(None);
-        }
-
-        let deadline = self.schedule.deadline();
-        loop {
-            let connected = tokio::select! {
-                biased;
-                connected = connect(worker, deadline.into()) => connected,
-                () = self.left_registry(worker), if may_be_paused() => return Ok(None),
-            };
-
-            match connected {
-                Ok(records) => return Ok(Some(records)),
-                Err(status) if worker.last_connect_error().is_none() => return Err(status),
-                Err(_) if !may_be_paused() => return Ok(None),
-                Err(status) if now() + RECONNECT_DELAY >= deadline => return Err(query_error(status)),
-                Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
-            }
-        }
+/// The query has the arguments and the metadata of the call, so that the layers of the worker find the same caller.
+async fn send_query(
+    call: &Call<'_>,
+    span: &CallSpan,
+    worker: &Arc<Endpoint>,
+    query: Handover,
+) -> Result<Response, Status> {
+    let timeout = call.time_left(now());
+    let mut options = CallOptions::new().timeout(timeout).handover(query).or(&call.request.options);
+    if let Some(trace) = span.trace() {
+        options = options.trace(trace);
     }
+    let request =
+        Request { options, measure: false, wait_for_capacity: true, ..call.request.clone_without_items() };
 
-    /// The query has the arguments and the metadata of the call, so that the layers of the worker find the same caller.
-    async fn send_query(&self, worker: &Arc<Endpoint>, query: Handover) -> Result<Response, Status> {
-        let timeout = Instant::from_std(self.schedule.deadline()).saturating_duration_since(Instant::now());
-        let mut options = CallOptions::new().timeout(timeout).handover(query).or(&self.request.options);
-        if let Some(trace) = self.span.trace() {
-            options = options.trace(trace);
-        }
-        let request = Request {
-            options,
-            measure: false,
-            wait_for_capacity: true,
-            ..self.request.clone_without_items()
-        };
+    let _in_flight = worker.track_in_flight();
+    let process_id = worker.connected_process();
+    let result = worker.channel().invoke_attempt(request).await;
+    result.inspect_err(|status| record_fault(worker, call.request.method, process_id, status))
+}
 
-        let _in_flight = worker.track_in_flight();
-        let process_id = worker.connected_process();
-        let result = worker.channel().invoke_attempt(request).await;
-        result.inspect_err(|status| record_fault(worker, self.request.method, process_id, status))
+/// Completes when the registry no longer has this worker.
+async fn left_registry(call: &Call<'_>, worker: &Endpoint) {
+    let mut registry = call.shared.registry.watch();
+    let has_left = registry
+        .wait_for(|snapshot| snapshot.workers.iter().all(|other| other.instance() != worker.instance()));
+
+    // If the source of the registry has ended, the last snapshot stays valid.
+    if has_left.await.is_err() {
+        std::future::pending::<()>().await;
     }
+}
 
-    /// Completes when the registry no longer has this worker.
-    async fn left_registry(&self, worker: &Endpoint) {
-        let mut registry = self.shared.registry.watch();
-        let has_left = registry
-            .wait_for(|snapshot| snapshot.workers.iter().all(|other| other.instance() != worker.instance()));
+/// Completes if the worker is silent, and a new connection fails. A static list has no other way to find this out.
+async fn found_unreachable(
+    call: &Call<'_>,
+    worker: &Arc<Endpoint>,
+    target: Option<&ServerRecords>,
+    since: Instant,
+) {
+    tokio::time::sleep_until(since + PING_DELAY).await;
+    worker.channel().ping_if_silent_since(since);
+    tokio::time::sleep(PONG_TIMEOUT).await;
 
-        // If the source of the registry has ended, the last snapshot stays valid.
-        if has_left.await.is_err() {
-            std::future::pending::<()>().await;
-        }
-    }
-
-    /// Completes if the worker is silent, and a new connection fails. A static list has no other way to find this out.
-    async fn found_unreachable(
-        &self,
-        worker: &Arc<Endpoint>,
-        target: Option<&ServerRecords>,
-        since: Instant,
-    ) {
-        tokio::time::sleep_until(since + PING_DELAY).await;
-        worker.channel().ping_if_silent_since(since);
-        tokio::time::sleep(PONG_TIMEOUT).await;
-
-        if !matches!(self.reach(worker, target).await, Ok(None)) {
-            std::future::pending::<()>().await;
-        }
+    if !matches!(reach(call, worker, target).await, Ok(None)) {
+        std::future::pending::<()>().await;
     }
 }
 

@@ -35,3 +35,12 @@ pub(crate) enum GiveUpReason {
     /// All matching workers have rejected the method as unknown.
     MissingMethod,
 }
+
+/// Why an attempt starts beside a running one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parallel {
+    /// The response takes longer than most.
+    Hedge,
+    /// Each running attempt has used half of the call's time, and is stuck. `is_silent` is true if no worker of them replies to pings.
+    Backup { is_silent: bool },
+}

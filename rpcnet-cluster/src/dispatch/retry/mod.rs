@@ -10,8 +10,7 @@
 //!           └─► GiveUp
 //! ```
 //!
-//! This file selects the next step. `failure` records a failed attempt, `parallel` permits hedges and backups, and `budget`
-//! limits the retries of all calls together.
+//! A slow attempt gets a backup instead of a timeout. A timeout per attempt would shrink the deadline in each tier of a call.
 //!
 //! The status of the workers, the time and random numbers are arguments.
 
@@ -23,21 +22,22 @@ use std::{
 use rpcnet::{Executed, Idempotency};
 
 use crate::{
-    base::{Backoff, Instance, add_clamped},
-    endpoint::{AttemptCounts, EndpointStatus, eligible_after_attempts},
+    base::{Backoff, Instance, add_clamped, is_majority},
+    dispatch::verdict::{Cost, Retry},
+    endpoint::{AttemptCounts, EligibleEndpoints, EndpointStatus, eligible_after_attempts},
+    health::UsualTimes,
 };
 
 mod budget;
 mod decision;
 mod failure;
-mod parallel;
+
 #[cfg(test)]
 mod tests;
 
 pub(crate) use budget::Budget;
-pub(crate) use decision::{GiveUpReason, RetryDecision};
+pub(crate) use decision::{GiveUpReason, Parallel, RetryDecision};
 pub(crate) use failure::AttemptFailure;
-pub(crate) use parallel::Parallel;
 
 /// The limits for the attempts of a call.
 #[derive(Debug, Clone, Copy)]
@@ -161,10 +161,6 @@ impl RetrySchedule {
         self.pinned_to
     }
 
-    pub(crate) fn deadline(&self) -> Instant {
-        self.deadline
-    }
-
     /// Returns whether the call ran in any of its attempts.
     pub(crate) fn executed(&self) -> Executed {
         self.executed
@@ -285,5 +281,208 @@ impl RetrySchedule {
     fn give_up(&mut self, reason: GiveUpReason) -> RetryDecision {
         self.give_up_reason = Some(reason);
         RetryDecision::GiveUp(reason)
+    }
+
+    /// Returns whether the call has ended because each of several workers has refused it.
+    pub(crate) fn was_refused_by_all(&self) -> bool {
+        self.refusals > 1 && self.refusals == self.sent_failures
+    }
+
+    /// Records that the attempt on this worker failed. `random` is in `0.0..1.0`.
+    pub(crate) fn handle_failure(
+        &mut self,
+        now: Instant,
+        instance: Instance,
+        failure: AttemptFailure,
+        budget: &mut Budget,
+        random: f64,
+    ) {
+        self.executed = combine_executed(self.executed, failure.executed);
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.at_capacity.remove(&instance);
+        self.was_refused = failure.verdict.cost == Cost::Refusal;
+
+        let is_keyed = self.idempotency == Idempotency::Keyed;
+        match failure.verdict.retry {
+            Retry::Always => {}
+            Retry::Elsewhere => self.pinned_to = None,
+            Retry::UnlessKeyed if !is_keyed => {}
+            Retry::IfSafe if is_keyed => self.pinned_to = Some(instance),
+            Retry::IfSafe | Retry::IfIdempotent if self.idempotency.is_idempotent() => {}
+            Retry::IfSafe | Retry::IfIdempotent if !is_keyed => return self.stop(GiveUpReason::MayHaveRun),
+            _ => return self.stop(GiveUpReason::NotRetryable),
+        }
+
+        match failure.verdict.cost {
+            _ if failure.stream_consumed => self.stop(GiveUpReason::StreamConsumed),
+            Cost::Refusal => self.handle_refusal(now, failure.is_refusal_common),
+            Cost::Budget => self.handle_sent_failure(now, failure, budget, random),
+            cost @ (Cost::Unsent | Cost::AtCapacity) => {
+                self.handle_unsent_failure(now, instance, cost, random);
+                // Only the second attempt waits for a starting worker. `wait_for_ready` follows that wait, as with a silent worker.
+                self.reached_worker |= failure.is_starting && self.attempt_counts.get(instance) == 1;
+            }
+        }
+    }
+
+    /// Handles a failure that counts as an attempt and needs the retry budget.
+    ///
+    /// The first retry on another worker starts immediately: a failure of one worker does not mean that others fail as well.
+    fn handle_sent_failure(
+        &mut self,
+        now: Instant,
+        AttemptFailure { retry_after, is_retry_free, .. }: AttemptFailure,
+        budget: &mut Budget,
+        random: f64,
+    ) {
+        (self.reached_worker, self.unavailable_since) = (true, None);
+        let delay = self.policy.backoff.delay(self.sent_failures, random);
+        self.sent_failures += 1;
+        self.not_before.untried_worker = if self.sent_failures == 1 { now } else { now + delay };
+        self.not_before.tried_worker = now + Backoff::apply_retry_after(delay, retry_after);
+        if self.sent_failures >= self.policy.attempts_max {
+            self.stop(GiveUpReason::AttemptsExhausted);
+        } else if self.in_flight == 0 && now < self.deadline && !is_retry_free && !budget.withdraw(now) {
+            // While a parallel attempt runs, it is the retry and is already paid for.
+            self.stop(GiveUpReason::BudgetExhausted);
+        }
+    }
+
+    /// Handles a call that a worker has refused without running it. Another worker is tried immediately.
+    fn handle_refusal(&mut self, now: Instant, is_common: bool) {
+        (self.reached_worker, self.unavailable_since) = (true, None);
+        self.sent_failures += 1;
+        self.refusals += 1;
+        self.not_before.untried_worker = now;
+
+        if is_common || self.pinned_to.is_some() || self.sent_failures >= self.policy.attempts_max {
+            self.stop(GiveUpReason::NotRetryable);
+        }
+    }
+
+    /// Handles a failure that caused no load on a worker: the next worker is tried immediately. The delay before trying the
+    /// same worker again grows with its number of attempts.
+    fn handle_unsent_failure(&mut self, now: Instant, instance: Instance, cost: Cost, random: f64) {
+        // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
+        self.reached_worker = cost == Cost::AtCapacity;
+        if self.reached_worker {
+            self.at_capacity.insert(instance);
+            self.unavailable_since = None;
+        }
+        let earlier_attempts = self.attempt_counts.get(instance).saturating_sub(1);
+        self.not_before = AttemptNotBefore {
+            untried_worker: now,
+            tried_worker: now + self.policy.backoff.delay(earlier_attempts, random),
+        };
+    }
+
+    fn stop(&mut self, reason: GiveUpReason) {
+        self.give_up_reason = Some(reason);
+    }
+
+    /// The longest wait for the reply to a ping. A worker that needs longer could not be connected to either.
+    const PING_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+
+    /// Returns when the worker of an attempt gets its next ping, and the need for a backup is checked: after each quarter of the
+    /// call's time. Returns `None` if the attempt can get no backup.
+    pub(crate) fn next_check(&self, now: Instant, started_at: Instant) -> Option<Instant> {
+        let next = (1..4)
+            .filter_map(|quarters| started_at.checked_add(self.timeout / 4 * quarters))
+            .find(|at| *at > now)?;
+        (next < self.deadline && self.allows_parallel(Parallel::Backup { is_silent: false })).then_some(next)
+    }
+
+    /// Returns the time after which a worker that has not replied to a ping counts as unreachable. It ends before the next check.
+    pub(crate) fn ping_timeout(&self) -> Duration {
+        (self.timeout / 5).min(Self::PING_TIMEOUT_MAX)
+    }
+
+    /// Returns whether an attempt that has run for `elapsed` needs a backup. `usual` has the method's times on all workers.
+    ///
+    /// A long time alone does not show a stuck worker: the method may need it on each worker.
+    pub(crate) fn is_stuck(
+        &self,
+        now: Instant,
+        elapsed: Duration,
+        is_silent: bool,
+        usual: Option<UsualTimes>,
+    ) -> bool {
+        let is_overdue = usual.is_some_and(|usual| elapsed > usual.slow_response().saturating_mul(2));
+        let has_time = usual.is_none_or(|usual| now + usual.response() < self.deadline);
+
+        elapsed >= self.timeout / 4 * 2 && has_time && (is_silent || is_overdue)
+    }
+
+    /// Returns whether an attempt of this kind may start beside the running ones.
+    pub(crate) fn allows_parallel(&self, kind: Parallel) -> bool {
+        self.idempotency.is_idempotent()
+            && self.give_up_reason.is_none()
+            && self.in_flight > 0
+            && self.sent_failures + self.in_flight < self.policy.attempts_max
+            && (kind != Parallel::Hedge || !self.hedged && self.in_flight == 1)
+    }
+
+    /// Returns the workers for an attempt beside the running ones, or `None` if there is none.
+    ///
+    /// A hedge needs a healthy worker that was not tried, and at least half of the workers: fewer are busy enough. A backup can
+    /// also go to a silent worker whose attempt is running, because a firewall may have dropped its connection.
+    pub(crate) fn parallel_candidates(
+        &self,
+        now: Instant,
+        kind: Parallel,
+        statuses: &[EndpointStatus],
+    ) -> Option<Vec<usize>> {
+        if !self.allows_parallel(kind) || now >= self.deadline {
+            return None;
+        }
+
+        let EligibleEndpoints { mut indexes, all_tried } =
+            eligible_after_attempts(statuses, &self.attempt_counts);
+        let is_permitted = match kind {
+            Parallel::Hedge => {
+                indexes.retain(|index| statuses[*index].is_healthy());
+                let unavailable = statuses.iter().filter(|status| !status.is_available()).count();
+                !all_tried && !is_majority(unavailable, statuses.len())
+            }
+            Parallel::Backup { is_silent } => {
+                !all_tried || is_silent && self.attempt_counts.total() == self.in_flight
+            }
+        };
+        (is_permitted && !indexes.is_empty()).then_some(indexes)
+    }
+
+    /// Records that an attempt starts on this worker, beside the running ones.
+    pub(crate) fn handle_parallel_started(&mut self, instance: Instance) {
+        self.hedged = true;
+        self.handle_started(instance);
+    }
+
+    /// Records a failure that does not decide how the call goes on, because an older attempt is running or has decided.
+    pub(crate) fn handle_parallel_failure(&mut self, executed: Executed, was_sent: bool) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.sent_failures += u32::from(was_sent);
+
+        // The caller does not get the result of this attempt.
+        if executed != Executed::No {
+            self.executed = combine_executed(self.executed, Executed::Unknown);
+        }
+    }
+
+    /// Records that the method has returned an error. No further attempt starts, but the running ones can still succeed.
+    pub(crate) fn handle_error_returned(&mut self) {
+        self.give_up_reason = Some(GiveUpReason::NotRetryable);
+    }
+
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.give_up_reason.is_some()
+    }
+}
+
+/// Returns whether the call ran in any of two attempts.
+fn combine_executed(before: Executed, attempt: Executed) -> Executed {
+    match (before, attempt) {
+        (Executed::Yes, _) | (_, Executed::Yes) => Executed::Yes,
+        (Executed::Unknown, _) | (_, Executed::Unknown) => Executed::Unknown,
+        (Executed::No, Executed::No) => Executed::No,
     }
 }

@@ -223,7 +223,7 @@ fn a_call_ran_if_any_of_its_attempts_ran() {
     for (earlier, attempt, combined) in
         [(No, No, No), (No, Unknown, Unknown), (Unknown, No, Unknown), (Unknown, Yes, Yes), (Yes, No, Yes)]
     {
-        assert_eq!(failure::combine_executed(earlier, attempt), combined);
+        assert_eq!(combine_executed(earlier, attempt), combined);
     }
 }
 

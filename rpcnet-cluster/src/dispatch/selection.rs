@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use rpcnet::MethodId;
+use rpcnet::{MethodId, Request};
 use siphasher::sip::SipHasher13;
 
 use crate::{
@@ -104,7 +104,19 @@ impl WorkerSelection {
 
     /// Returns whether the worker matches the selector and is not draining.
     pub(crate) fn matches(&self, worker: &Worker) -> bool {
-        !worker.is_draining() && self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
+        !worker.is_draining() && self.selects(worker)
+    }
+
+    /// Returns whether the worker matches the selector.
+    pub(crate) fn selects(&self, worker: &Worker) -> bool {
+        self.selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
+    }
+
+    /// Returns whether the worker matches the selector, and may have the method. It can be draining.
+    pub(crate) fn serves(&self, worker: &Worker, request: &Request) -> bool {
+        self.selects(worker)
+            && worker.may_serve(&request.name)
+            && !worker.endpoint().lacks_method(request.method)
     }
 
     /// Returns the indexes of all matching workers in `snapshot.workers`.

@@ -6,30 +6,24 @@
 //!
 //! A refusal does not use an attempt or the retry budget, and does not count for ejection or the throttle.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use rpcnet::{Status, private::WaitLimit};
 
-use super::{
-    resilient_call::ResilientCall,
-    retry::{Parallel, RetryDecision},
-    select::AvailableWorkers,
-    verdict::{Cost, Verdict},
-};
+use super::route::{AvailableWorkers, Route};
 use crate::{
     base::{Instance, is_majority},
-    endpoint::Endpoint,
-    registry::{Snapshot, Worker},
+    dispatch::{
+        call::Call,
+        retry::Parallel,
+        search_budget::{SearchBudget, TRIES_RANGE},
+        verdict::{Cost, Verdict},
+    },
+    registry::Worker,
 };
 
 /// The largest arguments that are sent more than once to find room.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
-
-/// The number of workers that one search tries at least and at most. In between, it ends when it has taken half of the expected wait.
-const TRIES_RANGE: (usize, usize) = (2, 16);
 
 /// The shortest and the longest wait between two searches. In between, it is the expected wait, or the time waited so far if longer.
 const WAIT_RANGE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(4));
@@ -66,66 +60,6 @@ struct Refused {
     debt: u32,
     /// The worker of the last attempt, if that was refused.
     last_full: Option<Instance>,
-}
-
-/// Limits the searches of a method that find no room. During an overload of all workers, they would only multiply the messages.
-#[derive(Debug)]
-pub(super) struct SearchBudget {
-    first: Debt,
-    /// The searches after a wait. Thousands of waiting calls must not take the first search from a new one.
-    repeated: Debt,
-}
-
-/// The recent refusals of searches that have found no room.
-#[derive(Debug, Clone, Copy)]
-struct Debt {
-    refusals: f64,
-    updated_at: Instant,
-}
-
-impl SearchBudget {
-    /// Returns the number of refusals that one counts as. After a long wait at one worker, room at another is unlikely.
-    fn cost(expected_wait: Duration) -> u32 {
-        if expected_wait < Duration::from_millis(250) { 1 } else { 10 }
-    }
-
-    pub(super) fn new(now: Instant) -> Self {
-        let debt = Debt { refusals: 0.0, updated_at: now };
-        Self { first: debt, repeated: debt }
-    }
-
-    /// Returns whether a new call can search.
-    #[inline]
-    pub(super) fn permits_search(&mut self, now: Instant) -> bool {
-        self.first.is_within_budget(now)
-    }
-
-    /// Returns whether a search can go on after this number of tries. A waiting call can always find a worker that has joined.
-    fn permits_try(&mut self, now: Instant, has_waited: bool, tries: usize) -> bool {
-        has_waited && tries < TRIES_RANGE.0 || self.debt(has_waited).is_within_budget(now)
-    }
-
-    fn debt(&mut self, has_waited: bool) -> &mut Debt {
-        if has_waited { &mut self.repeated } else { &mut self.first }
-    }
-}
-
-impl Debt {
-    /// The useless refusals per second, and in one burst.
-    const REFUSALS_MAX: f64 = 1_000.0;
-
-    #[inline]
-    fn is_within_budget(&mut self, now: Instant) -> bool {
-        self.refusals < Self::REFUSALS_MAX || self.add(now, 0.0) < Self::REFUSALS_MAX
-    }
-
-    fn add(&mut self, now: Instant, refusals: f64) -> f64 {
-        let forgiven = now.saturating_duration_since(self.updated_at).as_secs_f64() * Self::REFUSALS_MAX;
-
-        self.refusals = ((self.refusals - forgiven).max(0.0) + refusals).clamp(0.0, 2.0 * Self::REFUSALS_MAX);
-        self.updated_at = self.updated_at.max(now);
-        self.refusals
-    }
 }
 
 impl RoomSearch {
@@ -166,28 +100,31 @@ impl RoomSearch {
     #[inline]
     pub(super) fn handle_responded(&self, now: Instant, budget: &mut SearchBudget) {
         if let Some(refused) = self.refused.as_ref().filter(|_| !self.waits) {
-            budget.debt(refused.has_waited).add(now, -f64::from(refused.debt));
+            budget.add(now, refused.has_waited, -f64::from(refused.debt));
         }
     }
-}
 
-impl ResilientCall<'_> {
     /// Returns how long an attempt waits at a full worker. `None` if it cannot go to another one.
     #[inline]
-    pub(super) fn wait_limit(&self, now: Instant, parallel: Option<Parallel>) -> Option<WaitLimit> {
-        let waited = self.room.waited(now);
+    pub(super) fn wait_limit(
+        &self,
+        now: Instant,
+        route: &Route<'_>,
+        parallel: Option<Parallel>,
+    ) -> Option<WaitLimit> {
+        let call = route.call;
+        let waited = self.waited(now);
         let max = match parallel {
             // A hedge that has to wait only adds load.
             Some(Parallel::Hedge) => Duration::ZERO,
             Some(Parallel::Backup { .. }) => return None,
-            None if !self.can_search() => return None,
-            None if self.room.waits => {
-                let expected =
-                    self.room.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
+            None if !can_search(call) || route.is_bound() => return None,
+            None if self.waits => {
+                let expected = self.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
                 let wait = expected.max(waited).clamp(WAIT_RANGE.0, WAIT_RANGE.1);
 
                 // The worker can hang, so the call keeps time for another one.
-                let half_left = self.schedule.deadline().saturating_duration_since(now) / 2;
+                let half_left = call.time_left(now) / 2;
                 if half_left < SPARE_TIME_MIN { wait } else { wait.min(half_left) }
             }
             None => Duration::ZERO,
@@ -195,30 +132,20 @@ impl ResilientCall<'_> {
         Some(WaitLimit::new(max, waited))
     }
 
-    #[inline]
-    fn can_search(&self) -> bool {
-        let has_affinity = self.policy.affinity.is_some() && self.shared.registry.balancer().uses_keys();
-
-        self.request.arguments_len() <= PAYLOAD_BYTES_MAX
-            && self.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream)
-            && !has_affinity
-            && !self.is_bound()
-    }
-
     /// Records that a worker has refused an attempt that started at `started_at`, because it is full.
     pub(super) fn handle_full(
         &mut self,
         now: Instant,
+        call: &Call<'_>,
         started_at: Instant,
         worker: Instance,
         status: &Status,
     ) {
         let wait = status.retry_after().unwrap_or(Duration::MAX);
         let cost = SearchBudget::cost(wait);
-        self.log.add_wait(now - started_at);
-        self.room.waiting_since.get_or_insert(started_at);
+        self.waiting_since.get_or_insert(started_at);
 
-        let refused = self.room.refused.get_or_insert_with(|| {
+        let refused = self.refused.get_or_insert_with(|| {
             let (full, visited) = (Vec::new(), Vec::new());
             Box::new(Refused {
                 search_started_at: now,
@@ -232,72 +159,57 @@ impl ResilientCall<'_> {
         });
         if refused.full.is_empty() {
             (refused.search_started_at, refused.expected_wait, refused.debt) = (now, Duration::MAX, 0);
-            refused.has_waited = self.room.waits;
+            refused.has_waited = self.waits;
         }
 
         refused.last_full = Some(worker);
         refused.debt += cost;
         refused.expected_wait = refused.expected_wait.min(wait);
         refused.full.push((worker, wait));
-        if self.request.request_id.is_some() && !refused.visited.contains(&worker) {
+        if call.request.request_id.is_some() && !refused.visited.contains(&worker) {
             refused.visited.push(worker);
         }
 
         let has_waited = refused.has_waited;
-        self.with_record(now, |record| record.searches.debt(has_waited).add(now, cost.into()));
+        call.with_record(now, |record| record.searches.add(now, has_waited, cost.into()));
     }
 
-    /// Selects the next worker of a running search. Returns `None` if there is none, or if the call must first wait for a worker.
-    #[inline]
-    pub(super) fn continue_search(
-        &mut self,
-        now: Instant,
-        snapshot: &Arc<Snapshot>,
-    ) -> Option<Arc<Endpoint>> {
-        let full = std::mem::take(&mut self.room.refused.as_mut()?.full);
-        if full.is_empty() {
-            return None;
-        }
+    /// Returns whether a worker has refused the call since its last wait.
+    pub(super) fn has_refusals(&self) -> bool {
+        self.refused.as_ref().is_some_and(|refused| !refused.full.is_empty())
+    }
 
-        // A call for which the schedule selects the worker waits there.
-        self.room.waits = true;
-        let available = self.available_workers(now, snapshot).ok()?;
-        let RetryDecision::Attempt { indexes } = self.schedule.next_decision(now, &available.statuses) else {
-            return None;
-        };
+    /// Ends the current search. The next attempt waits in the queue of its worker.
+    pub(super) fn end_search(&mut self) {
+        self.waits = true;
+        self.refused.iter_mut().for_each(|refused| refused.full.clear());
+    }
 
-        let untried = self.untried_workers(now, &available, &indexes, &full);
-        if !untried.is_empty() {
-            self.room.waits = false;
-            self.room.refused.as_mut()?.full = full;
-            return Some(self.pick_endpoint(now, &available, &untried));
-        }
-
+    /// Returns the index of the full worker at which the call waits.
+    pub(super) fn best_queue(&self, route: &Route<'_>, available: &AvailableWorkers<'_>) -> Option<usize> {
+        let full = &self.refused.as_ref()?.full;
         let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
-        let index = if self.needs_handover(&available) {
-            index_of(full.last()?.0)?
-        } else {
-            // Among equals, the last one: the others have just refused many calls that were on their way to them.
-            full.iter()
-                .rev()
-                .filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait)))
-                .min_by_key(|(_, wait)| *wait)?
-                .0
-        };
-        Some(Arc::clone(available.workers[index].endpoint()))
+        if route.needs_handover(available) {
+            return index_of(full.last()?.0);
+        }
+
+        // Among equals, the last one: the others have just refused many calls that were on their way to them.
+        let waits = full.iter().rev().filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait)));
+        waits.min_by_key(|(_, wait)| *wait).map(|(index, _)| index)
     }
 
     /// Returns the workers that the search can try next, as indexes. `best` are those with the best rank.
-    fn untried_workers(
+    pub(super) fn untried_workers(
         &self,
         now: Instant,
+        route: &Route<'_>,
         available: &AvailableWorkers<'_>,
         best: &[usize],
-        full: &[(Instance, Duration)],
     ) -> Vec<usize> {
-        let Some(refused) = &self.room.refused else { return Vec::new() };
-        let visited = if self.needs_handover(available) { &refused.visited[..] } else { &[] };
-        let wait = refused.expected_wait;
+        let call = route.call;
+        let Some(refused) = &self.refused else { return Vec::new() };
+        let visited = if route.needs_handover(available) { &refused.visited[..] } else { &[] };
+        let (full, wait) = (&refused.full, refused.expected_wait);
 
         // If most workers are out, the cause is often a common check, and the few others cannot serve all calls. Their refusals would
         // use up the budget before any call has reached the rest.
@@ -308,7 +220,7 @@ impl ResilientCall<'_> {
         if !is_worthwhile
             || full.len().max(visited.len()) >= TRIES_RANGE.1
             || !(are_most_out
-                || self.with_record(now, |record| {
+                || call.with_record(now, |record| {
                     record.searches.permits_try(now, refused.has_waited, full.len())
                 }))
         {
@@ -322,8 +234,8 @@ impl ResilientCall<'_> {
         };
         // A worker that fails each call at once always has room, and long calls take long to show that the others are better.
         let is_promising = |index: &usize| {
-            !available.workers[*index].endpoint().health().is_failing(now, self.health_key())
-                || wait >= self.schedule.deadline().saturating_duration_since(now) / 2
+            !available.workers[*index].endpoint().health().is_failing(now, call.health_key())
+                || wait >= call.time_left(now) / 2
         };
         let untried: Vec<_> = best.iter().copied().filter(is_untried).filter(is_promising).collect();
         if !untried.is_empty() || !are_most_out {
@@ -332,20 +244,27 @@ impl ResilientCall<'_> {
 
         others()
             .filter(is_untried)
-            .filter(|index| self.is_last_resort(now, available.workers[*index], wait))
+            .filter(|index| is_last_resort(now, call, available.workers[*index], wait))
             .collect()
     }
+}
 
-    /// Returns whether a worker that normally gets no calls is better than this wait.
-    fn is_last_resort(&self, now: Instant, worker: &Worker, wait: Duration) -> bool {
-        let status = worker.endpoint_status(now, Some(self.health_key()));
-        let time_left = self.schedule.deadline().saturating_duration_since(now);
+#[inline]
+fn can_search(call: &Call<'_>) -> bool {
+    call.request.arguments_len() <= PAYLOAD_BYTES_MAX
+        && call.streaming.as_ref().is_none_or(|streams| !streams.has_request_stream)
+        && call.affinity().is_none()
+}
 
-        match (status.disconnected, status.ejected) {
-            (true, _) => false,
-            (false, true) => wait >= time_left,
-            (false, false) => !worker.is_ready() && wait >= (time_left / 10).min(WAIT_RANGE.1),
-        }
+/// Returns whether a worker that normally gets no calls is better than this wait.
+fn is_last_resort(now: Instant, call: &Call<'_>, worker: &Worker, wait: Duration) -> bool {
+    let status = worker.endpoint_status(now, Some(call.health_key()));
+    let time_left = call.time_left(now);
+
+    match (status.disconnected, status.ejected) {
+        (true, _) => false,
+        (false, true) => wait >= time_left,
+        (false, false) => !worker.is_ready() && wait >= (time_left / 10).min(WAIT_RANGE.1),
     }
 }
 
@@ -373,16 +292,5 @@ mod tests {
 
         search.handle_failure(at(57), rejected(Reason::TooManyCalls));
         assert_eq!(search.waited(at(58)), Duration::from_secs(1));
-    }
-
-    #[test]
-    fn waiting_calls_try_two_workers_when_their_budget_is_spent_and_leave_that_of_new_calls() {
-        let now = Instant::now();
-        let mut budget = SearchBudget::new(now);
-        budget.debt(true).add(now, 20_000.0);
-
-        assert_eq!([1, 2].map(|tries| budget.permits_try(now, true, tries)), [true, false]);
-        assert!(budget.permits_search(now) && budget.permits_try(now, false, 15));
-        assert!(budget.permits_try(now + Duration::from_secs(2), true, 15));
     }
 }

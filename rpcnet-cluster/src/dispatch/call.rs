@@ -1,0 +1,142 @@
+//! A call with the settings and the state of its client, and what its method permits.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use rpcnet::{Idempotency, Request, RequestIdTracker, private::ReplayableBody};
+
+use super::{
+    hedge::Hedge,
+    methods::{MethodRecord, Methods},
+    selection::WorkerSelection,
+    settings::CallPolicy,
+};
+use crate::{
+    balance::hash_key,
+    base::Instance,
+    health::HealthKey,
+    registry::{Selector, WorkerRegistry},
+};
+
+/// The state that clones of a client share.
+#[derive(Debug)]
+pub(super) struct ClientShared {
+    pub(super) registry: WorkerRegistry,
+    pub(super) selection: WorkerSelection,
+    pub(super) methods: Arc<Methods>,
+    /// The request ids of keyed calls with the process that each was sent to. Shared by all clients of the registry.
+    pub(super) request_ids: Arc<RequestIdTracker<Instance>>,
+}
+
+impl ClientShared {
+    pub(super) fn new(registry: WorkerRegistry, selector: Option<Selector>, methods: Arc<Methods>) -> Self {
+        let selection = WorkerSelection::new(registry.clone(), selector, Arc::clone(&methods));
+        Self { request_ids: Arc::clone(registry.request_ids()), registry, selection, methods }
+    }
+}
+
+/// The inputs of one call.
+pub(super) struct Call<'a> {
+    pub(super) shared: &'a ClientShared,
+    pub(super) policy: &'a CallPolicy,
+    pub(super) request: &'a mut Request,
+    pub(super) streaming: Option<StreamingParts>,
+    pub(super) started_at: Instant,
+    pub(super) deadline: Instant,
+    /// Returns a number in `0.0..1.0`.
+    pub(super) random: fn() -> f64,
+}
+
+/// The additional state of a call with streams.
+#[derive(Clone)]
+pub(super) struct StreamingParts {
+    pub(super) request_body: ReplayableBody,
+    pub(super) has_request_stream: bool,
+    /// When the streams must end. `None` means no deadline.
+    pub(super) deadline: Option<Instant>,
+}
+
+impl Call<'_> {
+    pub(super) fn timeout(&self) -> Duration {
+        self.time_left(self.started_at)
+    }
+
+    pub(super) fn time_left(&self, now: Instant) -> Duration {
+        self.deadline.saturating_duration_since(now)
+    }
+
+    /// Returns the affinity key if the strategy uses it.
+    pub(super) fn affinity(&self) -> Option<u64> {
+        self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys())
+    }
+
+    /// Returns the process that got the first call with this request id. `None` for a new request id, and for a call without one.
+    pub(super) fn first_target(&self) -> Option<Instance> {
+        self.shared.request_ids.first_target(self.request.tracking_id()?)
+    }
+
+    /// Returns the key for load balancing: that of the client, or the hash of the request id.
+    pub(super) fn affinity_key(&self) -> Option<u64> {
+        match (self.policy.affinity, self.request.request_id) {
+            (Some(key), _) => Some(key),
+            (None, Some(id)) => Some(hash_key(id.as_bytes())),
+            (None, None) => None,
+        }
+    }
+
+    /// Runs `update` on the record of the call's method.
+    #[inline]
+    pub(super) fn with_record<T>(&self, now: Instant, update: impl FnOnce(&mut MethodRecord) -> T) -> T {
+        self.shared.methods.update(now, self.shared.selection.method_key(self.request.method), update)
+    }
+
+    pub(super) fn health_key(&self) -> HealthKey {
+        HealthKey { method: self.request.method, selection: self.shared.selection.id() }
+    }
+
+    /// Returns whether a call without a deadline has waited too long for capacity. The limit is the same as in a
+    /// [`rpcnet::Channel`].
+    pub(super) fn has_capacity_wait_expired(&self, now: Instant) -> bool {
+        self.request.wait_for_capacity
+            && self.streaming.as_ref().is_some_and(|streams| streams.deadline.is_none())
+            && now - self.started_at >= rpcnet::CallOptions::TIMEOUT_DEFAULT
+    }
+
+    /// Returns whether a keyed call may go to another worker than the owner of its request id.
+    pub(super) fn can_move_keyed_call(&self) -> bool {
+        // Only the owner of a request id can have the record of an attempt from another process.
+        self.request.options.get_first_sent_at().is_none()
+            && self.shared.registry.balancer().ejection.moves_keyed_calls
+    }
+
+    /// Returns whether an attempt may start while another one is at work. A write that cannot be cancelled would otherwise
+    /// continue after its call has returned, and overwrite a later one.
+    pub(super) fn permits_overlap(&self) -> bool {
+        match self.request.idempotency {
+            Idempotency::Read => true,
+            Idempotency::Idempotent => self.request.can_be_cancelled(),
+            _ => false,
+        }
+    }
+
+    pub(super) fn permits_backups(&self) -> bool {
+        // Only one attempt at a time can read a request stream.
+        let is_replayable =
+            |streams: &StreamingParts| !streams.has_request_stream && streams.deadline.is_some();
+        self.permits_overlap()
+            && !self.request.forbids_backup()
+            && self.streaming.as_ref().is_none_or(is_replayable)
+    }
+
+    /// Returns when the call is hedged, or `None` for calls with streams and calls whose attempts must not overlap.
+    pub(super) fn hedge_policy(&self) -> Option<Hedge> {
+        let hedge = self
+            .policy
+            .hedge
+            .or(self.request.hedge.then_some(Hedge::AtP95))
+            .filter(|hedge| *hedge != Hedge::Never)?;
+        (self.streaming.is_none() && self.permits_overlap()).then_some(hedge)
+    }
+}

@@ -1,0 +1,612 @@
+//! The plan of a call: decides which worker gets each attempt, when it starts, and which result ends the call.
+//!
+//! It sends nothing and never waits. The time and random numbers are arguments. ARCHITECTURE.md shows the states of a call.
+
+mod errors;
+mod load_shedding;
+mod room;
+mod route;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use rpcnet::{
+    Executed, PriorAttempt, Reason, Response, ResponseKind, Status,
+    private::{FULL, Handover, HandoverNote, HandoverStep, WaitLimit, text::Printable},
+};
+
+use self::{
+    room::RoomSearch,
+    route::{AvailableWorkers, Route, Unavailable},
+};
+use super::{
+    attempts::AttemptLog,
+    call::Call,
+    call_report::{AttemptEnd, CallReport},
+    methods::MethodRecord,
+    retry::{AttemptFailure, GiveUpReason, Parallel, RetryDecision, RetryPolicy, RetrySchedule},
+    turn::{Release, Tie},
+    verdict::{Cost, Retry, Verdict},
+};
+use crate::{endpoint::Endpoint, metrics, registry::Snapshot};
+
+/// The state of one call. It allocates no memory if the first attempt succeeds.
+pub(super) struct Plan<'a> {
+    call: Call<'a>,
+    schedule: RetrySchedule,
+    room: RoomSearch,
+    log: AttemptLog,
+    /// The last failure that has decided about a retry.
+    last_failure: Option<Status>,
+    /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
+    not_executed_error: Option<Response>,
+    /// The longest burst that the first attempt can join.
+    burst_length: u32,
+    /// The number of attempts started.
+    attempt_count: u32,
+}
+
+/// The next step of a call without a running attempt.
+pub(super) enum Step {
+    Send(Arc<Endpoint>),
+    /// Ask for the next step at this time, or when the registry has changed.
+    Wait {
+        until: Instant,
+    },
+    Finish(Result<Response, Status>),
+}
+
+/// One transmission of the call.
+pub(super) struct Attempt {
+    pub(super) endpoint: Arc<Endpoint>,
+    pub(super) started_at: Instant,
+    /// `None` unless the attempt has started beside another one.
+    pub(super) parallel: Option<Parallel>,
+    /// For a keyed call: the earlier attempts of any call with this request id.
+    pub(super) prior: Option<PriorAttempt>,
+    /// Its longest wait at a full worker. `None` if it cannot go to another one.
+    pub(super) wait_limit: Option<WaitLimit>,
+}
+
+impl Attempt {
+    pub(super) fn is_hedge(&self) -> bool {
+        self.parallel == Some(Parallel::Hedge)
+    }
+}
+
+/// The meaning of an ended attempt for its call.
+pub(super) enum Outcome {
+    /// The result of the call. Its other attempts are cancelled.
+    Final(Response),
+    /// An error of the method. It is the result unless a running attempt succeeds.
+    Error(Response),
+    /// The call goes on with its running attempts, or with the next step.
+    Open,
+}
+
+impl<'a> Plan<'a> {
+    #[inline]
+    pub(super) fn new(call: Call<'a>, is_reported: bool) -> Self {
+        let policy = RetryPolicy {
+            attempts_max: call.policy.attempts_max,
+            wait_for_ready: call.policy.ready_timeout,
+            backoff: call.shared.methods.settings.backoff,
+        };
+        Self {
+            schedule: RetrySchedule::new(call.started_at, call.deadline, call.request.idempotency, policy),
+            room: RoomSearch::default(),
+            log: AttemptLog::new(call.started_at, is_reported),
+            last_failure: None,
+            not_executed_error: None,
+            burst_length: 0,
+            attempt_count: 0,
+            call,
+        }
+    }
+
+    pub(super) fn call(&self) -> &Call<'a> {
+        &self.call
+    }
+
+    pub(super) fn schedule(&self) -> &RetrySchedule {
+        &self.schedule
+    }
+
+    pub(super) fn log(&self) -> &AttemptLog {
+        &self.log
+    }
+
+    pub(super) fn attempt_count(&self) -> u32 {
+        self.attempt_count
+    }
+
+    pub(super) fn into_report(self, now: Instant, failure: Option<&Status>) -> CallReport {
+        self.log.into_report(now, self.call.request.name.to_string(), failure)
+    }
+
+    #[inline]
+    fn route(&self) -> Route<'_> {
+        let Self { call, schedule, log, .. } = self;
+        Route {
+            call,
+            schedule,
+            log,
+            is_searching: self.room.is_searching(),
+            is_retry: self.last_failure.is_some(),
+        }
+    }
+
+    /// Counts the call in the record of its method. Returns false if the call is throttled.
+    pub(super) fn admit(&mut self, now: Instant) -> bool {
+        let throttles = self.call.shared.methods.settings.throttle;
+        let deposit = |record: &mut MethodRecord| {
+            record.budget.deposit(now);
+            (record.speed.burst_length(now), !record.searches.permits_search(now))
+        };
+
+        let admitted = self.call.with_record(now, |record| {
+            let admits =
+                !throttles || record.throttle.admits(now, (self.call.random)(), || self.call.request.flow());
+            admits.then(|| deposit(record))
+        });
+        let admitted = admitted.or_else(|| {
+            let proceeds = self.route().can_avoid_overload(now);
+            self.call.with_record(now, |record| {
+                if !proceeds {
+                    record.throttle.handle_throttled(now);
+                }
+                proceeds.then(|| deposit(record))
+            })
+        });
+
+        (self.burst_length, self.room.waits) = admitted.unwrap_or_default();
+        admitted.is_some()
+    }
+
+    /// Binds a keyed call to the worker that has got an earlier call with its request id.
+    pub(super) fn follow_earlier_call(&mut self) {
+        if let Some(instance) = self.call.first_target() {
+            self.schedule.pin(instance);
+        }
+    }
+
+    /// Decides how the call goes on while no attempt is running.
+    pub(super) fn next_step(&mut self, now: Instant, snapshot: &Arc<Snapshot>) -> Step {
+        if snapshot.is_loading
+            && let Some(until) = self.wait_for_loading(now, snapshot)
+        {
+            return Step::Wait { until };
+        }
+        if self.room.has_refusals()
+            && let Some(endpoint) = self.continue_search(now, snapshot)
+        {
+            return Step::Send(endpoint);
+        }
+
+        self.room.waits |= snapshot.workers.len() < 2;
+        if let Some(worker) = self.route().pick_first_worker(now, snapshot, self.burst_length) {
+            return Step::Send(Arc::clone(worker.endpoint()));
+        }
+        let workers = match self.route().available_workers(now, snapshot) {
+            Ok(workers) => workers,
+            Err(Unavailable::Busy { worker_count, ejected_count }) => {
+                let (failed, executed) = (self.log.failed_attempts(), self.schedule.executed());
+                return self.fail(errors::shed_error(
+                    &self.call,
+                    failed,
+                    executed,
+                    worker_count,
+                    ejected_count,
+                ));
+            }
+            Err(Unavailable::MissingMethod) => {
+                self.schedule.handle_method_missing();
+                AvailableWorkers::default()
+            }
+        };
+        match self.schedule.next_decision(now, &workers.statuses) {
+            RetryDecision::Attempt { indexes } => {
+                let indexes = self.route().avoid_overload(now, &workers, indexes);
+                Step::Send(self.route().pick_endpoint(now, &workers, &indexes))
+            }
+            RetryDecision::Wait { until } => Step::Wait { until },
+            RetryDecision::GiveUp(reason) => self.fail(self.give_up_error(now, reason, snapshot)),
+        }
+    }
+
+    /// Returns until when the call waits for a list of workers that is loading, or `None` if the known workers are sufficient.
+    ///
+    /// A key must select the same worker as in other clients, and a method that all known workers lack may exist on others.
+    #[cold]
+    fn wait_for_loading(&self, now: Instant, snapshot: &Arc<Snapshot>) -> Option<Instant> {
+        let selects_by_key = self.attempt_count == 0 && self.call.affinity_key().is_some();
+        let lacks_method =
+            || matches!(self.route().available_workers(now, snapshot), Err(Unavailable::MissingMethod));
+
+        // A lookup that hangs must leave time for the call.
+        let until = self.call.started_at + (self.call.timeout() / 2).min(self.call.policy.ready_timeout);
+
+        // Without any worker, the schedule waits.
+        let must_wait = now < until && !snapshot.workers.is_empty() && (selects_by_key || lacks_method());
+        must_wait.then_some(until)
+    }
+
+    /// Selects the next worker of a running search. Returns `None` if the schedule must select one, at which the call then waits.
+    fn continue_search(&mut self, now: Instant, snapshot: &Arc<Snapshot>) -> Option<Arc<Endpoint>> {
+        let mut queue = None;
+        if let Ok(available) = self.route().available_workers(now, snapshot)
+            && let RetryDecision::Attempt { indexes } = self.schedule.next_decision(now, &available.statuses)
+        {
+            let untried = self.room.untried_workers(now, &self.route(), &available, &indexes);
+            if !untried.is_empty() {
+                self.room.waits = false;
+                return Some(self.route().pick_endpoint(now, &available, &untried));
+            }
+            queue = self.room.best_queue(&self.route(), &available).map(|index| available.workers[index]);
+        }
+
+        self.room.end_search();
+        queue.map(|worker| Arc::clone(worker.endpoint()))
+    }
+
+    fn fail(&mut self, status: Status) -> Step {
+        Step::Finish(self.not_executed_error.take().ok_or(status))
+    }
+
+    fn give_up_error(&self, now: Instant, reason: GiveUpReason, snapshot: &Snapshot) -> Status {
+        let (call, executed) = (&self.call.request.name, self.schedule.executed());
+        if reason == GiveUpReason::BudgetExhausted {
+            metrics::record_budget_exhausted();
+        }
+        if self.schedule.was_refused_by_all() {
+            self.call.with_record(now, |record| record.refusals.insert(now, &self.call.request.options));
+        }
+        let failed = self.log.failed_attempts();
+        if reason == GiveUpReason::DeadlineExceeded && now >= self.call.deadline {
+            return failed.into_deadline_status(call, executed);
+        }
+        if reason == GiveUpReason::MissingMethod && failed.count() == 0 {
+            let message = format!(
+                "{call}: no worker has the method: each has rejected an earlier call; check its name and the selector, or \
+                 update the workers"
+            );
+            return Status::new(Reason::UnknownMethod, Executed::No, message);
+        }
+        match self.last_failure.clone() {
+            Some(last) => failed.into_status(last.with_executed(executed), reason),
+            None => errors::no_workers_error(&self.call, now - self.call.started_at, snapshot),
+        }
+    }
+
+    /// Records the duration of a [`Step::Wait`].
+    pub(super) fn handle_waited(&mut self, time: Duration) {
+        self.log.add_wait(time);
+    }
+
+    /// Returns whether the request id must be handed over before the attempt on this worker.
+    pub(super) fn start_handover(&mut self, target: &Endpoint) -> bool {
+        self.room.take_last_full() != Some(target.instance()) && self.call.request.request_id.is_some()
+    }
+
+    /// Starts the attempt that the handover to `target` has permitted.
+    pub(super) fn handle_released(&mut self, now: Instant, target: &Endpoint, release: &Release) -> Attempt {
+        /// Older than the attempts that this client has tracked, so that the attempt is marked as sent to another worker.
+        const UNTRACEABLE_AGE: Duration = Duration::from_secs(24 * 3600);
+
+        let Call { request, started_at, .. } = &mut self.call;
+        let step = HandoverStep::Run { has_searched: release.has_searched };
+        let mut options =
+            std::mem::take(&mut request.options).handover(Handover { turn: release.turn, step });
+        match release.tie {
+            Some(Tie::Stays) => self.schedule.pin(release.worker.instance()),
+            Some(Tie::Untraceable) => {
+                options =
+                    options.first_sent_at(started_at.checked_sub(UNTRACEABLE_AGE).unwrap_or(*started_at));
+            }
+            None => {}
+        }
+        request.options = options;
+
+        let is_only_worker =
+            release.worker.instance() != target.instance() || self.schedule.pinned_to().is_some();
+        self.start_attempt(now, Arc::clone(&release.worker), is_only_worker)
+    }
+
+    /// Records that the handover to `target` has failed at `worker`. It counts as an attempt there, although the call was not sent.
+    pub(super) fn handle_handover_failed(
+        &mut self,
+        now: Instant,
+        started_at: Instant,
+        target: &Endpoint,
+        worker: Arc<Endpoint>,
+        status: Status,
+    ) {
+        self.schedule.handle_started(worker.instance());
+        let attempt = self.count_attempt(started_at, worker, None);
+
+        self.record_failure(now, &attempt, &status);
+        self.schedule_retry(now, &attempt, status);
+        if attempt.endpoint.instance() != target.instance() {
+            // Each other target needs the same query.
+            self.schedule.delay_untried_workers();
+        }
+    }
+
+    /// Starts an attempt while no other one is running. `is_only_worker` is true if no other worker can have the record of a keyed call.
+    pub(super) fn start_attempt(
+        &mut self,
+        now: Instant,
+        endpoint: Arc<Endpoint>,
+        is_only_worker: bool,
+    ) -> Attempt {
+        let is_first = self.schedule.handle_started(endpoint.instance());
+        // Another worker may have capacity. If all have reached their limits, the call waits.
+        self.call.request.wait_for_capacity = !is_first || is_only_worker;
+        self.new_attempt(now, endpoint, None)
+    }
+
+    fn new_attempt(&mut self, now: Instant, endpoint: Arc<Endpoint>, parallel: Option<Parallel>) -> Attempt {
+        let Call { shared, request, .. } = &self.call;
+        let prior = request.tracking_id().and_then(|id| {
+            shared.request_ids.record_attempt(
+                now,
+                id,
+                endpoint.instance(),
+                request.options.get_first_sent_at(),
+            )
+        });
+
+        let wait_limit = self.room.wait_limit(now, &self.route(), parallel).filter(|_| prior.is_none());
+        Attempt { prior, wait_limit, ..self.count_attempt(now, endpoint, parallel) }
+    }
+
+    /// Counts an attempt, without recording that its request id is sent to this worker.
+    fn count_attempt(
+        &mut self,
+        now: Instant,
+        endpoint: Arc<Endpoint>,
+        parallel: Option<Parallel>,
+    ) -> Attempt {
+        self.attempt_count += 1;
+        if self.attempt_count > 1 && parallel != Some(Parallel::Hedge) && !self.room.is_searching() {
+            metrics::record_retry();
+        }
+
+        endpoint.handle_picked(now.into());
+        Attempt { endpoint, started_at: now, parallel, prior: None, wait_limit: None }
+    }
+
+    /// Returns when an attempt without a response gets a hedge, or `None` if the call is not hedged.
+    pub(super) fn hedge_time(&self, attempt: &Attempt) -> Option<Instant> {
+        let hedge = self.call.hedge_policy().filter(|_| self.schedule.allows_parallel(Parallel::Hedge))?;
+        let now = attempt.started_at;
+        let delay = self.call.with_record(now, |record| record.hedging.delay(now, hedge))?;
+        attempt.started_at.checked_add(delay)
+    }
+
+    /// Returns when an attempt without a response is next checked, or `None` if it can get no backup.
+    pub(super) fn check_time(&self, now: Instant, attempt: &Attempt) -> Option<Instant> {
+        let next = || self.schedule.next_check(now, attempt.started_at);
+        self.call.permits_backups().then(next)?
+    }
+
+    /// Starts an attempt beside the running ones, if there is a worker and a budget for it.
+    pub(super) fn start_parallel(&mut self, now: Instant, kind: Parallel) -> Option<Attempt> {
+        let is_held_back = self.call.with_record(now, |record| {
+            kind == Parallel::Hedge && !record.hedging.allows(now)
+                || record.throttle.reject_probability(now) > 0.0
+        });
+        if is_held_back {
+            return None;
+        }
+
+        let snapshot = self.call.shared.registry.snapshot();
+        let workers = self.route().available_workers(now, &snapshot).ok()?;
+        let candidates = self.schedule.parallel_candidates(now, kind, &workers.statuses)?;
+        if !self.call.with_record(now, |record| record.budget.withdraw(now)) {
+            return None;
+        }
+
+        let endpoint = self.route().pick_endpoint(now, &workers, &candidates);
+        if kind == Parallel::Hedge {
+            self.call.with_record(now, |record| record.hedging.handle_hedged());
+            metrics::record_hedge();
+            tracing::debug!(call = %Printable(&self.call.request.name), worker = %endpoint, "hedge sent to a second worker");
+        }
+
+        self.schedule.handle_parallel_started(endpoint.instance());
+        Some(self.new_attempt(now, endpoint, Some(kind)))
+    }
+
+    /// Returns whether a running attempt needs a backup. `is_silent` is true if its worker does not reply to pings.
+    pub(super) fn is_stuck(&self, now: Instant, attempt: &Attempt, is_silent: bool) -> bool {
+        let usual = || attempt.endpoint.health().usual_times(self.call.health_key());
+        self.call.permits_backups()
+            && self.schedule.is_stuck(now, now - attempt.started_at, is_silent, usual())
+    }
+
+    /// Records the result of an attempt.
+    ///
+    /// An error does not end the call while another attempt can succeed. Only the failure of the oldest running attempt is decisive:
+    /// the call then ends or is retried as it would be without the others, and the next one counts as its retry. A younger attempt
+    /// can fail because of the older one, for example at a lock.
+    pub(super) fn handle_ended(
+        &mut self,
+        now: Instant,
+        attempt: &Attempt,
+        result: Result<Response, Status>,
+        is_oldest: bool,
+    ) -> Outcome {
+        let is_decisive = is_oldest && !self.schedule.has_given_up();
+        let response = match result {
+            Ok(response) => response,
+            Err(status) => {
+                self.handle_failed(now, attempt, status, is_decisive);
+                return Outcome::Open;
+            }
+        };
+
+        self.record_attempt(now, attempt, AttemptEnd::Responded);
+        self.record_response(now, attempt, response.kind);
+        if response.kind == ResponseKind::Ok {
+            Outcome::Final(response)
+        } else if is_decisive {
+            self.schedule.handle_error_returned();
+            Outcome::Error(response)
+        } else {
+            self.schedule.handle_parallel_failure(Executed::Yes, true);
+            Outcome::Open
+        }
+    }
+
+    fn handle_failed(&mut self, now: Instant, attempt: &Attempt, status: Status, is_decisive: bool) {
+        self.record_keyed_failure(attempt, status.executed());
+        if status.reason() == FULL && status.executed() == Executed::No {
+            return self.handle_refused(now, attempt, &status);
+        }
+
+        self.record_failure(now, attempt, &status);
+        if HandoverNote::of(&status).is_some() {
+            self.schedule.handle_note(attempt.endpoint.instance());
+        } else if is_decisive {
+            self.schedule_retry(now, attempt, status);
+        } else {
+            self.schedule.handle_parallel_failure(status.executed(), Verdict::of(&status).was_sent());
+        }
+    }
+
+    /// Records that an attempt is cancelled because a parallel one has responded.
+    pub(super) fn handle_lost_race(&mut self, now: Instant, loser: &Attempt, winner: &Attempt) {
+        self.record_attempt(now, loser, AttemptEnd::LostRace);
+        if let Some(hedge) = self.call.hedge_policy().filter(|_| winner.is_hedge()) {
+            metrics::record_hedge_win();
+            self.call
+                .with_record(now, |record| record.hedging.record_latency(now, hedge, now - loser.started_at));
+        }
+    }
+
+    /// Returns whether the call is a write whose retry could overlap with its failed attempt, if that worker is still reachable.
+    pub(super) fn may_still_run(&self, now: Instant) -> bool {
+        let is_unanswered = |status: &Status| {
+            matches!(status.reason(), Reason::ConnectionLost | Reason::DeadlineExceeded)
+                && status.executed() != Executed::No
+        };
+
+        // After a refusal, the last failure is that of another worker.
+        !self.room.is_searching()
+            && self.call.request.idempotency.is_idempotent()
+            && !self.call.permits_overlap()
+            && self.last_failure.as_ref().is_some_and(is_unanswered)
+            && now < self.call.deadline
+    }
+
+    /// Prevents the retry of such a write.
+    pub(super) fn handle_still_running(&mut self) {
+        self.schedule.handle_still_running();
+    }
+
+    /// Takes back an attempt that a full worker has refused.
+    fn handle_refused(&mut self, now: Instant, attempt: &Attempt, status: &Status) {
+        self.schedule.take_back(attempt.endpoint.instance());
+        self.attempt_count -= 1;
+
+        if attempt.parallel.is_none() {
+            self.log.add_wait(now - attempt.started_at);
+            self.room.handle_full(now, &self.call, attempt.started_at, attempt.endpoint.instance(), status);
+        }
+    }
+
+    fn record_failure(&mut self, now: Instant, attempt: &Attempt, status: &Status) {
+        tracing::debug!(call = %Printable(&self.call.request.name), worker = %attempt.endpoint, status = %Printable(status), "attempt failed");
+        metrics::record_attempt_failure(status);
+        self.record_attempt(now, attempt, AttemptEnd::Failed(status.clone()));
+
+        let verdict = Verdict::of(status);
+        let is_early = self.room.is_early(now, attempt.started_at, self.call.deadline);
+
+        self.call.with_record(now, |record| {
+            record.handle_failed(now, verdict, status.retry_after(), is_early);
+            if verdict.is_overload {
+                record.throttle.handle_rejected(now, self.call.request.flow());
+                record.overloaded.handle_rejected(attempt.endpoint.instance(), self.call.request.flow());
+            }
+        });
+    }
+
+    /// Passes a decisive failure to the schedule. It is the result of the call unless a retry follows.
+    fn schedule_retry(&mut self, now: Instant, attempt: &Attempt, status: Status) {
+        let mut failure = AttemptFailure::from(&status);
+        failure.is_starting = attempt.endpoint.is_starting();
+        self.room.handle_failure(attempt.started_at, failure.verdict);
+
+        failure.stream_consumed =
+            self.call.streaming.as_ref().is_some_and(|streams| !streams.request_body.reclaim());
+
+        if let Some(error) = Response::from_not_executed(&status) {
+            self.not_executed_error = Some(error);
+            if self.call.request.request_id.is_some() && !self.call.can_move_keyed_call() {
+                failure.verdict.retry = Retry::Never;
+            }
+        } else if status.executed() != Executed::No {
+            self.not_executed_error = None;
+        }
+        self.last_failure = Some(status);
+
+        failure.is_retry_free = failure.verdict.is_overload
+            && self.call.shared.methods.settings.permits_retries()
+            && self.route().can_avoid_overload(now);
+
+        let random = self.call.shared.selection.lock().picker.random.f64();
+        self.call.with_record(now, |record| {
+            failure.is_refusal_common = record.refusals.contains(now, &self.call.request.options);
+            self.schedule.handle_failure(
+                now,
+                attempt.endpoint.instance(),
+                failure,
+                &mut record.budget,
+                random,
+            );
+        });
+
+        if failure.verdict.cost == Cost::AtCapacity && self.call.has_capacity_wait_expired(now) {
+            self.schedule.handle_capacity_timeout();
+        }
+    }
+
+    fn record_attempt(&mut self, now: Instant, attempt: &Attempt, end: AttemptEnd) {
+        self.log.add_attempt(now, &attempt.endpoint, attempt.started_at, attempt.is_hedge(), end);
+    }
+
+    fn record_response(&self, now: Instant, attempt: &Attempt, kind: ResponseKind) {
+        let elapsed = now.saturating_duration_since(attempt.started_at);
+        self.call.with_record(now, |record| {
+            record.handle_responded(now);
+            record.overloaded.handle_responded(attempt.endpoint.instance());
+            record.refusals.remove(&self.call.request.options);
+            self.room.handle_responded(now, &mut record.searches);
+            // A stream can load its worker long after a fast response, and a fast error does not show a fast method.
+            if self.call.streaming.is_none() && kind == ResponseKind::Ok {
+                record.speed.handle_responded(now, elapsed);
+            }
+            if let Some(hedge) = self.call.hedge_policy() {
+                record.hedging.handle_responded(now, hedge, elapsed);
+            }
+        });
+    }
+
+    /// Records whether a keyed call may have run after a failed attempt.
+    fn record_keyed_failure(&mut self, attempt: &Attempt, executed: Executed) {
+        let Some(id) = self.call.request.tracking_id() else { return };
+        let first_sent_at = match attempt.prior {
+            None if executed == Executed::No => return self.call.shared.request_ids.forget(id),
+            None => attempt.started_at,
+            Some(prior) => prior.first_sent_at,
+        };
+
+        // The tracker of a busy client can drop the id before the next attempt.
+        self.call.request.options =
+            std::mem::take(&mut self.call.request.options).first_sent_at(first_sent_at);
+    }
+}

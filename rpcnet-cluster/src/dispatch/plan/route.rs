@@ -1,0 +1,326 @@
+//! Selects the worker for an attempt.
+//!
+//! 1. `selection` keeps the workers that match the client's selector.
+//! 2. This file removes those that lack the method, and those that `load_shedding` finds full.
+//! 3. The retry schedule keeps the workers with the best rank: see `crate::endpoint::rank`.
+//! 4. `crate::balance` applies the zone, the subset, slow start and the strategy.
+//!
+//! A healthy and untried worker always has the best rank. A first attempt therefore only samples a few such workers, and a client
+//! of a large cluster only lists its subset of them. `errors` explains why no worker remains.
+
+use std::{sync::Arc, time::Instant};
+
+use rpcnet::{Idempotency, private::runs_at_port};
+
+use super::load_shedding::is_below_max_load;
+use crate::{
+    balance::{Candidate, PickScope, pick_by_request_id},
+    dispatch::{attempts::AttemptLog, call::Call, retry::RetrySchedule},
+    endpoint::{Endpoint, EndpointStatus},
+    registry::{Snapshot, Worker},
+};
+
+/// The workers as one call sees them after its attempts so far.
+pub(super) struct Route<'a> {
+    pub(super) call: &'a Call<'a>,
+    pub(super) schedule: &'a RetrySchedule,
+    pub(super) log: &'a AttemptLog,
+    /// Whether a full worker has refused the current attempt.
+    pub(super) is_searching: bool,
+    /// Whether an attempt has failed.
+    pub(super) is_retry: bool,
+}
+
+/// The workers that can get the next attempt of a call.
+#[derive(Default)]
+pub(super) struct AvailableWorkers<'a> {
+    pub(super) workers: Vec<&'a Worker>,
+    pub(super) statuses: Vec<EndpointStatus>,
+    is_subset: bool,
+}
+
+/// Why none of the matching workers can get a call.
+pub(super) enum Unavailable {
+    /// All workers that are not ejected have reached `load_max`.
+    Busy { worker_count: usize, ejected_count: usize },
+    /// All workers have rejected the method as unknown.
+    MissingMethod,
+}
+
+impl Route<'_> {
+    /// Selects a healthy worker in constant time for a call that starts now. Returns `None` if the call needs a list of workers.
+    pub(super) fn pick_first_worker<'w>(
+        &self,
+        now: Instant,
+        snapshot: &'w Arc<Snapshot>,
+        burst_length: u32,
+    ) -> Option<&'w Worker> {
+        if !self.schedule.can_start_first_attempt(now) || self.scope() != PickScope::Sample {
+            return None;
+        }
+        let is_suitable = |worker: &Worker| self.is_suitable(now, worker);
+        self.call.shared.selection.pick_by_sampling(
+            now,
+            snapshot,
+            self.call.request.streaming,
+            burst_length,
+            is_suitable,
+        )
+    }
+
+    fn scope(&self) -> PickScope {
+        match self.call.request.request_id {
+            // All clients must select the same worker for a request id.
+            Some(_) => PickScope::All,
+            None => self.call.shared.registry.balancer().scope(self.call.policy.affinity.is_some()),
+        }
+    }
+
+    /// Returns the status of a worker for this call.
+    #[inline]
+    fn status(&self, now: Instant, worker: &Worker) -> EndpointStatus {
+        let mut status = worker.endpoint_status(now, Some(self.call.health_key()));
+
+        // A worker in slow start is better than a queue.
+        let affinity = || self.call.affinity();
+        status.suspected |=
+            worker.endpoint().health().diverts((now, self.call.random), self.call.health_key(), affinity)
+                && !self.is_searching;
+
+        if self.call.request.idempotency == Idempotency::Keyed {
+            self.keyed_status(worker, status)
+        } else {
+            status
+        }
+    }
+
+    /// Returns whether the worker passes all filters and has the best possible rank.
+    fn is_suitable(&self, now: Instant, worker: &Worker) -> bool {
+        worker.may_serve(&self.call.request.name)
+            && self.may_have_method(worker)
+            && self.has_room(worker)
+            && !self.schedule.has_tried(worker.instance())
+            && self.status(now, worker).is_healthy()
+    }
+
+    fn may_have_method(&self, worker: &Worker) -> bool {
+        !worker.endpoint().lacks_method(self.call.request.method)
+    }
+
+    fn has_room(&self, worker: &Worker) -> bool {
+        self.call
+            .policy
+            .load_max
+            .is_none_or(|load_max| is_below_max_load(worker.in_flight(), worker.capacity, load_max))
+    }
+
+    /// Returns the workers that may have the method and are below `load_max`. In a large cluster, returns a subset of those that
+    /// are healthy and untried, if there are any.
+    pub(super) fn available_workers<'w>(
+        &self,
+        now: Instant,
+        snapshot: &'w Arc<Snapshot>,
+    ) -> Result<AvailableWorkers<'w>, Unavailable> {
+        let (selection, worker_at) = (&self.call.shared.selection, |index: &usize| &snapshot.workers[*index]);
+        let is_suitable = |worker: &Worker| self.is_suitable(now, worker);
+        let with_statuses = |workers: Vec<&'w Worker>, is_subset| {
+            let statuses = workers.iter().map(|worker| self.status(now, worker)).collect();
+            AvailableWorkers { workers, statuses, is_subset }
+        };
+
+        if let Some(worker) = self.worker_of_port(snapshot) {
+            return Ok(with_statuses(vec![worker], false));
+        }
+        if self.scope() != PickScope::All
+            && let Some(subset) = selection.subset_indexes(now, snapshot, is_suitable)
+        {
+            return Ok(with_statuses(subset.iter().map(worker_at).collect(), true));
+        }
+
+        let matching = selection.matching_indexes(now, snapshot);
+        let mut workers: Vec<_> = matching.iter().map(worker_at).collect();
+        // The call waits for a worker with its service, as for one that matches the selector.
+        workers.retain(|worker| worker.may_serve(&self.call.request.name));
+        let has_service = !workers.is_empty();
+        workers.retain(|worker| self.may_have_method(worker));
+        if workers.is_empty() && has_service {
+            return Err(Unavailable::MissingMethod);
+        }
+
+        workers.extend(self.draining_owner(snapshot));
+        let mut available = with_statuses(workers, false);
+        self.ignore_suspicion_if_keyed(&mut available);
+        self.apply_load_max(available)
+    }
+
+    /// Removes the workers that have reached `load_max`. Returns an error if at least one worker is not ejected and all such
+    /// workers have reached it.
+    ///
+    /// A keyed call keeps all workers if any of them is below `load_max`, because only one worker may know the result of its
+    /// earlier attempt.
+    fn apply_load_max<'w>(
+        &self,
+        mut available: AvailableWorkers<'w>,
+    ) -> Result<AvailableWorkers<'w>, Unavailable> {
+        if self.call.policy.load_max.is_none() {
+            return Ok(available);
+        }
+        let AvailableWorkers { workers, statuses, .. } = &available;
+        let (with_room, their_statuses): (Vec<&Worker>, Vec<EndpointStatus>) =
+            workers.iter().zip(statuses).filter(|(worker, _)| self.has_room(worker)).unzip();
+        let ejected_count = statuses.iter().filter(|status| !status.is_available()).count();
+        if ejected_count < workers.len() && !their_statuses.iter().any(|status| status.is_available()) {
+            return Err(Unavailable::Busy { worker_count: workers.len(), ejected_count });
+        }
+        if self.call.request.idempotency != Idempotency::Keyed {
+            (available.workers, available.statuses) = (with_room, their_statuses);
+        }
+        Ok(available)
+    }
+
+    /// Selects one of the available workers with these indexes.
+    pub(super) fn pick_endpoint(
+        &self,
+        now: Instant,
+        available: &AvailableWorkers<'_>,
+        indexes: &[usize],
+    ) -> Arc<Endpoint> {
+        let candidates: Vec<_> = indexes
+            .iter()
+            .map(|index| available.workers[*index].candidate(now).for_call(self.call.request.streaming))
+            .collect();
+
+        let owner = self.needs_handover(available).then(|| self.pick_owner(&candidates)).flatten();
+        let picked = owner.unwrap_or_else(|| {
+            let picker = &mut self.call.shared.selection.lock().picker;
+            if available.is_subset {
+                picker.pick_in_subset(&candidates)
+            } else {
+                picker.pick(&candidates, self.call.affinity_key())
+            }
+        });
+        Arc::clone(available.workers[indexes[picked]].endpoint())
+    }
+
+    /// Returns whether the call is keyed and must stay with one worker.
+    #[inline]
+    pub(super) fn is_bound(&self) -> bool {
+        self.call.request.request_id.is_some()
+            && (self.schedule.pinned_to().is_some() || !self.call.can_move_keyed_call())
+    }
+
+    /// Returns whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
+    ///
+    /// A call to another worker than the owner would wait for each worker before it that has no connection.
+    pub(super) fn needs_handover(&self, available: &AvailableWorkers<'_>) -> bool {
+        if self.call.request.request_id.is_none() {
+            return false;
+        }
+
+        let reachable =
+            available.workers.iter().zip(&available.statuses).filter(|(_, status)| !status.unreachable);
+        let mut stores = reachable.map(|(worker, _)| {
+            worker
+                .endpoint()
+                .channel()
+                .server_records()
+                .filter(|records| records.is_shared)
+                .map(|records| records.id)
+        });
+        stores.next().flatten().is_none_or(|first| stores.any(|other| other != Some(first)))
+    }
+
+    /// Returns the status of a worker for a keyed call, given its status for other calls.
+    fn keyed_status(&self, worker: &Worker, status: EndpointStatus) -> EndpointStatus {
+        let ejected = self.call.can_move_keyed_call() && (status.ejected || !worker.is_ready());
+        EndpointStatus { ejected, ..status }
+    }
+
+    /// Keeps a keyed call with a worker that is suspected or paused, unless it is new and all workers are known to share a store.
+    fn ignore_suspicion_if_keyed(&self, available: &mut AvailableWorkers<'_>) {
+        let applies = self.call.request.idempotency == Idempotency::Keyed
+            && available.statuses.iter().any(|status| *status != status.for_keyed_call());
+
+        if applies && (self.is_bound() || self.needs_handover(available)) {
+            available.statuses.iter_mut().for_each(|status| *status = status.for_keyed_call());
+        }
+    }
+
+    /// Returns the process that may have run the call, if it is draining. It gets no new calls, but returns its earlier results.
+    fn draining_owner<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
+        let pinned = self.schedule.pinned_to()?;
+        snapshot.workers.iter().find(|worker| worker.instance() == pinned && worker.is_draining())
+    }
+
+    /// Returns the worker of this process if another one has left the call to it. It accepts calls in the notice of its drain too.
+    fn worker_of_port<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
+        self.call.request.request_id?;
+        self.log.failures().find(|(_, status)| runs_at_port(status))?;
+
+        let own_id = self.call.shared.registry.balancer().own_node?;
+        snapshot.workers.iter().find(|worker| worker.id == own_id)
+    }
+
+    /// Returns the index of the candidate that owns the request id, or `None` if the call is not keyed.
+    fn pick_owner(&self, candidates: &[Candidate<'_>]) -> Option<usize> {
+        let id =
+            self.call.request.request_id.filter(|_| self.call.request.idempotency == Idempotency::Keyed)?;
+        Some(pick_by_request_id(id, candidates))
+    }
+
+    /// Returns whether the call can go to a healthy and untried worker that is not overloaded.
+    pub(super) fn can_avoid_overload(&self, now: Instant) -> bool {
+        if self.is_bound() {
+            return false;
+        }
+
+        let snapshot = self.call.shared.registry.snapshot();
+        let Ok(available) = self.available_workers(now, &snapshot) else { return false };
+
+        let is_next = |index: &usize| {
+            let status = available.statuses[*index];
+            status.is_healthy() && !self.schedule.has_tried(status.instance)
+        };
+        let mut indexes: Vec<_> = (0..available.workers.len()).filter(is_next).collect();
+
+        // A retry goes to the next worker of its request id. A new call can still reach each of them.
+        if self.is_retry && !indexes.is_empty() && self.needs_handover(&available) {
+            let candidates: Vec<_> =
+                indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
+            indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));
+        }
+        !self.without_overloaded(now, &available, &indexes).is_empty()
+    }
+
+    /// Removes the overloaded workers from the candidates of a retry, unless none would remain.
+    pub(super) fn avoid_overload(
+        &self,
+        now: Instant,
+        available: &AvailableWorkers<'_>,
+        indexes: Vec<usize>,
+    ) -> Vec<usize> {
+        if !self.is_retry || self.needs_handover(available) {
+            return indexes;
+        }
+
+        let remaining = self.without_overloaded(now, available, &indexes);
+        if remaining.is_empty() { indexes } else { remaining }
+    }
+
+    /// Returns those of these workers that get calls and are not overloaded.
+    fn without_overloaded(
+        &self,
+        now: Instant,
+        available: &AvailableWorkers<'_>,
+        indexes: &[usize],
+    ) -> Vec<usize> {
+        let mut indexes = indexes.to_vec();
+        indexes.retain(|index| available.workers[*index].candidate(now).weight() > 0);
+
+        let flow = self.call.request.flow();
+        self.call.with_record(now, |record| {
+            indexes.retain(|index| !record.overloaded.contains(available.statuses[*index].instance, flow));
+        });
+        indexes
+    }
+}
