@@ -1,5 +1,7 @@
 //! Tests of request ids that several client processes repeat while their worker changes.
 
+mod orders;
+
 use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
