@@ -33,7 +33,7 @@ use std::{
 use parking_lot::Mutex;
 use rpcnet::{
     Channel, ConnectError, Executed, Identity, MethodId, MethodName, Reason, RequestIdTracker, Status,
-    private::{ConnectionProbe, text::Printable, watch},
+    private::{ConnectionProbe, ServerRecords, text::Printable, watch},
     transport::Transport,
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -154,6 +154,7 @@ struct EndpointState {
     appeared_at: Option<std::time::Instant>,
     /// When the worker last replied that request ids have passed it by.
     missed_at: Option<std::time::Instant>,
+    last_records: Option<ServerRecords>,
 }
 
 /// The effect of a failed attempt on its endpoint.
@@ -312,6 +313,11 @@ impl Endpoint {
 
     pub(crate) fn missed_at(&self) -> Option<std::time::Instant> {
         self.state.lock().missed_at
+    }
+
+    /// Returns what the worker has last announced about its records, also while it is silent.
+    pub(crate) fn last_records(&self) -> Option<ServerRecords> {
+        self.channel.server_records().or_else(|| self.state.lock().last_records)
     }
 
     /// Returns the last failure of the worker.
@@ -478,6 +484,7 @@ impl Endpoint {
         state.connecting = None;
         match result {
             Ok(()) => {
+                state.last_records = self.channel.server_records();
                 self.update_reachability(&mut state, Reachability::handle_connected);
                 if let Some(process_id) = self.channel.server_process_id() {
                     let _ = self.node_reports.try_send(NodeReport::Connected(self.instance.id, process_id));

@@ -71,6 +71,12 @@ pub(super) async fn possible_owners(
             Some(turn.records)
         } else if let Some(records) = reached.next() {
             records.map_err(|status| (Arc::clone(worker), status))?
+        } else if !is_before_target
+            && let Some(known) = worker.last_records()
+            && search.excludes(Tenure::of(worker, &known, call.timeout()), now())
+        {
+            // It is not asked, so the call does not wait for it. A restart would only make it younger.
+            Some(known)
         } else {
             ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
             reach(call, worker, Some(&turn.records)).await.map_err(|status| (Arc::clone(worker), status))?
@@ -158,6 +164,11 @@ enum Search {
 }
 
 impl Search {
+    /// Returns whether the next worker cannot have owned the request id.
+    fn excludes(mut self, tenure: Option<Tenure>, now: Instant) -> bool {
+        !self.pass(tenure, now)
+    }
+
     /// Passes the next worker. Returns whether it can have owned the request id.
     fn pass(&mut self, tenure: Option<Tenure>, now: Instant) -> bool {
         let Some(tenure) = tenure else { return std::mem::replace(self, Self::Done) != Self::Done };

@@ -668,3 +668,39 @@ async fn reports_cover_a_later_call_with_a_longer_timeout() {
     sleep(LONG_AGO).await;
     assert!(runs_step(&cluster, 4, HandoverStep::Run { has_searched: false }).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_new_worker_delays_only_the_request_ids_whose_record_it_can_have() {
+    let cluster = Cluster::with_old_workers(0..0).await;
+    for number in 1..6 {
+        cluster.start_worker(number).await;
+        sleep(ms(1_000)).await;
+    }
+    sleep(ms(60_000)).await;
+    let process = cluster.process(1, 1..6).await;
+    process.pay(1_001..1_021).await;
+
+    let is_delayed = async |id: u128| {
+        sleep(ms(5) * id as u32).await;
+        let started_at = tokio::time::Instant::now();
+        process.pay(id..id + 1).await;
+        started_at.elapsed() > ms(100)
+    };
+    let resume = async {
+        sleep(ms(3_000)).await;
+        cluster.network.resume(worker_ip(5));
+    };
+    cluster.network.pause(worker_ip(5));
+    let (delayed, ()) = tokio::join!(join_all((1..401).map(is_delayed)), resume);
+
+    // The youngest worker can have a record only as the first or the second one of a request id.
+    let can_have_record = |id| {
+        let score = |number| crate::balance::request_id_score(Uuid::from_u128(id), (&node(number, 1)).into());
+        (1..5).filter(|other| score(*other) > score(5)).count() < 2
+    };
+    assert_eq!(
+        (1..401).zip(delayed).filter(|(id, is_delayed)| *is_delayed && !can_have_record(*id)).count(),
+        0
+    );
+    cluster.assert_paid_once(420);
+}
