@@ -6,6 +6,7 @@ mod failover;
 mod failure_reports;
 mod gateways;
 mod hedging;
+mod large_calls;
 mod load_shedding;
 mod replays;
 mod retries;
