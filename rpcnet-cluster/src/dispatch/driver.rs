@@ -25,7 +25,7 @@ use super::{
     attempt_recorder::{Routing, now},
     call::{Call, ClientShared, StreamingParts},
     call_report::CallReport,
-    failed_worker::end_if_worker_fails,
+    failed_worker::{end_if_worker_fails, wait_for_failure},
     handover::HandoverRun,
     plan::{Attempt, Outcome, Plan, Step},
     retry::Parallel,
@@ -193,11 +193,16 @@ impl<'a> Driver<'a> {
 
         let hedge_at = self.plan.hedge_time(&first.attempt);
         let check_at = self.plan.check_time(first.attempt.started_at, &first.attempt);
+        let race_at = if self.plan.permits_takeover(&first.attempt) {
+            Some(first.attempt.started_at)
+        } else {
+            hedge_at.into_iter().chain(check_at).min()
+        };
         let result = tokio::select! {
             biased;
             result = &mut response => result,
             // Boxed, so that most calls need no memory for further attempts.
-            () = sleep_until_some(hedge_at.into_iter().chain(check_at).min()) => {
+            () = sleep_until_some(race_at) => {
                 return Box::pin(self.race((first, Box::pin(response)), hedge_at, check_at)).await;
             }
         };
@@ -216,13 +221,15 @@ impl<'a> Driver<'a> {
         None
     }
 
-    /// Starts a hedge at `hedge_at`, and backups while all attempts are stuck.
+    /// Starts a hedge at `hedge_at`, backups while all attempts are stuck, and a takeover when the first worker has failed.
     async fn race(
         &mut self,
         first: Racer<'_>,
         mut hedge_at: Option<std::time::Instant>,
         mut check_at: Option<std::time::Instant>,
     ) -> Option<Response> {
+        let mut awaits_failure = self.plan.permits_takeover(&first.0.attempt);
+        let mut failure = pin!(wait_for_failure(self.plan.call(), first.0.attempt.endpoint.addr()));
         let mut running = vec![first];
         let mut error = None;
 
@@ -243,6 +250,10 @@ impl<'a> Driver<'a> {
                 () = sleep_until_some(hedge_at) => {
                     hedge_at = None;
                     running.extend(self.start_parallel(Parallel::Hedge));
+                }
+                () = &mut failure, if awaits_failure => {
+                    awaits_failure = false;
+                    running.extend(self.start_parallel(Parallel::Takeover));
                 }
                 () = sleep_until_some(check_at) => {
                     for (attempt, _) in &mut running {

@@ -1,4 +1,4 @@
-//! Ends a resumable stream when the cluster reports its worker as failed, so that it continues on another one.
+//! Waits until the cluster reports the worker of a call as failed, so that a resumable stream or a keyed call continues on another one.
 //!
 //! The connection can still be open: a worker that is cut off from the cluster may reply to pings, and yet get no further events.
 
@@ -12,19 +12,29 @@ use crate::{
     registry::{Selector, Snapshot},
 };
 
-#[cold]
-pub(super) fn end_if_worker_fails(call: &Call<'_>, response: Response, endpoint: &Arc<Endpoint>) -> Response {
-    let (mut snapshots, endpoint) = (call.shared.registry.watch(), Arc::clone(endpoint));
+/// Completes when the worker has failed, and another one can take the call.
+pub(super) fn wait_for_failure(call: &Call<'_>, addr: SocketAddr) -> impl Future<Output = ()> + use<> {
+    let mut snapshots = call.shared.registry.watch();
     let (method, selector) = (call.request.name.clone(), call.shared.selection.selector().cloned());
 
-    let failure = async move {
+    async move {
         let must_move = |snapshot: &Arc<Snapshot>| {
-            has_failed(snapshot, endpoint.addr()) && has_successor(snapshot, &method, selector.as_ref())
+            has_failed(snapshot, addr) && has_successor(snapshot, &method, selector.as_ref())
         };
         if snapshots.wait_for(must_move).await.is_err() {
             // The source of the registry has ended.
             std::future::pending::<()>().await;
         }
+    }
+}
+
+#[cold]
+pub(super) fn end_if_worker_fails(call: &Call<'_>, response: Response, endpoint: &Arc<Endpoint>) -> Response {
+    let (method, endpoint) = (call.request.name.clone(), Arc::clone(endpoint));
+    let has_failed = wait_for_failure(call, endpoint.addr());
+
+    let failure = async move {
+        has_failed.await;
 
         let message = format!("{method}: the cluster has reported {endpoint} as failed");
         Status::new(Reason::ConnectionLost, Executed::Yes, message)

@@ -136,6 +136,13 @@ impl Request {
         self.layout.is_some_and(|layout| layout.descriptor.no_backup)
     }
 
+    /// Returns whether the method is known to have `on_unknown = "rerun"`. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn permits_rerun(&self) -> bool {
+        self.layout.is_some_and(|layout| layout.descriptor.rerun_on_unknown)
+    }
+
     #[inline]
     pub(crate) fn method_priority(&self) -> Option<Priority> {
         self.layout?.descriptor.priority

@@ -12,6 +12,7 @@ mod replays;
 mod retries;
 mod room;
 mod slow_workers;
+mod takeover;
 mod worker_changes;
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};

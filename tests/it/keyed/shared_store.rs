@@ -70,6 +70,7 @@ impl RecordStore for SharedStore {
             Some(StoredRequest { outcome: None, lease_until, .. }) if *lease_until > now => {
                 ClaimResult::InFlight { retry_after: *lease_until - now }
             }
+            Some(_) if claim.rerun_on_unknown => ClaimResult::Run { fence: 2, is_rerun: true },
             Some(_) => ClaimResult::OutcomeUnknown,
             None if claim.first_attempt_age().is_some_and(|age| age > STORE_AGE) => {
                 ClaimResult::MaybeForgotten

@@ -420,6 +420,15 @@ impl<'a> Plan<'a> {
         Some(self.new_attempt(now, endpoint, Some(kind)))
     }
 
+    /// Returns whether another worker gets the call if the cluster reports that of this attempt as failed.
+    ///
+    /// The attempt continues, because its worker can be only paused. Without `rerun`, no other worker could have a better result.
+    #[inline]
+    pub(super) fn permits_takeover(&self, attempt: &Attempt) -> bool {
+        self.call.request.permits_rerun()
+            && attempt.endpoint.last_records().is_some_and(|records| records.is_shared)
+    }
+
     /// Returns whether a running attempt needs a backup. `is_silent` is true if its worker does not reply to pings.
     pub(super) fn is_stuck(&self, now: Instant, attempt: &Attempt, is_silent: bool) -> bool {
         let usual = || attempt.endpoint.health().usual_times(self.call.health_key());
@@ -450,7 +459,8 @@ impl<'a> Plan<'a> {
 
         self.record_attempt(now, attempt, AttemptEnd::Responded);
         self.record_response(now, attempt, response.kind);
-        if response.kind == ResponseKind::Ok {
+        // The error of a keyed call is its recorded result.
+        if response.kind == ResponseKind::Ok || self.call.request.request_id.is_some() {
             Outcome::Final(response)
         } else if is_decisive {
             self.schedule.handle_error_returned();

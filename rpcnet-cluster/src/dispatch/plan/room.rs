@@ -121,7 +121,7 @@ impl RoomSearch {
         let max = match parallel {
             // A hedge that has to wait only adds load.
             Some(Parallel::Hedge) => Duration::ZERO,
-            Some(Parallel::Backup { .. }) => return None,
+            Some(Parallel::Backup { .. } | Parallel::Takeover) => return None,
             None if !can_search(call) || route.is_bound() => return None,
             // Sending it again would leave too little time.
             None if !wait_min.is_zero() && wait_min > call.time_left(now) / 2 => return None,

@@ -43,4 +43,6 @@ pub(crate) enum Parallel {
     Hedge,
     /// Each running attempt has used half of the call's time, and is stuck. `is_silent` is true if no worker of them replies to pings.
     Backup { is_silent: bool },
+    /// The cluster has reported the worker of a keyed call as failed. The shared store decides whether the request runs again.
+    Takeover,
 }

@@ -1,0 +1,93 @@
+//! Keyed calls whose worker is paused for so long that the cluster reports it as failed.
+
+use std::{sync::Arc, time::Duration};
+
+use rpcnet::{ServerBuilder, prelude::*};
+use rpcnet_cluster::LoadBalancing;
+use tokio::time::{Instant, sleep};
+
+use super::{ComputeCluster, ms};
+use crate::keyed::shared_store::SharedStore;
+
+/// Shorter than the silence that closes a connection.
+const PAUSE: Duration = ms(12_000);
+
+#[rpc_trait]
+trait Reports {
+    #[rpc(on_unknown = "rerun")]
+    async fn render(&self, ctx: Context, request_id: Uuid, fails: bool) -> rpcnet::Result<()>;
+
+    async fn send(&self, request_id: Uuid) -> rpcnet::Result<()>;
+}
+
+/// The first run of each request lasts as long as the pause, which stops only the network of its worker.
+struct Printer;
+
+impl Reports for Printer {
+    async fn render(&self, ctx: Context, _: Uuid, fails: bool) -> rpcnet::Result<()> {
+        if !ctx.is_rerun() {
+            sleep(PAUSE).await;
+        }
+        if fails { Err("no such report".into()) } else { Ok(()) }
+    }
+
+    async fn send(&self, _: Uuid) -> rpcnet::Result<()> {
+        sleep(PAUSE).await;
+        Ok(())
+    }
+}
+
+async fn start(has_store: bool) -> ComputeCluster {
+    let store = Arc::new(SharedStore::renewed());
+    let serve = |server: ServerBuilder| {
+        let server = server.service(ReportsServer::new(Printer));
+        if has_store { server.store(Arc::clone(&store)) } else { server }
+    };
+    ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await
+}
+
+fn client(fixture: &ComputeCluster, attempts_max: u32) -> ReportsClient<rpcnet_cluster::ResilientClient> {
+    ReportsClient::new(
+        fixture.client().attempts_max(attempts_max).with(CallOptions::new().timeout(ms(120_000))),
+    )
+}
+
+/// Pauses the worker of a call. Returns the result and the duration of the call.
+async fn with_pause<T>(fixture: &ComputeCluster, call: impl Future<Output = T>) -> (T, Duration) {
+    let started_at = Instant::now();
+    let pause = async {
+        sleep(ms(100)).await;
+        let busy =
+            fixture.gateway.registry().workers().into_iter().find(|worker| worker.in_flight() > 0).unwrap();
+        let worker = fixture.workers.iter().find(|worker| worker.label() == &*busy.label).unwrap();
+
+        worker.pause();
+        sleep(PAUSE).await;
+        worker.resume();
+    };
+    tokio::join!(async { (call.await, started_at.elapsed()) }, pause).0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_may_run_again_moves_to_a_worker_with_the_same_store() {
+    for fails in [false, true] {
+        let fixture = start(true).await;
+        let (result, elapsed) =
+            with_pause(&fixture, client(&fixture, 3).render(Uuid::from_u128(1), fails)).await;
+
+        assert!(if fails { matches!(result, Err(CallError::App(_))) } else { result.is_ok() }, "{result:?}");
+        assert!(elapsed < ms(8_000), "{elapsed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_calls_get_the_result_of_the_paused_worker() {
+    for (has_store, attempts_max, may_rerun) in [(false, 3, true), (true, 1, true), (true, 3, false)] {
+        let fixture = start(has_store).await;
+        let (reports, id) = (client(&fixture, attempts_max), Uuid::from_u128(1));
+        let call = async { if may_rerun { reports.render(id, false).await } else { reports.send(id).await } };
+
+        let (result, elapsed) = with_pause(&fixture, call).await;
+        assert!(result.is_ok() && elapsed >= PAUSE, "{result:?} after {elapsed:?}");
+    }
+}
