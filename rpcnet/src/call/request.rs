@@ -168,6 +168,14 @@ impl Request {
         }
     }
 
+    /// Replaces the arguments of a query with empty JSON, which no call has. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn omit_arguments(&mut self) {
+        self.payload = Bytes::from_static(Codec::JSON_PREFIX);
+        self.layout = None;
+        self.options.set_attachments(None);
+    }
+
     /// Returns the size of the encoded arguments in bytes. Not part of the API.
     #[doc(hidden)]
     #[inline]

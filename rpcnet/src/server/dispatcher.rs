@@ -96,7 +96,7 @@ impl RequestDispatcher {
     pub(crate) fn methods_for_hello(&self) -> MethodVersions {
         let terms = self.cache.handover_terms(Instant::now().into_std(), self.node_id);
         let methods = self.methods.clone().with_on_behalf(self.gateways.on_behalf.is_some());
-        methods.with_handover(terms).with_shared_records(self.cache.is_shared())
+        methods.with_handover(terms).with_short_queries(true).with_shared_records(self.cache.is_shared())
     }
 
     /// Checks the health of the store while the future is polled.

@@ -60,6 +60,9 @@ const ON_BEHALF: u8 = 16;
 /// The flag of a connector that does not wait for a starting server, and of the reply of such a server.
 const STARTING: u8 = 32;
 
+/// The flag of an acceptor that accepts the query of a handover without the arguments of its call.
+const SHORT_QUERIES: u8 = 64;
+
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
@@ -117,6 +120,8 @@ pub(crate) struct MethodVersions {
     pub(crate) shares_records: bool,
     /// The flag [`ON_BEHALF`].
     pub(crate) accepts_on_behalf: bool,
+    /// The flag [`SHORT_QUERIES`].
+    pub(crate) accepts_short_queries: bool,
     /// Present if the keyed methods take part in handovers.
     pub(crate) handover: Option<HandoverTerms>,
 }
@@ -147,6 +152,10 @@ impl MethodVersions {
 
     pub(crate) fn with_shared_records(self, shares_records: bool) -> Self {
         Self { shares_records, ..self }
+    }
+
+    pub(crate) fn with_short_queries(self, accepts_short_queries: bool) -> Self {
+        Self { accepts_short_queries, ..self }
     }
 
     pub(crate) fn with_on_behalf(self, accepts_on_behalf: bool) -> Self {
@@ -228,6 +237,7 @@ impl Hello {
         let flags = if methods.accepts_named { flags | NAMED } else { flags };
         let flags = if methods.shares_records { flags | SHARED_RECORDS } else { flags };
         let flags = if methods.accepts_on_behalf { flags | ON_BEHALF } else { flags };
+        let flags = if methods.accepts_short_queries { flags | SHORT_QUERIES } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
@@ -275,7 +285,8 @@ impl Hello {
         let (server, length) = (ServerInfo::decode(extension), FIXED_BYTES + extension.len());
         let methods = extension.get(ServerInfo::BYTES..).and_then(MethodVersions::decode).unwrap_or_default();
         let methods = methods.with_named(flags & NAMED != 0).with_shared_records(flags & SHARED_RECORDS != 0);
-        let methods = methods.with_on_behalf(flags & ON_BEHALF != 0);
+        let methods =
+            methods.with_on_behalf(flags & ON_BEHALF != 0).with_short_queries(flags & SHORT_QUERIES != 0);
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),

@@ -13,6 +13,7 @@ mod retries;
 mod room;
 mod slow_workers;
 mod takeover;
+mod uploads;
 mod worker_changes;
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};

@@ -28,6 +28,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The time between two connections to such a worker.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
+/// The largest arguments that each query contains. They cost less than a second query for a layer that reads them.
+const INCLUDED_BYTES_MAX: usize = 16 << 10;
+
 /// A worker that has not replied, and the cause.
 pub(super) type Failure = (Arc<Endpoint>, Status);
 
@@ -52,10 +55,20 @@ pub(super) async fn ask(
         return Ok(Reply::NoHandover);
     }
 
+    let is_short = records.accepts_short_queries && call.request.arguments_len() > INCLUDED_BYTES_MAX;
+    let send = async {
+        match send_query(call, span, worker, query, is_short).await {
+            Err(status) if is_short && status.reason() == Reason::UndecodableArguments => {
+                send_query(call, span, worker, query, false).await
+            }
+            result => result,
+        }
+    };
+
     let started_at = Instant::now();
     let result = tokio::select! {
         biased;
-        result = send_query(call, span, worker, query) => result,
+        result = send => result,
         () = left_registry(call, worker) => return Ok(Reply::Unreachable),
         () = found_unreachable(call, worker, target, started_at) => return Ok(Reply::Unreachable),
     };
@@ -107,20 +120,24 @@ pub(super) async fn reach(
     }
 }
 
-/// The query has the arguments and the metadata of the call, so that the layers of the worker find the same caller.
+/// The query has the metadata of the call, so that the layers of the worker find the same caller.
 async fn send_query(
     call: &Call<'_>,
     span: &CallSpan,
     worker: &Arc<Endpoint>,
     query: Handover,
+    omits_arguments: bool,
 ) -> Result<Response, Status> {
     let timeout = call.time_left(now());
     let mut options = CallOptions::new().timeout(timeout).handover(query).or(&call.request.options);
     if let Some(trace) = span.trace() {
         options = options.trace(trace);
     }
-    let request =
+    let mut request =
         Request { options, measure: false, wait_for_capacity: true, ..call.request.clone_without_items() };
+    if omits_arguments {
+        request.omit_arguments();
+    }
 
     let _in_flight = worker.track_in_flight();
     let process_id = worker.connected_process();

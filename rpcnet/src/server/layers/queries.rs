@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{LayeredCall, ServerRequest};
 use crate::{
-    base::{Code, HandoverNote, MethodId, Reason, Status},
+    base::{Code, Executed, HandoverNote, MethodId, Reason, Status},
     call::{Context, Response},
     idempotency::IdempotencyCache,
     transport::Identity,
@@ -28,8 +28,22 @@ struct MethodIdentities {
     is_used: bool,
 }
 
-/// The identities that the layers have set for a query. The layer that rejects it drops its context.
-pub(super) type QueryIdentities = Arc<Mutex<Vec<Identity>>>;
+/// What the layers have done with a query. The layer that rejects it drops its context.
+#[derive(Default)]
+pub(super) struct QueryTrail {
+    pub(super) identities: Vec<Identity>,
+    /// Whether a layer has read arguments that the client has omitted. Its decision then does not count.
+    pub(super) lacks_arguments: bool,
+}
+
+/// Returns the status after which a client repeats its query with the arguments.
+pub(super) fn omitted_arguments_error() -> Status {
+    Status::new(
+        Reason::UndecodableArguments,
+        Executed::No,
+        "a layer reads the arguments: send them with the query",
+    )
+}
 
 impl LayerIdentities {
     /// Records that a keyed call has passed all layers, which have set `count` identities.
@@ -64,14 +78,16 @@ impl LayerIdentities {
 pub(super) async fn call(mut request: ServerRequest) -> Result<Response, Status> {
     let (dispatcher, route) = (Arc::clone(&request.dispatcher), Arc::clone(&request.route));
     let mut context = request.context().clone();
-    let identities = Arc::clone(request.query_identities.insert(QueryIdentities::default()));
+    let trail = Arc::clone(request.query_trail.insert(Arc::default()));
 
-    let rejection = match LayeredCall::new(request).await {
+    let result = LayeredCall::new(request).await;
+    let QueryTrail { mut identities, lacks_arguments } = std::mem::take(&mut *trail.lock());
+    let rejection = match result {
+        _ if lacks_arguments => return Err(omitted_arguments_error()),
         Err(status) if is_out_of_service(&status) => status,
         result => return result,
     };
 
-    let mut identities = std::mem::take(&mut *identities.lock());
     if !dispatcher.layer_identities.is_final(route.id, identities.len()) {
         return Err(rejection);
     }

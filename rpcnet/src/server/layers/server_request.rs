@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::queries::QueryIdentities;
+use super::queries::{QueryTrail, omitted_arguments_error};
 use crate::{
     base::Status,
     call::{Context, ExecutionTracker, Response},
@@ -38,7 +38,7 @@ pub struct ServerRequest {
     pub(crate) tracker: ExecutionTracker,
     /// The number of times that the layers have set the identity.
     identity_count: usize,
-    pub(super) query_identities: Option<QueryIdentities>,
+    pub(super) query_trail: Option<Arc<Mutex<QueryTrail>>>,
 }
 
 impl ServerRequest {
@@ -57,7 +57,7 @@ impl ServerRequest {
             shown_payload: OnceLock::new(),
             tracker: ExecutionTracker::new(None),
             identity_count: 0,
-            query_identities: None,
+            query_trail: None,
         }
     }
 
@@ -111,8 +111,8 @@ impl ServerRequest {
     /// ```
     pub fn set_identity(&mut self, identity: Identity) {
         self.identity_count += 1;
-        if let Some(identities) = &self.query_identities {
-            identities.lock().push(identity.clone());
+        if let Some(trail) = &self.query_trail {
+            trail.lock().identities.push(identity.clone());
         }
         self.request.context.set_identity(identity);
     }
@@ -121,6 +121,8 @@ impl ServerRequest {
     ///
     /// Arguments in [`Codec::Named`] are converted to JSON. If they are invalid, so is the JSON, and the method does not run. The
     /// response to a call whose arguments a layer has read is in bincode or JSON too.
+    ///
+    /// The query before a large keyed call first has empty JSON. If a layer reads it, the client repeats the query with the arguments.
     pub fn payload(&self) -> &Bytes {
         static INVALID_JSON: Bytes = Bytes::from_static(Codec::JSON_PREFIX);
 
@@ -132,6 +134,11 @@ impl ServerRequest {
 
     fn convert_payload(&self) -> Option<Box<Result<Bytes, Status>>> {
         let ReceivedRequest { context, payload, .. } = &self.request;
+        if let Some(trail) = self.query_trail.as_ref().filter(|_| payload == Codec::JSON_PREFIX) {
+            trail.lock().lacks_arguments = true;
+            return Some(Box::new(Err(omitted_arguments_error())));
+        }
+
         let has_codec = self.route.method.is_some() || context.head().fingerprint != 0;
 
         let is_named = has_codec && Codec::of_message(payload) == Codec::Named;
