@@ -193,7 +193,7 @@ async fn the_tenant_of_a_listed_gateway_reaches_the_second_service() -> rpcnet::
 #[tokio::test(start_paused = true)]
 async fn each_tenant_has_its_own_rate() -> rpcnet::Result<()> {
     let storage = StorageClient::new(
-        Server::builder().service(StorageServer::new(Disk)).layer(rate_limit()).in_process()?,
+        Server::builder().service(StorageServer::new(Disk)).layer_once(rate_limit()).in_process()?,
     );
     let [acme, globex] =
         ["acme", "globex"].map(|name| storage.with(CallOptions::new().on_behalf_of(&Identity::new(name))));
@@ -214,7 +214,8 @@ async fn each_tenant_has_its_own_rate() -> rpcnet::Result<()> {
 #[tokio::test]
 async fn the_list_of_workers_uses_no_quota() -> rpcnet::Result<()> {
     discard_logs();
-    let settings = App::from_vars([("RPCNET_SEEDS", "")])?.with_server(|server| server.layer(rate_limit()));
+    let settings =
+        App::from_vars([("RPCNET_SEEDS", "")])?.with_server(|server| server.layer_once(rate_limit()));
     let worker = settings.bind().await?.service(StorageServer::new(Disk));
     let address = worker.server().ok_or("no server")?.local_addr().to_string();
     tokio::spawn(worker.run_until(pending()));

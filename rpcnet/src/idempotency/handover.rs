@@ -151,6 +151,19 @@ impl IdempotencyCache {
         state.has_record(record) || state.notes.find_blocking(now, record, turn).is_some()
     }
 
+    /// Returns the note that keeps this turn from running a request that is not in memory.
+    #[cfg(feature = "tower")]
+    pub(crate) fn blocking_note(
+        &self,
+        now: Instant,
+        key: RequestKey<'_>,
+        turn: Turn,
+    ) -> Option<HandoverNote> {
+        let record = self.secret().record_id(key);
+        let mut state = self.state.lock();
+        state.notes.find_blocking(now, record, Some(turn)).filter(|_| !state.has_record(record))
+    }
+
     /// Returns how often a waiting call looks for its record.
     pub(crate) fn recheck_interval(&self) -> Duration {
         (self.limits.window / 2).clamp(Duration::from_millis(100), Duration::from_secs(5))

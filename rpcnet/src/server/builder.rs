@@ -644,6 +644,24 @@ impl ServerBuilder {
         self
     }
 
+    /// Adds a layer that sees a call of a cluster once, at the worker that starts it. Use it to count calls, for quotas and for nonces.
+    ///
+    /// The layers of [`layer`](Self::layer) also see [queries](ServerRequest::is_query), and calls that a full worker then refuses. This
+    /// one runs after them, when the call has left the queue, and the call holds its slot meanwhile. It sees a retry or a hedge again.
+    ///
+    /// Authenticate with `layer`: a call fails without running if this layer [sets its identity](ServerRequest::set_identity).
+    #[cfg(feature = "tower")]
+    pub fn layer_once<L>(mut self, layer: L) -> Self
+    where
+        L: tower::Layer<RouterService> + Send + 'static,
+        L::Service: tower::Service<ServerRequest, Response = Response> + Clone + Send + Sync + 'static,
+        <L::Service as tower::Service<ServerRequest>>::Error: Into<BoxError>,
+        <L::Service as tower::Service<ServerRequest>>::Future: Send + 'static,
+    {
+        self.settings.once_layers.push(layer);
+        self
+    }
+
     /// Returns a channel that calls the services of this server in the same process, including its layers, without a network.
     /// This is for tests, and for programs that are both client and server.
     ///

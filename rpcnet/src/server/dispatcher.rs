@@ -52,6 +52,9 @@ pub(crate) struct RequestDispatcher {
     /// The tower layers around every method, if the server has any.
     #[cfg(feature = "tower")]
     pub(crate) layers: Option<RouterService>,
+    /// The layers between the queue and the method.
+    #[cfg(feature = "tower")]
+    pub(super) once_layers: Option<RouterService>,
     #[cfg(feature = "tower")]
     pub(super) layer_identities: LayerIdentities,
     /// The tasks of calls that run to their end even if the client gives up. They outlive their connection, and are aborted
@@ -79,6 +82,8 @@ impl RequestDispatcher {
             admission: settings.admission(),
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
+            #[cfg(feature = "tower")]
+            once_layers: settings.once_layers.build(),
             #[cfg(feature = "tower")]
             layer_identities: LayerIdentities::default(),
             gateways: settings.gateways,
@@ -178,7 +183,7 @@ impl RequestDispatcher {
         }
 
         #[cfg(feature = "tower")]
-        if self.has_layers() {
+        if self.layers.is_some() {
             return Ok(layers::call(ServerRequest::new(&self, route, request)));
         }
         self.dispatch_to_handler(route, request)
@@ -186,7 +191,7 @@ impl RequestDispatcher {
 
     pub(super) fn has_layers(&self) -> bool {
         #[cfg(feature = "tower")]
-        return self.layers.is_some();
+        return self.layers.is_some() || self.once_layers.is_some();
         #[cfg(not(feature = "tower"))]
         false
     }
@@ -216,7 +221,7 @@ impl RequestDispatcher {
                 return Ok(Box::pin(Arc::clone(self).wait_and_start(Arc::clone(route), method, request)));
             }
         }
-        self.start_handler(route, request)
+        self.start_admitted(route, request)
     }
 
     /// Starts a call that cannot start at once. It is not detached and has no record before that, so its client can withdraw it.
@@ -239,14 +244,27 @@ impl RequestDispatcher {
                 Some(Box::pin(self.admission.admit(method, &context, context.head().queue.wait)).await?);
         }
 
-        let response = self.start_handler(&route, request)?;
+        let response = self.start_admitted(&route, request)?;
         drop(self);
         response.await
     }
 
     #[inline]
-    fn start_handler(
-        &self,
+    fn start_admitted(
+        self: &Arc<Self>,
+        route: &Arc<Route>,
+        request: ReceivedRequest,
+    ) -> Result<HandlerFuture, Status> {
+        #[cfg(feature = "tower")]
+        if self.once_layers.is_some() {
+            return Ok(Box::pin(layers::call_once(ServerRequest::new(self, route, request))));
+        }
+        self.start_handler(route, request)
+    }
+
+    #[inline]
+    pub(super) fn start_handler(
+        self: &Arc<Self>,
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {

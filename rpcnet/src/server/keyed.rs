@@ -187,6 +187,21 @@ impl RequestDispatcher {
         Err(status)
     }
 
+    /// Returns the note that sends a call without a record back to its client.
+    #[cfg(feature = "tower")]
+    pub(super) async fn check_note(&self, route: &Route, context: &Context) -> Result<(), Status> {
+        let Some(turn) = turn_of(context) else { return Ok(()) };
+        let owner = self.gateways.record_owner(context)?;
+        let key =
+            RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
+
+        let now = Instant::now().into_std();
+        match self.cache.blocking_note(now, key, turn) {
+            Some(note) if !self.cache.may_be_in_store(now, key).await => Err(note.into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Replies to the query of a handover, for the caller in `context`. `is_rejected` is true if it has not passed all layers.
     pub(super) fn dispatch_query(
         &self,

@@ -35,6 +35,8 @@ pub(crate) struct ServerSettings {
     pub(crate) replay_during_shutdown: Option<bool>,
     #[cfg(feature = "tower")]
     pub(crate) layers: super::layers::Layers,
+    #[cfg(feature = "tower")]
+    pub(crate) once_layers: super::layers::Layers,
 }
 
 impl Default for ServerSettings {
@@ -56,6 +58,8 @@ impl Default for ServerSettings {
             replay_during_shutdown: None,
             #[cfg(feature = "tower")]
             layers: super::layers::Layers::default(),
+            #[cfg(feature = "tower")]
+            once_layers: super::layers::Layers::default(),
         }
     }
 }
@@ -65,7 +69,10 @@ impl ServerSettings {
     pub(crate) fn admission(&self) -> Arc<Admission> {
         Arc::clone(self.admission.get_or_init(|| {
             #[cfg(feature = "tower")]
-            let memory = ServerMemory::with_layer_bytes(self.request_bytes_max, self.layers.bytes_per_call());
+            let memory = ServerMemory::with_layer_bytes(
+                self.request_bytes_max,
+                self.layers.bytes_per_call() + self.once_layers.bytes_per_call(),
+            );
             #[cfg(not(feature = "tower"))]
             let memory = ServerMemory::new(self.request_bytes_max);
             Admission::new(self.concurrent_calls_max, self.queued_calls_max, self.limits.calls_max, memory)

@@ -2,6 +2,7 @@
 
 mod breaker;
 mod connect_timeout;
+mod counting_layers;
 mod failover;
 mod failure_reports;
 mod gateways;

@@ -63,10 +63,21 @@ impl fmt::Debug for Layers {
 
 /// Passes a call to the layers of its server.
 pub(super) fn call(request: ServerRequest) -> HandlerFuture {
-    if request.context().head().is_query() && request.route.idempotency == Idempotency::Keyed {
+    if request.is_query() {
         return Box::pin(queries::call(request));
     }
     Box::pin(LayeredCall::new(request))
+}
+
+/// Passes an admitted call to the layers of `layer_once`, unless a note sends it to another server.
+pub(super) async fn call_once(mut request: ServerRequest) -> Result<Response, Status> {
+    if request.route.idempotency == Idempotency::Keyed {
+        let context = request.context().clone();
+        request.dispatcher.check_note(&request.route, &context).await?;
+    }
+
+    request.is_admitted = true;
+    LayeredCall::new(request).await
 }
 
 /// The future of a call that passes through the layers of its server.
@@ -86,8 +97,9 @@ impl LayeredCall {
             (Arc::clone(&request.route), request.context().clone(), request.tracker.clone());
         let response = async move {
             // Cloned inside the future, where panics are caught: `clone` is code of the user.
-            let layers = request.dispatcher.layers.clone().unwrap_or_default();
-            layers.oneshot(request).await
+            let dispatcher = &request.dispatcher;
+            let layers = if request.is_admitted { &dispatcher.once_layers } else { &dispatcher.layers };
+            layers.clone().unwrap_or_default().oneshot(request).await
         };
         Self { route, context, tracker, response: Some(Box::pin(response)) }
     }

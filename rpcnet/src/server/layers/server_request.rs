@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::queries::{QueryTrail, omitted_arguments_error};
 use crate::{
-    base::Status,
+    base::{Code, Executed, Reason, Status},
     call::{Context, ExecutionTracker, Response},
     codec::Codec,
     descriptor::{CallKind, Idempotency, MethodDescriptor},
@@ -38,6 +38,8 @@ pub struct ServerRequest {
     pub(crate) tracker: ExecutionTracker,
     /// The number of times that the layers have set the identity.
     identity_count: usize,
+    /// Whether the call has left the queue, and is in the layers of `layer_once`.
+    pub(super) is_admitted: bool,
     pub(super) query_trail: Option<Arc<Mutex<QueryTrail>>>,
 }
 
@@ -57,6 +59,7 @@ impl ServerRequest {
             shown_payload: OnceLock::new(),
             tracker: ExecutionTracker::new(None),
             identity_count: 0,
+            is_admitted: false,
             query_trail: None,
         }
     }
@@ -84,6 +87,14 @@ impl ServerRequest {
     /// [`Context::current`].
     pub fn context(&self) -> &Context {
         &self.request.context
+    }
+
+    /// Returns whether this is a query: a cluster client asks for the record of a keyed call that it will send to another worker.
+    ///
+    /// A query never runs the method. Authenticate it like a call, but do not count it or use up its nonce. The layers of
+    /// [`ServerBuilder::layer_once`](crate::ServerBuilder::layer_once) get no queries.
+    pub fn is_query(&self) -> bool {
+        self.context().head().is_query() && self.route.idempotency == Idempotency::Keyed
     }
 
     /// Sets the identity of the caller, after a layer has authenticated it, for example by a token. Replaces the identity that the
@@ -154,6 +165,16 @@ impl ServerRequest {
     pub(super) async fn run(self) -> Result<Response, Status> {
         let Self { dispatcher, route, mut request, memory, shown_payload, tracker, identity_count, .. } =
             self;
+        if identity_count > 0 && self.is_admitted {
+            // Queries would look for the record of another caller.
+            let message = "call rejected: a layer of `layer_once` has set the identity; add it with `ServerBuilder::layer`";
+            return Err(Status::with_code(
+                Code::FailedPrecondition,
+                Reason::Unspecified,
+                Executed::No,
+                message,
+            ));
+        }
         if identity_count > 0 && route.idempotency == Idempotency::Keyed {
             let RequestDispatcher { layer_identities, cache, .. } = &*dispatcher;
             layer_identities.handle_passed(&request.context, route.id, identity_count, cache);
@@ -175,7 +196,13 @@ impl ServerRequest {
         if let Some(trace) = crate::base::otel::current_trace() {
             request.context.set_trace(trace);
         }
-        tracker.track(async { dispatcher.dispatch_to_handler(&route, request)?.await }).await
+
+        let start = if self.is_admitted {
+            RequestDispatcher::start_handler
+        } else {
+            RequestDispatcher::dispatch_to_handler
+        };
+        tracker.track(async { start(&dispatcher, &route, request)?.await }).await
     }
 }
 

@@ -1,0 +1,113 @@
+//! Layers of workers that count the calls of a cluster client.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rpcnet::{
+    Identity, Reason, ServerBuilder, Status,
+    layer::{AuthorizeLayer, BearerLayer},
+    prelude::*,
+    private::{Handover, HandoverStep},
+};
+use rpcnet_cluster::LoadBalancing;
+
+use super::{ComputeClient, ComputeCluster, HandlerBehavior, ms};
+
+async fn start(serve: impl Fn(ServerBuilder) -> ServerBuilder) -> ComputeCluster {
+    ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await
+}
+
+/// Accepts each request id once in the whole cluster.
+fn nonces() -> AuthorizeLayer {
+    let used = Mutex::new(BTreeSet::new());
+    AuthorizeLayer::new(move |request| {
+        let is_new = used.lock().insert(request.context().request_id());
+        is_new
+            .then_some(())
+            .ok_or_else(|| Status::new(Reason::Unauthenticated, Executed::No, "the nonce is used"))
+    })
+}
+
+/// Accepts as many calls as `tokens` has.
+fn quota(tokens: &Arc<AtomicUsize>) -> AuthorizeLayer {
+    let tokens = Arc::clone(tokens);
+    AuthorizeLayer::new(move |request| {
+        let is_accepted =
+            request.is_query() || tokens.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        is_accepted.then_some(()).ok_or_else(|| Status::new(Reason::QuotaExceeded, Executed::No, "no tokens"))
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_to_new_or_missed_workers_use_their_nonce_once() {
+    for were_missed in [false, true] {
+        let (bearer, nonces) = (AuthorizeLayer::bearer([("shop", "s3cret")]).unwrap(), nonces());
+        let fixture = start(|server| server.layer_once(nonces.clone()).layer(bearer.clone())).await;
+        for worker in fixture.gateway.registry().workers().into_iter().filter(|_| were_missed) {
+            let report = CallOptions::new().handover(Handover { turn: 0, step: HandoverStep::Missed });
+            ComputeClient::new(worker).with(report).charge(Uuid::from_u128(1)).await.unwrap_err();
+        }
+
+        // A client without the token cannot use up a nonce.
+        ComputeClient::new(fixture.client()).charge(Uuid::from_u128(1)).await.unwrap_err();
+
+        let compute = ComputeClient::new(fixture.client().layer(BearerLayer::new("s3cret").unwrap()));
+        for id in 1..=200 {
+            compute.charge(Uuid::from_u128(id)).await.unwrap();
+        }
+        assert_eq!(fixture.started_calls(), 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_layer_can_tell_a_query_from_a_call() {
+    let tokens = Arc::new(AtomicUsize::new(1_000));
+    let fixture = start(|server| server.layer(quota(&tokens))).await;
+
+    let compute = ComputeClient::new(fixture.client());
+    for id in 1..=200 {
+        compute.charge(Uuid::from_u128(id)).await.unwrap();
+    }
+    assert_eq!(tokens.load(Relaxed), 800);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_for_room_uses_no_quota_and_a_rejected_call_leaves_no_trace() {
+    for is_keyed in [false, true] {
+        let tokens = Arc::new(AtomicUsize::new(0));
+        let fixture = start(|server| server.slots("jobs", 1, ["*"]).layer_once(quota(&tokens))).await;
+        fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(500))));
+
+        let compute = ComputeClient::new(fixture.client());
+        let call = async |id| {
+            if is_keyed { compute.charge(Uuid::from_u128(id)).await } else { compute.launch().await }
+        };
+        for result in join_all((1..=8).map(call)).await {
+            assert_eq!(result.unwrap_err().reason(), Some(Reason::QuotaExceeded));
+        }
+
+        tokens.store(8, Relaxed);
+        join_all((1..=8).map(call)).await.into_iter().for_each(Result::unwrap);
+        assert_eq!((tokens.load(Relaxed), fixture.started_calls()), (0, 8));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_that_sees_no_queries_cannot_set_the_identity() {
+    let layer = AuthorizeLayer::new(|request| {
+        request.set_identity(Identity::new("shop"));
+        Ok(())
+    });
+    let fixture = start(|server| server.layer_once(layer.clone())).await;
+
+    let error = ComputeClient::new(fixture.client()).charge(Uuid::from_u128(1)).await.unwrap_err();
+    assert!(error.to_string().contains("add it with `ServerBuilder::layer`"), "{error}");
+    assert_eq!(fixture.started_calls(), 0);
+}
