@@ -27,7 +27,7 @@ impl Guard {
         match self.run.plan.system.as_ref().map(|system| system.rate_max) {
             Some(None) => server,
             Some(Some(rate_max)) => {
-                server.layer(AuthorizeLayer::new(move |request| self.limit(request.method(), rate_max)))
+                server.layer_once(AuthorizeLayer::new(move |request| self.limit(request.method(), rate_max)))
             }
             None => server.layer(AuthorizeLayer::new(move |request| {
                 self.check_token(request.context())?;
