@@ -1,7 +1,7 @@
 //! Recognizes retries of keyed calls at the client, by their request ids.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap},
     time::Instant,
 };
 
@@ -62,12 +62,13 @@ pub struct RequestIdTracker<T> {
 #[derive(Debug)]
 struct TrackedIds<T> {
     requests: HashMap<Uuid, TrackedRequest<T>>,
-    /// The ids from the oldest to the newest.
-    order: VecDeque<Uuid>,
+    /// The ids by their numbers, from the oldest to the newest. Each refused attempt removes one from the middle.
+    order: BTreeMap<u64, Uuid>,
 }
 
 #[derive(Debug)]
 struct TrackedRequest<T> {
+    number: u64,
     first_sent_at: Instant,
     /// The target of the first attempt that this client made.
     first_target: T,
@@ -79,12 +80,12 @@ struct TrackedRequest<T> {
 
 impl<T: Copy + PartialEq> RequestIdTracker<T> {
     /// The maximum number of ids. At 1000 keyed calls per second, these are the calls of the last minute. They need at most
-    /// about 6 MB.
+    /// about 10 MB.
     pub const IDS_MAX: usize = 65_536;
 
     /// Creates a tracker without ids.
     pub fn new() -> Self {
-        Self { ids: Mutex::new(TrackedIds { requests: HashMap::new(), order: VecDeque::new() }) }
+        Self { ids: Mutex::new(TrackedIds { requests: HashMap::new(), order: BTreeMap::new() }) }
     }
 
     /// Records an attempt that is about to be sent to `target`, and returns the earlier attempts. `first_sent_at` is the time
@@ -112,12 +113,14 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
             });
         }
         if ids.order.len() >= Self::IDS_MAX
-            && let Some(oldest) = ids.order.pop_front()
+            && let Some((_, oldest)) = ids.order.pop_first()
         {
             ids.requests.remove(&oldest);
         }
-        ids.order.push_back(id);
+        let number = ids.order.last_key_value().map_or(0, |(newest, _)| newest + 1);
+        ids.order.insert(number, id);
         let request = TrackedRequest {
+            number,
             first_sent_at: first_sent_at.unwrap_or(now),
             first_target: target,
             // If another client made the first attempt, its target is not known.
@@ -139,10 +142,9 @@ impl<T: Copy + PartialEq> RequestIdTracker<T> {
     pub fn forget(&self, id: Uuid) {
         let mut ids = self.ids.lock();
         if ids.requests.get(&id).is_some_and(|request| !request.retried)
-            && ids.requests.remove(&id).is_some()
-            && let Some(index) = ids.order.iter().rposition(|other| *other == id)
+            && let Some(request) = ids.requests.remove(&id)
         {
-            ids.order.remove(index);
+            ids.order.remove(&request.number);
         }
     }
 }

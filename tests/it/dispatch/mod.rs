@@ -9,6 +9,7 @@ mod gateways;
 mod hedging;
 mod large_calls;
 mod load_shedding;
+mod many_callers;
 mod replays;
 mod retries;
 mod room;
