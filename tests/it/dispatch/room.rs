@@ -136,7 +136,7 @@ async fn waiting_jobs_do_not_move_to_a_worker_that_has_room_because_it_fails() {
         }
 
         let failures = jobs.join_all().await.iter().filter(|result| result.is_err()).count();
-        assert!(failures <= if is_keyed { 14 } else { 8 }, "{failures} of 24 jobs failed, keyed: {is_keyed}");
+        assert!(failures <= 8, "{failures} of 24 jobs failed, keyed: {is_keyed}");
     }
 }
 

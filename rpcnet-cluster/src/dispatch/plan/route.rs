@@ -149,7 +149,7 @@ impl Route<'_> {
 
         workers.extend(self.draining_owner(snapshot));
         let mut available = with_statuses(workers, false);
-        self.ignore_suspicion_if_keyed(&mut available);
+        self.ignore_suspicion_if_keyed(now, &mut available);
         self.apply_load_max(available)
     }
 
@@ -237,12 +237,19 @@ impl Route<'_> {
     }
 
     /// Keeps a keyed call with a worker that is suspected or paused, unless it is new and all workers are known to share a store.
-    fn ignore_suspicion_if_keyed(&self, available: &mut AvailableWorkers<'_>) {
+    ///
+    /// A new call also leaves such a worker if its calls fail. Unlike a silent one, it replies to the query of the handover.
+    fn ignore_suspicion_if_keyed(&self, now: Instant, available: &mut AvailableWorkers<'_>) {
         let applies = self.call.request.idempotency == Idempotency::Keyed
             && available.statuses.iter().any(|status| *status != status.for_keyed_call());
 
         if applies && (self.is_bound() || self.needs_handover(available)) {
-            available.statuses.iter_mut().for_each(|status| *status = status.for_keyed_call());
+            for (status, worker) in available.statuses.iter_mut().zip(&available.workers) {
+                let suspected = status.suspected
+                    && !self.is_bound()
+                    && worker.endpoint().health().is_failing(now, self.call.health_key());
+                *status = EndpointStatus { suspected, ..status.for_keyed_call() };
+            }
         }
     }
 
