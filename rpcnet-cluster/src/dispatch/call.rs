@@ -20,6 +20,12 @@ use crate::{
     registry::{Selector, WorkerRegistry},
 };
 
+/// Arguments up to this size cost about as much as their refusal.
+const FREE_BYTES: usize = 16 << 10;
+
+/// The further bytes that a call sends again per second of its wait. It is a small share of a link, because many calls can wait.
+const RESENT_BYTES_PER_SECOND: f64 = 262_144.0;
+
 /// The state that clones of a client share.
 #[derive(Debug)]
 pub(super) struct ClientShared {
@@ -65,6 +71,13 @@ impl Call<'_> {
 
     pub(super) fn time_left(&self, now: Instant) -> Duration {
         self.deadline.saturating_duration_since(now)
+    }
+
+    /// Returns the wait that costs as much as sending the arguments again.
+    #[inline]
+    pub(super) fn resend_cost(&self) -> Duration {
+        let bytes = self.request.arguments_len().checked_sub(FREE_BYTES);
+        bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs_f64(bytes as f64 / RESENT_BYTES_PER_SECOND))
     }
 
     /// Returns the affinity key if the strategy uses it.

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use rpcnet::{
     Executed, Idempotency, Reason, Request, Response, ResponseKind, Status,
     private::{
-        CallSpan, DeadlineOrigin, ReplayableBody, WaitLimit,
+        CallSpan, DeadlineOrigin, ReplayableBody,
         plain_json::{self, ErrorDetails},
         watch,
     },
@@ -310,7 +310,11 @@ impl<'a> Driver<'a> {
         let call = self.plan.call();
         let now = attempt.started_at.into();
         if let Some(id) = &self.moving_id {
-            id.handle_sent(now, attempt.wait_limit.map(WaitLimit::max).unwrap_or_default());
+            // The wait at the worker starts after the upload.
+            id.handle_sent(
+                now,
+                attempt.wait_limit.map_or(Duration::ZERO, |wait| wait.max() + call.resend_cost()),
+            );
         }
 
         let mut request = Request { prior_attempt: attempt.prior, ..call.request.clone_without_items() };

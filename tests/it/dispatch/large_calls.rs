@@ -49,3 +49,18 @@ async fn a_large_job_is_not_sent_again_to_save_a_short_wait() {
     assert_eq!(start_jobs(&fixture, 6, 1 << 20).join_all().await, [true; 6]);
     assert_eq!(arrivals.try_iter().count(), 6);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_job_keeps_its_place_in_its_last_wait() {
+    let fixture = ComputeCluster::with_settings(1, LoadBalancing::Random, |node| node, one_slot).await;
+    fixture.handlers[0].set_behavior(HandlerBehavior::Responds(ms(1_000)));
+    let _earlier = start_jobs(&fixture, 7, 1);
+    sleep(ms(100)).await;
+
+    let client = fixture.client();
+    let later = async {
+        sleep(ms(500)).await;
+        start_jobs(&fixture, 7, 1)
+    };
+    tokio::join!(client.call("compute", vec![0; 1 << 20]), later).0.unwrap();
+}

@@ -22,12 +22,6 @@ use crate::{
     registry::Worker,
 };
 
-/// Arguments up to this size cost about as much as their refusal.
-const FREE_BYTES: usize = 16 << 10;
-
-/// The further bytes that a call sends again per second of its wait. It is a small share of a link, because many calls can wait.
-const RESENT_BYTES_PER_SECOND: f64 = 262_144.0;
-
 /// The shortest and the longest wait between two searches. In between, it is the expected wait, or the time waited so far if longer.
 const WAIT_RANGE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(4));
 
@@ -117,14 +111,16 @@ impl RoomSearch {
     ) -> Option<WaitLimit> {
         let call = route.call;
         let waited = self.waited(now);
-        let wait_min = resend_cost(call);
+        let wait_min = call.resend_cost();
         let max = match parallel {
             // A hedge that has to wait only adds load.
             Some(Parallel::Hedge) => Duration::ZERO,
             Some(Parallel::Backup { .. } | Parallel::Takeover) => return None,
             None if !can_search(call) || route.is_bound() => return None,
-            // Sending it again would leave too little time.
-            None if !wait_min.is_zero() && wait_min > call.time_left(now) / 2 => return None,
+            // Sending it again would leave too little time. After a wait, it needs a limit to keep its place.
+            None if !wait_min.is_zero() && wait_min > call.time_left(now) / 2 => {
+                (!waited.is_zero()).then(|| call.time_left(now))?
+            }
             None if self.waits => {
                 let expected = self.refused.as_ref().map_or(UNKNOWN_WAIT, |refused| refused.expected_wait);
                 let wait = expected.max(waited).clamp(WAIT_RANGE.0, WAIT_RANGE.1).max(wait_min);
@@ -253,13 +249,6 @@ impl RoomSearch {
             .filter(|index| is_last_resort(now, call, available.workers[*index], wait))
             .collect()
     }
-}
-
-/// Returns the wait that costs as much as sending the arguments again.
-#[inline]
-fn resend_cost(call: &Call<'_>) -> Duration {
-    let bytes = call.request.arguments_len().checked_sub(FREE_BYTES);
-    bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs_f64(bytes as f64 / RESENT_BYTES_PER_SECOND))
 }
 
 #[inline]
