@@ -193,7 +193,7 @@ impl<'a> Driver<'a> {
 
         let hedge_at = self.plan.hedge_time(&first.attempt);
         let check_at = self.plan.check_time(first.attempt.started_at, &first.attempt);
-        let race_at = if self.plan.permits_takeover(&first.attempt) {
+        let race_at = if self.plan.takeover(&first.attempt).is_some() {
             Some(first.attempt.started_at)
         } else {
             hedge_at.into_iter().chain(check_at).min()
@@ -228,7 +228,7 @@ impl<'a> Driver<'a> {
         mut hedge_at: Option<std::time::Instant>,
         mut check_at: Option<std::time::Instant>,
     ) -> Option<Response> {
-        let mut awaits_failure = self.plan.permits_takeover(&first.0.attempt);
+        let mut takeover = self.plan.takeover(&first.0.attempt);
         let mut failure = pin!(wait_for_failure(self.plan.call(), first.0.attempt.endpoint.addr()));
         let mut running = vec![first];
         let mut error = None;
@@ -251,9 +251,8 @@ impl<'a> Driver<'a> {
                     hedge_at = None;
                     running.extend(self.start_parallel(Parallel::Hedge));
                 }
-                () = &mut failure, if awaits_failure => {
-                    awaits_failure = false;
-                    running.extend(self.start_parallel(Parallel::Takeover));
+                () = &mut failure, if takeover.is_some() => {
+                    running.extend(takeover.take().and_then(|kind| self.start_parallel(kind)));
                 }
                 () = sleep_until_some(check_at) => {
                     for (attempt, _) in &mut running {

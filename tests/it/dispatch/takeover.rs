@@ -28,7 +28,7 @@ impl Reports for Printer {
         if !ctx.is_rerun() {
             sleep(PAUSE).await;
         }
-        if fails { Err("no such report".into()) } else { Ok(()) }
+        if fails && ctx.is_rerun() { Err("the report is locked".into()) } else { Ok(()) }
     }
 
     async fn send(&self, _: Uuid) -> rpcnet::Result<()> {
@@ -75,8 +75,9 @@ async fn a_call_that_may_run_again_moves_to_a_worker_with_the_same_store() {
         let (result, elapsed) =
             with_pause(&fixture, client(&fixture, 3).render(Uuid::from_u128(1), fails)).await;
 
-        assert!(if fails { matches!(result, Err(CallError::App(_))) } else { result.is_ok() }, "{result:?}");
-        assert!(elapsed < ms(8_000), "{elapsed:?}");
+        // An error of the second run does not replace the result of the first one.
+        result.unwrap();
+        assert_eq!(elapsed < ms(8_000), !fails, "{elapsed:?}");
     }
 }
 
@@ -90,4 +91,18 @@ async fn other_calls_get_the_result_of_the_paused_worker() {
         let (result, elapsed) = with_pause(&fixture, call).await;
         assert!(result.is_ok() && elapsed >= PAUSE, "{result:?} after {elapsed:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_move_to_a_worker_with_other_records() {
+    let store = std::cell::Cell::new(Some(Arc::new(SharedStore::renewed())));
+    let serve = |server| {
+        store.take().into_iter().fold(server, ServerBuilder::store).service(ReportsServer::new(Printer))
+    };
+    let fixture = ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await;
+    fixture.workers[1..].iter().for_each(|worker| worker.set_not_ready("maintenance"));
+    sleep(ms(3_000)).await;
+
+    let (result, elapsed) = with_pause(&fixture, client(&fixture, 3).render(Uuid::from_u128(1), false)).await;
+    assert!(result.is_ok() && elapsed >= PAUSE, "{result:?} after {elapsed:?}");
 }

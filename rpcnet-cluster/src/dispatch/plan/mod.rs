@@ -404,8 +404,13 @@ impl<'a> Plan<'a> {
 
         let snapshot = self.call.shared.registry.snapshot();
         let workers = self.route().available_workers(now, &snapshot).ok()?;
-        let candidates = self.schedule.parallel_candidates(now, kind, &workers.statuses)?;
-        if !self.call.with_record(now, |record| record.budget.withdraw(now)) {
+        let mut candidates = self.schedule.parallel_candidates(now, kind, &workers.statuses)?;
+        if let Parallel::Takeover { records } = kind {
+            candidates.retain(|index| {
+                workers.workers[*index].endpoint().last_records().is_some_and(|other| other.id == records)
+            });
+        }
+        if candidates.is_empty() || !self.call.with_record(now, |record| record.budget.withdraw(now)) {
             return None;
         }
 
@@ -420,13 +425,13 @@ impl<'a> Plan<'a> {
         Some(self.new_attempt(now, endpoint, Some(kind)))
     }
 
-    /// Returns whether another worker gets the call if the cluster reports that of this attempt as failed.
+    /// Returns the attempt that starts if the cluster reports the worker of this one as failed.
     ///
-    /// The attempt continues, because its worker can be only paused. Without `rerun`, no other worker could have a better result.
+    /// This one continues, because its worker can be only paused. Without `rerun`, no other worker could have a better result.
     #[inline]
-    pub(super) fn permits_takeover(&self, attempt: &Attempt) -> bool {
-        self.call.request.permits_rerun()
-            && attempt.endpoint.last_records().is_some_and(|records| records.is_shared)
+    pub(super) fn takeover(&self, attempt: &Attempt) -> Option<Parallel> {
+        let records = self.call.request.permits_rerun().then(|| attempt.endpoint.last_records())??;
+        records.is_shared.then_some(Parallel::Takeover { records: records.id })
     }
 
     /// Returns whether a running attempt needs a backup. `is_silent` is true if its worker does not reply to pings.
@@ -459,8 +464,7 @@ impl<'a> Plan<'a> {
 
         self.record_attempt(now, attempt, AttemptEnd::Responded);
         self.record_response(now, attempt, response.kind);
-        // The error of a keyed call is its recorded result.
-        if response.kind == ResponseKind::Ok || self.call.request.request_id.is_some() {
+        if response.kind == ResponseKind::Ok {
             Outcome::Final(response)
         } else if is_decisive {
             self.schedule.handle_error_returned();

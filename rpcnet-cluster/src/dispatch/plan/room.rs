@@ -115,7 +115,7 @@ impl RoomSearch {
         let max = match parallel {
             // A hedge that has to wait only adds load.
             Some(Parallel::Hedge) => Duration::ZERO,
-            Some(Parallel::Backup { .. } | Parallel::Takeover) => return None,
+            Some(Parallel::Backup { .. } | Parallel::Takeover { .. }) => return None,
             None if !can_search(call) || route.is_bound() => return None,
             // Sending it again would leave too little time. After a wait, it needs a limit to keep its place.
             None if !wait_min.is_zero() && wait_min > call.time_left(now) / 2 => {

@@ -44,5 +44,5 @@ pub(crate) enum Parallel {
     /// Each running attempt has used half of the call's time, and is stuck. `is_silent` is true if no worker of them replies to pings.
     Backup { is_silent: bool },
     /// The cluster has reported the worker of a keyed call as failed. The shared store decides whether the request runs again.
-    Takeover,
+    Takeover { records: uuid::Uuid },
 }

@@ -415,7 +415,7 @@ impl RetrySchedule {
 
     /// Returns whether an attempt of this kind may start beside the running ones.
     pub(crate) fn allows_parallel(&self, kind: Parallel) -> bool {
-        (self.idempotency.is_idempotent() || kind == Parallel::Takeover)
+        (self.idempotency.is_idempotent() || matches!(kind, Parallel::Takeover { .. }))
             && self.give_up_reason.is_none()
             && self.in_flight > 0
             && self.sent_failures + self.in_flight < self.policy.attempts_max
@@ -444,7 +444,7 @@ impl RetrySchedule {
                 let unavailable = statuses.iter().filter(|status| !status.is_available()).count();
                 !all_tried && !is_majority(unavailable, statuses.len())
             }
-            Parallel::Takeover => !all_tried,
+            Parallel::Takeover { .. } => !all_tried,
             Parallel::Backup { is_silent } => {
                 !all_tried || is_silent && self.attempt_counts.total() == self.in_flight
             }
