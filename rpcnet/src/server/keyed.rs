@@ -187,17 +187,21 @@ impl RequestDispatcher {
         Err(status)
     }
 
-    /// Returns the note that sends a call without a record back to its client.
+    /// Returns an error if a call has no record, and a note or a drain sends it to another server.
     #[cfg(feature = "tower")]
-    pub(super) async fn check_note(&self, route: &Route, context: &Context) -> Result<(), Status> {
+    pub(super) async fn check_stays(&self, route: &Route, context: &Context) -> Result<(), Status> {
         let Some(turn) = turn_of(context) else { return Ok(()) };
         let owner = self.gateways.record_owner(context)?;
         let key =
             RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
 
         let now = Instant::now().into_std();
-        match self.cache.blocking_note(now, key, turn) {
-            Some(note) if !self.cache.may_be_in_store(now, key).await => Err(note.into()),
+        let is_drained = context.is_replay_only()
+            && context.retry().is_none()
+            && !self.cache.has_answer_in_memory(now, key, Some(turn));
+        let note = self.cache.blocking_note(now, key, turn).map(Status::from);
+        match note.or_else(|| is_drained.then(draining_error)) {
+            Some(refusal) if !self.cache.may_be_in_store(now, key).await => Err(refusal),
             _ => Ok(()),
         }
     }
@@ -277,6 +281,11 @@ fn turn_of(context: &Context) -> Option<Turn> {
     })
 }
 
+fn draining_error() -> Status {
+    let message = "the server is draining and accepts no new calls: it has no result for this request id";
+    Status::new(Reason::Draining, Executed::No, message)
+}
+
 /// Checks that a request which holds its lease may run. It waits here only if it was expected to have a result.
 async fn confirm_admission(
     route: &Route,
@@ -285,8 +294,7 @@ async fn confirm_admission(
 ) -> Result<(), Status> {
     let ReceivedRequest { context, permits, .. } = request;
     if context.is_replay_only() {
-        let message = "the server is draining and accepts no new calls: it has no result for this request id";
-        return Err(Status::new(Reason::Draining, Executed::No, message));
+        return Err(draining_error());
     }
     if let Some(refusal) = permits.refusal.take().filter(|refusal| refusal.reason() != FULL) {
         return Err(refusal);

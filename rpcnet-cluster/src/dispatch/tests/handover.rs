@@ -704,3 +704,25 @@ async fn a_paused_new_worker_delays_only_the_request_ids_whose_record_it_can_hav
     );
     cluster.assert_paid_once(420);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_draining_worker_refuses_a_new_request_id_before_the_layers_that_count_calls() {
+    static COUNT: Mutex<usize> = Mutex::new(0);
+    let cluster = Cluster::configured(2..3, |server, _| {
+        server.layer_once(AuthorizeLayer::new(|_| {
+            *COUNT.lock() += 1;
+            Ok(())
+        }))
+    })
+    .await;
+    let draining = cluster.start_worker(1).await;
+    sleep(LONG_AGO).await;
+
+    let first = cluster.process(1, 1..2).await;
+    tokio::spawn(async move { first.payments.pay(Uuid::from_u128(99), 5000).await });
+    sleep(ms(100)).await;
+    tokio::spawn(async move { draining.drain_worker(LONG_AGO).await });
+
+    assert_eq!(cluster.process(2, 1..3).await.pay(1..21).await, [2; 20]);
+    assert_eq!(*COUNT.lock(), 21);
+}

@@ -69,11 +69,11 @@ pub(super) fn call(request: ServerRequest) -> HandlerFuture {
     Box::pin(LayeredCall::new(request))
 }
 
-/// Passes an admitted call to the layers of `layer_once`, unless a note sends it to another server.
+/// Passes an admitted call to the layers of `layer_once`, unless it must go to another server.
 pub(super) async fn call_once(mut request: ServerRequest) -> Result<Response, Status> {
     if request.route.idempotency == Idempotency::Keyed {
         let context = request.context().clone();
-        request.dispatcher.check_note(&request.route, &context).await?;
+        request.dispatcher.check_stays(&request.route, &context).await?;
     }
 
     request.is_admitted = true;
