@@ -10,7 +10,7 @@ use futures_core::Stream;
 use rpcnet::{Address, Server, ServerBuilder, private::text::trim, schema::Schema, transport::Transport};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, ListedWorker, LoadBalancing, NodeId,
-    ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
+    RemoteRegistryBuilder, ResilientClient, Security, WorkerRegistry, membership::VERSION_TAG,
 };
 use rpcnet_http::{HttpError, HttpExt, HttpServer, HttpServerBuilder};
 
@@ -325,20 +325,47 @@ impl AppBuilder {
     ///
     /// Returns an error if there is no seed, or if none [provides the list](rpcnet_cluster::RemoteRegistryBuilder::connect). Workers
     /// of release 0.2.1 do not, nor do those with another `RPCNET_CLUSTER`.
-    pub async fn connect(mut self) -> Result<ResilientClient, StartError> {
+    pub async fn connect(self) -> Result<ResilientClient, StartError> {
+        if self.source.is_some() {
+            return self.connect_lazy();
+        }
+
+        let registry = self.start_caller()?.remote_registry()?.connect().await;
+        registry.map(ResilientClient::new).map_err(StartError::Connect)
+    }
+
+    /// Like [`connect`](Self::connect), but returns at once, for a program that can start before its workers. The client looks for them
+    /// in the background. Until it has found one, calls wait for their [`ready_timeout`](ResilientClient::ready_timeout) and then fail,
+    /// **also if an address is wrong**. [`WorkerRegistry::wait_until_fresh`] waits for the first list.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is no seed.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside of a tokio runtime.
+    pub fn connect_lazy(self) -> Result<ResilientClient, StartError> {
+        let mut caller = self.start_caller()?;
+
+        Ok(ResilientClient::new(match caller.source.take() {
+            Some(source) => source(caller.node_builder().configured_transport(), caller.balancer),
+            None => caller.remote_registry()?.build(),
+        }))
+    }
+
+    fn start_caller(self) -> Result<Self, StartError> {
         self.start_logs()?;
         self.environment.warn_about_unused_limits();
-        let node = self.node_builder();
-        let transport = node.configured_transport();
+        Ok(self)
+    }
 
-        if let Some(source) = self.source {
-            return Ok(ResilientClient::new(source(transport, self.balancer)));
-        }
+    fn remote_registry(mut self) -> Result<RemoteRegistryBuilder, StartError> {
+        let node = self.node_builder();
 
         let seeds = WorkerRegistry::remote(self.environment.rpc_seeds()?).follow_workers();
         let seeds = seeds.cluster_name(node.configured_cluster_name());
-        let registry = seeds.transport(transport).balancing(self.balancer).connect().await;
-        registry.map(ResilientClient::new).map_err(StartError::Connect)
+        Ok(seeds.transport(node.configured_transport()).balancing(self.balancer))
     }
 
     /// Starts a member of the cluster that serves no calls: like [`bind`](Self::bind), but without an RPC server and a store. **It

@@ -11,14 +11,14 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::{
     super::WorkerRegistry,
-    access::{FeedAccess, feed_error},
+    access::{FeedAccess, SNAPSHOT_TIMEOUT, feed_error},
     client::{FeedEnds, RemoteSource},
-    protocol::OTHER_CLUSTER,
+    protocol::{OTHER_CLUSTER, STARTING},
 };
 use crate::{agent::resolver::SystemResolver, balance::Balancer};
 
-/// The time in which `connect` retries. A node that has just started has its list within this time.
-const CONNECT_RETRY_TIME: Duration = Duration::from_secs(5);
+/// The time for which `connect` waits for a node that is starting. A worker can load a large model.
+const STARTING_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The settings of a registry that follows a member of the cluster, from [`WorkerRegistry::remote`].
 ///
@@ -113,6 +113,7 @@ impl RemoteRegistryBuilder {
     ///
     /// Returns the cause for each address if none provides the list: at once if they all deny access, belong to another
     /// cluster, or are IP addresses without a feed, and otherwise after retries for about 5 s. An address that does not respond takes 5 s.
+    /// While a node replies that it is starting, the retries continue for up to 2 minutes.
     ///
     /// # Panics
     ///
@@ -130,7 +131,7 @@ impl RemoteRegistryBuilder {
         let has_names = self.addresses.iter().any(|address| address.host().is_some());
         let (feed_ends, mut ended) = mpsc::channel(address_count);
         let registry = self.spawn(feed_ends);
-        let retry_until = Instant::now() + CONNECT_RETRY_TIME;
+        let started_at = Instant::now();
         let mut errors = BTreeMap::new();
 
         loop {
@@ -143,7 +144,10 @@ impl RemoteRegistryBuilder {
             let may_change = |error: &Status| has_names && error.reason() == Reason::UnknownMethod;
             let is_final =
                 errors.values().all(|error| advice_for_rejection(error).is_some() && !may_change(error));
-            if errors.len() >= address_count && (is_final || Instant::now() >= retry_until) {
+            // An address that refuses has as long as a silent one.
+            let is_starting = errors.values().any(|error| error.message().contains(STARTING));
+            let retry_time = if is_starting { STARTING_WAIT_MAX } else { SNAPSHOT_TIMEOUT };
+            if errors.len() >= address_count && (is_final || started_at.elapsed() >= retry_time) {
                 return Err(connect_error(&errors));
             }
         }
@@ -175,7 +179,9 @@ fn advice_for_rejection(error: &Status) -> Option<&'static str> {
 
 /// Returns the fix for an error that can end by itself.
 fn advice_for_failure(error: &Status) -> &'static str {
-    if error.message().contains("has not joined its cluster") {
+    if error.message().contains(STARTING) {
+        "Its log shows what it waits for. To start without a worker, use `connect_lazy` of an `App`, or `build` of a registry"
+    } else if error.message().contains("has not joined its cluster") {
         "The worker runs, but has reached none of its own seeds. Start one of them, or use the address of another worker"
     } else if error.message().contains("does not speak the RpcNet protocol") {
         "If the worker uses TLS, the caller needs a security file too. It must be the RPC address of a running worker"

@@ -2,14 +2,13 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
-use rpcnet::{Address, Reason, Status, Streaming};
+use rpcnet::{Address, Status, Streaming};
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::mpsc,
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -27,12 +26,9 @@ const EVENTS_BUFFERED_MAX: usize = 1_024;
 /// If a node was followed for this time, its failure does not count as a repeated failure.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
-/// The delay before following the next node, with full jitter. 50 ms spread a thousand clients that lost the same node. 5 s
-/// limit the time until all clients have returned after an outage.
-const RECONNECT_BACKOFF: Backoff = Backoff { base: Duration::from_millis(50), cap: Duration::from_secs(5) };
-
-/// The longest delay before following the next node if calls fail: the workers may have been replaced in the meantime.
-const URGENT_RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The delay before following the next node, with full jitter. 50 ms spread a thousand clients that lost the same node. 1 s
+/// limits the time until all clients have returned after an outage.
+const RECONNECT_BACKOFF: Backoff = Backoff { base: Duration::from_millis(50), cap: Duration::from_secs(1) };
 
 /// The number of known workers that are tried before the configured addresses. Each can take [`SNAPSHOT_TIMEOUT`], and only
 /// the addresses lead to a cluster whose workers were all replaced.
@@ -56,7 +52,6 @@ pub(super) type FeedEnds = mpsc::Sender<(Address, Status)>;
 #[derive(Debug)]
 pub(super) struct RemoteSource {
     events: mpsc::Receiver<SourceEvent>,
-    worker_failed: Arc<Notify>,
 }
 
 impl RemoteSource {
@@ -72,7 +67,6 @@ impl RemoteSource {
             sender.try_send(event).expect("the channel is new");
         }
 
-        let worker_failed = Arc::default();
         let follower = Follower {
             access,
             addresses,
@@ -85,11 +79,10 @@ impl RemoteSource {
             events: sender,
             is_fresh: false,
             interface: Interface::default(),
-            worker_failed: Arc::clone(&worker_failed),
         };
         tokio::spawn(follower.run());
 
-        Self { events, worker_failed }
+        Self { events }
     }
 }
 
@@ -98,10 +91,8 @@ impl EventSource for RemoteSource {
         self.events.recv().await
     }
 
-    /// Shortens the wait for the next node, if none is followed. Only members can suspect a worker.
-    fn report_failure(&mut self, _: NodeId) {
-        self.worker_failed.notify_one();
-    }
+    /// Only members can suspect a worker.
+    fn report_failure(&mut self, _: NodeId) {}
 }
 
 /// The search for a node that sees more workers than the followed one, which can be cut off from its cluster.
@@ -134,7 +125,6 @@ struct Follower {
     is_fresh: bool,
     /// The interface on which the followed node is reached, and therefore its link-local workers.
     interface: Interface,
-    worker_failed: Arc<Notify>,
 }
 
 impl Follower {
@@ -169,10 +159,12 @@ impl Follower {
             let Candidate { address, worker } = node;
             tracing::info!(%address, %reason, "registry feed ended, trying the next node");
 
-            // A connection uses the first address of a name. During an upgrade, only the other ones can have a feed.
-            if reason.reason() == Reason::UnknownMethod && address.host().is_some() {
-                let addrs = self.access.resolve(std::slice::from_ref(&address)).await;
-                let nodes = addrs.into_iter().map(Candidate::from).collect();
+            // A connection uses the first address of a name, whose node can be starting, or run a release without a feed.
+            if !self.is_fresh
+                && address.host().is_some()
+                && let addrs @ [_, _, ..] = &self.access.resolve(std::slice::from_ref(&address)).await[..]
+            {
+                let nodes = addrs.iter().copied().map(Candidate::from).collect();
 
                 self.found = self.access.find(nodes, &BTreeSet::new(), 0).await;
                 if self.found.is_some() {
@@ -190,10 +182,11 @@ impl Follower {
             drop(self.feed_ends.try_send((address, reason)));
 
             failures = if started_at.elapsed() < HEALTHY_AFTER { failures.saturating_add(1) } else { 0 };
-            // The delay grows only after all nodes were tried.
-            let rounds = failures / (addresses.len() + self.workers_per_round);
+            // The delay grows only after all nodes were tried. Workers that have ended must not delay the next address.
+            let rounds =
+                if worker.is_some() { 0 } else { failures / (addresses.len() + self.workers_per_round) };
             let delay = RECONNECT_BACKOFF.delay(rounds.try_into().unwrap_or(u32::MAX), fastrand::f64());
-            let _ = timeout(delay, self.wait_until_urgent()).await;
+            sleep(delay).await;
         }
     }
 
@@ -225,11 +218,6 @@ impl Follower {
         let failed = pick(self.failed_workers.iter().collect(), count);
         let others = pick(self.applier.other_nodes().collect(), count);
         [failed, others, running].concat()
-    }
-
-    async fn wait_until_urgent(&self) {
-        sleep(URGENT_RECONNECT_DELAY).await;
-        self.worker_failed.notified().await;
     }
 
     /// Follows one node until the stream ends. Returns the reason.

@@ -9,7 +9,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::{
     super::source::NodeEvents,
     feed::FeedPublisher,
-    protocol::{CLUSTER_METADATA, OTHER_CLUSTER, RegistryFeed, RegistryFeedServer, cluster_value},
+    protocol::{CLUSTER_METADATA, OTHER_CLUSTER, RegistryFeed, RegistryFeedServer, STARTING, cluster_value},
 };
 use crate::agent::ClusterMembership;
 
@@ -20,13 +20,15 @@ const STREAM_BUFFER: usize = 1;
 pub(in crate::registry) fn feed_service(cluster: &ClusterMembership) -> impl Service + use<> {
     let feed = FeedPublisher::start(NodeEvents::new(cluster));
     let cluster_name = cluster_value(cluster.cluster_name());
-    RegistryFeedServer::new(FeedService { feed, cluster_name, is_joined: cluster.watch_joined() })
+    let is_worker = cluster.visible_node(cluster.local_node_id()).is_some_and(|node| node.rpc_addr.is_some());
+    RegistryFeedServer::new(FeedService { feed, cluster_name, is_worker, is_joined: cluster.watch_joined() })
 }
 
 #[derive(Debug)]
 struct FeedService {
     feed: Arc<FeedPublisher>,
     cluster_name: String,
+    is_worker: bool,
     is_joined: watch::Receiver<bool>,
 }
 
@@ -38,7 +40,11 @@ impl RegistryFeed for FeedService {
         }
 
         // A node that has just started knows only some nodes, and the registry would take them for the whole cluster.
-        if !*self.is_joined.borrow() || self.feed.is_loading() {
+        if self.feed.is_loading() {
+            return Err(AppError::msg(format!("this node {STARTING}, and has not joined its cluster yet")));
+        }
+        // A worker whose seeds do not respond can be the only one that runs. The list of another such node would be empty.
+        if !self.is_worker && !*self.is_joined.borrow() {
             return Err(AppError::msg("this node has not joined its cluster yet"));
         }
         let (sender, stream) = Streaming::channel(STREAM_BUFFER);

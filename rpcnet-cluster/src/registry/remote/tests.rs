@@ -354,4 +354,9 @@ async fn a_name_provides_the_list_if_any_of_its_addresses_has_a_feed() {
 
     let error = connect(&[&second]).await.expect_err("no address has a feed");
     assert!(error.message().contains("serves no list of workers"), "{error}");
+
+    let loading = cluster.node("loading").start().await;
+    let server = Server::builder().transport(cluster.network().host(loading.ip()));
+    let _starting = server.bind(feed_addr(&loading)).await.expect("the port is free").reply_starting();
+    connect(&[&loading, &second, &first]).await.expect("the last address has a feed");
 }
