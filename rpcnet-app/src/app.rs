@@ -142,6 +142,8 @@ impl App {
     /// Adds a background task that starts new work, such as a periodic cleanup. [`run`](Self::run) spawns it when the app serves, and
     /// cancels it when the shutdown starts. The app continues if the task ends. If it panics, the app also logs an error.
     ///
+    /// In an app with `#[rpc(resume = "…")]` methods, the task runs until their streams have moved, because it may feed them.
+    ///
     /// For work that handlers depend on, use [`job`](Self::job).
     #[track_caller]
     pub fn task(mut self, job: impl Future<Output = ()> + Send + 'static) -> Self {

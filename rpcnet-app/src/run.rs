@@ -2,7 +2,7 @@
 //!
 //! | start | stop |
 //! |---|---|
-//! | 1. the jobs | 1. the tasks |
+//! | 1. the jobs | 1. the tasks, once no resumable stream can depend on them |
 //! | 2. the readiness checks, until they pass | 2. the RPC server and the program's servers, after the notice |
 //! | 3. the RPC server | 3. the node, the HTTP port and the jobs |
 //! | 4. the program's servers and the tasks | |
@@ -14,7 +14,7 @@ use rpcnet_cluster::{ClusterMembership, ResilientClient, membership::DRAINING_TA
 use rpcnet_http::HttpServer;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout, timeout_at},
 };
 use tracing::{info, warn};
 
@@ -126,7 +126,6 @@ impl Parts {
             Some(report) = stopped => Some(report),
             never = checks.repeat(&self.node) => match never {},
         };
-        tasks.cancel().await;
 
         let notice_end = Instant::now() + ClusterMembership::DRAIN_NOTICE;
         let deadline = notice_end + self.drain_timeout;
@@ -135,6 +134,7 @@ impl Parts {
         let finish_servers = self.finish_servers(servers, notice_end, deadline);
 
         let Some(server) = server.filter(|_| early_report.is_none()) else {
+            tasks.cancel().await;
             finish_servers.await;
             return (early_report.unwrap_or_default(), deadline);
         };
@@ -144,7 +144,14 @@ impl Parts {
 
         // The last requests of the program's servers can still call the RPC server.
         let finish_servers = server.clone().before_stop(finish_servers);
-        let (report, ()) = tokio::join!(self.node.drain(&server, self.drain_timeout), finish_servers);
+
+        // A stream that a cancelled task has fed would end, and look complete.
+        let cancel_tasks = async {
+            let _ = timeout_at(deadline + JOB_GRACE, server.resumable_streams_ended()).await;
+            tasks.cancel().await;
+        };
+        let drain = self.node.drain(&server, self.drain_timeout);
+        let ((), report, ()) = tokio::join!(cancel_tasks, drain, finish_servers);
         (report, deadline)
     }
 

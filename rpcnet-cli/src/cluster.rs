@@ -165,7 +165,7 @@ impl Cluster {
 
     /// Reads the view again, from another node if the last one is gone.
     pub(crate) async fn refresh(&mut self) -> Result<(), CallError> {
-        let error = match read_view(&self.entry).await {
+        let error = match read_view(&self.entry.with(self.connector.options())).await {
             Ok((view, _)) => {
                 self.view = Ok(view);
                 return Ok(());

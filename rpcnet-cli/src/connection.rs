@@ -45,6 +45,7 @@ pub(crate) struct Connector {
     allows_plaintext: bool,
     cluster_name: String,
     options: CallOptions,
+    token_file: Option<String>,
 }
 
 impl Connector {
@@ -58,7 +59,8 @@ impl Connector {
             allows_plaintext: arguments.get_flag("plaintext")
                 || ["true", "yes", "on", "1"].contains(&text::unquote(&variable)),
             cluster_name: value(arguments, "cluster").unwrap_or("rpcnet").to_owned(),
-            options: token_options(arguments)?,
+            options: value(arguments, "token-file").map(token_options).transpose()?.unwrap_or_default(),
+            token_file: value(arguments, "token-file").map(str::to_owned),
         })
     }
 
@@ -74,9 +76,10 @@ impl Connector {
         self.tls.as_ref()?.identity()
     }
 
-    /// Returns the options that send the token.
+    /// Returns the options that send the token. Its file can have a new one, unless it is a pipe.
     pub(crate) fn options(&self) -> CallOptions {
-        self.options.clone()
+        let file = self.token_file.as_deref().filter(|path| std::path::Path::new(path).is_file());
+        file.and_then(|path| token_options(path).ok()).unwrap_or_else(|| self.options.clone())
     }
 
     /// Returns the transport for the workers of a cluster.
@@ -140,9 +143,7 @@ fn tls_from_flags(arguments: &ArgMatches) -> rpcnet::Result<Option<Tls>> {
     Ok(Some(tls.build()?))
 }
 
-fn token_options(arguments: &ArgMatches) -> rpcnet::Result<CallOptions> {
-    let Some(path) = value(arguments, "token-file") else { return Ok(CallOptions::new()) };
-
+fn token_options(path: &str) -> rpcnet::Result<CallOptions> {
     // The value can be the token itself, in any form.
     let token = text::read(path)
         .map_err(|error| format!("cannot read the file of --token-file: {}", error.kind()))?;

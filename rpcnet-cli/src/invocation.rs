@@ -11,8 +11,8 @@ use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, arg};
 use futures_util::{StreamExt, stream};
 use rpcnet::{
-    Address, CallError, CallInvoker, CallOptions, Channel, Codec, Executed, Idempotency, InvalidMetadata,
-    Request, Response, Status,
+    Address, AnyChannel, CallError, CallInvoker, CallOptions, Channel, Codec, Executed, Idempotency,
+    InvalidMetadata, Request, Response, Status,
     private::text,
     schema::{MethodSchema, Schema},
 };
@@ -24,7 +24,7 @@ use uuid::Uuid;
 use crate::{
     catalog::{Catalog, fetch_schema, find_method},
     cluster::{Cluster, Worker},
-    connection::{read_file, value},
+    connection::{Connector, read_file, value},
     output::units,
 };
 
@@ -108,6 +108,12 @@ impl Invocation {
 
         let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
         Ok(Self { name, method, workers, is_direct, payload, options, cluster, arguments: arguments.clone() })
+    }
+
+    /// Returns an invoker that sends the current token with each call.
+    pub(crate) fn with_current_token(&self, invoker: AnyChannel) -> AnyChannel {
+        let connector = self.cluster.connector.clone();
+        AnyChannel::new(CurrentToken { invoker, connector, arguments: self.arguments.clone() })
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -201,6 +207,22 @@ impl CallInvoker for CurrentWorkers {
             Some(on_report) => client.on_call_report(on_report).invoke(request).await,
             None => client.invoke(request).await,
         }
+    }
+}
+
+/// A resumable stream can outlive the token of its start.
+#[derive(Clone)]
+struct CurrentToken {
+    invoker: AnyChannel,
+    connector: Connector,
+    arguments: ArgMatches,
+}
+
+impl CallInvoker for CurrentToken {
+    async fn invoke(&self, mut request: Request) -> Result<Response, Status> {
+        let current = with_metadata(self.connector.options(), &self.arguments).unwrap_or_default();
+        request.options = current.or(&request.options);
+        self.invoker.invoke(request).await
     }
 }
 

@@ -9,6 +9,7 @@ use crate::support::{RunningApp, app, assert_contains, http_with, patient};
 
 const FOLLOW: &str = "POST /api/Prices/follow";
 const START: &str = "Rpcnet-Resume: *\r\n";
+const SHORT_DRAIN: (&str, &str) = ("RPCNET_DRAIN_SECONDS", "1");
 const HANDOVER: [&str; 4] = ["rpcnet-resume: accepted", "data: 7", "event: error", r#""reason":"Draining""#];
 
 #[rpc_trait]
@@ -37,7 +38,7 @@ impl Prices for Ticker {
 async fn start_worker() -> (RunningApp, Arc<Notify>) {
     let has_sent = Arc::new(Notify::new());
     let service = PricesServer::new(Ticker(Arc::clone(&has_sent)));
-    (RunningApp::start(app(&[]).bind().await.unwrap().service(service)).await, has_sent)
+    (RunningApp::start(app(&[SHORT_DRAIN]).bind().await.unwrap().service(service)).await, has_sent)
 }
 
 #[tokio::test]
@@ -58,7 +59,7 @@ async fn a_draining_worker_hands_the_stream_of_an_http_client_over() {
 async fn a_forwarded_stream_is_handed_over_when_its_worker_or_its_gateway_stops() {
     for stops_gateway in [true, false] {
         let (worker, has_sent) = start_worker().await;
-        let gateway = app(&[("RPCNET_SEEDS", &worker.seed)]);
+        let gateway = app(&[("RPCNET_SEEDS", &worker.seed), SHORT_DRAIN]);
         let gateway = gateway.with_http(|http| Ok(http.forwarded_services(Schema::of::<PricesClient>())));
         let gateway = gateway.join().await.unwrap();
         gateway.http().set_client(&patient(&gateway.client()));

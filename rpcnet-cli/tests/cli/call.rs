@@ -194,3 +194,22 @@ fn resumes_a_stream_on_a_worker_that_has_joined_since_its_start() {
         assert_eq!(line, format!(r#"[{tick},"first"]"#));
     }
 }
+
+#[test]
+fn resumes_a_stream_with_the_new_token_of_its_file() {
+    let mut cluster = TestCluster::new();
+    let _worker = cluster.start("first", "clock with tokens");
+    let token = cluster.secrets.path().join("token");
+    std::fs::write(&token, "old").unwrap();
+
+    let call = Running::start(&mut cluster.command(&[
+        "call",
+        "Ticks/follow",
+        "--token-file",
+        token.to_str().unwrap(),
+    ]));
+    assert_eq!(call.wait_for_line(|_| true), r#"[0,"Bearer old"]"#);
+
+    std::fs::write(&token, "new").unwrap();
+    assert!((0..1000).any(|_| call.wait_for_line(|_| true).contains("Bearer new")));
+}

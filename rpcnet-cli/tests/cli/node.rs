@@ -75,12 +75,13 @@ trait Ticks {
     async fn follow(&self, after: Option<(u64, String)>) -> rpcnet::Result<Streaming<(u64, String)>>;
 }
 
-/// Has the label of its worker.
+/// Has the label of its worker. The ticks of a call with a token have that instead.
 struct Clock(String);
 
 impl Ticks for Clock {
     async fn follow(&self, after: Option<(u64, String)>) -> rpcnet::Result<Streaming<(u64, String)>> {
-        let ((sender, ticks), label) = (Streaming::channel(1), self.0.clone());
+        let label = Context::current().unwrap().metadata().get("authorization").unwrap_or(&self.0).to_owned();
+        let (sender, ticks) = Streaming::channel(1);
         tokio::spawn(async move {
             let mut tick = after.map_or(0, |(tick, _)| tick + 1);
             while sender.send((tick, label.clone())).await.is_ok() {
@@ -205,6 +206,12 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
         "plaintext" => Server::builder().service(desk),
         "no service" | "no service without status" => secured.serve_schema(),
         "next version" => secured.serve_schema().service(NextOrdersServer::new(())),
+        "clock with tokens" => {
+            secured.serve_schema().service(ticks).layer(rpcnet::layer::AuthorizeLayer::new(|request| {
+                request.set_credentials_lifetime(Duration::from_millis(300));
+                Ok(())
+            }))
+        }
         "clock" => secured.serve_schema().service(ticks),
         "bare without status" => secured.service(desk),
         "denies all" => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/client/*"]),

@@ -22,7 +22,7 @@ impl ClusterMembership {
     /// calls have to finish.
     ///
     /// 1. The node announces that it is draining. Its server accepts calls for another [`DRAIN_NOTICE`](Self::DRAIN_NOTICE),
-    ///    while the other nodes stop sending new calls to it.
+    ///    while the other nodes stop sending new calls to it. Without other nodes, connections and `grace`, it does not wait.
     /// 2. The server rejects new calls. A client that has not received the announcement knows from the error that its call did
     ///    not run, and retries it on another worker.
     /// 3. The server waits up to `grace` for running calls. It cancels the remaining ones, and the returned report counts them.
@@ -55,7 +55,13 @@ impl ClusterMembership {
     /// # Ok(()) }
     /// ```
     pub async fn drain(&self, server: &ServerHandle, grace: Duration) -> DrainReport {
+        // A load balancer can still watch a worker that is alone, so only one that gives its calls no time skips the notice.
+        let is_alone =
+            self.has_gossip() && self.visible_nodes().iter().all(|node| node.id == self.local_node_id());
+        let skips_notice = is_alone && grace.is_zero() && server.load().connections() == 0;
+
         match self.set_tag(DRAINING_TAG, DRAINING_VALUE).await {
+            Ok(()) if skips_notice => {}
             Ok(()) => tokio::time::sleep(Self::DRAIN_NOTICE).await,
             // The other nodes do not get the announcement, so there is no reason to wait.
             Err(error) => tracing::warn!(%error, "cannot announce that this worker is draining"),

@@ -7,9 +7,9 @@ use axum::response::{
     sse::{Event, KeepAlive},
 };
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use rpcnet::{
-    Streaming,
+    Status, Streaming,
     private::{ResumeMark, hand_over_within},
 };
 
@@ -20,42 +20,70 @@ const RESUMED_KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// Sends each item as an event. The last event is `end` or `error`, so that clients can detect an incomplete stream.
 pub(super) fn response(items: Streaming<Bytes>, encoding: Encoding) -> Response {
-    response_with(items, encoding, KeepAlive::new())
+    response_with(item_events(items, encoding), KeepAlive::new())
 }
 
-/// Sends a stream whose client resumes it, and hands it over when the port shuts down.
+/// Sends a stream whose client resumes it, with the events `position` and `move`. Hands it over at the end of a shutdown.
 ///
 /// The port does not resume forwarded streams itself: it would have to keep the items of all its clients.
 pub(super) fn resumed_response(
     mut items: Streaming<Bytes>,
+    position: &Bytes,
+    mark: ResumeMark,
     encoding: Encoding,
     shutdown: ShutdownSignal,
-) -> Response {
+) -> Result<Response, Status> {
+    let position =
+        (!position.is_empty()).then(|| with_data(Event::default().event("position"), position, encoding));
+    let mut moves = Box::pin(move_events(mark, shutdown.clone()));
+
     let mut handover = Box::pin(async move { hand_over_within(shutdown.requested().await).await });
     let items = Streaming::from_results(stream::poll_fn(move |cx| match handover.as_mut().poll(cx) {
         Poll::Ready(status) => Poll::Ready(Some(Err(status))),
         Poll::Pending => items.poll_next_unpin(cx),
     }));
 
+    let mut items = Box::pin(item_events(items, encoding));
+    let events = stream::poll_fn(move |cx| match moves.poll_next_unpin(cx) {
+        Poll::Pending => items.poll_next_unpin(cx),
+        event @ Poll::Ready(_) => event,
+    });
+    let events = stream::iter(position.transpose()?).chain(events);
+
     // The header shows the client that its mark was checked. Earlier releases ignore it.
-    let response = response_with(items, encoding, KeepAlive::new().interval(RESUMED_KEEPALIVE));
-    ([(ResumeMark::NAME, "accepted")], response).into_response()
+    let response = response_with(events, KeepAlive::new().interval(RESUMED_KEEPALIVE));
+    Ok(([(ResumeMark::NAME, "accepted")], response).into_response())
 }
 
-fn response_with(items: Streaming<Bytes>, encoding: Encoding, keepalive: KeepAlive) -> Response {
-    let events = stream::unfold(Some(items), move |items| async move {
+/// Asks the client repeatedly to try a continuation. The event has no data, so other readers of events ignore it.
+fn move_events(mark: ResumeMark, shutdown: ShutdownSignal) -> impl Stream<Item = Event> {
+    // The continuation of a stream that has found no better worker would come here again.
+    let is_last_resort = mark.should_move();
+    let should_move = move || shutdown.is_requested() || mark.should_move() && !is_last_resort;
+
+    let checks = stream::repeat(RESUMED_KEEPALIVE).then(tokio::time::sleep);
+    checks.filter_map(move |()| std::future::ready(should_move().then(|| Event::default().event("move"))))
+}
+
+fn with_data(event: Event, item: &Bytes, encoding: Encoding) -> Result<Event, Status> {
+    // In JSON, a line break can only be white space.
+    Ok(event.data(encoding.json_text(item)?.replace(['\r', '\n'], " ")))
+}
+
+fn item_events(items: Streaming<Bytes>, encoding: Encoding) -> impl Stream<Item = Event> {
+    stream::unfold(Some(items), move |items| async move {
         let mut items = items?;
-        // In JSON, a line break can only be white space.
-        let to_event =
-            |item: Bytes| Ok(Event::default().data(encoding.json_text(&item)?.replace(['\r', '\n'], " ")));
-        Some(match items.next().await.map(|item| item.and_then(to_event)) {
+        Some(match items.next().await.map(|item| with_data(Event::default(), &item?, encoding)) {
             Some(Ok(event)) => (event, Some(items)),
             Some(Err(status)) => {
                 (Event::default().event("error").data(Failure::from(status).to_json(encoding.dialect)), None)
             }
             None => (Event::default().event("end").data("{}"), None),
         })
-    });
+    })
+}
+
+fn response_with(events: impl Stream<Item = Event> + Send + 'static, keepalive: KeepAlive) -> Response {
     let events = Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(keepalive);
     // The header stops nginx from buffering the events.
     ([("x-accel-buffering", "no")], events).into_response()

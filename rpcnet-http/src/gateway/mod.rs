@@ -118,12 +118,19 @@ impl Gateway {
         self.check_rules(&caller, name).await?;
 
         let (payload, _permit) = self.bodies.read_arguments(caller.origin(), dialect, headers, body).await?;
-        let is_resumed = options.get_resume_mark().is_some();
+        let mark = options.get_resume_mark().cloned();
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
 
         match (response.items, response.kind) {
-            (Some(items), _) if is_resumed => Ok(events::resumed_response(items, encoding, shutdown.clone())),
+            (Some(items), _) if let Some(mark) = mark => {
+                if let Some(node) =
+                    self.process.node.get().filter(|node| node.not_ready_reason().is_none()).cloned()
+                {
+                    mark.move_when(move || node.not_ready_reason().is_some());
+                }
+                Ok(events::resumed_response(items, &response.payload, mark, encoding, shutdown.clone())?)
+            }
             (Some(items), _) => Ok(events::response(items, encoding)),
             (None, ResponseKind::Ok) => {
                 let mut json = Response::new(encoding.json_body(&response.payload)?.into());

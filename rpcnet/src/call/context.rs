@@ -508,7 +508,7 @@ impl Context {
     /// Waits until the server [shuts down](Self::is_draining). If it does not, this never returns.
     ///
     /// A stream without an end of its own delays the shutdown until the end of the grace period. With `#[rpc(resume = "…")]`, the
-    /// server moves it to another worker instead, and the handler needs no such code. End other streams yourself:
+    /// client moves it to another worker instead, and the handler needs no such code. End other streams yourself:
     ///
     /// ```
     /// # use std::time::Duration;

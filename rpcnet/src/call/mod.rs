@@ -32,6 +32,6 @@ pub use self::{
 };
 pub(crate) use self::{
     context::{KeyedExecution, PeerInfo},
-    drain_notice::DrainNotice,
+    drain_notice::{DrainNotice, GracePeriod},
     retry_history::RetryHistory,
 };

@@ -39,6 +39,10 @@ impl ConnectionProbe {
         self.connection.server_ids().process
     }
 
+    pub(super) fn is_server_draining(&self) -> bool {
+        self.connection.shared().lock().role_state.is_peer_draining
+    }
+
     /// Sends a ping, and returns its number. Other calls keep using the connection.
     ///
     /// The server handles frames in order, so its reply shows that it has handled each earlier cancellation.

@@ -78,20 +78,21 @@ impl AcceptLoop {
     /// Accepts connections until `shutdown` completes or a handle requests a drain. Then drains the server.
     pub(super) async fn run(mut self, signal: ShutdownSignal, shutdown: impl Future<Output = ()>) {
         let (mut shutdown, mut drain_requested) =
-            (std::pin::pin!(shutdown), std::pin::pin!(signal.drain_requested()));
+            (std::pin::pin!(shutdown), std::pin::pin!(signal.notice().draining()));
         self.local_connections = Some(signal.start_serving(&self.dispatcher));
         let mut monitor_store = std::pin::pin!(self.dispatcher.monitor_store());
-        let grace = loop {
+        loop {
             tokio::select! {
                 // A fixed order keeps simulations reproducible: the same seed always gives the same run.
                 biased;
-                () = &mut shutdown => break self.shutdown_timeout,
-                grace = &mut drain_requested => break grace,
+                () = &mut shutdown => break,
+                _ = &mut drain_requested => break,
                 never = &mut monitor_store => match never {},
                 _ = self.handle_next_event(&signal) => {}
             }
-        };
-        signal.start_drain(grace);
+        }
+        signal.start_drain(self.shutdown_timeout);
+        let grace = signal.notice().draining().await.length;
         let report = self.drain(grace, &signal).await;
         signal.finish(report);
     }
@@ -219,7 +220,14 @@ impl AcceptLoop {
         }
         let connections = self.tasks.len();
         let calls_aborted = admission.in_flight() + self.dispatcher.router.open_streams();
-        tracing::warn!(connections, calls_aborted, ?grace, "drain timed out: aborting the remaining calls");
+        if calls_aborted > 0 {
+            tracing::warn!(
+                connections,
+                calls_aborted,
+                ?grace,
+                "drain timed out: aborting the remaining calls"
+            );
+        }
         self.stop_listening();
         self.connections.values().for_each(ConnectionHandle::close);
         self.join_connections().await;

@@ -146,11 +146,11 @@ impl RequestDispatcher {
         })
     }
 
-    /// Returns whether the client of this call resumes its stream at another server.
+    /// See [`Route::handover`].
     #[inline]
-    pub(super) fn is_resumed(&self, context: &Context) -> bool {
-        let head = context.head();
-        head.streaming && self.router.find(head.method).is_some_and(|route| route.is_resumed(context))
+    pub(super) fn stream_handover(&self, context: &Context) -> Option<super::resumable::Handover> {
+        let head = Some(context.head()).filter(|head| head.streaming)?;
+        self.router.find(head.method)?.handover(context)
     }
 
     fn find_route(&self, context: &Context) -> Result<&Arc<Route>, Status> {

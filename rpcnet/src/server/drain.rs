@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     base::{Status, watch},
-    call::{DrainNotice, Request, Response},
+    call::{DrainNotice, GracePeriod, Request, Response},
     client::channel::Channel,
     idempotency::KeyedCallMonitor,
     schema::{Schema, ServiceLayout},
@@ -38,7 +38,8 @@ struct DrainChannel {
     /// Set before `local_connections`.
     local_calls: OnceLock<LocalCalls>,
     /// The time that accepted calls have to finish. `None` until a shutdown is requested.
-    grace: watch::Sender<Option<Duration>>,
+    grace: watch::Sender<Option<GracePeriod>>,
+    resumable_calls: watch::Sender<()>,
     /// True once a shutdown has finished the accepted calls. The shutdown then waits until all receivers are dropped.
     calls_finished: watch::Sender<bool>,
     /// The report about the shutdown, or `None` until the server has stopped.
@@ -50,7 +51,7 @@ impl DrainChannel {
     fn request_drain(&self, grace: Duration) {
         self.grace.send_if_modified(|requested| {
             let is_first = requested.is_none();
-            requested.get_or_insert(grace);
+            requested.get_or_insert(GracePeriod::from_now(grace));
             is_first
         });
     }
@@ -106,28 +107,13 @@ impl ShutdownSignal {
         self.0.calls_finished.closed().await;
     }
 
-    /// Waits until a handle requests a shutdown. Returns how long accepted calls may continue.
-    pub(super) fn drain_requested(&self) -> impl Future<Output = Duration> + Send + use<> {
-        let mut grace = self.0.grace.subscribe();
-        let channel = Arc::clone(&self.0);
-        async move {
-            while grace.borrow_and_update().is_none() {
-                // This cannot fail, because `channel` holds the sender.
-                let _ = grace.changed().await;
-            }
-            drop(channel);
-            let requested = *grace.borrow();
-            requested.unwrap_or_default()
-        }
-    }
-
     /// Tells running calls that the shutdown starts, if no handle has requested it.
     pub(super) fn start_drain(&self, grace: Duration) {
         self.0.request_drain(grace);
     }
 
     pub(super) fn notice(&self) -> DrainNotice {
-        DrainNotice::new(self.0.grace.subscribe())
+        DrainNotice { grace: self.0.grace.subscribe(), resumable_calls: self.0.resumable_calls.clone() }
     }
 
     /// Returns whether the shutdown was requested by [`ServerHandle::drain_worker`].
@@ -185,7 +171,7 @@ pub struct ServerHandle {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DrainReport {
-    /// The number of calls that were still running, queued or sending a stream at the end of the grace period.
+    /// The number of calls that were still running or sending a stream at the end of the grace period.
     ///
     /// They were aborted. Their clients get [`Reason::ConnectionLost`](crate::Reason::ConnectionLost) and cannot tell whether
     /// the call ran.
@@ -291,7 +277,9 @@ impl ServerHandle {
     /// 3. Accepted calls, including the queued ones, may continue for `grace`. Their clients get the responses. A method that
     ///    returns an endless stream should end it when [`Context::draining`](crate::Context::draining) completes; otherwise the
     ///    shutdown takes the whole `grace`.
-    /// 4. The remaining calls are aborted, and all connections are closed.
+    /// 4. A queued call is rejected with `Draining` when the usual time of its method no longer fits into `grace`. A resumable stream
+    ///    that has not moved ends with it 100 ms before the end of `grace`, which therefore lasts at least that long.
+    /// 5. The remaining calls are aborted, and all connections are closed.
     ///
     /// Returns as soon as all calls have finished and all connections are closed.
     ///
@@ -342,6 +330,18 @@ impl ServerHandle {
                 _ = self.stopped() => {}
             }
             cleanup.await;
+        }
+    }
+
+    /// Waits until no resumable stream is open, and none can start. For `rpcnet-app`.
+    #[doc(hidden)]
+    pub async fn resumable_streams_ended(&self) {
+        let schema = self.schema();
+        let mut methods = schema.services.values().flat_map(|service| service.methods.values());
+
+        if methods.any(|method| method.resume.is_some()) {
+            let _ = self.channel.grace.subscribe().wait_for(Option::is_some).await;
+            self.channel.resumable_calls.closed().await;
         }
     }
 

@@ -15,7 +15,7 @@ use tracing::Instrument;
 use super::{
     dispatcher::{RequestDispatcher, aborted_status},
     handler::{CallPermits, ReceivedRequest},
-    resumable::wait_for_handover,
+    resumable::Handover,
     scheduling::requeue,
 };
 use crate::{
@@ -50,6 +50,10 @@ impl LocalCall {
     ) -> Result<Response, Status> {
         let Self { mut request, head, peer, memory, runtime, is_stopped } = self;
         request.make_contiguous();
+        if let (Some(mark), Some(notice)) = (request.options.get_resume_mark(), &peer.drain_notice) {
+            let notice = notice.clone();
+            mark.move_when(move || notice.is_draining());
+        }
 
         let (deadline, origin) = request.deadline_with_origin(now.into_std());
         let lifetime = Lifetime { deadline: deadline.map(Instant::from_std), is_stopped };
@@ -81,7 +85,7 @@ async fn run_in_task(
     runtime: &Handle,
     mut lifetime: Lifetime,
 ) -> Result<Response, Status> {
-    let resumed = dispatcher.is_resumed(&request.context).then(|| request.context.clone());
+    let handover = dispatcher.stream_handover(&request.context);
     let call = dispatcher.dispatch(request)?;
     // A caller that no longer polls this call must not keep the services alive.
     drop(dispatcher);
@@ -106,7 +110,7 @@ async fn run_in_task(
     let Some(items) = response.items else { return Ok(response) };
 
     let (sender, batches) = Streaming::channel(1);
-    runtime.spawn(send_items(items, sender, lifetime, resumed).in_current_span());
+    runtime.spawn(send_items(items, sender, lifetime, handover).in_current_span());
     requeue().await;
 
     let items = Streaming::from_results(BatchedItems { batches, batch: ItemQueue::default() });
@@ -137,15 +141,14 @@ impl Lifetime {
     }
 }
 
-/// Passes a stream to the caller. It has its own task, so that it also ends while the caller does not read. `resumed` is the
-/// context of a call whose stream a drain hands over.
+/// Passes a stream to the caller. It has its own task, so that it also ends while the caller does not read.
 async fn send_items(
     mut items: Streaming<Bytes>,
     sender: StreamSender<ItemQueue>,
     mut lifetime: Lifetime,
-    resumed: Option<Context>,
+    handover: Option<Handover>,
 ) {
-    let handover = async { Some(wait_for_handover(resumed?).await) };
+    let handover = async { Some(handover?.await) };
     let send_all = async {
         loop {
             let mut batch = ItemQueue::default();

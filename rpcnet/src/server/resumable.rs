@@ -1,16 +1,14 @@
-//! The server's part of resumable streams: checks the position of a continuation, and hands streams over in a drain.
+//! The server's part of resumable streams: checks the position of a continuation, and ends the streams that outlast a drain.
 
 use std::time::Duration;
 
 use super::router::{Route, incompatible_method};
 use crate::{
     base::{Executed, Reason, ResumeMark, Status},
-    call::Context,
+    call::{Context, GracePeriod},
     descriptor::MethodDescriptor,
+    transport::BoxFuture,
 };
-
-/// The time over which a drain spreads its streams, so that the other workers do not get all of them at once.
-const SPREAD_MAX: Duration = Duration::from_secs(1);
 
 impl Route {
     /// Returns an error if the call continues a stream at a position that this method would ignore or misread.
@@ -26,12 +24,22 @@ impl Route {
         Err(incompatible_method(self.method, Executed::No, &difference))
     }
 
-    /// Returns whether the client of this call resumes its stream at another server.
-    pub(super) fn is_resumed(&self, context: &Context) -> bool {
-        self.method.is_some_and(|method| method.descriptor.resume.is_some())
-            && ResumeMark::of(context.metadata()).is_some()
+    /// Returns a future with the status that ends the stream of this call in a drain, if its client resumes it.
+    ///
+    /// The stream has the whole grace period. Only its client can know whether another server takes it earlier.
+    pub(super) fn handover(&self, context: &Context) -> Option<Handover> {
+        self.method?.descriptor.resume.and(ResumeMark::of(context.metadata()))?;
+
+        let notice = context.drain_notice()?.clone();
+        let running = notice.resumable_calls.subscribe();
+        Some(Box::pin(async move {
+            let _running = running;
+            hand_over_after(notice.draining().await).await
+        }))
     }
 }
+
+pub(super) type Handover = BoxFuture<'static, Status>;
 
 fn continues(method: &MethodDescriptor, mark: &ResumeMark) -> bool {
     let Some(parameter) = method.resume else { return false };
@@ -41,19 +49,13 @@ fn continues(method: &MethodDescriptor, mark: &ResumeMark) -> bool {
     names.any(|name| ResumeMark::continuation(name, method.cursor) == *mark)
 }
 
-/// Waits until a stream has to move to another server, and returns the status with which it ends.
-pub(super) async fn wait_for_handover(context: Context) -> Status {
-    match context.drain_notice() {
-        // A call that was queued would otherwise delay the drain for each call behind it.
-        Some(notice) if notice.is_draining() => hand_over_within(Duration::ZERO).await,
-        Some(notice) => hand_over_within(notice.clone().draining().await).await,
-        None => std::future::pending().await,
-    }
+/// Waits until a grace period is about to end, and returns the status that makes a client resume its stream.
+pub async fn hand_over_within(grace: Duration) -> Status {
+    hand_over_after(GracePeriod::from_now(grace)).await
 }
 
-/// Waits for a random part of the grace period, and returns the status that makes a client resume its stream.
-pub async fn hand_over_within(grace: Duration) -> Status {
-    tokio::time::sleep((grace / 2).min(SPREAD_MAX).mul_f64(fastrand::f64())).await;
+async fn hand_over_after(grace: GracePeriod) -> Status {
+    tokio::time::sleep_until(grace.returns_at).await;
 
     let message =
         "the server is shutting down, and has ended the stream so that it can continue on another one";

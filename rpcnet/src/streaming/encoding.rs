@@ -110,6 +110,10 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
             None => end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err))),
         }
     }
+
+    fn interruption(&self) -> Option<Status> {
+        self.items.interruption()
+    }
 }
 
 fn undecodable_item<T>(length: usize, error: &CodecError) -> Status {

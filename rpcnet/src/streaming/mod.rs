@@ -80,7 +80,7 @@ use crate::{base::Status, wire::flow_control::ItemQueue};
 pub struct Streaming<T> {
     /// The source of the items. `None` after the end of the stream, so that the source is dropped early.
     ///
-    /// The mutex makes the stream `Sync`, so that futures can keep references to a request. Only `size_hint` locks it.
+    /// The mutex makes the stream `Sync`, so that futures can keep references to a request. Reading does not lock it.
     source: Option<Mutex<BoxSource<T>>>,
 }
 
@@ -136,6 +136,45 @@ impl<T> Streaming<T> {
     /// This method is cancel safe: dropping the future loses no item.
     pub async fn next(&mut self) -> Option<Result<T, Status>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    /// States that this stream of a `#[rpc(resume = "…")]` method begins after `item`. The reader does not get `item`, but a stream
+    /// that breaks before its first item continues there. Use it if the position `None` means "from now on".
+    ///
+    /// **Call it last**, on the stream that the handler returns. It has no effect on a position that is a `Vec`, or on clients of
+    /// release 0.2.2.
+    ///
+    /// ```
+    /// let (sender, versions) = rpcnet::Streaming::channel(8);
+    /// let versions = versions.starting_after(41_u64);
+    /// ```
+    pub fn starting_after(self, item: T) -> Self
+    where
+        T: Send + 'static,
+    {
+        Self::from_source(StartingAfter { items: self, position: Some(Box::new(item)) })
+    }
+
+    pub(crate) fn take_position(&mut self) -> Option<T> {
+        self.source.as_mut()?.get_mut().as_mut().take_position()
+    }
+
+    /// Returns the last failure while a resumable stream waits for a server that continues it. Returns `None` for a stream that is
+    /// only idle. The state changes while you wait for [`next`](Self::next).
+    ///
+    /// ```
+    /// # async fn example(mut prices: rpcnet::Streaming<u32>) -> Result<(), rpcnet::Status> {
+    /// loop {
+    ///     match tokio::time::timeout(std::time::Duration::from_secs(30), prices.next()).await {
+    ///         Ok(Some(price)) => println!("{}", price?),
+    ///         Ok(None) => return Ok(()),
+    ///         Err(_) => prices.interruption().map_or(Ok(()), Err)?,
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn interruption(&self) -> Option<Status> {
+        self.source.as_ref()?.lock().interruption()
     }
 
     /// See [`ItemSource::poll_fill`].
@@ -244,6 +283,26 @@ impl<T, U, F: FnMut(T) -> Result<U, Status> + Send + Unpin> ItemSource<U> for Tr
     fn len_hint(&self) -> (usize, Option<usize>) {
         // An error can end the stream earlier.
         (0, self.items.size_hint().1)
+    }
+
+    fn interruption(&self) -> Option<Status> {
+        self.items.interruption()
+    }
+}
+
+/// The stream of [`Streaming::starting_after`].
+struct StartingAfter<T> {
+    items: Streaming<T>,
+    position: Option<Box<T>>,
+}
+
+impl<T: Send> ItemSource<T> for StartingAfter<T> {
+    fn poll_item(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
+        Pin::new(&mut self.items).poll_next(cx)
+    }
+
+    fn take_position(mut self: Pin<&mut Self>) -> Option<T> {
+        self.position.take().map(|position| *position)
     }
 }
 

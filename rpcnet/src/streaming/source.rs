@@ -45,6 +45,16 @@ pub(crate) trait ItemSource<T>: Send {
     fn len_hint(&self) -> (usize, Option<usize>) {
         (0, None)
     }
+
+    /// See [`Streaming::interruption`](super::Streaming::interruption).
+    fn interruption(&self) -> Option<Status> {
+        None
+    }
+
+    /// Removes the item of [`Streaming::starting_after`](super::Streaming::starting_after).
+    fn take_position(self: Pin<&mut Self>) -> Option<T> {
+        None
+    }
 }
 
 /// The result of [`ItemSource::poll_fill`].

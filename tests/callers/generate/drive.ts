@@ -18,11 +18,15 @@ interface Step {
 
 interface Plan {
   nodes: string[];
-  options: { timeout?: number; backup_after?: number; token?: string };
+  options: { timeout?: number; backup_after?: number; token?: string; on_interruption?: "raise" };
   calls: Step[];
 }
 
 const milliseconds = (seconds?: number) => (typeof seconds === "number" ? seconds * 1000 : seconds);
+
+function raise(error: RpcError): never {
+  throw error;
+}
 
 function start(client: SamplesClient, step: Step) {
   const options = {
@@ -62,7 +66,7 @@ async function outcome(client: SamplesClient, step: Step): Promise<object> {
 export async function drive(plan: Plan, blockOn?: (url: string) => void): Promise<object[]> {
   const { timeout, backup_after, token } = plan.options;
   const options = { timeoutMs: milliseconds(timeout), backupAfterMs: milliseconds(backup_after), token };
-  const client = new SamplesClient(plan.nodes, options);
+  const client = new SamplesClient(plan.nodes, { ...options, onInterruption: plan.options.on_interruption && raise });
 
   const outcomes: object[] = [];
   for (const step of plan.calls) {

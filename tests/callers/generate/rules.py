@@ -35,9 +35,10 @@ PAGES = {"method": "watch_pages", "args": {}}
 ACCEPTED = {"Rpcnet-Resume": "accepted"}
 END = "event: end\ndata: {}\n\n"
 HANDOVER = 'event: error\ndata: {"code":"unavailable","reason":"Draining"}\n\n'
+MOVE = "event: move\n\n"
 ORDER = KEYED | {"request_id": "order-7"}
 NOT_SOON = {"Retry-After": 3600}
-REFUSED = fail(401, "Unauthenticated", "no")
+REFUSED = fail(401, "Unauthenticated", "no", code="unauthenticated")
 
 
 class Scenario:
@@ -344,6 +345,43 @@ class StreamRules(Scenario):
     def test_waits_for_a_version_that_reads_the_position(self):
         first, rest = events("data: 2\n\n" + HANDOVER, ACCEPTED), events("data: 4\n\n" + END, ACCEPTED)
         self.check([self.node(first, fail(400, "UndecodableArguments", "no"), rest)], TOKENS, {"items": [2, 4], "error": "absent"})
+
+    def test_moves_a_stream_when_its_node_asks_for_it(self):
+        # A move that takes too long is tried again at the next event.
+        first = self.node(events("data: 2\n\n" + MOVE * 20 + "data: 3\n\n" + END, ACCEPTED))
+        second = self.node(*[events("data: 4\n\n" + END, ACCEPTED)] * 20)
+        self.check([first, second], TOKENS, {"items": [2, 4], "error": "absent"})
+        self.assertEqual(second.requests[-1].body["so_far"], [1, 2])
+
+    def test_keeps_a_stream_that_no_node_takes_over(self):
+        for refusal in [hang, REFUSED]:
+            node = self.node(events("data: 2\n\n" + MOVE + "data: 4\n\n" + END, ACCEPTED), refusal)
+            self.check([node], TOKENS, {"items": [2, 4], "error": "absent"})
+
+    def test_resumes_at_the_position_that_the_handler_has_stated(self):
+        page = 'data: {{"name":"{}","endOffset":{}}}\n\n'.format
+        node = self.node(events("event: position\n" + page("a", 7), ACCEPTED), events(page("b", 8) + END, ACCEPTED))
+        self.check([node], PAGES, {"items": ["b"], "error": "absent"})
+        self.assertEqual(node.requests[1].body, {"after": 7})
+
+    def test_a_stream_outlasts_passing_failures(self):
+        for failure in [
+            respond(429, '{"code":"resource_exhausted","reason":"QuotaExceeded"}'),
+            events('event: error\ndata: {"code":"unavailable","reason":"StoreUnavailable"}\n\n', ACCEPTED),
+            events('event: error\ndata: {"code":"unauthenticated","reason":"Unauthenticated"}\n\n', ACCEPTED),
+        ]:
+            node = self.node(events("data: 2\n\n", ACCEPTED), failure, failure, events("data: 4\n\n" + END, ACCEPTED))
+            self.check([node], TOKENS, {"items": [2, 4], "error": "absent"})
+
+    def test_a_second_node_must_confirm_the_error_of_a_continuation(self):
+        error = fail(500, "MethodError", "yes")
+        for last, reason in [(events(END, ACCEPTED), "absent"), (error, "MethodError")]:
+            nodes = [self.node(events("data: 2\n\n", ACCEPTED)), self.node(error), self.node(last)]
+            self.check(nodes, TOKENS, {"items": [2], "reason": reason})
+
+    def test_the_reader_can_end_an_interrupted_stream(self):
+        node = self.node(events("data: 2\n\n" + HANDOVER, ACCEPTED))
+        self.check([node], TOKENS, {"items": [2], "reason": "Draining"}, on_interruption="raise")
 
     def test_items_reset_the_attempts_of_a_stream(self):
         breaks = [events(f"data: {token}\n\n" + end, ACCEPTED) for token, end in enumerate(["", "", "", HANDOVER, END])]

@@ -30,6 +30,13 @@ def start(client, call):
     return getattr(client, call["method"])(**call.get("args", {}), **options)
 
 
+def client_options(plan: dict) -> dict:
+    def give_up(error: rpcnet.RpcError, _: float) -> None:
+        raise error
+
+    return plan["options"] | ({"on_interruption": give_up} if "on_interruption" in plan["options"] else {})
+
+
 def steps_of(plan, outcomes):
     """Gives a call that `repeats` an earlier one the request id of its error."""
     for call in plan["calls"]:
@@ -47,7 +54,7 @@ def describe(error):
 
 class Blocking(Rules, StreamRules, unittest.TestCase):
     def drive(self, plan):
-        with SamplesClient(plan["nodes"], **plan["options"]) as client:
+        with SamplesClient(plan["nodes"], **client_options(plan)) as client:
             outcomes = []
             for call in steps_of(plan, outcomes):
                 outcomes.append(self.outcome(client, call))
@@ -71,6 +78,11 @@ class Blocking(Rules, StreamRules, unittest.TestCase):
         with SamplesClient(node.url, token=lambda: issuer.echo_nullable(value=None)) as client:
             self.assertEqual(list(client.watch_tokens(count=2, so_far=[])), [1])
         self.assertEqual(node.header("Authorization"), ["Bearer first", "Bearer second"])
+
+    def test_a_stream_waits_for_an_unavailable_node_without_a_limit(self):
+        resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
+        error = rpcnet.RpcError("", "unavailable", "ConnectFailed", "no")
+        self.assertEqual([resumption.handle_failed_call(error, now, has_timeout=False) for now in (0, 3600)], [0.02, 0.04])
 
     def test_a_position_that_is_null_is_not_sent(self):
         resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
@@ -99,7 +111,7 @@ class Blocking(Rules, StreamRules, unittest.TestCase):
 class Async(Rules, StreamRules, unittest.TestCase):
     def drive(self, plan):
         async def drive():
-            async with AsyncSamplesClient(plan["nodes"], **plan["options"]) as client:
+            async with AsyncSamplesClient(plan["nodes"], **client_options(plan)) as client:
                 outcomes = []
                 for call in steps_of(plan, outcomes):
                     outcomes.append(await self.outcome(client, call))

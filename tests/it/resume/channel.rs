@@ -1,6 +1,6 @@
 //! Streams of a channel to one server, and its further connections.
 
-use rpcnet::{Executed, Limits, Reason, ServerBuilder};
+use rpcnet::{Limits, Reason, ServerBuilder};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -38,14 +38,15 @@ async fn continues_when_the_server_has_restarted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ends_with_the_cause_if_the_server_stays_away() {
+async fn shows_the_cause_while_the_server_stays_away() {
     let (server, feed) = feed_server(|server| server).await;
-    let events = feed.follow(Plan::ENDLESS, None).await.unwrap();
+    let mut events = feed.follow(Plan::IDLE, None).await.unwrap();
+    assert!(tokio::time::timeout(GRACE, events.next()).await.is_err());
+    assert!(events.interruption().is_none());
 
     server.network.kill(server.addr.ip());
-    let status = read_error(events).await;
-    assert_eq!((status.reason(), status.executed()), (Reason::StreamAborted, Executed::Yes));
-    assert!(status.message().contains("no server could continue it for 30s; last error: "), "{status}");
+    assert!(tokio::time::timeout(10 * GRACE, events.next()).await.is_err());
+    let status = events.interruption().unwrap();
     assert!(status.message().contains("cannot connect"), "{status}");
 }
 

@@ -179,15 +179,13 @@ async fn continues_within_100_ms_in_a_drain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_does_not_wait_for_a_reader_that_has_paused() {
+async fn a_reader_that_pauses_for_a_whole_drain_loses_nothing() {
     let test = FeedCluster::new(2, FeedHandler::default()).await;
     let plan = Plan { count: 8, interval: Duration::ZERO, bytes: 300 << 10 };
     let mut events = test.feed.download(None, plan).await.unwrap();
     read_ids(&mut events, 0..1).await;
 
-    let started_at = Instant::now();
     assert_eq!(test.serving().drain(GRACE).await.calls_aborted, 0);
-    assert!(started_at.elapsed() < Duration::from_secs(5), "{:?}", started_at.elapsed());
 
     read_ids(&mut events, 1..8).await;
     assert!(events.next().await.is_none());
@@ -246,7 +244,7 @@ async fn a_continuation_has_the_options_of_the_first_call() {
 
 #[tokio::test(start_paused = true)]
 async fn an_error_of_the_handler_ends_the_stream() {
-    for reason in [Reason::Overloaded, Reason::StreamAborted, Reason::Panicked, Reason::StoreUnavailable] {
+    for reason in [Reason::Overloaded, Reason::StreamAborted, Reason::Panicked] {
         let failure = Some(Status::new(reason, Executed::No, "the disk is full"));
         let test = FeedCluster::new(2, FeedHandler { failure, ..FeedHandler::default() }).await;
 

@@ -14,9 +14,16 @@ import httpx
 
 from .call import Call, Method, check_headers, check_timeout
 from .errors import MethodError, RpcError
-from .events import read_items
+from .events import read_events
 from .history import Histories
-from .resume import HEADER, IDLE_PROGRESS_TIME, START, CannotResume, Resumption
+from .resume import (
+    HEADER,
+    IDLE_PROGRESS_TIME,
+    MOVE_HOLD_TIME,
+    START,
+    CannotResume,
+    Resumption,
+)
 from .retries import Retries, is_transient
 
 T = TypeVar("T")
@@ -52,6 +59,7 @@ class BaseClient:
         backup_after: float | None = None,
         headers: Mapping[str, str] | None = None,
         tls: ssl.SSLContext | None = None,
+        on_interruption: Callable[[RpcError, float], None] | None = None,
     ) -> None:
         """Creates a client. It connects with its first call.
 
@@ -65,6 +73,8 @@ class BaseClient:
                 of the timeout.
             headers: Further headers of each call.
             tls: The trusted roots and the client certificate.
+            on_interruption: Gets each failure of a stream that is being resumed, and the seconds
+                since it last worked. An exception ends the stream. It must not block.
         """
         self._urls = list(dict.fromkeys(map(_base_url, [nodes] if isinstance(nodes, str) else nodes)))
         if not self._urls:
@@ -75,6 +85,7 @@ class BaseClient:
         self._preferred_default = self._urls[0]
         self._responded_at: dict[str, float] = {}
         self._token = token
+        self._on_interruption = on_interruption
         self._timeout = check_timeout(timeout)
         self._backup_after = check_timeout(backup_after)
         self._headers = check_headers(headers or {})
@@ -122,20 +133,51 @@ class BaseClient:
         while True:
             url, opened_at = self._preferred[call.method.path], time.monotonic()
             try:
-                async with aclosing(response), aclosing(read_items(call, response, deadline)) as items:
-                    async for item in items:
-                        if resumption:
-                            resumption.handle_item(item)
-                        yield call.decode_result(item)
-                return
+                async with aclosing(response), aclosing(read_events(call, response, deadline)) as events:
+                    async for event, data in events:
+                        if event == b"message":
+                            if resumption:
+                                resumption.handle_item(data)
+                            yield call.decode_result(data)
+                        elif resumption and event == b"position":
+                            resumption.handle_position(data)
+                        elif resumption and event == b"move":
+                            self._avoid(url, call.method.path)
+                            if moved := await self._try_move(call, options, resumption, deadline):
+                                response = moved
+                                break
+                    else:
+                        return
             except RpcError as error:
                 if not resumption:
                     raise
                 if time.monotonic() - opened_at >= IDLE_PROGRESS_TIME:
                     resumption.handle_progress()
-                if error.reason in ("ConnectionLost", "Draining"):
+                if error.code == "unavailable":
                     self._avoid(url, call.method.path)
                 response = await self._resume(call, options, resumption, error, deadline)
+
+    async def _try_move(
+        self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, deadline: float
+    ) -> httpx.Response | None:
+        """Returns the continuation of a stream that still works, if a node accepts it at once."""
+        try:
+            await self._prepare_continuation(call, options, resumption, deadline)
+            async with asyncio.timeout(MOVE_HOLD_TIME):
+                return await self._respond(call, "text/event-stream")
+        except (RpcError, CannotResume, TimeoutError):
+            return None
+
+    async def _prepare_continuation(
+        self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, deadline: float
+    ) -> None:
+        call.headers[HEADER], call.body = resumption.next_call(call.method.result)
+        if call.timeout:
+            call.timeout = deadline - time.monotonic()
+            if call.timeout <= 0:
+                raise call.timed_out()
+        # The token can have expired.
+        call.headers |= await self._renew_headers(options)
 
     async def _resume(
         self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, error: RpcError, deadline: float
@@ -145,15 +187,10 @@ class BaseClient:
         try:
             delay = resumption.handle_break(error)
             while delay is not None:
-                call.headers[HEADER], call.body = resumption.next_call(call.method.result)
+                if self._on_interruption:
+                    self._on_interruption(error, resumption.interrupted_for(time.monotonic()))
                 await asyncio.sleep(min(delay, deadline - time.monotonic()))
-
-                if call.timeout:
-                    call.timeout = deadline - time.monotonic()
-                    if call.timeout <= 0:
-                        raise call.timed_out()
-                # The token can have expired.
-                call.headers |= await self._renew_headers(options)
+                await self._prepare_continuation(call, options, resumption, deadline)
 
                 try:
                     return await self._respond(call, "text/event-stream")
@@ -332,7 +369,7 @@ class BaseClient:
             message = f"lost the connection to {url}: {cause!r}"
             error = call.error(message, "unavailable", "ConnectionLost", "unknown")
 
-        if is_transient(error):
+        if is_transient(error) or (call.method.resume and isinstance(error, MethodError)):
             self._avoid(url, call.method.path)
         return error, float(retry_after) if retry_after.isdecimal() else 0
 

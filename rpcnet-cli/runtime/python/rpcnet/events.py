@@ -19,8 +19,10 @@ _SILENCE_MAX = 60.0
 _RESUMED_SILENCE_MAX = 6.0
 
 
-async def read_items(call: Call[T], response: httpx.Response, deadline: float) -> AsyncGenerator[bytes, None]:
-    """Returns the JSON of each item."""
+async def read_events(
+    call: Call[T], response: httpx.Response, deadline: float
+) -> AsyncGenerator[tuple[bytes, bytes], None]:
+    """Returns the name and the JSON of each event. An item has the name `message`."""
     event = b""
     data: list[bytes] = []
 
@@ -37,8 +39,8 @@ async def read_items(call: Call[T], response: httpx.Response, deadline: float) -
                         return
                     if event == b"error":
                         raise call.decode_error(b"\n".join(data), None, "yes")
-                    if data and event in (b"", b"message"):
-                        yield b"\n".join(data)
+                    if data or event == b"move":
+                        yield event or b"message", b"\n".join(data)
                     event, data = b"", []
         cause = "the response ended early"
     except (httpx.RequestError, OSError) as error:

@@ -15,13 +15,15 @@ START = "*"
 IDLE_PROGRESS_TIME = 10.0
 """The time after which an open stream without items counts as making progress."""
 
+MOVE_HOLD_TIME = 0.25
+"""The time for which a stream that still works waits for its continuation."""
+
 _BYTES_MAX = 16 << 20
 _LOSSES_MAX = 3
 _BREAKS_MAX = 20
 _WAIT_MAX = 30.0
 _DELAY_MIN = 0.02
 _DELAY_MAX = 1.0
-_UNAVAILABLE = {"ConnectFailed", "ConnectionLost", "Draining", "NoWorkers"}
 _OF_OTHER_VERSION = {"IncompatibleMethod", "UndecodableArguments", "UnknownMethod"}
 
 
@@ -62,7 +64,17 @@ class Resumption:
 
     def handle_progress(self) -> None:
         self._breaks = self._losses = self._waits = 0
-        self._unavailable_since = math.inf
+        self._doubtful_since = self._interrupted_at = math.inf
+        self._has_method_error = False
+
+    def interrupted_for(self, now: float) -> float:
+        """Returns the time since the first failure after the last progress."""
+        self._interrupted_at = min(self._interrupted_at, now)
+        return now - self._interrupted_at
+
+    def handle_position(self, item: bytes) -> None:
+        if not self._resume.keeps_all:
+            self._items = [item]
 
     def handle_item(self, item: bytes) -> None:
         self.handle_progress()
@@ -77,10 +89,11 @@ class Resumption:
 
     def handle_break(self, error: RpcError) -> float | None:
         """Returns the delay of the next call after an error of the stream, or `None` if the error is the result."""
-        if error.reason not in ("ConnectionLost", "Draining"):
-            return None
+        # After `Unauthenticated`, the next call can have a fresh token.
+        if error.reason not in ("ConnectionLost", "Draining", "Unauthenticated"):
+            return self._wait() if error.code == "unavailable" else None
 
-        self._unavailable_since, self._waits = math.inf, 0
+        self._doubtful_since, self._waits = math.inf, 0
         self._breaks += 1
         self._losses += error.reason == "ConnectionLost"
         if self._breaks >= _BREAKS_MAX or self._losses >= _LOSSES_MAX:
@@ -89,16 +102,26 @@ class Resumption:
 
     def handle_failed_call(self, error: RpcError, now: float, *, has_timeout: bool) -> float | None:
         """Like `handle_break`, for a call that has not continued the stream."""
-        # A proxy without a node responds with 502 to 504.
-        is_of_proxy = error.reason == "Unspecified" and error.status in (502, 503, 504)
+        if error.reason == "MethodError":
+            # Only one node may have lost its database.
+            is_confirmed, self._has_method_error = self._has_method_error, True
+            return None if is_confirmed else 0
+
+        # The position may be what crashes the nodes, and after an upgrade no version that reads it returns.
+        if error.reason in _OF_OTHER_VERSION or (error.reason == "ConnectionLost" and error.executed != "no"):
+            self._doubtful_since = min(self._doubtful_since, now)
+            if now - self._doubtful_since >= _WAIT_MAX:
+                raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
+            return self._wait()
+
+        is_passing = error.code in ("unavailable", "resource_exhausted") and error.reason != "MessageTooLarge"
+        # A proxy without a node responds with 502 to 504, and one with a rate limit with 429.
+        is_of_proxy = error.reason == "Unspecified" and error.status in (429, 502, 503, 504)
         # A gateway without workers waits for one, longer than the client waits for a response.
         is_unanswered = error.reason == "DeadlineExceeded" and not has_timeout
-        if error.reason not in _UNAVAILABLE | _OF_OTHER_VERSION and not is_of_proxy and not is_unanswered:
-            return None
+        return self._wait() if is_passing or is_of_proxy or is_unanswered else None
 
-        self._unavailable_since = min(self._unavailable_since, now)
-        if now - self._unavailable_since >= _WAIT_MAX:
-            raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
+    def _wait(self) -> float:
         self._waits += 1
         return self._delay(self._waits - 1)
 

@@ -2,9 +2,9 @@
 
 import { Call, checkTimeout, type KeyedOptions, type Method, setHeader } from "./call.js";
 import { MethodError, RpcError } from "./errors.js";
-import { readItems } from "./events.js";
+import { readEvents, type StreamEvent } from "./events.js";
 import { Histories } from "./history.js";
-import { CannotResume, HEADER, IDLE_PROGRESS_TIME, Resumption } from "./resume.js";
+import { CannotResume, HEADER, IDLE_PROGRESS_TIME, MOVE_HOLD_TIME, Resumption } from "./resume.js";
 import { isTransient, type Node, Retries } from "./retries.js";
 import { firstWithin, noticeClosedConnections, patienceFor } from "./wait.js";
 
@@ -26,6 +26,8 @@ export interface ClientOptions {
   backupAfterMs?: number | undefined;
   /** Further headers of each call. */
   headers?: Record<string, string> | undefined;
+  /** Gets each failure of a stream that is being resumed, and the time since it last worked. An exception ends the stream. */
+  onInterruption?: ((error: RpcError, elapsedMs: number) => void) | undefined;
   /** Replaces the global `fetch`, for example to add a client certificate. It must not retry. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
 }
@@ -98,32 +100,66 @@ export class Channel {
     for (;;) {
       const openedAt = performance.now();
       try {
-        for await (const item of this.#read(call, success, deadline)) {
-          resumption?.handleItem(item);
-          yield call.decodeResult(item) as T;
+        let moved: Success | undefined;
+        for await (const [event, data] of this.#read(call, success, deadline)) {
+          if (event === "message") {
+            resumption?.handleItem(data);
+            yield call.decodeResult(data) as T;
+          } else if (event === "position") {
+            resumption?.handlePosition(data);
+          } else if (resumption && event === "move") {
+            this.#avoid(success.attempt.node, method.path);
+            moved = await this.#tryMove(call, resumption, deadline);
+            if (moved) break;
+          }
         }
-        return;
+        if (!moved) return;
+        success = moved;
       } catch (error) {
         call.signal?.throwIfAborted();
         if (!resumption || !(error instanceof RpcError)) throw error;
 
         if (performance.now() - openedAt >= IDLE_PROGRESS_TIME) resumption.handleProgress();
-        if (["ConnectionLost", "Draining"].includes(error.reason)) this.#avoid(success.attempt.node, method.path);
+        if (error.code === "unavailable") this.#avoid(success.attempt.node, method.path);
         success = await this.#resume(call, resumption, error, deadline);
       }
     }
   }
 
-  /** Returns the JSON of the items of one response, and cancels its request at the end. */
-  async *#read(call: Call, { attempt, response }: Success, deadline: number): AsyncGenerator<string, void> {
+  /** Returns the events of one response, and cancels its request at the end. */
+  async *#read(call: Call, { attempt, response }: Success, deadline: number): AsyncGenerator<StreamEvent, void> {
     const cancel = () => attempt.controller.abort();
     call.signal?.addEventListener("abort", cancel);
     try {
-      yield* readItems(call, response, deadline);
+      yield* readEvents(call, response, deadline);
     } finally {
       call.signal?.removeEventListener("abort", cancel);
       cancel();
     }
+  }
+
+  /** Returns the continuation of a stream that still works, if a node accepts it at once. */
+  async #tryMove(call: Call, resumption: Resumption, deadline: number): Promise<Success | undefined> {
+    try {
+      await this.#prepareContinuation(call, resumption, deadline);
+      return await this.#respond(call, "text/event-stream", performance.now() + MOVE_HOLD_TIME);
+    } catch (error) {
+      if (error instanceof RpcError || error instanceof CannotResume) return undefined;
+      throw error;
+    }
+  }
+
+  async #prepareContinuation(call: Call, resumption: Resumption, deadline: number): Promise<void> {
+    const [mark, body] = resumption.nextCall(call.method.result);
+    call.headers.set(HEADER, mark);
+    call.body = body;
+
+    if (call.timeoutMs) {
+      call.timeoutMs = deadline - performance.now();
+      if (call.timeoutMs <= 0) throw call.timedOut();
+    }
+    // The token can have expired.
+    await this.#authorize(call);
   }
 
   /** Makes calls until one continues the stream that `brokenBy` has ended. */
@@ -132,17 +168,9 @@ export class Channel {
     try {
       let delay = resumption.handleBreak(error);
       while (delay !== undefined) {
-        const [mark, body] = resumption.nextCall(call.method.result);
-        call.headers.set(HEADER, mark);
-        call.body = body;
+        this.#options.onInterruption?.(error, resumption.interruptedFor(performance.now()));
         if (delay > 0) await firstWithin([], Math.min(delay, deadline - performance.now()), call.signal);
-
-        if (call.timeoutMs) {
-          call.timeoutMs = deadline - performance.now();
-          if (call.timeoutMs <= 0) throw call.timedOut();
-        }
-        // The token can have expired.
-        await this.#authorize(call);
+        await this.#prepareContinuation(call, resumption, deadline);
 
         try {
           return await this.#respond(call, "text/event-stream");
@@ -179,18 +207,18 @@ export class Channel {
     setHeader(call.headers, "authorization", `Bearer ${value.trim()}`);
   }
 
-  #respond(call: Call, accept: Attempt["accept"]): Promise<Success> {
+  #respond(call: Call, accept: Attempt["accept"], giveUpAt = Infinity): Promise<Success> {
     // `Headers` has removed the spaces around the id.
     const key = call.headers.get("idempotency-key") ?? undefined;
     return this.#histories.open(call.method.path, key, (history) => {
       history.addDoubt(call.sentElsewhereAt);
       call.history = history;
-      return this.#attempt(call, accept);
+      return this.#attempt(call, accept, giveUpAt);
     });
   }
 
   /** Makes attempts until one succeeds. */
-  async #attempt(call: Call, accept: Attempt["accept"]): Promise<Success> {
+  async #attempt(call: Call, accept: Attempt["accept"], giveUpAt: number): Promise<Success> {
     const { path, retry } = call.method;
     const first = this.#preferred.get(path) ?? this.#preferredDefault;
     this.#preferred.set(path, first);
@@ -206,7 +234,7 @@ export class Channel {
     const running = new Map<Attempt, Promise<Success | Failure>>();
     const watches = new Map<Attempt, { stuck: Promise<Stuck>; controller: AbortController }>();
     try {
-      for (let now = performance.now(); now < retries.deadline; now = performance.now()) {
+      for (let now = performance.now(); now < Math.min(retries.deadline, giveUpAt); now = performance.now()) {
         call.signal?.throwIfAborted();
         const next = retries.nextAttempt(now);
         if (!next && running.size === 0) break;
@@ -221,7 +249,7 @@ export class Channel {
         }
 
         const events = [...running.values(), ...Array.from(watches.values(), ({ stuck }) => stuck)];
-        const wait = (next?.start ?? retries.deadline) - now;
+        const wait = Math.min(next?.start ?? retries.deadline, giveUpAt) - now;
         const result = await firstWithin<Success | Failure | Stuck>(events, wait, call.signal);
         if (!result) continue;
 
@@ -241,7 +269,7 @@ export class Channel {
         }
 
         if (result.error.reason === "ConnectFailed" && result.error.status === undefined) this.#avoidForAllMethods(node);
-        else if (isTransient(result.error)) this.#avoid(node, path);
+        else if (isTransient(result.error) || (call.method.resume && result.error instanceof MethodError)) this.#avoid(node, path);
         retries.handleFailure(node, result.error, result.retryAfter, result.isRepeatable ?? false, performance.now());
       }
 

@@ -9,8 +9,10 @@ const SILENCE_MAX = 60_000;
 /** A stream that can be resumed gets one every 2 s. */
 const RESUMED_SILENCE_MAX = 6000;
 
-/** Returns the JSON of each item. */
-export async function* readItems(call: Call, response: Response, deadline: number): AsyncGenerator<string, void> {
+/** The name and the JSON of an event. An item has the name `message`. */
+export type StreamEvent = [string, string];
+
+export async function* readEvents(call: Call, response: Response, deadline: number): AsyncGenerator<StreamEvent, void> {
   let event = "message";
   let data: string[] = [];
 
@@ -23,7 +25,7 @@ export async function* readItems(call: Call, response: Response, deadline: numbe
 
     if (event === "end") return;
     if (event === "error") throw call.decodeError(data.join("\n"), undefined, "yes");
-    if (event === "message" && data.length > 0) yield data.join("\n");
+    if (event === "move" || data.length > 0) yield [event, data.join("\n")];
     event = "message";
     data = [];
   }

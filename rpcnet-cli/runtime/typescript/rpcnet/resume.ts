@@ -10,13 +10,15 @@ export const START = "*";
 /** The time after which an open stream without items counts as making progress. */
 export const IDLE_PROGRESS_TIME = 10_000;
 
+/** The time for which a stream that still works waits for its continuation. */
+export const MOVE_HOLD_TIME = 250;
+
 const LENGTH_MAX = 16 << 20;
 const LOSSES_MAX = 3;
 const BREAKS_MAX = 20;
 const WAIT_MAX = 30_000;
 const DELAY_MIN = 20;
 const DELAY_MAX = 1000;
-const UNAVAILABLE = ["ConnectFailed", "ConnectionLost", "Draining", "NoWorkers"];
 const OF_OTHER_VERSION = ["IncompatibleMethod", "UndecodableArguments", "UnknownMethod"];
 
 /** The `#[rpc(resume)]` of a method, with the names in JSON. */
@@ -57,7 +59,9 @@ export class Resumption {
   #breaks = 0;
   #losses = 0;
   #waits = 0;
-  #unavailableSince = Infinity;
+  #doubtfulSince = Infinity;
+  #interruptedAt = Infinity;
+  #hasMethodError = false;
 
   constructor(resume: Resume, body: string, random: () => number) {
     this.#resume = resume;
@@ -67,7 +71,18 @@ export class Resumption {
 
   handleProgress(): void {
     this.#breaks = this.#losses = this.#waits = 0;
-    this.#unavailableSince = Infinity;
+    this.#doubtfulSince = this.#interruptedAt = Infinity;
+    this.#hasMethodError = false;
+  }
+
+  /** Returns the time since the first failure after the last progress. */
+  interruptedFor(now: number): number {
+    this.#interruptedAt = Math.min(this.#interruptedAt, now);
+    return now - this.#interruptedAt;
+  }
+
+  handlePosition(item: string): void {
+    if (!this.#resume.keepsAll) this.#items = [item];
   }
 
   handleItem(item: string): void {
@@ -84,10 +99,13 @@ export class Resumption {
   }
 
   /** Returns the delay of the next call after an error of the stream, or `undefined` if the error is the result. */
-  handleBreak({ reason }: RpcError): number | undefined {
-    if (reason !== "ConnectionLost" && reason !== "Draining") return undefined;
+  handleBreak({ code, reason }: RpcError): number | undefined {
+    // After `Unauthenticated`, the next call can have a fresh token.
+    if (!["ConnectionLost", "Draining", "Unauthenticated"].includes(reason)) {
+      return code === "unavailable" ? this.#delay(this.#waits++) : undefined;
+    }
 
-    this.#unavailableSince = Infinity;
+    this.#doubtfulSince = Infinity;
     this.#waits = 0;
     this.#breaks += 1;
     if (reason === "ConnectionLost") this.#losses += 1;
@@ -98,18 +116,31 @@ export class Resumption {
   }
 
   /** Like `handleBreak`, for a call that has not continued the stream. */
-  handleFailedCall({ reason, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
-    // A proxy without a node responds with 502 to 504.
-    const isOfProxy = reason === "Unspecified" && [502, 503, 504].includes(status ?? 0);
+  handleFailedCall({ code, reason, executed, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
+    if (reason === "MethodError") {
+      // Only one node may have lost its database.
+      const isConfirmed = this.#hasMethodError;
+      this.#hasMethodError = true;
+      return isConfirmed ? undefined : 0;
+    }
+
+    // The position may be what crashes the nodes, and after an upgrade no version that reads it returns. A browser reports a lost
+    // connection also while it is offline.
+    const mayHaveCrashed = reason === "ConnectionLost" && executed !== "no" && !("origin" in globalThis);
+    if (OF_OTHER_VERSION.includes(reason) || mayHaveCrashed) {
+      this.#doubtfulSince = Math.min(this.#doubtfulSince, now);
+      if (now - this.#doubtfulSince >= WAIT_MAX) {
+        throw new CannotResume(`no server could continue it for ${WAIT_MAX / 1000} s`);
+      }
+      return this.#delay(this.#waits++);
+    }
+
+    const isPassing = ["unavailable", "resource_exhausted"].includes(code) && reason !== "MessageTooLarge";
+    // A proxy without a node responds with 502 to 504, and one with a rate limit with 429.
+    const isOfProxy = reason === "Unspecified" && [429, 502, 503, 504].includes(status ?? 0);
     // A gateway without workers waits for one, longer than the client waits for a response.
     const isUnanswered = reason === "DeadlineExceeded" && !hasTimeout;
-    if (![...UNAVAILABLE, ...OF_OTHER_VERSION].includes(reason) && !isOfProxy && !isUnanswered) return undefined;
-
-    this.#unavailableSince = Math.min(this.#unavailableSince, now);
-    if (now - this.#unavailableSince >= WAIT_MAX) {
-      throw new CannotResume(`no server could continue it for ${WAIT_MAX / 1000} s`);
-    }
-    return this.#delay(this.#waits++);
+    return isPassing || isOfProxy || isUnanswered ? this.#delay(this.#waits++) : undefined;
   }
 
   /** Returns the header and the body of the next call. */

@@ -133,7 +133,7 @@ impl Call<'_> {
                     AnyChannel::new(CurrentWorkers::new(self.invocation, client, on_report))
                 }
             };
-            return resumption.invoke(invoker, request).await;
+            return resumption.invoke(self.invocation.with_current_token(invoker), request).await;
         }
 
         match route {
@@ -169,7 +169,7 @@ impl Call<'_> {
 
         match response.items {
             Some(mut items) => {
-                while let Some(item) = items.next().await {
+                while let Some(item) = resume::next_item(&mut items).await {
                     // The method has responded, whatever the status says about the item.
                     let item = item.map_err(|status| status.with_executed(Executed::Yes))?;
                     self.print_line("item", &to_json(&item));

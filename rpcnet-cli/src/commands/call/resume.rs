@@ -1,16 +1,20 @@
 //! Resumes the stream of a method with `#[rpc(resume)]`, without its Rust types.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, future::poll_fn};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use rpcnet::{
-    Codec,
+    Codec, Status, Streaming,
     private::{ResumeMark, Resumption},
     schema::{MethodSchema, Type},
 };
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::catalog::find_json_name;
+use crate::{
+    catalog::find_json_name,
+    output::{self, Tone},
+};
 
 /// The members of an object. Their text stays as it is, so that no number is rounded.
 type Members = BTreeMap<String, Box<RawValue>>;
@@ -29,6 +33,21 @@ pub(super) fn resumption(method: &MethodSchema) -> Option<Resumption> {
             position.arguments(first, items).map_err(|error| error.to_string())
         }),
     })
+}
+
+/// Waits for the next item. Reports an interruption once, because it can last until the deadline.
+pub(super) async fn next_item(items: &mut Streaming<Bytes>) -> Option<Result<Bytes, Status>> {
+    let mut is_reported = false;
+
+    poll_fn(|cx| {
+        let item = items.poll_next_unpin(cx);
+        if let Some(cause) = items.interruption().filter(|_| !is_reported) {
+            output::remark([Tone::Faint.text(format_args!("resuming the stream: {}", cause.message()))]);
+            is_reported = true;
+        }
+        item
+    })
+    .await
 }
 
 struct Position {

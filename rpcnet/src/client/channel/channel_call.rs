@@ -16,7 +16,7 @@ use super::{
     Channel, other_runtime,
     reconnecting::ReconnectingConnection,
     reserve::DisplacedCall,
-    silence,
+    resumable,
 };
 use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
@@ -131,9 +131,10 @@ impl Channel {
             let result = loop {
                 let result = match call.start(attempt_at).await {
                     // Boxed, because they are rare and need memory for a timer.
-                    Ok(sent) if call.request.options.get_resume_mark().is_some() => {
-                        Box::pin(silence::await_response(
+                    Ok(sent) if let Some(mark) = call.request.options.get_resume_mark() => {
+                        Box::pin(resumable::await_response(
                             sent,
+                            mark.clone(),
                             call.deadline.filter(|_| call.is_in_other_runtime),
                         ))
                         .await

@@ -1,8 +1,10 @@
 //! A response stream that continues with a new call when its server stops.
 //!
-//! This is above the [`CallInvoker`], so it works with each of them, and each call passes the layers of the client. The other
-//! parts only end a stream with [`Reason::Draining`] or [`Reason::ConnectionLost`] if its call has a [`ResumeMark`]: a server that
-//! drains, a channel whose server is silent, and a cluster client whose worker has failed.
+//! This is above the [`CallInvoker`], so it works with each of them, and each call passes the layers of the client.
+//!
+//! A stream that has broken is called again, as the `schedule` decides. One that still works *moves* when its [`ResumeMark`] asks for
+//! that: it stays open until another server has accepted its continuation. Two servers can produce different items after the same
+//! position, so each further item of the old stream cancels the move.
 
 mod position;
 pub(crate) mod schedule;
@@ -10,24 +12,32 @@ pub(crate) mod schedule;
 use std::{
     pin::Pin,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures_core::Stream;
-use tokio::{runtime::Handle, task::JoinSet, time::Instant};
+use tokio::{
+    runtime::Handle,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tracing::debug;
 
 pub use self::position::PartOfPosition;
 use self::{
     position::ReceivedItems,
-    schedule::{IDLE_PROGRESS_TIME, ResumeSchedule, Step},
+    schedule::{IDLE_PROGRESS_TIME, ResumeSchedule, Step, move_check_delay},
 };
 use super::{any_channel::AnyChannel, invoker::CallInvoker};
 use crate::{
-    base::{Executed, Reason, ResponseKind, ResumeMark, Status, text::Printable},
+    base::{Executed, Reason, ResponseKind, ResumeMark, Status, text::Printable, time::saturating_add},
     call::{DeadlineOrigin, Request, Response},
-    streaming::Streaming,
+    streaming::{ItemSource, Streaming},
 };
+
+/// The time for which a move holds back the items of the old stream. It covers a new connection and a call that need not wait.
+const MOVE_HOLD_TIME: Duration = Duration::from_millis(250);
 
 /// Returns the encoded arguments of a continuation, given those of the first call and the received items.
 type ContinuationArguments =
@@ -50,8 +60,6 @@ impl Resumption {
     ///
     /// Returns the error of the first call.
     pub async fn invoke(self, invoker: AnyChannel, mut request: Request) -> Result<Response, Status> {
-        request.options = request.options.resume_mark(ResumeMark::start());
-
         // The reader can be another task, which inherits nothing from the caller.
         let mut repeated = request.clone_without_items();
         repeated.options = repeated.options.or(&invoker.default_options());
@@ -60,21 +68,32 @@ impl Resumption {
         repeated.options.capture_trace();
         repeated.options = repeated.options.inherit_deadline(false);
 
-        let mut response = invoker.invoke(request).await?;
-        response.items = response.items.map(|items| {
-            Streaming::from_results(ResumingStream {
-                invoker,
-                request: repeated,
-                deadline: deadline.map(Instant::from_std),
-                origin,
-                runtime: Handle::current(),
-                received: ReceivedItems::new(self.keeps_all),
-                resumption: self,
-                schedule: ResumeSchedule::default(),
-                state: State::Reading { items, opened_at: Instant::now() },
-            })
-        });
-        Ok(response)
+        let mark = ResumeMark::start();
+        request.options = request.options.resume_mark(mark.clone());
+        let response = invoker.invoke(request).await?;
+        if response.items.is_none() {
+            return Ok(response);
+        }
+
+        let mut stream = ResumingStream {
+            invoker,
+            request: repeated,
+            deadline: deadline.map(Instant::from_std),
+            origin,
+            runtime: Handle::current(),
+            received: ReceivedItems::new(self.keeps_all),
+            resumption: self,
+            schedule: ResumeSchedule::default(),
+            open: None,
+            interruption: None,
+            tasks: JoinSet::new(),
+        };
+        stream.switch_to(response, mark);
+        Ok(Response {
+            kind: ResponseKind::Ok,
+            payload: Bytes::new(),
+            items: Some(Streaming::from_source(stream)),
+        })
     }
 }
 
@@ -88,104 +107,196 @@ struct ResumingStream {
     resumption: Resumption,
     received: ReceivedItems,
     schedule: ResumeSchedule,
-    state: State,
+    open: Option<OpenStream>,
+    /// The last failure, while no stream is open.
+    interruption: Option<Status>,
+    /// A call has its own task. If the reader stopped polling it, its worker would seem to hang.
+    tasks: JoinSet<Event>,
 }
 
-enum State {
-    Reading {
-        items: Streaming<Bytes>,
-        opened_at: Instant,
-    },
-    /// The call has its own task. If the reader stopped polling it, its worker would seem to hang.
-    Calling(JoinSet<Result<Response, Status>>),
+struct OpenStream {
+    items: Streaming<Bytes>,
+    mark: ResumeMark,
+    opened_at: Instant,
+    phase: Phase,
+    moves: u32,
 }
 
-impl Stream for ResumingStream {
-    type Item = Result<Bytes, Status>;
+#[derive(PartialEq, Eq)]
+enum Phase {
+    Staying,
+    /// A continuation is on its way, and the items wait.
+    Holding,
+    /// The continuation takes long, and is cancelled by the next item.
+    Moving,
+}
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+enum Event {
+    ShouldMove,
+    HoldEnded,
+    Called(Result<Response, Status>, ResumeMark),
+}
+
+impl ItemSource<Bytes> for ResumingStream {
+    fn poll_item(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let this = self.get_mut();
 
         loop {
-            let next = match &mut this.state {
-                State::Reading { items, opened_at } => match ready!(Pin::new(items).poll_next(cx)) {
-                    None => return Poll::Ready(None),
-                    Some(Ok(item)) => {
-                        this.received.push(&item);
-                        this.schedule.handle_progress();
-                        return Poll::Ready(Some(Ok(item)));
-                    }
-                    Some(Err(status)) => {
-                        if opened_at.elapsed() >= IDLE_PROGRESS_TIME {
-                            this.schedule.handle_progress();
-                        }
-                        // The method has responded, whatever the connection states.
-                        this.handle_failure(status.with_executed(Executed::Yes), false)
-                    }
-                },
-                State::Calling(call) => match ready!(call.poll_join_next(cx)) {
-                    Some(Ok(Ok(response))) => this.handle_response(response),
-                    Some(Ok(Err(status))) => this.handle_failure(status, true),
-                    Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    _ => Err(this.abort("the runtime of its client has stopped")),
-                },
+            while let Poll::Ready(Some(event)) = this.tasks.poll_join_next(cx) {
+                match event {
+                    Ok(event) => this.handle_event(event)?,
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    // The items that have arrived can still be read.
+                    Err(_) if this.open.is_some() => this.handle_event(Event::HoldEnded)?,
+                    Err(_) => Err(this.abort("the runtime of its client has stopped"))?,
+                }
+            }
+
+            let Some(open) = this.open.as_mut().filter(|open| open.phase != Phase::Holding) else {
+                return Poll::Pending;
             };
-            this.state = next?;
+            match ready!(Pin::new(&mut open.items).poll_next(cx)) {
+                None => return Poll::Ready(None),
+                Some(Ok(item)) => {
+                    if open.phase == Phase::Moving {
+                        this.stay();
+                    }
+                    this.received.push(&item);
+                    this.schedule.handle_progress();
+                    return Poll::Ready(Some(Ok(item)));
+                }
+                Some(Err(status)) => {
+                    this.close();
+                    let step = this.schedule.handle_stream_error(&status, fastrand::f64());
+                    this.resume(step, status)?;
+                }
+            }
         }
+    }
+
+    fn interruption(&self) -> Option<Status> {
+        self.interruption.clone()
     }
 }
 
 impl ResumingStream {
-    fn handle_response(&self, response: Response) -> Result<State, Status> {
-        match response {
-            Response { kind: ResponseKind::Ok, items, .. } => Ok(State::Reading {
-                items: items.unwrap_or_else(Streaming::empty),
-                opened_at: Instant::now(),
-            }),
-            error => {
-                let text = error.error_text(self.request.layout);
-                Err(self.abort(format_args!("the method returned an error: {text}")))
+    fn handle_event(&mut self, event: Event) -> Result<(), Status> {
+        match event {
+            Event::ShouldMove => self.start_move(),
+            Event::HoldEnded => self.open.iter_mut().for_each(|open| open.phase = Phase::Moving),
+
+            // The new server is no better than the old one.
+            Event::Called(_, mark) if self.open.is_some() && mark.should_move() => self.stay(),
+            Event::Called(Ok(response), mark) if response.kind == ResponseKind::Ok => {
+                self.switch_to(response, mark);
             }
+            Event::Called(..) if self.open.is_some() => self.stay(),
+
+            Event::Called(Ok(error), _) => {
+                let text = error.error_text(self.request.layout);
+                return Err(self.abort(format_args!("the method returned an error: {text}")));
+            }
+            Event::Called(Err(status), _) => {
+                match self.schedule.handle_call_error(Instant::now().into_std(), &status, fastrand::f64()) {
+                    Step::Fail => self.resume(Step::Fail, status.with_context("cannot resume the stream"))?,
+                    step => self.resume(step, status)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn switch_to(&mut self, response: Response, mark: ResumeMark) {
+        self.close();
+        // The position of `Streaming::starting_after`.
+        if !response.payload.is_empty() && !self.resumption.keeps_all {
+            self.received.push(&response.payload);
+        }
+
+        let items = response.items.unwrap_or_else(Streaming::empty);
+        self.open =
+            Some(OpenStream { items, mark, opened_at: Instant::now(), phase: Phase::Staying, moves: 0 });
+        self.interruption = None;
+        self.stay();
+    }
+
+    fn close(&mut self) {
+        if self.open.take().is_some_and(|open| open.opened_at.elapsed() >= IDLE_PROGRESS_TIME) {
+            self.schedule.handle_progress();
         }
     }
 
-    /// Handles the error of the stream, or with `is_of_call` that of the call which resumes it.
-    fn handle_failure(&mut self, status: Status, is_of_call: bool) -> Result<State, Status> {
-        let now = Instant::now();
+    /// Cancels a move, and reads the open stream until it should move.
+    fn stay(&mut self) {
+        let Some(open) = &mut self.open else { return };
+        open.phase = Phase::Staying;
 
-        let why = match self.schedule.handle_failure(now.into_std(), &status, fastrand::f64()) {
-            Step::CallAfter(delay) => match self.next_request() {
-                Ok(request) => {
-                    debug!(method = %Printable(&request.name), status = %Printable(&status), "resuming a stream");
-                    return Ok(self.start_call(request, now + delay));
+        let (mark, moves) = (open.mark.clone(), open.moves);
+        self.replace_tasks(async move {
+            loop {
+                sleep(move_check_delay(moves, fastrand::f64())).await;
+                if mark.should_move() {
+                    return Event::ShouldMove;
                 }
-                Err(why) => why,
-            },
-            Step::GiveUp(why) => why,
-            Step::Fail if is_of_call => {
-                let status = status.with_executed(Executed::Yes).with_context("cannot resume the stream");
-                return Err(self.origin.explain(status));
             }
+        });
+    }
+
+    /// A stream without a usable position stays, because it can still finish.
+    fn start_move(&mut self) {
+        let (Ok(()), Some(open)) = (self.start_call(Duration::ZERO), &mut self.open) else { return };
+        open.phase = Phase::Holding;
+        open.moves = open.moves.saturating_add(1);
+
+        let hold = async {
+            sleep(MOVE_HOLD_TIME).await;
+            Event::HoldEnded
+        };
+        self.tasks.spawn_on(hold, &self.runtime);
+    }
+
+    /// Takes the next step after the failure `status`. Returns an error if the stream ends.
+    fn resume(&mut self, step: Step, status: Status) -> Result<(), Status> {
+        // The method has responded, whatever the connection states.
+        let status = status.with_executed(Executed::Yes);
+
+        let started = match step {
+            // An invoker can fail before it looks at the timeout.
+            Step::CallAfter(_) if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
+                let message = format!("cannot resume the stream before its deadline: {}", status.message());
+                return Err(Status::new(Reason::DeadlineExceeded, Executed::Yes, message));
+            }
+            Step::CallAfter(delay) => self.start_call(delay),
+            Step::GiveUp(why) => Err(why),
             Step::Fail => return Err(self.origin.explain(status)),
         };
-        Err(self.abort(format_args!("{why}; last error: {}", status.message())).caused_by(status))
-    }
-
-    fn next_request(&self) -> Result<Request, String> {
-        let mut request = self.request.clone_without_items();
-
-        if !self.received.is_empty() {
-            request.payload = (self.resumption.arguments)(&request.payload, &mut self.received.iter()?)?;
-            request.options = request.options.resume_mark(self.resumption.mark.clone());
+        if let Err(why) = started {
+            return Err(self
+                .abort(format_args!("{why}; last error: {}", status.message()))
+                .caused_by(status));
         }
-        Ok(request)
+
+        debug!(method = %Printable(&self.request.name), status = %Printable(&status), "resuming a stream");
+        self.interruption = Some(status);
+        Ok(())
     }
 
-    fn start_call(&self, mut request: Request, at: Instant) -> State {
+    /// Starts a continuation after `delay`, or returns why it has no position.
+    fn start_call(&mut self, delay: Duration) -> Result<(), String> {
+        let mut request = self.request.clone_without_items();
+        let mark = if self.received.is_empty() {
+            ResumeMark::start().repeat()
+        } else {
+            request.payload = (self.resumption.arguments)(&request.payload, &mut self.received.iter()?)?;
+            self.resumption.mark.repeat()
+        };
+        request.options = request.options.resume_mark(mark.clone());
+
         let (invoker, deadline) = (self.invoker.clone(), self.deadline);
+        let at = Instant::from_std(saturating_add(Instant::now().into_std(), delay));
         let start_at = deadline.map_or(at, |deadline| deadline.min(at));
 
-        let call = async move {
+        self.replace_tasks(async move {
             // A timer would delay the call until its next tick.
             if start_at > Instant::now() {
                 tokio::time::sleep_until(start_at).await;
@@ -194,12 +305,14 @@ impl ResumingStream {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 request.options = request.options.timeout(timeout);
             }
-            invoker.invoke(request).await
-        };
+            Event::Called(invoker.invoke(request).await, mark)
+        });
+        Ok(())
+    }
 
-        let mut task = JoinSet::new();
-        task.spawn_on(call, &self.runtime);
-        State::Calling(task)
+    fn replace_tasks(&mut self, task: impl Future<Output = Event> + Send + 'static) {
+        self.tasks = JoinSet::new();
+        self.tasks.spawn_on(task, &self.runtime);
     }
 
     /// Returns the error of a stream that cannot continue. If a handler passes it on, its own client does not resume either.

@@ -1,7 +1,7 @@
 //! Decides whether and when a broken stream is resumed. Contains no I/O.
 //!
 //! Each resumption is a new call, whose attempts and retry budget are those of its invoker. It replaces a stream that has ended,
-//! so it adds no load. The schedule only repeats a call that has failed if no server was available, or if its connection broke.
+//! so it adds no load. The schedule repeats a failed call until the deadline of the stream, unless waiting cannot help.
 
 use std::time::{Duration, Instant};
 
@@ -20,8 +20,8 @@ const LOSSES_MAX: u32 = 3;
 /// that drains next.
 const BREAKS_MAX: u32 = 20;
 
-/// The time for which a stream waits for a server. It covers the restart of the only one.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The time for which a stream waits for a version of its method that can continue it. After an upgrade, none will return.
+const VERSION_WAIT_MAX: Duration = Duration::from_secs(30);
 
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);
@@ -41,8 +41,10 @@ pub(super) enum Step {
 pub(super) struct ResumeSchedule {
     breaks: u32,
     losses: u32,
-    /// Since when no server is available, and the number of calls that have found none.
-    unavailable: Option<(Instant, u32)>,
+    /// The number of failures since the last break that can end by themselves.
+    waits: u32,
+    /// Since when all calls have found only other versions.
+    incompatible_since: Option<Instant>,
 }
 
 impl ResumeSchedule {
@@ -50,30 +52,47 @@ impl ResumeSchedule {
         *self = Self::default();
     }
 
-    /// Handles the error of a stream or of a call that resumes it. `random` is in `0.0..1.0`.
-    pub(super) fn handle_failure(&mut self, now: Instant, status: &Status, random: f64) -> Step {
-        match (status.reason(), status.executed()) {
-            // In a rolling upgrade, the workers that can continue the stream may be restarting.
-            (Reason::IncompatibleMethod | Reason::UnknownMethod, Executed::No | Executed::Unknown)
-            | (Reason::TooManyCalls, Executed::No) => self.handle_unavailable(now, random),
-            _ if is_closed_by_program(status) => Step::Fail,
-            _ if status.code() != Code::Unavailable => Step::Fail,
+    /// Handles the error that has ended a stream. `random` is in `0.0..1.0`.
+    pub(super) fn handle_stream_error(&mut self, status: &Status, random: f64) -> Step {
+        self.incompatible_since = None;
 
-            // `Other` is the reason with which a cluster client reports that it has no workers.
-            (
-                Reason::ConnectFailed | Reason::ConnectionLost | Reason::Draining | Reason::Other(_),
-                Executed::No,
-            ) => self.handle_unavailable(now, random),
+        match status.reason() {
+            _ if is_closed_by_program(status) => Step::Fail,
+            Reason::ConnectionLost => self.handle_break(true, random),
+            // The next call can have fresh credentials.
+            Reason::Draining | Reason::Unauthenticated => self.handle_break(false, random),
+            _ if status.code() == Code::Unavailable => self.wait(status, random),
+            _ => Step::Fail,
+        }
+    }
+
+    /// Handles the error of a call that resumes the stream.
+    pub(super) fn handle_call_error(&mut self, now: Instant, status: &Status, random: f64) -> Step {
+        let incompatible_since = self.incompatible_since.take().unwrap_or(now);
+
+        match (status.reason(), status.code()) {
+            _ if is_closed_by_program(status) => Step::Fail,
+            (Reason::MessageTooLarge, _) => Step::Fail,
             // After an attempt that may have run, the last failure of a cluster client can be that of a stopped worker.
-            (Reason::ConnectFailed, Executed::Unknown) => self.handle_break(true, random),
-            (Reason::ConnectionLost, _) => self.handle_break(true, random),
-            (Reason::Draining, _) => self.handle_break(false, random),
+            (Reason::ConnectionLost | Reason::ConnectFailed, _) if status.executed() != Executed::No => {
+                self.handle_break(true, random)
+            }
+            (_, Code::Unavailable | Code::ResourceExhausted) => self.wait(status, random),
+
+            // In a rolling upgrade, the workers that can continue the stream may be restarting.
+            (_, Code::Unimplemented) if now < incompatible_since + VERSION_WAIT_MAX => {
+                self.incompatible_since = Some(incompatible_since);
+                self.wait(status, random)
+            }
+            (_, Code::Unimplemented) => {
+                Step::GiveUp(format!("no server could continue it for {VERSION_WAIT_MAX:?}"))
+            }
             _ => Step::Fail,
         }
     }
 
     fn handle_break(&mut self, is_loss: bool, random: f64) -> Step {
-        self.unavailable = None;
+        self.waits = 0;
         self.losses += u32::from(is_loss);
         self.breaks += 1;
 
@@ -86,15 +105,17 @@ impl ResumeSchedule {
         }
     }
 
-    fn handle_unavailable(&mut self, now: Instant, random: f64) -> Step {
-        let (since, calls) = self.unavailable.get_or_insert((now, 0));
-        if now.saturating_duration_since(*since) >= WAIT_MAX {
-            return Step::GiveUp(format!("no server could continue it for {WAIT_MAX:?}"));
-        }
-
-        *calls += 1;
-        Step::CallAfter(delay(*calls - 1, random))
+    fn wait(&mut self, status: &Status, random: f64) -> Step {
+        let backoff = delay(self.waits, random);
+        self.waits = self.waits.saturating_add(1);
+        Step::CallAfter(backoff.saturating_add(status.retry_after().unwrap_or_default()))
     }
+}
+
+/// Returns the pause before an open stream checks whether it should move. It spreads the streams of a server, and grows with the moves
+/// that have failed.
+pub(super) fn move_check_delay(failed_moves: u32, random: f64) -> Duration {
+    DELAY_MAX.saturating_mul(failed_moves.saturating_add(1)).min(IDLE_PROGRESS_TIME).mul_f64(0.5 + random)
 }
 
 fn is_closed_by_program(status: &Status) -> bool {

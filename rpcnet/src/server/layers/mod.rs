@@ -1,5 +1,6 @@
 //! The layers of a server, and the future of a call that passes through them.
 
+mod expiry;
 mod queries;
 mod router_service;
 mod server_request;

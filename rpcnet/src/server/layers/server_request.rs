@@ -1,13 +1,19 @@
 //! A call as the layers of a server see it.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::queries::{QueryTrail, omitted_arguments_error};
+use super::{
+    expiry::end_at_expiry,
+    queries::{QueryTrail, omitted_arguments_error},
+};
 use crate::{
-    base::{Code, Executed, Reason, Status},
+    base::{Code, Executed, Reason, Status, time::saturating_add},
     call::{Context, ExecutionTracker, Response},
     codec::Codec,
     descriptor::{CallKind, Idempotency, MethodDescriptor},
@@ -35,6 +41,7 @@ pub struct ServerRequest {
     memory: Mutex<Reservation>,
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
     shown_payload: OnceLock<Option<Box<Result<Bytes, Status>>>>,
+    credentials_expire_at: Option<Instant>,
     pub(crate) tracker: ExecutionTracker,
     /// The number of times that the layers have set the identity.
     identity_count: usize,
@@ -57,6 +64,7 @@ impl ServerRequest {
             request,
             memory,
             shown_payload: OnceLock::new(),
+            credentials_expire_at: None,
             tracker: ExecutionTracker::new(None),
             identity_count: 0,
             is_admitted: false,
@@ -126,6 +134,22 @@ impl ServerRequest {
             trail.lock().identities.push(identity.clone());
         }
         self.request.context.set_identity(identity);
+    }
+
+    /// States that the caller's credentials are valid for this time. The streams of the call then end with
+    /// [`Reason::Unauthenticated`](crate::Reason::Unauthenticated). A resumable one continues with a new call, which passes the layers
+    /// of the client and the server again. Default: a stream outlives its credentials. The earliest of several times counts.
+    ///
+    /// ```
+    /// // A revoked token loses its streams within a minute.
+    /// let recheck = rpcnet::layer::AuthorizeLayer::new(|request| {
+    ///     request.set_credentials_lifetime(std::time::Duration::from_secs(60));
+    ///     Ok(())
+    /// });
+    /// ```
+    pub fn set_credentials_lifetime(&mut self, lifetime: Duration) {
+        let at = saturating_add(tokio::time::Instant::now().into_std(), lifetime);
+        self.credentials_expire_at = Some(self.credentials_expire_at.map_or(at, |earlier| earlier.min(at)));
     }
 
     /// Returns the encoded arguments, in bincode or JSON.
@@ -202,7 +226,9 @@ impl ServerRequest {
         } else {
             RequestDispatcher::dispatch_to_handler
         };
-        tracker.track(async { start(&dispatcher, &route, request)?.await }).await
+        request.items = end_at_expiry(request.items, self.credentials_expire_at);
+        let response = tracker.track(async { start(&dispatcher, &route, request)?.await }).await?;
+        Ok(Response { items: end_at_expiry(response.items, self.credentials_expire_at), ..response })
     }
 }
 

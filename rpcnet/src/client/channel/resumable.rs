@@ -1,6 +1,7 @@
-//! Ends a resumable stream whose server is silent, long before the keepalive closes its connection.
+//! The channel's part of resumable streams: reports a server that drains, is silent, or cannot continue a stream.
 //!
-//! The keepalive must be patient, because it fails each call of the connection. Such a stream loses nothing if it moves.
+//! The keepalive must be patient with a silent server, because it fails each call of the connection. Such a stream loses nothing if it
+//! moves.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::{
     other_runtime,
 };
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, NotExecutedError, Reason, ResponseKind, ResumeMark, Status},
     call::Response,
     streaming::Streaming,
 };
@@ -25,11 +26,20 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Waits for the response, and watches its stream. `own_deadline` is that of a call whose connection is in another runtime.
 pub(super) async fn await_response(
     call: InFlightCall,
+    mark: ResumeMark,
     own_deadline: Option<Instant>,
 ) -> Result<Response, Status> {
     let connection = call.probe();
+    let server = call.probe();
     let response = other_runtime::await_response(call, own_deadline).await?;
 
+    if response.kind == ResponseKind::Ok {
+        mark.move_when(move || server.is_server_draining());
+    } else if mark.is_repeat() {
+        // The method has accepted this stream before, and is safe to repeat. In this form, a cluster client tries other workers
+        // before it returns the error.
+        return Err(NotExecutedError { kind: response.kind, payload: response.payload }.into());
+    }
     Ok(Response { items: response.items.map(|items| end_after_silence(items, connection)), ..response })
 }
 
