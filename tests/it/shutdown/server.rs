@@ -130,9 +130,9 @@ async fn a_drain_counts_the_aborted_calls() {
     let calls = [start_slow_call(&channel), start_slow_call(&channel), start_slow_call(&channel)];
     wait_for_delivery().await;
     let result = handle.drain(Duration::from_millis(100)).await;
-    assert_eq!(result.calls_aborted, 3);
-    for call in calls {
-        call.await.unwrap().unwrap_err();
+    assert_eq!(result.calls_aborted, 2);
+    for (call, executed) in calls.into_iter().zip([Executed::Unknown, Executed::Unknown, Executed::No]) {
+        assert_eq!(call.await.unwrap().unwrap_err().executed(), executed);
     }
     serving.await.unwrap();
     assert_eq!((handle.load().running(), handle.load().queued()), (0, 0));

@@ -2,6 +2,7 @@
 //!
 //! `scheduler` decides. This file gives it the time, and wakes the calls that wait.
 
+mod drain;
 mod load;
 mod permit;
 mod refusal;
@@ -32,7 +33,7 @@ use self::{
 };
 use super::{builder::Server, method_limits::LimitKind, router::Router};
 use crate::{
-    base::{Status, WaitLimit},
+    base::{ResumeMark, Status, WaitLimit},
     call::{Context, MethodName},
     wire::ServerMemory,
 };
@@ -154,9 +155,14 @@ impl Admission {
             waited: limit.map_or(Duration::ZERO, WaitLimit::waited),
         };
 
-        let mut waiter = self.enqueue(method, call);
+        // The continuations of a caller are a flow of their own. It has saved its turns, and so passes the flows of new calls.
+        let is_continuation = ResumeMark::of(context.metadata()).is_some_and(|mark| mark.is_continuation());
+        let caller = if is_continuation { !call.caller } else { call.caller };
+
+        let mut waiter = self.enqueue(method, Call { caller, ..call });
         let decision = tokio::select! {
             biased;
+            status = self.too_late_in_drain(method, context) => return Err(status),
             decision = &mut waiter.decision => decision.expect("the sender stays until the waiter is dropped"),
             never = self.reclaim_slots(method, call) => match never {},
         };

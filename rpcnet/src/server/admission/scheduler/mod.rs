@@ -221,6 +221,11 @@ impl Scheduler {
             + self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
+    /// Returns the usual duration of a call, or zero before the first one has ended.
+    pub(super) fn call_time(&self, method: usize) -> Duration {
+        self.methods[method].call_time()
+    }
+
     /// Estimates how long a call waits behind this number of calls.
     pub(super) fn expected_wait(&self, method: usize, calls_ahead: usize) -> Duration {
         /// The duration that is assumed before the first call has ended.
