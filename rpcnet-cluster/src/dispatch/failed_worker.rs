@@ -33,6 +33,11 @@ pub(super) fn end_if_worker_fails(call: &Call<'_>, response: Response, endpoint:
     let (method, endpoint) = (call.request.name.clone(), Arc::clone(endpoint));
     let has_failed = wait_for_failure(call, endpoint.addr());
 
+    if let Some(mark) = call.request.options.get_resume_mark() {
+        let selector = call.shared.selection.selector().cloned();
+        mark.move_when(call.shared.registry.has_better_worker(endpoint.addr(), method.clone(), selector));
+    }
+
     let failure = async move {
         has_failed.await;
 

@@ -48,10 +48,12 @@ fn no_workers_message(call: &Call<'_>, waited: Duration, snapshot: &Snapshot) ->
         Some(selector) => format!("no worker matches `{}`", Printable(selector)),
         None => "no worker is available".to_owned(),
     };
-    let draining = snapshot.workers.iter().filter(|worker| worker.is_draining()).count();
-    let draining = if draining > 0 { format!(" ({draining} draining)") } else { String::new() };
+    let starting = snapshot.workers.iter().filter(|worker| worker.is_starting()).count();
+    let draining = snapshot.workers.iter().filter(|worker| worker.is_draining()).count() - starting;
+    let note = |count, state| if count > 0 { format!(" ({count} {state})") } else { String::new() };
+    let states = note(starting, "starting") + &note(draining, "draining");
     format!(
-        "{}: {problem}, after waiting for {}; nodes known to the registry: {}, workers: {}{draining}{mismatch}",
+        "{}: {problem}, after waiting for {}; nodes known to the registry: {}, workers: {}{states}{mismatch}",
         call.request.name,
         describe_wait(call, waited),
         snapshot.nodes.len(),
