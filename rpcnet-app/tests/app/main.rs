@@ -4,6 +4,7 @@
 
 mod access;
 mod callers;
+mod deployments;
 mod environment;
 mod gossip_keys;
 mod keys;

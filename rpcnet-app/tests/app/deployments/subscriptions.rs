@@ -1,0 +1,219 @@
+//! A subscription outlasts passing trouble.
+
+use tokio::sync::watch;
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn outlasts_a_slow_restart_of_all_workers() {
+    let cluster = new_cluster();
+    let workers = Program::default().start(&cluster, ["a", "b", "c"]).await;
+    let of_caller = Readers::start(&caller(&cluster).await, 30, 5).await;
+    let of_channel = Readers::start(&channel(&cluster, &workers[0]), 3, 5).await;
+
+    workers.iter().for_each(TestApp::kill);
+    let _restarted = ["a", "b", "c"].map(|label| Program::loading(45).spawn(&cluster, label));
+    of_caller.finish(50 * SECOND).await;
+    of_channel.finish(55 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn outlasts_a_minute_without_a_network() {
+    // A single stream finds connections that no other one has shown to be dead.
+    for count in [1, 30] {
+        let cluster = new_cluster();
+        Program::default().start(&cluster, ["a", "b", "c", "d", "e"]).await;
+        let caller = cluster.app("caller").connect().await.unwrap();
+        let client = AnyChannel::new(caller.client());
+        Readers::start(&client, 30, 1).await.finish(SECOND).await;
+        let readers = Readers::start(&client, count, 5).await;
+
+        caller.cut_off();
+        sleep(60 * SECOND).await;
+        cluster.heal();
+        readers.finish(70 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn passes_a_worker_without_its_database() {
+    for is_killed in [true, false] {
+        let (cluster, broken) = (new_cluster(), Program::default());
+        let [first, _] = Program::default().start(&cluster, ["a", "b"]).await;
+        broken.start(&cluster, ["c"]).await;
+        let readers = Readers::start(&caller(&cluster).await, 60, 10).await;
+
+        *broken.handler.trouble.lock() = Some(Trouble::RejectsCalls);
+        if is_killed {
+            first.kill();
+        } else {
+            timeout(5 * SECOND, first.drain()).await.unwrap().unwrap();
+        }
+        readers.finish(SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_for_a_rate_limit_or_an_overload() {
+    for reason in [Reason::QuotaExceeded, Reason::Overloaded] {
+        let cluster = new_cluster();
+        let [first] = Program::default().start(&cluster, ["a"]).await;
+        let readers = Readers::start(&caller(&cluster).await, 50, 5).await;
+
+        let next_at = Mutex::new(Instant::now());
+        let limit = AuthorizeLayer::new(move |_| {
+            if Instant::now() < *next_at.lock() {
+                return Err(Status::new(reason, Executed::No, "too fast").with_retry_after(SECOND / 10));
+            }
+            *next_at.lock() = Instant::now() + SECOND / 10;
+            Ok(())
+        });
+        Program { layer: Some(limit), ..Program::default() }.start(&cluster, ["b"]).await;
+
+        first.kill();
+        readers.finish(30 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_while_its_handler_is_unavailable() {
+    let (cluster, program) = (new_cluster(), Program::default());
+    let [worker] = program.start(&cluster, ["a"]).await;
+    let of_caller = Readers::start(&caller(&cluster).await, 3, 5).await;
+    let of_channel = Readers::start(&channel(&cluster, &worker), 3, 5).await;
+
+    *program.handler.trouble.lock() = Some(Trouble::FailsStreams);
+    sleep(60 * SECOND).await;
+    *program.handler.trouble.lock() = None;
+    of_caller.finish(62 * SECOND).await;
+    of_channel.finish(62 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaves_a_worker_that_is_not_ready() {
+    let (cluster, silent) = (new_cluster(), Program::default());
+    let [first] = silent.start(&cluster, ["a"]).await;
+    let readers = Readers::start(&caller(&cluster).await, 10, 5).await;
+    Program::default().start(&cluster, ["b"]).await;
+
+    *silent.handler.trouble.lock() = Some(Trouble::Silent);
+    first.node().set_not_ready("no events");
+    readers.finish(3 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn stays_if_no_worker_is_ready() {
+    let cluster = new_cluster();
+    let workers = Program::default().start(&cluster, ["a", "b"]).await;
+    let of_http = http_stream(&workers[0], "Model/answer", r#"{"seconds":5}"#).await;
+    workers.iter().for_each(|worker| worker.node().set_not_ready("no cache"));
+    sleep(SECOND).await;
+
+    Readers::start(&caller(&cluster).await, 10, 10).await.finish(TOKEN_TIME * 11 / 10).await;
+    assert_contains(of_http.await.unwrap(), &["event: move", "event: end"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lasts_only_while_its_credentials_are_renewed() {
+    let (cluster, revoked_at) = (new_cluster(), Instant::now() + 20 * SECOND);
+    let authenticate = AuthorizeLayer::new(move |request| {
+        request.set_credentials_lifetime(3 * SECOND);
+        match Instant::now() < revoked_at {
+            true => Ok(()),
+            false => Err(Status::new(Reason::Unauthenticated, Executed::No, "revoked")),
+        }
+    });
+    let [worker] = Program { layer: Some(authenticate), ..Program::default() }.start(&cluster, ["a"]).await;
+
+    let of_http = http_stream(&worker, "Model/answer", r#"{"seconds":5}"#).await;
+    Readers::start(&caller(&cluster).await, 3, 10).await.finish(SECOND / 2).await;
+    assert_contains(of_http.await.unwrap(), &["data: [0,", "Unauthenticated"]);
+
+    let mut tokens = ModelClient::new(channel(&cluster, &worker)).answer(60, None).await.unwrap();
+    let error = loop {
+        if let Err(error) = tokens.next().await.unwrap() {
+            break error;
+        }
+    };
+    assert_contains(error, &["revoked"]);
+    assert!(revoked_at.elapsed() <= 3 * SECOND);
+}
+
+#[rpc_trait]
+trait Versions {
+    /// Without a position, returns the versions from now on.
+    #[rpc(read, resume = "after")]
+    async fn watch(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>>;
+}
+
+struct Publisher(watch::Receiver<u64>);
+
+impl Versions for Publisher {
+    async fn watch(&self, after: Option<u64>) -> rpcnet::Result<Streaming<u64>> {
+        let mut latest = self.0.clone();
+        let start = after.unwrap_or_else(|| *latest.borrow());
+
+        let (sender, versions) = Streaming::channel(1);
+        tokio::spawn(async move {
+            let mut next = start + 1;
+            while latest.wait_for(|latest| *latest >= next).await.is_ok() && sender.send(next).await.is_ok() {
+                next += 1;
+            }
+            sender.finish();
+        });
+        Ok(versions.starting_after(start))
+    }
+}
+
+/// Starts a worker with a task that publishes a new version every 10 s since `epoch`.
+async fn start_publisher(cluster: &TestCluster, label: &str, epoch: Instant) -> TestApp {
+    let (latest, receiver) = watch::channel(0);
+    let publish = async move {
+        while latest.send(epoch.elapsed().as_secs() / 10).is_ok() {
+            sleep(SECOND).await;
+        }
+    };
+
+    let wire = async |settings: AppBuilder| {
+        settings
+            .with_http(|http| Ok(http.allow_anonymous()))
+            .bind()
+            .await
+            .map(|app| app.service(VersionsServer::new(Publisher(receiver))).task(publish))
+    };
+    cluster.app(label).start(wire).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn loses_nothing_before_its_first_item() {
+    let (cluster, epoch) = (new_cluster(), Instant::now());
+    let worker = start_publisher(&cluster, "a", epoch).await;
+    let mut versions = VersionsClient::new(caller(&cluster).await).watch(None).await.unwrap();
+    let of_http = http_stream(&worker, "Versions/watch", "{}").await;
+
+    worker.kill();
+    sleep(25 * SECOND).await;
+    start_publisher(&cluster, "a", epoch).await;
+    assert_eq!(versions.next().await.unwrap().unwrap(), 1);
+    assert_contains(of_http.await.unwrap(), &["event: position\ndata: 0\n"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_look_complete_when_a_task_feeds_it() {
+    for successor_delay in [Duration::ZERO, 30 * SECOND] {
+        let (cluster, epoch) = (new_cluster(), Instant::now());
+        let first = start_publisher(&cluster, "a", epoch).await;
+        let mut versions = VersionsClient::new(caller(&cluster).await).watch(None).await.unwrap();
+
+        let replace = async {
+            sleep(successor_delay).await;
+            start_publisher(&cluster, if successor_delay.is_zero() { "b" } else { "a" }, epoch).await;
+        };
+        let read = async {
+            for version in 1..5 {
+                assert_eq!(timeout(60 * SECOND, versions.next()).await.unwrap().unwrap().unwrap(), version);
+            }
+        };
+        assert_eq!(tokio::join!(first.drain(), replace, read).0.unwrap().calls_aborted, 0);
+    }
+}
