@@ -360,9 +360,10 @@ class StreamRules(Scenario):
 
     def test_resumes_at_the_position_that_the_handler_has_stated(self):
         page = 'data: {{"name":"{}","endOffset":{}}}\n\n'.format
-        node = self.node(events("event: position\n" + page("a", 7), ACCEPTED), events(page("b", 8) + END, ACCEPTED))
+        positions = [events("event: position\n" + page("a", offset), ACCEPTED) for offset in (7, 100)]
+        node = self.node(*positions, events(page("b", 8) + END, ACCEPTED))
         self.check([node], PAGES, {"items": ["b"], "error": "absent"})
-        self.assertEqual(node.requests[1].body, {"after": 7})
+        self.assertEqual(node.requests[2].body, {"after": 7})
 
     def test_a_stream_outlasts_passing_failures(self):
         for failure in [

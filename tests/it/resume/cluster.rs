@@ -323,3 +323,47 @@ async fn dropping_the_stream_stops_its_resumption() {
     sleep(Duration::from_secs(10)).await;
     assert_eq!(test.handler.download_count(), 1);
 }
+
+#[rpc_trait]
+trait Live {
+    #[rpc(read, resume = "after")]
+    async fn follow(&self, states_position: bool, after: Option<u32>) -> rpcnet::Result<Streaming<u32>>;
+}
+
+/// Has a new item each second since this time. `None` means "from now on".
+impl Live for Instant {
+    async fn follow(&self, states_position: bool, after: Option<u32>) -> rpcnet::Result<Streaming<u32>> {
+        let latest = self.elapsed().as_secs() as u32;
+        let plan = Plan { interval: Duration::from_secs(1), ..Plan::ENDLESS };
+        let items = plan.stream(after.unwrap_or(latest) + 1, |id| id);
+        Ok(if states_position { items.starting_after(latest) } else { items })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_skips_no_item_of_a_stream_from_now_on() {
+    for states_position in [false, true] {
+        let (cluster, epoch) = (TestCluster::new(7), Instant::now());
+        let start =
+            |label| cluster.node(label).serve(move |server| server.service(LiveServer::new(epoch))).start();
+        let (client, first) = (cluster.node("client").start().await, start("first").await);
+        cluster.converged().await;
+
+        let live = LiveClient::new(ResilientClient::new(client.registry()));
+        let expected = epoch.elapsed().as_secs() as u32 + 1;
+        let mut items = live.follow(states_position, None).await.unwrap();
+        let second = start("second").await;
+
+        let read = async move {
+            sleep(Duration::from_secs(5)).await;
+            if states_position {
+                // The continuation states a later position, and breaks before its first item.
+                assert!(tokio::time::timeout(GAP_MAX, items.next()).await.is_err());
+                second.kill();
+            }
+            let _third = start("third").await;
+            assert_eq!(items.next().await.unwrap().unwrap(), expected);
+        };
+        tokio::join!(first.drain(GRACE), read);
+    }
+}

@@ -73,7 +73,7 @@ class Resumption:
         return now - self._interrupted_at
 
     def handle_position(self, item: bytes) -> None:
-        if not self._resume.keeps_all:
+        if not self._items and not self._resume.keeps_all:
             self._items = [item]
 
     def handle_item(self, item: bytes) -> None:

@@ -82,7 +82,7 @@ export class Resumption {
   }
 
   handlePosition(item: string): void {
-    if (!this.#resume.keepsAll) this.#items = [item];
+    if (this.#items.length === 0 && !this.#resume.keepsAll) this.#items = [item];
   }
 
   handleItem(item: string): void {

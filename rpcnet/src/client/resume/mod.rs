@@ -142,23 +142,10 @@ impl ItemSource<Bytes> for ResumingStream {
         let this = self.get_mut();
 
         loop {
-            while let Poll::Ready(Some(event)) = this.tasks.poll_join_next(cx) {
-                match event {
-                    Ok(event) => this.handle_event(event)?,
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    // The items that have arrived can still be read.
-                    Err(_) if this.open.is_some() => this.handle_event(Event::HoldEnded)?,
-                    Err(_) => Err(this.abort("the runtime of its client has stopped"))?,
-                }
-            }
-
-            let Some(open) = this.open.as_mut().filter(|open| open.phase != Phase::Holding) else {
-                return Poll::Pending;
-            };
-            match ready!(Pin::new(&mut open.items).poll_next(cx)) {
+            match ready!(this.poll_open(cx))? {
                 None => return Poll::Ready(None),
                 Some(Ok(item)) => {
-                    if open.phase == Phase::Moving {
+                    if this.open.as_ref().is_some_and(|open| open.phase != Phase::Staying) {
                         this.stay();
                     }
                     this.received.push(&item);
@@ -180,6 +167,29 @@ impl ItemSource<Bytes> for ResumingStream {
 }
 
 impl ResumingStream {
+    /// Handles the events of the tasks, and reads the open stream. The outer error ends the resumption.
+    fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Result<Bytes, Status>>, Status>> {
+        // Without a position, a continuation can mean "from now on", and would skip the items that have arrived.
+        if let Some(open) = self.open.as_mut().filter(|_| self.received.is_empty())
+            && let Poll::Ready(item) = Pin::new(&mut open.items).poll_next(cx)
+        {
+            return Poll::Ready(Ok(item));
+        }
+
+        while let Poll::Ready(Some(event)) = self.tasks.poll_join_next(cx) {
+            match event {
+                Ok(event) => self.handle_event(event)?,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The items that have arrived can still be read.
+                Err(_) if self.open.is_some() => self.handle_event(Event::HoldEnded)?,
+                Err(_) => Err(self.abort("the runtime of its client has stopped"))?,
+            }
+        }
+
+        let open = self.open.as_mut().filter(|open| open.phase != Phase::Holding);
+        open.map_or(Poll::Pending, |open| Pin::new(&mut open.items).poll_next(cx).map(Ok))
+    }
+
     fn handle_event(&mut self, event: Event) -> Result<(), Status> {
         match event {
             Event::ShouldMove => self.start_move(),
@@ -209,7 +219,7 @@ impl ResumingStream {
     fn switch_to(&mut self, response: Response, mark: ResumeMark) {
         self.close();
         // The position of `Streaming::starting_after`.
-        if !response.payload.is_empty() && !self.resumption.keeps_all {
+        if !response.payload.is_empty() && self.received.is_empty() && !self.resumption.keeps_all {
             self.received.push(&response.payload);
         }
 
