@@ -159,4 +159,8 @@ impl fmt::Display for FailedAttempts {
     }
 }
 
-impl Error for FailedAttempts {}
+impl Error for FailedAttempts {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(self.attempts.last()?.status.cause()?)
+    }
+}

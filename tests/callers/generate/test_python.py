@@ -79,6 +79,12 @@ class Blocking(Rules, StreamRules, unittest.TestCase):
             self.assertEqual(list(client.watch_tokens(count=2, so_far=[])), [1])
         self.assertEqual(node.header("Authorization"), ["Bearer first", "Bearer second"])
 
+    def test_a_stream_that_may_crash_the_nodes_behind_a_proxy_gives_up(self):
+        resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
+        error = rpcnet.RpcError("", "unavailable", "Unspecified", "unknown", status=502)
+        self.assertEqual(resumption.handle_failed_call(error, 0, has_timeout=False), 0.02)
+        self.assertRaises(CannotResume, resumption.handle_failed_call, error, 30, has_timeout=False)
+
     def test_a_stream_waits_for_an_unavailable_node_without_a_limit(self):
         resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
         error = rpcnet.RpcError("", "unavailable", "ConnectFailed", "no")

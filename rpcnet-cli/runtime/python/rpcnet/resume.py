@@ -108,15 +108,17 @@ class Resumption:
             return None if is_confirmed else 0
 
         # The position may be what crashes the nodes, and after an upgrade no version that reads it returns.
-        if error.reason in _OF_OTHER_VERSION or (error.reason == "ConnectionLost" and error.executed != "no"):
+        is_bad_gateway = error.reason == "Unspecified" and error.status == 502
+        may_have_crashed = is_bad_gateway or (error.reason == "ConnectionLost" and error.executed != "no")
+        if error.reason in _OF_OTHER_VERSION or may_have_crashed:
             self._doubtful_since = min(self._doubtful_since, now)
             if now - self._doubtful_since >= _WAIT_MAX:
                 raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
             return self._wait()
 
         is_passing = error.code in ("unavailable", "resource_exhausted") and error.reason != "MessageTooLarge"
-        # A proxy without a node responds with 502 to 504, and one with a rate limit with 429.
-        is_of_proxy = error.reason == "Unspecified" and error.status in (429, 502, 503, 504)
+        # A proxy without a node responds with 503 or 504, and one with a rate limit with 429.
+        is_of_proxy = error.reason == "Unspecified" and error.status in (429, 503, 504)
         # A gateway without workers waits for one, longer than the client waits for a response.
         is_unanswered = error.reason == "DeadlineExceeded" and not has_timeout
         return self._wait() if is_passing or is_of_proxy or is_unanswered else None

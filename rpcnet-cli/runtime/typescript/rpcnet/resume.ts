@@ -126,7 +126,9 @@ export class Resumption {
 
     // The position may be what crashes the nodes, and after an upgrade no version that reads it returns. A browser reports a lost
     // connection also while it is offline.
-    const mayHaveCrashed = reason === "ConnectionLost" && executed !== "no" && !("origin" in globalThis);
+    const isOffline = Object(globalThis).navigator?.onLine === false;
+    const isBadGateway = reason === "Unspecified" && status === 502;
+    const mayHaveCrashed = isBadGateway || (reason === "ConnectionLost" && executed !== "no" && !isOffline);
     if (OF_OTHER_VERSION.includes(reason) || mayHaveCrashed) {
       this.#doubtfulSince = Math.min(this.#doubtfulSince, now);
       if (now - this.#doubtfulSince >= WAIT_MAX) {
@@ -136,8 +138,8 @@ export class Resumption {
     }
 
     const isPassing = ["unavailable", "resource_exhausted"].includes(code) && reason !== "MessageTooLarge";
-    // A proxy without a node responds with 502 to 504, and one with a rate limit with 429.
-    const isOfProxy = reason === "Unspecified" && [429, 502, 503, 504].includes(status ?? 0);
+    // A proxy without a node responds with 503 or 504, and one with a rate limit with 429.
+    const isOfProxy = reason === "Unspecified" && [429, 503, 504].includes(status ?? 0);
     // A gateway without workers waits for one, longer than the client waits for a response.
     const isUnanswered = reason === "DeadlineExceeded" && !hasTimeout;
     return isPassing || isOfProxy || isUnanswered ? this.#delay(this.#waits++) : undefined;

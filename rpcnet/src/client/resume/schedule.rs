@@ -3,10 +3,15 @@
 //! Each resumption is a new call, whose attempts and retry budget are those of its invoker. It replaces a stream that has ended,
 //! so it adds no load. The schedule repeats a failed call until the deadline of the stream, unless waiting cannot help.
 
-use std::time::{Duration, Instant};
+use std::{
+    error::Error,
+    io::ErrorKind,
+    time::{Duration, Instant},
+};
 
 use crate::{
     base::{Code, Executed, Reason, Status},
+    client::connect::ConnectError,
     wire::CloseReason,
 };
 
@@ -20,8 +25,8 @@ const LOSSES_MAX: u32 = 3;
 /// that drains next.
 const BREAKS_MAX: u32 = 20;
 
-/// The time for which a stream waits for a version of its method that can continue it. After an upgrade, none will return.
-const VERSION_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The time for which a stream waits for a server whose version and certificate fit. After an upgrade, none will return.
+const INCOMPATIBLE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);
@@ -43,7 +48,7 @@ pub(super) struct ResumeSchedule {
     losses: u32,
     /// The number of failures since the last break that can end by themselves.
     waits: u32,
-    /// Since when all calls have found only other versions.
+    /// Since when all calls have found only incompatible servers.
     incompatible_since: Option<Instant>,
 }
 
@@ -69,6 +74,7 @@ impl ResumeSchedule {
     /// Handles the error of a call that resumes the stream.
     pub(super) fn handle_call_error(&mut self, now: Instant, status: &Status, random: f64) -> Step {
         let incompatible_since = self.incompatible_since.take().unwrap_or(now);
+        let is_incompatible = status.code() == Code::Unimplemented || is_connection_rejected(status);
 
         match (status.reason(), status.code()) {
             _ if is_closed_by_program(status) => Step::Fail,
@@ -77,15 +83,15 @@ impl ResumeSchedule {
             (Reason::ConnectionLost | Reason::ConnectFailed, _) if status.executed() != Executed::No => {
                 self.handle_break(true, random)
             }
-            (_, Code::Unavailable | Code::ResourceExhausted) => self.wait(status, random),
+            (_, Code::Unavailable | Code::ResourceExhausted) if !is_incompatible => self.wait(status, random),
 
             // In a rolling upgrade, the workers that can continue the stream may be restarting.
-            (_, Code::Unimplemented) if now < incompatible_since + VERSION_WAIT_MAX => {
+            _ if is_incompatible && now < incompatible_since + INCOMPATIBLE_WAIT_MAX => {
                 self.incompatible_since = Some(incompatible_since);
                 self.wait(status, random)
             }
-            (_, Code::Unimplemented) => {
-                Step::GiveUp(format!("no server could continue it for {VERSION_WAIT_MAX:?}"))
+            _ if is_incompatible => {
+                Step::GiveUp(format!("no server could continue it for {INCOMPATIBLE_WAIT_MAX:?}"))
             }
             _ => Step::Fail,
         }
@@ -122,6 +128,44 @@ fn is_closed_by_program(status: &Status) -> bool {
     status.cause().and_then(|cause| cause.downcast_ref()) == Some(&CloseReason::ShutDown)
 }
 
+/// Returns whether a server was reached, but one end has rejected the certificate or the protocol of the other.
+fn is_connection_rejected(status: &Status) -> bool {
+    let first = status.cause().map(|cause| cause as &dyn Error);
+    let mut causes = std::iter::successors(first, |cause| (*cause).source());
+
+    match causes.find_map(|cause| cause.downcast_ref()) {
+        Some(ConnectError::Dial { cause, .. }) => {
+            matches!(cause.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidData)
+        }
+        // In TLS 1.3, the rejection of a client's certificate arrives after the dial.
+        Some(ConnectError::Handshake { reason, .. }) => {
+            !matches!(reason, CloseReason::PeerClosed | CloseReason::HandshakeTimeout | CloseReason::Starting)
+        }
+        _ => false,
+    }
+}
+
 fn delay(doublings: u32, random: f64) -> Duration {
     DELAY_MIN.saturating_mul(1 << doublings.min(16)).min(DELAY_MAX).mul_f64(1.0 - random / 2.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_stream_outlasts_an_absent_server_but_not_a_rejected_certificate() {
+        let gives_up = [ErrorKind::ConnectionRefused, ErrorKind::PermissionDenied].map(|kind| {
+            let address = "127.0.0.1:7000".into();
+            let status = Status::from(ConnectError::Dial { address, cause: Arc::new(kind.into()) });
+            let mut schedule = ResumeSchedule::default();
+
+            let now = Instant::now();
+            [now, now + INCOMPATIBLE_WAIT_MAX]
+                .map(|now| matches!(schedule.handle_call_error(now, &status, 0.0), Step::GiveUp(_)))
+        });
+        assert_eq!(gives_up, [[false, false], [false, true]]);
+    }
 }
