@@ -5,8 +5,8 @@
 //! 3. By Little's law, the limit thus rises while calls are faster than the target, and falls while they are slower.
 //! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout.
 //! 5. All limited methods of a server aim at the highest of their needs, because they can share a pool.
-//! 6. If calls are late even at the floor, by more than other methods can cause, the method needs three times their duration.
-//! 7. The limit ends if its target exceeds the timeout, or if its calls take more than half of the timeout.
+//! 6. If calls are late even at the floor, by more than other methods can cause, rule 4 applies to three times their duration.
+//! 7. The limit ends if its target or its calls take more than half of the timeout.
 //! 8. It ends if no call returns for too long, because handlers can wait for further calls.
 //! 9. It also ends when no call has reached it for two timeouts.
 
@@ -85,7 +85,7 @@ impl Limit {
     }
 
     pub(super) fn is_useless(&self, mean_seconds: f64) -> bool {
-        self.target > self.timeout || mean_seconds > half_of(self.timeout).as_secs_f64()
+        mean_seconds.max(self.target.as_secs_f64()) > half_of(self.timeout).as_secs_f64()
     }
 
     #[inline]
@@ -153,7 +153,8 @@ impl Limit {
 
         let wait_for_others = if self.is_crowded { self.target } else { Duration::ZERO };
         if median > wait_for_others + self.target.mul_f64(CLEAR_RATIO) {
-            self.target = FLOOR_SLOWDOWN * median;
+            let need = FLOOR_SLOWDOWN * median;
+            self.target = self.timeout.mul_f64(NEED_SHARE_MAX).clamp(need / TOLERANCE, need);
         }
     }
 }

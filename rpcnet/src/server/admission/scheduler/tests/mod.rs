@@ -450,3 +450,18 @@ fn a_line_that_grows_very_slowly_gets_a_limit() {
     let (useful, _) = useful_work(&simulate(&[4], jobs), 4, 600.0..900.0);
     assert!(useful > 0.9, "{useful}");
 }
+
+#[test]
+fn a_small_pool_mostly_keeps_its_limit_when_long_calls_get_three_times_slower() {
+    let mut useful = Vec::new();
+
+    for (seed, usual) in (0..24).zip([0.3, 0.4, 0.5, 0.6].into_iter().cycle()) {
+        let rng = &mut Rng::with_seed(seed);
+        let jobs = arrivals(rng, &[(1.0 / usual, 5.0), (6.0 / usual, 295.0)]).into_iter().map(|at| {
+            let mean = if at < 60.0 { usual } else { 3.0 * usual };
+            Job::new(at, if seed < 12 { mean } else { gamma(rng, mean) }, 10.0)
+        });
+        useful.push(useful_work(&simulate(&[4], jobs.collect()), 4, 60.0..300.0).0);
+    }
+    assert!(useful.iter().sum::<f64>() / useful.len() as f64 > 0.95, "{useful:.2?}");
+}
