@@ -200,7 +200,7 @@ impl Variables {
 fn parse_limit(entry: &str) -> Result<LimitOverride, &'static str> {
     let Some((patterns, limit)) = entry.split_once('=').filter(|(_, limit)| !limit.contains('=')) else {
         return Err(
-            "`PATTERN=NUMBER` or `PATTERN=off` in each entry, such as `Orders/get+Orders/list=8,Search/*=off`",
+            "entries `PATTERN=LIMIT` with commas between them, such as `Orders/get+Orders/list=8,Search/*=off`",
         );
     };
 
