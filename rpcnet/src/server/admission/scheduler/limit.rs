@@ -12,13 +12,15 @@
 
 use std::time::{Duration, Instant};
 
-use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
+use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
 
 #[derive(Debug)]
 pub(super) struct Limit {
     pub(super) started_at: Instant,
     timeout: Duration,
     pub(super) target: Duration,
+    /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
+    pub(super) computes: bool,
     /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
     is_crowded: bool,
     /// The moving average of the returned calls per second.
@@ -41,6 +43,9 @@ const LIMIT_MIN: usize = 2;
 /// The share of the timeout in rule 4. The rest of the timeout is for the queue, and for calls that are slower than the mean.
 const NEED_SHARE_MAX: f64 = 1.0 / 3.0;
 
+/// The target of handlers that compute, as a share of the timeout. It leaves time for the wait of responses in the runtime.
+const COMPUTING_SHARE: f64 = 0.1;
+
 /// The period of the moving average, in target times. With a shorter one, the limit varies so much that the bottleneck is sometimes idle.
 const WINDOW_TARGETS: f64 = 2.0;
 
@@ -55,6 +60,7 @@ impl Limit {
     /// `last` is the last call that has passed the line. A new method has no `target` yet.
     pub(super) fn new(now: Instant, last: EndedCall, target: Option<Duration>) -> Self {
         let timeout = last.timeout;
+        let computes = last.ending == Ending::Computed;
 
         // Half of the target is still above the usual duration. Below that, the limit would fall without end. If only few calls
         // return per timeout, the usual duration can include a wait, and rule 6 is soon reached.
@@ -63,10 +69,14 @@ impl Limit {
         let need = need.max(reliable_target.unwrap_or_default() / TOLERANCE);
         let throughput = last.returned_meanwhile as f64 / last.seconds();
 
+        // With a long timeout, that share alone would block the runtime for seconds.
+        let computing_target = timeout.mul_f64(COMPUTING_SHARE).clamp(need, SAMPLE_CALLS * need);
+
         Self {
             started_at: now,
             timeout,
-            target: need,
+            target: if computes { computing_target } else { need },
+            computes,
             is_crowded: false,
             throughput,
             measured_at: now,

@@ -61,13 +61,19 @@ impl Method {
     #[inline]
     pub(super) fn call_time(&self) -> Duration {
         let mean = Duration::from_secs_f64(self.mean_seconds);
-        self.limit.as_ref().map_or(mean, |limit| mean.clamp(limit.target, TOLERANCE * limit.target))
+        let Some(limit) = &self.limit else { return mean };
+
+        let longest = TOLERANCE * limit.target;
+        if limit.computes { longest } else { mean.clamp(limit.target, longest) }
     }
 
-    /// Returns whether calls under its limit can take much longer than the call time.
-    pub(super) fn is_late(&self) -> bool {
-        let is_late = |limit: &Limit| self.call_time() >= TOLERANCE * limit.target || !self.has_call_time();
-        self.limit.as_ref().is_some_and(is_late)
+    /// Returns whether a flow that loses calls under its limit starts the newest one first. Otherwise that order only harms a burst.
+    ///
+    /// While calls are late, the oldest one would time out. A long queue fills its connections, and would lose calls only in the clients.
+    pub(super) fn prefers_newest(&self, queued_max: usize) -> bool {
+        let Some(limit) = &self.limit else { return false };
+        let is_late = self.call_time() >= TOLERANCE * limit.target || !self.has_call_time();
+        is_late || self.queue.len() > queued_max
     }
 
     /// Returns whether enough calls have ended to rely on their mean duration.

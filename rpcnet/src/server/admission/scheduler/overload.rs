@@ -42,7 +42,7 @@ const PERIOD_SHARE: f64 = 0.1;
 /// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
 const CALL_TIMES_MIN: u32 = 32;
 
-/// The short waits that a rejected call can take with its retries. A call that has waited longer is part of a backlog.
+/// The short waits, and thus the early rejections, that one lost call can have with its retries.
 const SHORT_WAITS_MAX: u32 = 4;
 
 impl Overload {
@@ -92,7 +92,7 @@ impl Overload {
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
     pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
         if !self.is_lasting() {
-            self.rejections_max += f64::from(TOLERANCE);
+            self.rejections_max += f64::from(SHORT_WAITS_MAX);
         }
         if !self.is_shedding() && self.age(now) >= self.timeout {
             self.shed(now, call_time);

@@ -5,7 +5,7 @@
 //! | state | order in a flow | longest wait |
 //! |---|---|---|
 //! | normal | oldest first | until the call can no longer finish |
-//! | the flow has lost a call, and calls are far slower than the target of their limit | newest first | the same |
+//! | the flow has lost a call under an automatic limit, and calls are late or the queue is long | newest first | the same |
 //! | the queue has lost calls for one timeout, also of this flow | newest first | about one call time |
 //!
 //! A burst or a batch job that fits its deadline therefore loses nothing. A lasting `overload` fails quickly, but only for the flows that
@@ -128,11 +128,11 @@ impl Queue {
         &mut self,
         now: Instant,
         call_time: Duration,
-        are_calls_late: bool,
+        prefers_newest: bool,
     ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
         self.review_overload(now, call_time);
 
-        let ticket = self.next_ticket(are_calls_late)?;
+        let ticket = self.next_ticket(prefers_newest)?;
         if self.is_too_late(now, &self.waiters[&ticket], call_time) {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
         }
@@ -195,15 +195,14 @@ impl Queue {
             && self.flows.get(&waiter.call.flow()).is_some_and(|flow| flow.has_lost)
     }
 
-    fn next_ticket(&self, are_calls_late: bool) -> Option<Ticket> {
+    fn next_ticket(&self, prefers_newest: bool) -> Option<Ticket> {
         let Flow { calls, has_lost, .. } = &self.flows[self.order.first_key_value()?.1];
         let (_, oldest) = calls.first()?;
         let (_, newest) = calls.last()?;
 
-        // While calls are late, the oldest one would time out. Otherwise the reverse order would only harm a burst or a batch job.
         let is_new_overload = self.overload.as_ref().is_some_and(|overload| !overload.is_lasting());
         let is_newest_first =
-            *has_lost && are_calls_late && is_new_overload || self.is_shed(&self.waiters[newest]);
+            *has_lost && prefers_newest && is_new_overload || self.is_shed(&self.waiters[newest]);
         Some(if is_newest_first { *newest } else { *oldest })
     }
 

@@ -148,7 +148,8 @@ impl Scheduler {
         };
 
         let method = &mut self.methods[index];
-        let Some((ticket, result)) = method.queue.pop(now, method.call_time(), method.is_late()) else {
+        let prefers_newest = method.prefers_newest(self.ceilings.queued_max);
+        let Some((ticket, result)) = method.queue.pop(now, method.call_time(), prefers_newest) else {
             return false;
         };
         match result {
