@@ -1,4 +1,4 @@
-//! Keyed calls whose worker is paused for so long that the cluster reports it as failed.
+//! Keyed calls whose worker stays paused until the cluster reports it as failed.
 
 use std::{sync::Arc, time::Duration};
 
