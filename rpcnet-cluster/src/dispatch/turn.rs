@@ -82,6 +82,15 @@ pub(super) struct Release {
     /// The preceding workers that have denied access.
     pub(super) denied: Vec<NodeId>,
     pub(super) tie: Option<Tie>,
+    pub(super) asked: BTreeSet<u64>,
+}
+
+/// The earlier turns of a call. A search for room takes many, which must not conflict with each other.
+#[derive(Default)]
+pub(super) struct PastTurns {
+    pub(super) last: u64,
+    /// The names of the workers that can have their notes.
+    pub(super) asked: BTreeSet<u64>,
 }
 
 /// A restriction for the further attempts of a call.
@@ -96,12 +105,12 @@ pub(super) enum Tie {
 impl Release {
     /// Sends the attempt to a worker that can have its record. If it has none and was missed, it returns a note.
     pub(super) fn to_record(worker: Arc<Endpoint>, turn: u64) -> Self {
-        Self { worker, turn, has_searched: false, denied: Vec::new(), tie: None }
+        Self { worker, turn, has_searched: false, denied: Vec::new(), tie: None, asked: BTreeSet::new() }
     }
 }
 
 impl<'a> Turn<'a> {
-    /// `named` are the workers that have replied to an attempt with a note. `is_first` is false after a conflict with another turn.
+    /// `named` are the workers that are known to have a note. `is_first` is false after a conflict with another turn.
     pub(super) fn new(
         now: Instant,
         number: u64,
@@ -115,13 +124,13 @@ impl<'a> Turn<'a> {
             target,
             records,
             asked: BTreeSet::new(),
+            allows_optional_notes: is_first && named.is_empty(),
             named,
             own_names: BTreeMap::new(),
             skipped: BTreeSet::new(),
             preceding: BTreeSet::new(),
             reached: BTreeSet::new(),
             denied: BTreeSet::new(),
-            allows_optional_notes: is_first,
             has_optional_notes: false,
             has_searched: target.missed_at().is_some_and(|at| now < at + MISSED_DURATION),
         }
@@ -218,8 +227,14 @@ impl<'a> Turn<'a> {
         missed.extend(snapshot.failed_workers.iter().map(FailedWorker::id));
 
         let worker = Arc::clone(self.target);
-        let release =
-            Release { worker, turn: self.number, has_searched: self.has_searched, denied, tie: None };
+        let release = Release {
+            worker,
+            turn: self.number,
+            has_searched: self.has_searched,
+            denied,
+            tie: None,
+            asked: self.asked.clone(),
+        };
         TurnEnd::Released { release, missed, records: self.records }
     }
 

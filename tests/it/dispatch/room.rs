@@ -68,6 +68,35 @@ async fn waiting_calls_use_workers_that_join() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_burst_does_not_pile_up_at_a_worker_that_joins() {
+    for is_keyed in [false, true] {
+        let (fixture, started_at) = (job_cluster(3).await, Instant::now());
+        let jobs = start_jobs(&fixture, 48, is_keyed);
+        sleep(ms(2_000)).await;
+
+        let joined = ComputeHandler::new(HandlerBehavior::Responds(ms(1_000)));
+        let _node = worker_node(&fixture.cluster, "x", &joined).serve(one_slot).start().await;
+        jobs.join_all().await;
+
+        // The first three workers alone need 16 s.
+        assert!(started_at.elapsed() < ms(16_000), "keyed: {is_keyed}, {:?}", started_at.elapsed());
+        assert_eq!(joined.started_calls() + fixture.started_calls(), 48);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_leave_the_queue_of_a_slow_worker_without_a_failed_attempt() {
+    let fixture = job_cluster(3).await;
+    fixture.handlers[0].set_behavior(HandlerBehavior::Responds(ms(8_000)));
+    let client = fixture.client().on_call_report(|report| assert_eq!(report.attempts.len(), 1, "{report}"));
+    let compute = ComputeClient::new(client.with(CallOptions::new().timeout(ms(30_000))));
+
+    let charge = async |id| compute.charge(Uuid::from_u128(id)).await.unwrap();
+    futures_util::future::join_all((1..=24).map(charge)).await;
+    assert_eq!(fixture.started_calls(), 24);
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_ids_that_move_between_full_workers_run_once() {
     let fixture = job_cluster(4).await;
     let first = start_jobs(&fixture, 24, true);

@@ -62,7 +62,8 @@ impl<'a> HandoverRun<'a> {
 
     /// Takes turns until the attempt can go to `target`, or to the worker that keeps the request id.
     pub(super) async fn run(&self, mut target: Arc<Endpoint>) -> Result<Release, Failure> {
-        let mut turn = turn_after(self.notes().map(|(_, note)| note.turn).max().unwrap_or(0));
+        let mut turn =
+            turn_after(self.notes().map(|(_, note)| note.turn).fold(self.plan.past_turns.last, u64::max));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
         if self.plan.schedule().pinned_to() == Some(target.instance()) {
             return Ok(Release::to_record(target, turn));
@@ -121,7 +122,8 @@ impl<'a> HandoverRun<'a> {
         let records =
             query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))?;
 
-        let named = self.notes().map(|(worker, _)| name_of(worker)).collect();
+        let noted_target = self.plan.past_turns.asked.get(&name_of(target.instance().id)).copied();
+        let named = self.notes().map(|(worker, _)| name_of(worker)).chain(noted_target).collect();
         let mut state = Turn::new(now(), turn, target, records, named, is_first);
 
         loop {

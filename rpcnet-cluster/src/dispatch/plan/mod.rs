@@ -27,7 +27,7 @@ use super::{
     call_report::{AttemptEnd, CallReport},
     methods::MethodRecord,
     retry::{AttemptFailure, GiveUpReason, Parallel, RetryDecision, RetryPolicy, RetrySchedule},
-    turn::{Release, Tie},
+    turn::{PastTurns, Release, Tie},
     verdict::{Cost, Retry, Verdict},
 };
 use crate::{endpoint::Endpoint, metrics, registry::Snapshot};
@@ -46,6 +46,7 @@ pub(super) struct Plan<'a> {
     burst_length: u32,
     /// The number of attempts started.
     attempt_count: u32,
+    pub(super) past_turns: PastTurns,
 }
 
 /// The next step of a call without a running attempt.
@@ -102,6 +103,7 @@ impl<'a> Plan<'a> {
             not_executed_error: None,
             burst_length: 0,
             attempt_count: 0,
+            past_turns: PastTurns::default(),
             call,
         }
     }
@@ -244,7 +246,7 @@ impl<'a> Plan<'a> {
                 self.room.waits = false;
                 return Some(self.route().pick_endpoint(now, &available, &untried));
             }
-            queue = self.room.best_queue(&self.route(), &available).map(|index| available.workers[index]);
+            queue = self.room.best_queue(&available).map(|index| available.workers[index]);
         }
 
         self.room.end_search();
@@ -308,6 +310,8 @@ impl<'a> Plan<'a> {
             None => {}
         }
         request.options = options;
+        self.past_turns.last = release.turn;
+        self.past_turns.asked.extend(&release.asked);
 
         let is_only_worker =
             release.worker.instance() != target.instance() || self.schedule.pinned_to().is_some();

@@ -47,8 +47,6 @@ struct Refused {
     search_started_at: Instant,
     /// The full workers of the current search, with their expected waits.
     full: Vec<(Instance, Duration)>,
-    /// The workers that a keyed call has tried. Each move of its request id needs a handover, so it tries none twice.
-    visited: Vec<Instance>,
     /// The shortest of the waits in `full`.
     expected_wait: Duration,
     /// Whether the current search follows a wait.
@@ -148,11 +146,9 @@ impl RoomSearch {
         self.waiting_since.get_or_insert(started_at);
 
         let refused = self.refused.get_or_insert_with(|| {
-            let (full, visited) = (Vec::new(), Vec::new());
             Box::new(Refused {
                 search_started_at: now,
-                full,
-                visited,
+                full: Vec::new(),
                 expected_wait: Duration::MAX,
                 has_waited: false,
                 debt: 0,
@@ -168,9 +164,6 @@ impl RoomSearch {
         refused.debt += cost;
         refused.expected_wait = refused.expected_wait.min(wait);
         refused.full.push((worker, wait));
-        if call.request.request_id.is_some() && !refused.visited.contains(&worker) {
-            refused.visited.push(worker);
-        }
 
         let has_waited = refused.has_waited;
         call.with_record(now, |record| record.searches.add(now, has_waited, cost.into()));
@@ -188,12 +181,9 @@ impl RoomSearch {
     }
 
     /// Returns the index of the full worker at which the call waits.
-    pub(super) fn best_queue(&self, route: &Route<'_>, available: &AvailableWorkers<'_>) -> Option<usize> {
+    pub(super) fn best_queue(&self, available: &AvailableWorkers<'_>) -> Option<usize> {
         let full = &self.refused.as_ref()?.full;
         let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
-        if route.needs_handover(available) {
-            return index_of(full.last()?.0);
-        }
 
         // Among equals, the last one: the others have just refused many calls that were on their way to them.
         let waits = full.iter().rev().filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait)));
@@ -210,7 +200,6 @@ impl RoomSearch {
     ) -> Vec<usize> {
         let call = route.call;
         let Some(refused) = &self.refused else { return Vec::new() };
-        let visited = if route.needs_handover(available) { &refused.visited[..] } else { &[] };
         let (full, wait) = (&refused.full, refused.expected_wait);
 
         // If most workers are out, the cause is often a common check, and the few others cannot serve all calls. Their refusals would
@@ -220,7 +209,7 @@ impl RoomSearch {
 
         let is_worthwhile = full.len() < TRIES_RANGE.0 || now - refused.search_started_at < wait / 2;
         if !is_worthwhile
-            || full.len().max(visited.len()) >= TRIES_RANGE.1
+            || full.len() >= TRIES_RANGE.1
             || !(are_most_out
                 || call.with_record(now, |record| {
                     record.searches.permits_try(now, refused.has_waited, full.len())
@@ -232,7 +221,7 @@ impl RoomSearch {
         let is_untried = |index: &usize| {
             let worker = available.workers[*index];
             let has_refused = full.iter().any(|(instance, _)| *instance == worker.instance());
-            !has_refused && !visited.contains(&worker.instance()) && worker.candidate(now).weight() > 0
+            !has_refused && worker.candidate(now).weight() > 0
         };
         // A worker that fails each call at once always has room, and long calls take long to show that the others are better.
         let is_promising = |index: &usize| {
