@@ -149,17 +149,14 @@ impl Admission {
     ) -> Result<RunPermit, Status> {
         let call = Call {
             priority: context.priority(),
+            is_continuation: ResumeMark::of(context.metadata()).is_some_and(|mark| mark.is_continuation()),
             caller: context.caller_key(),
             deadline: context.deadline(),
             wait_max: limit.map(WaitLimit::max),
             waited: limit.map_or(Duration::ZERO, WaitLimit::waited),
         };
 
-        // The continuations of a caller are a flow of their own. It has saved its turns, and so passes the flows of new calls.
-        let is_continuation = ResumeMark::of(context.metadata()).is_some_and(|mark| mark.is_continuation());
-        let caller = if is_continuation { !call.caller } else { call.caller };
-
-        let mut waiter = self.enqueue(method, Call { caller, ..call });
+        let mut waiter = self.enqueue(method, call);
         let decision = tokio::select! {
             biased;
             status = self.too_late_in_drain(method, context) => return Err(status),

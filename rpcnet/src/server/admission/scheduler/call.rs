@@ -11,6 +11,8 @@ pub(crate) type Ticket = u64;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call {
     pub(crate) priority: Priority,
+    /// Whether it continues a stream.
+    pub(crate) is_continuation: bool,
     pub(crate) caller: u64,
     pub(crate) deadline: Option<Instant>,
     /// The time after which the client would rather try another server.

@@ -1,6 +1,7 @@
 //! The waiting calls of one method: their order, and when each of them leaves.
 //!
-//! The calls of one caller and priority form a *flow*. Higher priorities go first, and the flows of one priority take turns.
+//! The calls of one caller and priority form a *flow*. Higher priorities go first, and the flows of one priority take turns. The
+//! continuations of streams form their own flows, which go before the other ones of their priority.
 //!
 //! | state | order in a flow | longest wait |
 //! |---|---|---|
@@ -37,10 +38,13 @@ pub(super) struct Queue {
     is_shedding: bool,
 }
 
-type FlowId = (Priority, u64);
+/// The priority of a call, and whether it is a continuation.
+type Precedence = (Priority, bool);
 
-/// The priority and the turn of a flow, and the call with which it has entered the order.
-type Rank = (Reverse<Priority>, u64, Ticket);
+type FlowId = (Precedence, u64);
+
+/// The precedence and the turn of a flow, and the call with which it has entered the order.
+type Rank = (Reverse<Precedence>, u64, Ticket);
 
 #[derive(Debug, Default)]
 struct Flow {
@@ -71,7 +75,7 @@ impl Queue {
         self.waiters.len()
     }
 
-    pub(super) fn next_priority(&self) -> Option<Priority> {
+    pub(super) fn next_priority(&self) -> Option<Precedence> {
         self.order.first_key_value().map(|(_, (priority, _))| *priority)
     }
 
@@ -92,7 +96,7 @@ impl Queue {
         self.remove_idle_flows();
 
         let waiter = Waiter::new(now, call);
-        let is_outranked = self.next_priority() > Some(call.priority);
+        let is_outranked = self.next_priority() > Some(call.precedence());
         let flow = self.flows.entry(call.flow()).or_default();
         flow.calls.insert((waiter.waits_since(), ticket));
 
@@ -103,7 +107,8 @@ impl Queue {
             }
 
             flow.turn = flow.turn.max(self.turn.saturating_sub(SAVED_TURNS_MAX));
-            self.order.insert(*flow.rank.insert((Reverse(call.priority), flow.turn, ticket)), call.flow());
+            self.order
+                .insert(*flow.rank.insert((Reverse(call.precedence()), flow.turn, ticket)), call.flow());
         }
         self.waiters.insert(ticket, waiter);
         self.set_timer(ticket, call_time);
@@ -173,7 +178,8 @@ impl Queue {
 
         let last = self.order.values().rev().take(SEARCHED_FLOWS).filter_map(|id| {
             let calls = &self.flows[id].calls;
-            Some((Reverse(id.0), calls.len(), calls.last()?.1))
+            let ((priority, _), _) = *id;
+            Some((Reverse(priority), calls.len(), calls.last()?.1))
         });
         last.max().filter(|(priority, len, _)| (*priority, *len) > (Reverse(call.priority), own_len + 1))
     }
@@ -336,8 +342,12 @@ impl Waiter {
 }
 
 impl Call {
+    fn precedence(&self) -> Precedence {
+        (self.priority, self.is_continuation)
+    }
+
     fn flow(&self) -> FlowId {
-        (self.priority, self.caller)
+        (self.precedence(), self.caller)
     }
 
     /// Returns the time that the call had at the start of its first wait.

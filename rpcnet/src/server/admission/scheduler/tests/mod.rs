@@ -355,6 +355,7 @@ fn methods_take_turns_at_the_ceiling_but_a_slot_goes_to_the_one_that_holds_the_f
             methods.map(|method| scheduler.try_start(now, method, None, Duration::ZERO).unwrap());
         let call = Call {
             priority: Priority::Normal,
+            is_continuation: false,
             caller: 0,
             deadline: None,
             wait_max: None,

@@ -158,7 +158,8 @@ impl Model {
                 let Job { at, timeout, caller, priority, method, .. } = self.jobs[index];
                 let deadline = Some(self.time(at + timeout));
                 let waited = Duration::from_secs_f64(self.jobs[index].waited);
-                let call = Call { priority, caller, deadline, wait_max: None, waited };
+                let call =
+                    Call { priority, is_continuation: false, caller, deadline, wait_max: None, waited };
                 self.tickets.insert(self.scheduler.enqueue(now, method, call), index);
             }
             Event::WorkDone(index) => {

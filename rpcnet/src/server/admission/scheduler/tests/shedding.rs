@@ -65,7 +65,8 @@ impl Server {
 
     fn call_with(&mut self, caller: u64, priority: Priority, wait_max: Option<Duration>) -> Ticket {
         let deadline = Some(self.now + 200 * Self::STEP);
-        let call = Call { priority, caller, deadline, wait_max, waited: Duration::ZERO };
+        let call =
+            Call { priority, is_continuation: false, caller, deadline, wait_max, waited: Duration::ZERO };
 
         let ticket = self.scheduler.enqueue(self.now, 0, call);
         self.callers.insert(ticket, caller);
