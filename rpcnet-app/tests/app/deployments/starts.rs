@@ -54,3 +54,17 @@ async fn an_error_does_not_call_a_starting_worker_draining() {
     let error = ModelClient::new(worker.client()).answer(1, None).await.unwrap_err().to_string();
     assert!(error.contains("(1 starting)") && !error.contains("draining"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_learns_of_a_deployment_while_the_worker_with_its_list_is_paused() {
+    let cluster = new_cluster();
+    let [first, second] = Program::default().start(&cluster, ["a", "b"]).await;
+    let caller = cluster.app("caller").var("RPCNET_SEEDS", first.rpc_addr()).connect().await.unwrap();
+
+    first.pause();
+    let _successor = Program::default().spawn(&cluster, "c");
+    sleep(5 * SECOND).await;
+    second.drain().await.unwrap();
+    first.kill();
+    assert_can_call(&caller).await;
+}

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rpcnet::{
     Address, CallOptions, Channel, Codec, Executed, Identity, Metadata, Reason, Status, Streaming,
-    transport::Transport,
+    private::ResumeMark, transport::Transport,
 };
 use tokio::time::{Instant, timeout};
 
@@ -64,7 +64,10 @@ impl FeedAccess {
 
         let channel =
             Channel::builder(&node.address).transport(transport).skip_starting_server().connect_lazy();
-        let feed = RegistryFeedClient::new(channel).with(CallOptions::new().metadata(metadata));
+
+        // With the mark, the channel leaves a silent node early. A deployment can replace all known workers before the keepalive ends.
+        let options = CallOptions::new().metadata(metadata).resume_mark(ResumeMark::start());
+        let feed = RegistryFeedClient::new(channel).with(options);
         let stream = feed.follow().await.map_err(|error| {
             let message =
                 error.status().map_or_else(|| error.to_string(), |status| status.message().to_owned());
