@@ -2,7 +2,7 @@
 
 use std::{error::Error, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use rpcnet::{Executed, Reason, Status, private::text::Printable};
+use rpcnet::{Code, Executed, Reason, Status, private::text::Printable};
 
 use super::{
     call_report::CallReport,
@@ -80,6 +80,14 @@ impl FailedAttempts {
     /// Returns the number of failed attempts, including those that are not stored.
     pub fn count(&self) -> usize {
         self.attempts.len() + self.omitted
+    }
+
+    /// Returns the failure of a worker that was reached, and may accept the call later.
+    pub(super) fn passing_refusal(self) -> Option<Status> {
+        self.attempts.into_iter().map(|attempt| attempt.status).find(|status| {
+            matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
+                && status.reason() != Reason::ConnectFailed
+        })
     }
 
     /// Returns the status of the call: `last`, with a message that states why there is no further attempt and lists all attempts.

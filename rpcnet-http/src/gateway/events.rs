@@ -2,14 +2,17 @@
 
 use std::{convert::Infallible, task::Poll, time::Duration};
 
-use axum::response::{
-    IntoResponse, Response, Sse,
-    sse::{Event, KeepAlive},
+use axum::{
+    http::HeaderMap,
+    response::{
+        IntoResponse, Response, Sse,
+        sse::{Event, KeepAlive},
+    },
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use rpcnet::{
-    Status, Streaming,
+    Executed, Reason, Status, Streaming,
     private::{ResumeMark, hand_over_within},
 };
 
@@ -55,11 +58,19 @@ pub(super) fn resumed_response(
     Ok(([(ResumeMark::NAME, "accepted")], response).into_response())
 }
 
+/// Refuses the continuation of a stream that still works, if it would have to move again. The port accepts that of a broken stream.
+pub(super) fn check_move(mark: &ResumeMark, headers: &HeaderMap) -> Result<(), Status> {
+    if headers.contains_key("rpcnet-move") && mark.should_move() {
+        let message =
+            "the node or its worker is not ready or is shutting down; keep the stream, or try another node";
+        return Err(Status::new(Reason::Draining, Executed::No, message).with_retry_after(RESUMED_KEEPALIVE));
+    }
+    Ok(())
+}
+
 /// Asks the client repeatedly to try a continuation. The event has no data, so other readers of events ignore it.
 fn move_events(mark: ResumeMark, shutdown: ShutdownSignal) -> impl Stream<Item = Event> {
-    // The continuation of a stream that has found no better worker would come here again.
-    let is_last_resort = mark.should_move();
-    let should_move = move || shutdown.is_requested() || mark.should_move() && !is_last_resort;
+    let should_move = move || shutdown.is_requested() || mark.should_move();
 
     let checks = stream::repeat(RESUMED_KEEPALIVE).then(tokio::time::sleep);
     checks.filter_map(move |()| std::future::ready(should_move().then(|| Event::default().event("move"))))

@@ -119,16 +119,19 @@ impl Gateway {
 
         let (payload, _permit) = self.bodies.read_arguments(caller.origin(), dialect, headers, body).await?;
         let mark = options.get_resume_mark().cloned();
+        if let Some(mark) = &mark {
+            let process = Arc::clone(&self.process);
+            mark.move_when(move || process.check_ready().is_err());
+            events::check_move(mark, headers)?;
+        }
+
         let response =
             self.invoke(caller, Request::untyped(name, payload, options), headers, dialect).await?;
 
         match (response.items, response.kind) {
             (Some(items), _) if let Some(mark) = mark => {
-                if let Some(node) =
-                    self.process.node.get().filter(|node| node.not_ready_reason().is_none()).cloned()
-                {
-                    mark.move_when(move || node.not_ready_reason().is_some());
-                }
+                // Only now is the worker of a forwarded call known.
+                events::check_move(&mark, headers)?;
                 Ok(events::resumed_response(items, &response.payload, mark, encoding, shutdown.clone())?)
             }
             (Some(items), _) => Ok(events::response(items, encoding)),

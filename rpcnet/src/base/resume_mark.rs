@@ -65,7 +65,8 @@ impl ResumeMark {
         Self { is_repeat: true, ..Self::new(&self.text) }
     }
 
-    pub(crate) fn is_repeat(&self) -> bool {
+    /// Returns whether an earlier call has opened the stream.
+    pub fn is_repeat(&self) -> bool {
         self.is_repeat
     }
 

@@ -269,7 +269,9 @@ async fn an_error_of_the_method_at_a_continuation_ends_the_stream() {
 
 #[tokio::test(start_paused = true)]
 async fn gives_up_after_repeated_breaks_without_progress() {
-    for (reason, calls) in [(Reason::ConnectionLost, 3), (Reason::Draining, 20)] {
+    for (reason, calls) in
+        [(Reason::ConnectionLost, 3), (Reason::Draining, 20), (Reason::Unauthenticated, 20)]
+    {
         let failure = Some(Status::new(reason, Executed::Yes, "gone"));
         let test = FeedCluster::new(2, FeedHandler { failure, ..FeedHandler::default() }).await;
 

@@ -1,5 +1,6 @@
 //! Streams that continue on another server.
 
+mod certificates;
 mod channel;
 mod cluster;
 mod random_faults;

@@ -43,6 +43,23 @@ async fn the_only_worker_runs_the_jobs_that_fit_and_returns_the_others_as_not_ex
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_http_port_finishes_the_running_job_and_returns_the_waiting_ones_as_not_executed() {
+    let (cluster, program) = (new_cluster(), Program::with_slots(1, "Model/train"));
+    let [worker] = program.start(&cluster, ["a"]).await;
+    let jobs = ["1", "2", "3", "4", "5"]
+        .map(|key| http_call(&worker, "Model/train", &[("idempotency-key", key)], r#"{"data":""}"#));
+    sleep(SECOND).await;
+
+    assert_eq!(worker.drain().await.unwrap().calls_aborted, 0);
+    let mut bodies = String::new();
+    for job in jobs {
+        bodies += &job.await.unwrap();
+    }
+    let returned = bodies.matches(r#""executed":"no""#).count();
+    assert_eq!((*program.handler.started_jobs.lock(), returned), (1, 4), "{bodies}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn answers_finish_on_the_only_worker() {
     let cluster = new_cluster();
     let [worker] = Program::default().start(&cluster, ["a"]).await;
@@ -61,10 +78,14 @@ async fn answers_finish_on_the_only_worker() {
 async fn no_answer_freezes_while_all_slots_are_in_use() {
     let cluster = new_cluster();
     let [first, ..] = Program::with_slots(4, "Model/answer").start(&cluster, ["a", "b", "c"]).await;
-    let readers = Readers::start(&caller(&cluster).await, 36, 10).await;
+    let of_http = http_stream(&first, "Model/answer", r#"{"seconds":10}"#).await;
+    let of_channel = Readers::start(&channel(&cluster, &first), 1, 10).await;
+    let of_caller = Readers::start(&caller(&cluster).await, 34, 10).await;
 
     first.drain().await.unwrap();
-    readers.finish(SECOND * 2 / 3).await;
+    of_caller.finish(SECOND * 2 / 3).await;
+    of_channel.finish(SECOND * 2 / 3).await;
+    assert_contains(of_http.await.unwrap(), &["data: [49,", "event: end"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,6 +96,24 @@ async fn a_continuation_passes_the_waiting_calls() {
 
     first.kill();
     readers.finish(10 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_continuations_start_before_the_new_calls_of_their_priority() {
+    let cluster = new_cluster();
+    let [worker] = Program::with_slots(1, "Model/answer").start(&cluster, ["a"]).await;
+    let new_calls = Readers::start(&channel(&cluster, &worker), 5, 10).await;
+
+    let arguments = format!(r#"{{"seconds":1,"after":[3,"{0}","{0}"]}}"#, Uuid::nil());
+    let continuations =
+        [(); 5].map(|()| http_call(&worker, "Model/answer", &[("rpcnet-resume", "after")], &arguments));
+
+    let started_at = Instant::now();
+    for continuation in continuations {
+        assert_contains(continuation.await.unwrap(), &["data: [4,", "event: end"]);
+    }
+    assert!(started_at.elapsed() < 11 * SECOND, "{:?}", started_at.elapsed());
+    new_calls.finish(SECOND).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -153,13 +153,28 @@ fn channel(cluster: &TestCluster, worker: &TestApp) -> AnyChannel {
     AnyChannel::new(Channel::builder(worker.rpc_addr()).transport(host).connect_lazy())
 }
 
-/// Opens a resumable stream under `/api`. The task returns its events.
-async fn http_stream(worker: &TestApp, method: &str, arguments: &'static str) -> JoinHandle<String> {
+/// Makes a call under `/api`. The task returns the body of its response.
+fn http_call(
+    worker: &TestApp,
+    method: &str,
+    headers: &[(&str, &str)],
+    arguments: &str,
+) -> JoinHandle<String> {
     let request = Request::post(format!("/api/{method}")).header("content-type", "application/json");
-    let request = request.header("rpcnet-resume", "*").body(Body::from(arguments)).unwrap();
-    let body = worker.http().service().call(request).await.unwrap().into_body();
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    let response = worker.http().service().call(request.body(Body::from(arguments.to_owned())).unwrap());
 
-    tokio::spawn(async { String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap() })
+    tokio::spawn(async {
+        let body = response.await.unwrap().into_body();
+        String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap()
+    })
+}
+
+/// Opens a resumable stream under `/api`. The task returns its events.
+async fn http_stream(worker: &TestApp, method: &str, arguments: &str) -> JoinHandle<String> {
+    let events = http_call(worker, method, &[("rpcnet-resume", "*")], arguments);
+    sleep(TOKEN_TIME).await;
+    events
 }
 
 /// Tasks that read one answer each.

@@ -36,6 +36,57 @@ async fn outlasts_a_minute_without_a_network() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn outlasts_a_minute_without_the_server_of_its_channel() {
+    let cluster = new_cluster();
+    let [worker] = Program::default().start(&cluster, ["a"]).await;
+    let readers = Readers::start(&channel(&cluster, &worker), 3, 5).await;
+
+    worker.cut_off();
+    sleep(60 * SECOND).await;
+    cluster.heal();
+    readers.finish(70 * SECOND).await;
+}
+
+/// Returns a layer that refuses all calls in this period from now.
+fn refusing(reason: Reason, seconds: std::ops::Range<u64>) -> AuthorizeLayer {
+    let epoch = Instant::now();
+    AuthorizeLayer::new(move |request| {
+        if request.method().starts_with("Model/") && seconds.contains(&epoch.elapsed().as_secs()) {
+            return Err(Status::new(reason, Executed::No, "too fast").with_retry_after(SECOND / 10));
+        }
+        Ok(())
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_believe_a_method_while_the_second_worker_refuses_for_the_moment() {
+    for reason in [Reason::QuotaExceeded, Reason::Overloaded, Reason::StoreUnavailable] {
+        let (cluster, broken) = (new_cluster(), Program::default());
+        let [first] = Program::default().start(&cluster, ["a"]).await;
+        let readers = Readers::start(&caller(&cluster).await, 20, 10).await;
+
+        *broken.handler.trouble.lock() = Some(Trouble::RejectsCalls);
+        broken.start(&cluster, ["b"]).await;
+        Program { layer: Some(refusing(reason, 0..40)), ..Program::default() }.start(&cluster, ["c"]).await;
+
+        first.kill();
+        readers.finish(60 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_for_the_rate_limit_of_the_server_of_its_channel() {
+    let cluster = new_cluster();
+    let program = Program { layer: Some(refusing(Reason::QuotaExceeded, 2..40)), ..Program::default() };
+    let [worker] = program.start(&cluster, ["a"]).await;
+    let readers = Readers::start(&channel(&cluster, &worker), 3, 5).await;
+
+    worker.kill();
+    program.start(&cluster, ["a"]).await;
+    readers.finish(40 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn passes_a_worker_without_its_database() {
     for is_killed in [true, false] {
         let (cluster, broken) = (new_cluster(), Program::default());
@@ -114,6 +165,46 @@ async fn stays_if_no_worker_is_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_port_that_is_not_ready_asks_each_stream_to_move_and_takes_none_over() {
+    let cluster = new_cluster();
+    let [worker] = Program::default().start(&cluster, ["a"]).await;
+    let headers = [("rpcnet-resume", "*"), ("rpcnet-move", "yes")];
+    let try_move = || http_call(&worker, "Model/answer", &headers, r#"{"seconds":1}"#);
+    assert_contains(try_move().await.unwrap(), &["event: end"]);
+
+    worker.node().set_not_ready("no cache");
+    let events = http_stream(&worker, "Model/answer", r#"{"seconds":5}"#).await;
+    assert_contains(events.await.unwrap(), &["event: move", "event: end"]);
+    assert_contains(try_move().await.unwrap(), &["unavailable", "not ready"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outlasts_short_credentials_and_rare_crashes_while_it_is_idle() {
+    for lifetime in [SECOND / 2, 3 * SECOND] {
+        let cluster = new_cluster();
+        let authenticate = AuthorizeLayer::new(move |request| {
+            request.set_credentials_lifetime(lifetime);
+            Ok(())
+        });
+        let program = Program { layer: Some(authenticate), ..Program::default() };
+        *program.handler.trouble.lock() = Some(Trouble::Silent);
+
+        let [mut worker] = program.start(&cluster, ["a"]).await;
+        let of_caller = Readers::start(&caller(&cluster).await, 2, 1).await;
+        let of_channel = Readers::start(&channel(&cluster, &worker), 2, 1).await;
+        for _ in 0..4 {
+            sleep(80 * SECOND).await;
+            worker.kill();
+            [worker] = program.start(&cluster, ["a"]).await;
+        }
+
+        *program.handler.trouble.lock() = None;
+        of_caller.finish(340 * SECOND).await;
+        of_channel.finish(340 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn lasts_only_while_its_credentials_are_renewed() {
     let (cluster, revoked_at) = (new_cluster(), Instant::now() + 20 * SECOND);
     let authenticate = AuthorizeLayer::new(move |request| {
@@ -127,7 +218,7 @@ async fn lasts_only_while_its_credentials_are_renewed() {
 
     let of_http = http_stream(&worker, "Model/answer", r#"{"seconds":5}"#).await;
     Readers::start(&caller(&cluster).await, 3, 10).await.finish(SECOND / 2).await;
-    assert_contains(of_http.await.unwrap(), &["data: [0,", "Unauthenticated"]);
+    assert_contains(of_http.await.unwrap(), &["data: [0,", "unavailable", "Unauthenticated"]);
 
     let mut tokens = ModelClient::new(channel(&cluster, &worker)).answer(60, None).await.unwrap();
     let error = loop {
@@ -189,12 +280,14 @@ async fn loses_nothing_before_its_first_item() {
     let (cluster, epoch) = (new_cluster(), Instant::now());
     let worker = start_publisher(&cluster, "a", epoch).await;
     let mut versions = VersionsClient::new(caller(&cluster).await).watch(None).await.unwrap();
+    let mut of_channel = VersionsClient::new(channel(&cluster, &worker)).watch(None).await.unwrap();
     let of_http = http_stream(&worker, "Versions/watch", "{}").await;
 
     worker.kill();
     sleep(25 * SECOND).await;
     start_publisher(&cluster, "a", epoch).await;
     assert_eq!(versions.next().await.unwrap().unwrap(), 1);
+    assert_eq!(of_channel.next().await.unwrap().unwrap(), 1);
     assert_contains(of_http.await.unwrap(), &["event: position\ndata: 0\n"]);
 }
 
@@ -216,4 +309,22 @@ async fn does_not_look_complete_when_a_task_feeds_it() {
         };
         assert_eq!(tokio::join!(first.drain(), replace, read).0.unwrap().calls_aborted, 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_look_complete_to_a_channel_or_over_http_when_a_task_feeds_it() {
+    let (cluster, epoch) = (new_cluster(), Instant::now());
+    let worker = start_publisher(&cluster, "a", epoch).await;
+    let mut versions = VersionsClient::new(channel(&cluster, &worker)).watch(None).await.unwrap();
+    worker.drain().await.unwrap();
+
+    let worker = start_publisher(&cluster, "a", epoch).await;
+    for version in 1..5 {
+        assert_eq!(versions.next().await.unwrap().unwrap(), version);
+    }
+    drop(versions);
+
+    let of_http = http_stream(&worker, "Versions/watch", "{}").await;
+    worker.drain().await.unwrap();
+    assert_contains(of_http.await.unwrap(), &["data: 5\n", "event: error", "Draining"]);
 }

@@ -14,7 +14,7 @@ use std::{
 
 use rpcnet::{
     Executed, PriorAttempt, Reason, Response, ResponseKind, Status,
-    private::{FULL, Handover, HandoverNote, HandoverStep, WaitLimit, text::Printable},
+    private::{FULL, Handover, HandoverNote, HandoverStep, ResumeMark, WaitLimit, text::Printable},
 };
 
 use self::{
@@ -254,7 +254,15 @@ impl<'a> Plan<'a> {
     }
 
     fn fail(&mut self, status: Status) -> Step {
-        Step::Finish(self.not_executed_error.take().ok_or(status))
+        let Some(error) = self.not_executed_error.take() else { return Step::Finish(Err(status)) };
+
+        // The error would end a stream that another worker may accept later.
+        let refusal = self.resumes_stream().then(|| self.log.failed_attempts().passing_refusal());
+        Step::Finish(refusal.flatten().map_or(Ok(error), Err))
+    }
+
+    fn resumes_stream(&self) -> bool {
+        self.call.request.options.get_resume_mark().is_some_and(ResumeMark::is_repeat)
     }
 
     fn give_up_error(&self, now: Instant, reason: GiveUpReason, snapshot: &Snapshot) -> Status {
@@ -577,8 +585,10 @@ impl<'a> Plan<'a> {
             && self.route().can_avoid_overload(now);
 
         let random = self.call.shared.selection.lock().picker.random.f64();
+        let needs_second_worker = self.resumes_stream();
         self.call.with_record(now, |record| {
-            failure.is_refusal_common = record.refusals.contains(now, &self.call.request.options);
+            failure.is_refusal_common =
+                !needs_second_worker && record.refusals.contains(now, &self.call.request.options);
             self.schedule.handle_failure(
                 now,
                 attempt.endpoint.instance(),

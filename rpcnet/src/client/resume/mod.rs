@@ -27,7 +27,7 @@ use tracing::debug;
 pub use self::position::PartOfPosition;
 use self::{
     position::ReceivedItems,
-    schedule::{IDLE_PROGRESS_TIME, ResumeSchedule, Step, move_check_delay},
+    schedule::{ResumeSchedule, Step, move_check_delay},
 };
 use super::{any_channel::AnyChannel, invoker::CallInvoker};
 use crate::{
@@ -195,7 +195,7 @@ impl ResumingStream {
             Event::ShouldMove => self.start_move(),
             Event::HoldEnded => self.open.iter_mut().for_each(|open| open.phase = Phase::Moving),
 
-            // The new server is no better than the old one.
+            // The stream would have to leave the new server too.
             Event::Called(_, mark) if self.open.is_some() && mark.should_move() => self.stay(),
             Event::Called(Ok(response), mark) if response.kind == ResponseKind::Ok => {
                 self.switch_to(response, mark);
@@ -231,8 +231,8 @@ impl ResumingStream {
     }
 
     fn close(&mut self) {
-        if self.open.take().is_some_and(|open| open.opened_at.elapsed() >= IDLE_PROGRESS_TIME) {
-            self.schedule.handle_progress();
+        if let Some(open) = self.open.take() {
+            self.schedule.handle_closed(open.opened_at.elapsed());
         }
     }
 

@@ -50,6 +50,10 @@ pub(super) struct ResumeSchedule {
     waits: u32,
     /// Since when all calls have found only incompatible servers.
     incompatible_since: Option<Instant>,
+    /// The time for which its calls were open since the last break.
+    open_time: Duration,
+    /// The time for which the last call was open. It counts towards the next backoff.
+    last_open_time: Duration,
 }
 
 impl ResumeSchedule {
@@ -57,16 +61,25 @@ impl ResumeSchedule {
         *self = Self::default();
     }
 
+    /// Records that the stream of one call has ended after `open_time`.
+    pub(super) fn handle_closed(&mut self, open_time: Duration) {
+        self.open_time += open_time;
+        if self.open_time >= IDLE_PROGRESS_TIME {
+            self.handle_progress();
+        }
+        self.last_open_time = open_time;
+    }
+
     /// Handles the error that has ended a stream. `random` is in `0.0..1.0`.
     pub(super) fn handle_stream_error(&mut self, status: &Status, random: f64) -> Step {
         self.incompatible_since = None;
 
-        match status.reason() {
+        match (status.reason(), status.code()) {
             _ if is_closed_by_program(status) => Step::Fail,
-            Reason::ConnectionLost => self.handle_break(true, random),
-            // The next call can have fresh credentials.
-            Reason::Draining | Reason::Unauthenticated => self.handle_break(false, random),
-            _ if status.code() == Code::Unavailable => self.wait(status, random),
+            (Reason::ConnectionLost, _) => self.handle_break(true, random),
+            // A handler can pass on the rejection of a token, and the next call can have a fresh one.
+            (Reason::Draining, _) | (_, Code::Unauthenticated) => self.handle_break(false, random),
+            (_, Code::Unavailable) => self.wait(status, random),
             _ => Step::Fail,
         }
     }
@@ -99,6 +112,7 @@ impl ResumeSchedule {
 
     fn handle_break(&mut self, is_loss: bool, random: f64) -> Step {
         self.waits = 0;
+        self.open_time = Duration::ZERO;
         self.losses += u32::from(is_loss);
         self.breaks += 1;
 
@@ -112,7 +126,7 @@ impl ResumeSchedule {
     }
 
     fn wait(&mut self, status: &Status, random: f64) -> Step {
-        let backoff = delay(self.waits, random);
+        let backoff = delay(self.waits, random).saturating_sub(std::mem::take(&mut self.last_open_time));
         self.waits = self.waits.saturating_add(1);
         Step::CallAfter(backoff.saturating_add(status.retry_after().unwrap_or_default()))
     }

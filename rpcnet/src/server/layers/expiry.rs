@@ -4,17 +4,24 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Code, Executed, Reason, ResumeMark, Status},
+    call::Context,
     streaming::Streaming,
 };
 
+/// A client resumes a stream any number of times after `Unavailable`, but gives up on a handler that repeats `Unauthenticated`.
+pub(super) fn expiry_code(context: &Context) -> Code {
+    if ResumeMark::of(context.metadata()).is_some() { Code::Unavailable } else { Code::Unauthenticated }
+}
+
 pub(super) fn end_at_expiry(
     items: Option<Streaming<Bytes>>,
-    at: Option<std::time::Instant>,
+    expiry: Option<(std::time::Instant, Code)>,
 ) -> Option<Streaming<Bytes>> {
-    let Some(at) = at.map(Instant::from_std) else { return items };
+    let Some((at, code)) = expiry else { return items };
+    let at = Instant::from_std(at);
     let message = "the credentials of the stream have expired; call again with fresh ones";
-    let expired = move || Status::new(Reason::Unauthenticated, Executed::Yes, message);
+    let expired = move || Status::with_code(code, Reason::Unauthenticated, Executed::Yes, message);
 
     // The timer alone would not end a stream whose items are always ready.
     let items = items?.try_map(move |item| if Instant::now() < at { Ok(item) } else { Err(expired()) });

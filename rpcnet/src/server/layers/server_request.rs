@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    expiry::end_at_expiry,
+    expiry::{end_at_expiry, expiry_code},
     queries::{QueryTrail, omitted_arguments_error},
 };
 use crate::{
@@ -226,9 +226,10 @@ impl ServerRequest {
         } else {
             RequestDispatcher::dispatch_to_handler
         };
-        request.items = end_at_expiry(request.items, self.credentials_expire_at);
+        let expiry = self.credentials_expire_at.map(|at| (at, expiry_code(&request.context)));
+        request.items = end_at_expiry(request.items, expiry);
         let response = tracker.track(async { start(&dispatcher, &route, request)?.await }).await?;
-        Ok(Response { items: end_at_expiry(response.items, self.credentials_expire_at), ..response })
+        Ok(Response { items: end_at_expiry(response.items, expiry), ..response })
     }
 }
 
