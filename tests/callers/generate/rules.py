@@ -4,9 +4,11 @@ import signal
 import threading
 import time
 import uuid
+from collections.abc import Callable
 
 from scripted import (
     PATIENCE,
+    Handler,
     Node,
     await_probes,
     behind_nginx,
@@ -36,6 +38,8 @@ ACCEPTED = {"Rpcnet-Resume": "accepted"}
 END = "event: end\ndata: {}\n\n"
 HANDOVER = 'event: error\ndata: {"code":"unavailable","reason":"Draining"}\n\n'
 MOVE = "event: move\n\n"
+EXPIRED = 'event: error\ndata: {"code":"unavailable","reason":"Unauthenticated"}\n\n'
+BUSY = fail(503, "Overloaded", "no")
 ORDER = KEYED | {"request_id": "order-7"}
 NOT_SOON = {"Retry-After": 3600}
 REFUSED = fail(401, "Unauthenticated", "no", code="unauthenticated")
@@ -347,11 +351,42 @@ class StreamRules(Scenario):
         self.check([self.node(first, fail(400, "UndecodableArguments", "no"), rest)], TOKENS, {"items": [2, 4], "error": "absent"})
 
     def test_moves_a_stream_when_its_node_asks_for_it(self):
-        # A move that takes too long is tried again at the next event.
-        first = self.node(events("data: 2\n\n" + MOVE * 20 + "data: 3\n\n" + END, ACCEPTED))
+        # On a slow machine, an item cancels the move, and the next event starts another one.
+        first = self.node(events(("data: 2\n\n" + MOVE) * 20 + "data: 3\n\n" + END, ACCEPTED))
         second = self.node(*[events("data: 4\n\n" + END, ACCEPTED)] * 20)
+        *before, last = self.check([first, second], TOKENS, {"error": "absent"})["items"]
+        self.assertEqual((second.requests[-1].body["so_far"], last), ([1, *before], 4))
+
+    def test_moves_an_idle_stream_to_a_node_that_accepts_it_slowly(self) -> None:
+        first = self.node(steps(events("data: 2\n\n" + MOVE * 2, ACCEPTED), hang))
+        slow = steps(lambda _: time.sleep(0.6), events("data: 4\n\n", ACCEPTED))
+        second, third = self.node(slow), self.node(events(END, ACCEPTED))
+
+        self.check([first, second, third], TOKENS, {"items": [2, 4], "error": "absent"})
+        self.assertEqual([node.header("Rpcnet-Move") for node in (first, second, third)], [[None], ["yes"], [None]])
+        self.assertTrue(first.cancelled.wait(PATIENCE))
+
+    def test_tries_a_failed_move_again_past_a_node_that_is_not_ready(self) -> None:
+        ready = self.node(REFUSED, events("data: 4\n\n" + END, ACCEPTED))
+
+        def repeat_move(handler: Handler) -> None:
+            while ready.script and time.monotonic() < deadline:
+                handler.wfile.write(MOVE.encode())
+                time.sleep(0.05)
+
+        deadline = time.monotonic() + PATIENCE
+        first = self.node(steps(events("data: 2\n\n", ACCEPTED), repeat_move, hang))
+        self.check([first, self.node(*[BUSY] * 2), ready], TOKENS, {"items": [2, 4], "error": "absent"})
+        self.assertEqual(ready.header("Rpcnet-Move"), ["yes"] * 2)
+
+    def test_continues_on_the_same_node_after_its_token_has_expired(self) -> None:
+        node = self.node(*[events(EXPIRED, ACCEPTED)] * 2, events("data: 2\n\n" + END, ACCEPTED))
+        self.check([node, self.node()], TOKENS, {"items": [2], "error": "absent"})
+
+    def test_a_node_that_refuses_for_the_moment_confirms_no_error_of_a_continuation(self) -> None:
+        first = self.node(events("data: 2\n\n", ACCEPTED), *[fail(500, "MethodError", "yes")] * 3)
+        second = self.node(*[BUSY] * 3, events("data: 4\n\n" + END, ACCEPTED))
         self.check([first, second], TOKENS, {"items": [2, 4], "error": "absent"})
-        self.assertEqual(second.requests[-1].body["so_far"], [1, 2])
 
     def test_keeps_a_stream_that_no_node_takes_over(self):
         for refusal in [hang, REFUSED]:
@@ -417,3 +452,29 @@ class StreamRules(Scenario):
         self.check([node], TOKENS, {"items": [2], "reason": "DeadlineExceeded"}, timeout=2)
         first, second = map(int, node.header("Rpcnet-Timeout-Ms"))
         self.assertLess(second, first)
+
+
+class LongStreamRules(Scenario):
+    """The clock of the client advances by a minute with each call that it sends."""
+
+    def read_slowly(self, node: Node) -> list[int | str]:
+        """Returns the items of `TOKENS`, and the reason of an error. The token of each call is its number."""
+        raise NotImplementedError
+
+    def outcome_of(self, failures: list[Callable[[Handler], None]], probe_status: int) -> list[int | str]:
+        node = self.node(events("data: 2\n\n", ACCEPTED), *failures, events("data: 4\n\n" + END, ACCEPTED))
+        node.probe_status = probe_status
+        outcome = self.read_slowly(node)
+
+        self.assertEqual(node.header("Authorization")[:2], ["Bearer 1", "Bearer 2"])
+        return outcome
+
+    def test_outlasts_minutes_in_which_a_proxy_has_no_node(self) -> None:
+        self.assertEqual(self.outcome_of([respond(502, "<html>")] * 5, probe_status=502), [2, 4])
+
+    def test_outlasts_two_lost_continuations(self) -> None:
+        self.assertEqual(self.outcome_of([close] * 2, probe_status=405), [2, 4])
+
+    def test_gives_up_if_each_continuation_loses_a_running_node(self) -> None:
+        for crash in [close, respond(502, "<html>")]:
+            self.assertEqual(self.outcome_of([crash] * 5, probe_status=405), [2, "StreamAborted"])

@@ -106,7 +106,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return
 
         with contextlib.suppress(ConnectionError):
-            respond(200, "ok", {"Connection": "close"})(self)
+            respond(self.server.probe_status, "ok", {"Connection": "close"})(self)
         self.server.probed.set()
 
     def do_POST(self):
@@ -128,6 +128,7 @@ class Node(http.server.ThreadingHTTPServer):
         self.script = list(script)
         self.requests = []
         self.is_frozen = False
+        self.probe_status = 200
         self.probed = threading.Event()
         self.called = threading.Event()
         self.cancelled = threading.Event()

@@ -9,8 +9,10 @@ import math
 import multiprocessing
 import pathlib
 import pickle
+import time
 import unittest
 import urllib.parse
+from unittest import mock
 
 import httpx
 import names
@@ -18,8 +20,18 @@ from clients import rpcnet
 from clients.rpcnet import codec
 from clients.rpcnet.resume import CannotResume, Resumption
 from clients.samples import AsyncSamplesClient, SamplesClient
-from rules import ACCEPTED, END, ORDER, REFUSED, Rules, Scenario, StreamRules
-from scripted import PATIENCE, echo, events, fail, hang, ok
+from rules import (
+    ACCEPTED,
+    END,
+    ORDER,
+    REFUSED,
+    TOKENS,
+    LongStreamRules,
+    Rules,
+    Scenario,
+    StreamRules,
+)
+from scripted import PATIENCE, Node, echo, events, fail, hang, ok
 
 
 def start(client, call):
@@ -52,7 +64,7 @@ def describe(error):
     return vars(error) | {"error": type(error).__name__, "value": getattr(error, "error", None)}
 
 
-class Blocking(Rules, StreamRules, unittest.TestCase):
+class Blocking(Rules, StreamRules, LongStreamRules, unittest.TestCase):
     def drive(self, plan):
         with SamplesClient(plan["nodes"], **client_options(plan)) as client:
             outcomes = []
@@ -79,11 +91,18 @@ class Blocking(Rules, StreamRules, unittest.TestCase):
             self.assertEqual(list(client.watch_tokens(count=2, so_far=[])), [1])
         self.assertEqual(node.header("Authorization"), ["Bearer first", "Bearer second"])
 
-    def test_a_stream_that_may_crash_the_nodes_behind_a_proxy_gives_up(self):
+    def read_slowly(self, node: Node) -> list[int | str]:
+        token = mock.Mock(side_effect=map(str, itertools.count(1)))
+        clock = mock.Mock(monotonic=lambda: time.monotonic() + 60 * len(node.requests))
+
+        with mock.patch("clients.rpcnet.channel.time", clock), SamplesClient(node.url, token=token) as client:
+            outcome = self.outcome(client, TOKENS)
+        return outcome["items"] + ([outcome["reason"]] if "reason" in outcome else [])
+
+    def test_an_idle_stream_renews_short_credentials_at_once_and_without_a_limit(self) -> None:
         resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
-        error = rpcnet.RpcError("", "unavailable", "Unspecified", "unknown", status=502)
-        self.assertEqual(resumption.handle_failed_call(error, 0, has_timeout=False), 0.02)
-        self.assertRaises(CannotResume, resumption.handle_failed_call, error, 30, has_timeout=False)
+        error = rpcnet.RpcError("", "unavailable", "Unauthenticated", "yes")
+        self.assertEqual({resumption.handle_break(error, 1) for _ in range(100)}, {0})
 
     def test_a_stream_waits_for_an_unavailable_node_without_a_limit(self):
         resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)

@@ -8,8 +8,8 @@ import unittest
 import urllib.parse
 
 import names
-from rules import REFUSED, Rules, Scenario, StreamRules
-from scripted import PATIENCE, echo, events, hang, ok, steps
+from rules import REFUSED, LongStreamRules, Rules, Scenario, StreamRules
+from scripted import PATIENCE, Node, echo, events, hang, ok, steps
 
 # Reads a plan per line. One process for all tests saves the start of Node.js.
 DRIVER = """
@@ -27,7 +27,7 @@ def run(script, *arguments):
     return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=PATIENCE).stdout)
 
 
-class NodeJs(Rules, StreamRules, unittest.TestCase):
+class NodeJs(Rules, StreamRules, LongStreamRules, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         command = ["node", "--input-type=module", "--eval", DRIVER]
@@ -36,6 +36,38 @@ class NodeJs(Rules, StreamRules, unittest.TestCase):
     def drive(self, plan):
         print(json.dumps(plan), file=self.driver.stdin, flush=True)
         return json.loads(self.driver.stdout.readline())
+
+    def read_slowly(self, node: Node) -> list[int | str]:
+        script = """
+        const { SamplesClient } = await import("./clients/samples.js");
+        const now = performance.now.bind(performance);
+        let calls = 0;
+        performance.now = () => now() + 60_000 * calls;
+
+        const send = (url, init) => {
+          calls += init.method === "POST";
+          return fetch(url, init);
+        };
+
+        const client = new SamplesClient(process.argv[1], { token: () => `${calls + 1}`, fetch: send });
+        const outcome = [];
+        try {
+          for await (const item of client.watchTokens({ count: 6, so_far: [1] })) outcome.push(item);
+        } catch (error) {
+          outcome.push(error.reason);
+        }
+        console.log(JSON.stringify(outcome));
+        """
+        return run(script, node.url)
+
+    def test_an_idle_stream_renews_short_credentials_at_once_and_without_a_limit(self) -> None:
+        script = """
+        const { Resumption } = await import("./clients/rpcnet/resume.js");
+        const resumption = new Resumption({}, "{}", () => 0);
+        const expire = () => resumption.handleBreak({ code: "unavailable", reason: "Unauthenticated" }, 1000);
+        console.log(JSON.stringify(Array.from({ length: 100 }, expire)));
+        """
+        self.assertEqual(set(run(script)), {0})
 
     def test_a_signal_cancels_a_call_and_a_stream(self):
         script = """

@@ -13,7 +13,7 @@ from typing import Any, Generic, Literal, TypedDict, TypeVar
 from .codec import Codec, Mismatch, to_json
 from .errors import Executed, MethodError, RpcError
 from .history import History
-from .resume import HEADER, START, Resume
+from .resume import HEADER, START, Resume, Resumption
 
 T = TypeVar("T")
 
@@ -108,6 +108,7 @@ class Call(Generic[T]):
             raise TypeError("`first_sent_at` needs the `request_id` of the keyed call that was sent then")
         self.sent_elsewhere_at = math.inf if first_sent_at is None else _to_monotonic(first_sent_at)
         self.history = History()
+        self.resumption: Resumption | None = None
 
     def first_sent_at(self) -> float | None:
         """Returns the wall-clock time of the first attempt that may have run with the request id."""

@@ -14,16 +14,9 @@ import httpx
 
 from .call import Call, Method, check_headers, check_timeout
 from .errors import MethodError, RpcError
-from .events import read_events
+from .events import Event, race_move, read_events
 from .history import Histories
-from .resume import (
-    HEADER,
-    IDLE_PROGRESS_TIME,
-    MOVE_HOLD_TIME,
-    START,
-    CannotResume,
-    Resumption,
-)
+from .resume import HEADER, MOVE_HEADER, START, CannotResume, Resumption
 from .retries import Retries, is_transient
 
 T = TypeVar("T")
@@ -127,14 +120,17 @@ class BaseClient:
 
     async def _items(self, call: Call[T], options: Mapping[str, Any]) -> AsyncGenerator[T, None]:
         deadline = time.monotonic() + (call.timeout or math.inf)
-        resumption = call.method.resume and Resumption(call.method.resume, call.body, random.random)
         response = await self._respond(call, "text/event-stream")
+        resumption = Resumption(call.method.resume, call.body, random.random) if call.method.resume else None
+        call.resumption = resumption
 
         while True:
             url, opened_at = self._preferred[call.method.path], time.monotonic()
             try:
                 async with aclosing(response), aclosing(read_events(call, response, deadline)) as events:
-                    async for event, data in events:
+                    found: httpx.Response | Event | None = await anext(events, None)
+                    while isinstance(found, tuple):
+                        event, data = found
                         if event == b"message":
                             if resumption:
                                 resumption.handle_item(data)
@@ -143,30 +139,33 @@ class BaseClient:
                             resumption.handle_position(data)
                         elif resumption and event == b"move":
                             self._avoid(url, call.method.path)
-                            if moved := await self._try_move(call, options, resumption, deadline):
-                                response = moved
-                                break
-                    else:
-                        return
+                            move = asyncio.create_task(self._try_move(call, options, resumption, deadline))
+                            found = await race_move(events, move, resumption.hold_time())
+                            continue
+                        found = await anext(events, None)
+
+                if found is None:
+                    return
+                response = found
             except RpcError as error:
                 if not resumption:
                     raise
-                if time.monotonic() - opened_at >= IDLE_PROGRESS_TIME:
-                    resumption.handle_progress()
-                if error.code == "unavailable":
+                if error.code == "unavailable" and error.reason != "Unauthenticated":
                     self._avoid(url, call.method.path)
-                response = await self._resume(call, options, resumption, error, deadline)
+                response = await self._resume(call, options, resumption, error, opened_at, deadline)
 
     async def _try_move(
         self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, deadline: float
     ) -> httpx.Response | None:
-        """Returns the continuation of a stream that still works, if a node accepts it at once."""
+        """Returns the continuation of a stream that still works, if a node accepts it."""
+        call.headers[MOVE_HEADER] = "yes"
         try:
             await self._prepare_continuation(call, options, resumption, deadline)
-            async with asyncio.timeout(MOVE_HOLD_TIME):
-                return await self._respond(call, "text/event-stream")
-        except (RpcError, CannotResume, TimeoutError):
+            return await self._respond(call, "text/event-stream")
+        except (RpcError, CannotResume):
             return None
+        finally:
+            del call.headers[MOVE_HEADER]
 
     async def _prepare_continuation(
         self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, deadline: float
@@ -180,12 +179,18 @@ class BaseClient:
         call.headers |= await self._renew_headers(options)
 
     async def _resume(
-        self, call: Call[T], options: Mapping[str, Any], resumption: Resumption, error: RpcError, deadline: float
+        self,
+        call: Call[T],
+        options: Mapping[str, Any],
+        resumption: Resumption,
+        error: RpcError,
+        opened_at: float,
+        deadline: float,
     ) -> httpx.Response:
         """Makes calls until one continues the stream that `error` has ended."""
         broken_by = error
         try:
-            delay = resumption.handle_break(error)
+            delay = resumption.handle_break(error, time.monotonic() - opened_at)
             while delay is not None:
                 if self._on_interruption:
                     self._on_interruption(error, resumption.interrupted_for(time.monotonic()))
@@ -272,7 +277,7 @@ class BaseClient:
     async def _run(
         self, call: Call[T], url: str, accept: str, deadline: float, age: float | None
     ) -> httpx.Response | _Failure:
-        """Makes one attempt, with the probes that a write needs before and after it."""
+        """Makes one attempt, with the probes that a write or a continuation needs before and after it."""
         rule = call.method.retry
         started_at = time.monotonic()
         limit = min(_CONNECT_TIMEOUT, (deadline - started_at) / 2)
@@ -284,13 +289,19 @@ class BaseClient:
             message = f"cannot connect to {url}: no response to GET /livez"
             return call.error(message, "unavailable", "ConnectFailed", "no"), 0, True
 
+        needs_probe = call.resumption is not None and call.resumption.needs_probe
+        had_node = needs_probe and await self._has_node(call, url, limit)
+
         age = None if age is None else age + time.monotonic() - started_at
         result = await self._send(call, url, accept, deadline, age)
         if isinstance(result, httpx.Response):
             return result
 
-        # Unless its node has stopped, the attempt of an idempotent write can still be running.
         error, retry_after = result
+        if call.resumption:
+            call.resumption.handle_failed_attempt(error, time.monotonic(), had_node=had_node)
+
+        # Unless its node has stopped, the attempt of an idempotent write can still be running.
         if rule == "idempotent" and error.status is None and error.executed != "no":
             return error, retry_after, await self._probe(url, limit) == "stopped"
         return error, retry_after, rule in ("read", "keyed")
@@ -314,6 +325,14 @@ class BaseClient:
 
         self._responded_at[url] = time.monotonic()
         return "reachable"
+
+    async def _has_node(self, call: Call[T], url: str, limit: float) -> bool:
+        """Returns whether a node runs behind any proxies. It rejects a `GET` without calling the method."""
+        try:
+            response = await self._pool().get(f"{url}/api/{call.method.path}", headers=call.headers, timeout=limit)
+            return not response.is_server_error
+        except (httpx.RequestError, OSError):
+            return False
 
     async def _send(
         self, call: Call[T], url: str, accept: str, deadline: float, age: float | None

@@ -13,15 +13,15 @@ from .resume import HEADER, IDLE_PROGRESS_TIME
 
 T = TypeVar("T")
 
+Event = tuple[bytes, bytes]
+
 # The server sends a comment every 15 s, so a longer silence means that it is gone.
 _SILENCE_MAX = 60.0
 # A stream that can be resumed gets one every 2 s.
 _RESUMED_SILENCE_MAX = 6.0
 
 
-async def read_events(
-    call: Call[T], response: httpx.Response, deadline: float
-) -> AsyncGenerator[tuple[bytes, bytes], None]:
+async def read_events(call: Call[T], response: httpx.Response, deadline: float) -> AsyncGenerator[Event, None]:
     """Returns the name and the JSON of each event. An item has the name `message`."""
     event = b""
     data: list[bytes] = []
@@ -73,3 +73,28 @@ async def _read_lines(response: httpx.Response, deadline: float) -> AsyncGenerat
                 patient_until = 0
             yield line
         unfinished += rest
+
+
+async def race_move(
+    events: AsyncGenerator[Event, None], continuation: asyncio.Task[httpx.Response | None], hold_time: float
+) -> httpx.Response | Event | None:
+    """Returns the response of the continuation, or the next event if that comes first after `hold_time`.
+
+    An item cancels the move, because two workers can continue one position differently.
+    """
+
+    async def read() -> Event | None:
+        await asyncio.wait([continuation], timeout=hold_time)
+        async for event in events:
+            if event[0] != b"move" or continuation.done():
+                return event
+        return None
+
+    reading = asyncio.create_task(read())
+    try:
+        await asyncio.wait([continuation, reading], return_when="FIRST_COMPLETED")
+        return (continuation.done() and continuation.result()) or await reading
+    finally:
+        continuation.cancel()
+        reading.cancel()
+        await asyncio.gather(continuation, reading, return_exceptions=True)

@@ -10,14 +10,13 @@ from .codec import Codec, Mismatch, to_json
 from .errors import RpcError
 
 HEADER = "rpcnet-resume"
+MOVE_HEADER = "rpcnet-move"
 START = "*"
 
 IDLE_PROGRESS_TIME = 10.0
 """The time after which an open stream without items counts as making progress."""
 
-MOVE_HOLD_TIME = 0.25
-"""The time for which a stream that still works waits for its continuation."""
-
+_MOVE_HOLD_TIME = 0.25
 _BYTES_MAX = 16 << 20
 _LOSSES_MAX = 3
 _BREAKS_MAX = 20
@@ -63,9 +62,14 @@ class Resumption:
         self.handle_progress()
 
     def handle_progress(self) -> None:
-        self._breaks = self._losses = self._waits = 0
-        self._doubtful_since = self._interrupted_at = math.inf
-        self._has_method_error = False
+        self._breaks = self._losses = self._waits = self._crashes = 0
+        self._incompatible_since = self._crashing_since = self._interrupted_at = math.inf
+        self._has_method_error = self.needs_probe = False
+        self._open_time = 0.0
+
+    def hold_time(self) -> float:
+        """Returns the time for which a move holds back the items. Without a position, its continuation could skip them."""
+        return _MOVE_HOLD_TIME if self._items else 0
 
     def interrupted_for(self, now: float) -> float:
         """Returns the time since the first failure after the last progress."""
@@ -87,38 +91,57 @@ class Resumption:
         else:
             self._items.clear()
 
-    def handle_break(self, error: RpcError) -> float | None:
+    def handle_break(self, error: RpcError, open_time: float) -> float | None:
         """Returns the delay of the next call after an error of the stream, or `None` if the error is the result."""
-        # After `Unauthenticated`, the next call can have a fresh token.
-        if error.reason not in ("ConnectionLost", "Draining", "Unauthenticated"):
-            return self._wait() if error.code == "unavailable" else None
+        self._open_time += open_time
+        if self._open_time >= IDLE_PROGRESS_TIME:
+            self.handle_progress()
 
-        self._doubtful_since, self._waits = math.inf, 0
+        # A handler can pass on the rejection of a token, and the next call can have a fresh one.
+        if error.reason not in ("ConnectionLost", "Draining") and error.code != "unauthenticated":
+            return max(self._wait() - open_time, 0) if error.code == "unavailable" else None
+
+        self._incompatible_since = math.inf
+        self._open_time = self._waits = 0
         self._breaks += 1
         self._losses += error.reason == "ConnectionLost"
         if self._breaks >= _BREAKS_MAX or self._losses >= _LOSSES_MAX:
             raise CannotResume(f"it broke {self._breaks} times without a new item")
         return 0 if self._breaks == 1 else self._delay(self._breaks - 2)
 
+    def handle_failed_attempt(self, error: RpcError, now: float, *, had_node: bool) -> None:
+        """Records an attempt of a continuation. `had_node` is the result of the probe that `needs_probe` requests."""
+        # This node may accept the stream later, so it has not confirmed the error of another one.
+        if error.status in (429, 503) and error.reason != "MethodError":
+            self._has_method_error = False
+
+        # The position may be what crashes the nodes. An outage has the same errors, but there the probe fails too.
+        is_bad_gateway = error.reason == "Unspecified" and error.status == 502
+        is_lost = is_bad_gateway or (error.reason == "ConnectionLost" and error.executed != "no")
+        self.needs_probe |= is_lost
+        if is_lost and had_node:
+            self._crashes += 1
+            self._crashing_since = min(self._crashing_since, now)
+            if self._crashes >= _LOSSES_MAX and now - self._crashing_since >= _WAIT_MAX:
+                raise CannotResume(f"{self._crashes} calls have lost a node that was running before them")
+
     def handle_failed_call(self, error: RpcError, now: float, *, has_timeout: bool) -> float | None:
         """Like `handle_break`, for a call that has not continued the stream."""
         if error.reason == "MethodError":
             # Only one node may have lost its database.
             is_confirmed, self._has_method_error = self._has_method_error, True
-            return None if is_confirmed else 0
+            return None if is_confirmed else self._wait()
 
-        # The position may be what crashes the nodes, and after an upgrade no version that reads it returns.
-        is_bad_gateway = error.reason == "Unspecified" and error.status == 502
-        may_have_crashed = is_bad_gateway or (error.reason == "ConnectionLost" and error.executed != "no")
-        if error.reason in _OF_OTHER_VERSION or may_have_crashed:
-            self._doubtful_since = min(self._doubtful_since, now)
-            if now - self._doubtful_since >= _WAIT_MAX:
+        # After an upgrade, no version that reads the position returns.
+        if error.reason in _OF_OTHER_VERSION:
+            self._incompatible_since = min(self._incompatible_since, now)
+            if now - self._incompatible_since >= _WAIT_MAX:
                 raise CannotResume(f"no server could continue it for {_WAIT_MAX:.0f} s")
             return self._wait()
 
         is_passing = error.code in ("unavailable", "resource_exhausted") and error.reason != "MessageTooLarge"
-        # A proxy without a node responds with 503 or 504, and one with a rate limit with 429.
-        is_of_proxy = error.reason == "Unspecified" and error.status in (429, 503, 504)
+        # A proxy without a node responds with 502 to 504, and one with a rate limit with 429.
+        is_of_proxy = error.reason == "Unspecified" and error.status in (429, 502, 503, 504)
         # A gateway without workers waits for one, longer than the client waits for a response.
         is_unanswered = error.reason == "DeadlineExceeded" and not has_timeout
         return self._wait() if is_passing or is_of_proxy or is_unanswered else None

@@ -4,7 +4,7 @@ import { type Codec, unknown } from "./codec.js";
 import { type Details, type Executed, MethodError, RpcError } from "./errors.js";
 import { History } from "./history.js";
 import { parse, stringify } from "./json.js";
-import { HEADER, type Resume, START } from "./resume.js";
+import { HEADER, type Resume, type Resumption, START } from "./resume.js";
 
 const OWN_HEADERS = ["content-length", "idempotency-key", "rpcnet-retry-age-ms", "rpcnet-timeout-ms", HEADER];
 const CLOCK_SKEW_MAX = 60_000;
@@ -78,6 +78,7 @@ export class Call {
   body: string;
   timeoutMs: number | undefined;
   history = new History();
+  resumption: Resumption | undefined;
 
   constructor(method: Method, args: object, options: KeyedOptions) {
     this.method = method;

@@ -2,9 +2,9 @@
 
 import { Call, checkTimeout, type KeyedOptions, type Method, setHeader } from "./call.js";
 import { MethodError, RpcError } from "./errors.js";
-import { readEvents, type StreamEvent } from "./events.js";
+import { type Events, raceMove, readEvents, type StreamEvent } from "./events.js";
 import { Histories } from "./history.js";
-import { CannotResume, HEADER, IDLE_PROGRESS_TIME, MOVE_HOLD_TIME, Resumption } from "./resume.js";
+import { CannotResume, HEADER, MOVE_HEADER, Resumption } from "./resume.js";
 import { isTransient, type Node, Retries } from "./retries.js";
 import { firstWithin, noticeClosedConnections, patienceFor } from "./wait.js";
 
@@ -94,58 +94,73 @@ export class Channel {
     const call = await this.#prepare(method, args, options);
     const deadline = performance.now() + (call.timeoutMs ?? Infinity);
 
-    const resumption = method.resume && new Resumption(method.resume, call.body, Math.random);
     let success = await this.#respond(call, "text/event-stream");
+    const resumption = method.resume && new Resumption(method.resume, call.body, Math.random);
+    call.resumption = resumption;
 
     for (;;) {
       const openedAt = performance.now();
       try {
-        let moved: Success | undefined;
-        for await (const [event, data] of this.#read(call, success, deadline)) {
-          if (event === "message") {
-            resumption?.handleItem(data);
-            yield call.decodeResult(data) as T;
-          } else if (event === "position") {
-            resumption?.handlePosition(data);
-          } else if (resumption && event === "move") {
-            this.#avoid(success.attempt.node, method.path);
-            moved = await this.#tryMove(call, resumption, deadline);
-            if (moved) break;
-          }
-        }
+        const moved = yield* this.#read<T>(call, success, deadline);
         if (!moved) return;
         success = moved;
       } catch (error) {
         call.signal?.throwIfAborted();
         if (!resumption || !(error instanceof RpcError)) throw error;
 
-        if (performance.now() - openedAt >= IDLE_PROGRESS_TIME) resumption.handleProgress();
-        if (error.code === "unavailable") this.#avoid(success.attempt.node, method.path);
-        success = await this.#resume(call, resumption, error, deadline);
+        if (error.code === "unavailable" && error.reason !== "Unauthenticated") this.#avoid(success.attempt.node, method.path);
+        success = await this.#resume(call, resumption, error, openedAt, deadline);
       }
     }
   }
 
-  /** Returns the events of one response, and cancels its request at the end. */
-  async *#read(call: Call, { attempt, response }: Success, deadline: number): AsyncGenerator<StreamEvent, void> {
+  /** Yields the items of one response, and cancels its request at the end. Returns the next response if the stream has moved. */
+  async *#read<T>(call: Call, { attempt, response }: Success, deadline: number): AsyncGenerator<T, Success | undefined> {
+    const { resumption } = call;
+    const events = readEvents(call, response, deadline);
     const cancel = () => attempt.controller.abort();
     call.signal?.addEventListener("abort", cancel);
+
     try {
-      yield* readEvents(call, response, deadline);
+      let found: Success | StreamEvent | undefined = (await events.next()).value;
+      while (Array.isArray(found)) {
+        const [event, data]: StreamEvent = found;
+        if (event === "message") {
+          resumption?.handleItem(data);
+          yield call.decodeResult(data) as T;
+        } else if (event === "position") {
+          resumption?.handlePosition(data);
+        } else if (resumption && event === "move") {
+          this.#avoid(attempt.node, call.method.path);
+          found = await this.#tryMove(call, resumption, events, deadline);
+          continue;
+        }
+        found = (await events.next()).value;
+      }
+      return found;
     } finally {
       call.signal?.removeEventListener("abort", cancel);
       cancel();
     }
   }
 
-  /** Returns the continuation of a stream that still works, if a node accepts it at once. */
-  async #tryMove(call: Call, resumption: Resumption, deadline: number): Promise<Success | undefined> {
+  /** Returns the continuation of a stream that still works, or else its next event. */
+  async #tryMove(call: Call, resumption: Resumption, events: Events, deadline: number): Promise<Success | StreamEvent | undefined> {
+    const controller = new AbortController();
+    call.headers.set(MOVE_HEADER, "yes");
+
+    const continuation = this.#prepareContinuation(call, resumption, deadline)
+      .then(() => this.#respond(call, "text/event-stream", controller.signal))
+      .catch((error: unknown) => {
+        if (error instanceof RpcError || error instanceof CannotResume) return undefined;
+        throw error;
+      });
+
     try {
-      await this.#prepareContinuation(call, resumption, deadline);
-      return await this.#respond(call, "text/event-stream", performance.now() + MOVE_HOLD_TIME);
-    } catch (error) {
-      if (error instanceof RpcError || error instanceof CannotResume) return undefined;
-      throw error;
+      return await raceMove(events, continuation, resumption.holdTime());
+    } finally {
+      call.headers.delete(MOVE_HEADER);
+      controller.abort();
     }
   }
 
@@ -163,10 +178,10 @@ export class Channel {
   }
 
   /** Makes calls until one continues the stream that `brokenBy` has ended. */
-  async #resume(call: Call, resumption: Resumption, brokenBy: RpcError, deadline: number): Promise<Success> {
+  async #resume(call: Call, resumption: Resumption, brokenBy: RpcError, openedAt: number, deadline: number): Promise<Success> {
     let error = brokenBy;
     try {
-      let delay = resumption.handleBreak(error);
+      let delay = resumption.handleBreak(error, performance.now() - openedAt);
       while (delay !== undefined) {
         this.#options.onInterruption?.(error, resumption.interruptedFor(performance.now()));
         if (delay > 0) await firstWithin([], Math.min(delay, deadline - performance.now()), call.signal);
@@ -207,18 +222,18 @@ export class Channel {
     setHeader(call.headers, "authorization", `Bearer ${value.trim()}`);
   }
 
-  #respond(call: Call, accept: Attempt["accept"], giveUpAt = Infinity): Promise<Success> {
+  #respond(call: Call, accept: Attempt["accept"], signal = call.signal): Promise<Success> {
     // `Headers` has removed the spaces around the id.
     const key = call.headers.get("idempotency-key") ?? undefined;
     return this.#histories.open(call.method.path, key, (history) => {
       history.addDoubt(call.sentElsewhereAt);
       call.history = history;
-      return this.#attempt(call, accept, giveUpAt);
+      return this.#attempt(call, accept, signal);
     });
   }
 
   /** Makes attempts until one succeeds. */
-  async #attempt(call: Call, accept: Attempt["accept"], giveUpAt: number): Promise<Success> {
+  async #attempt(call: Call, accept: Attempt["accept"], signal: AbortSignal | undefined): Promise<Success> {
     const { path, retry } = call.method;
     const first = this.#preferred.get(path) ?? this.#preferredDefault;
     this.#preferred.set(path, first);
@@ -234,8 +249,8 @@ export class Channel {
     const running = new Map<Attempt, Promise<Success | Failure>>();
     const watches = new Map<Attempt, { stuck: Promise<Stuck>; controller: AbortController }>();
     try {
-      for (let now = performance.now(); now < Math.min(retries.deadline, giveUpAt); now = performance.now()) {
-        call.signal?.throwIfAborted();
+      for (let now = performance.now(); now < retries.deadline; now = performance.now()) {
+        signal?.throwIfAborted();
         const next = retries.nextAttempt(now);
         if (!next && running.size === 0) break;
 
@@ -249,8 +264,8 @@ export class Channel {
         }
 
         const events = [...running.values(), ...Array.from(watches.values(), ({ stuck }) => stuck)];
-        const wait = Math.min(next?.start ?? retries.deadline, giveUpAt) - now;
-        const result = await firstWithin<Success | Failure | Stuck>(events, wait, call.signal);
+        const wait = (next?.start ?? retries.deadline) - now;
+        const result = await firstWithin<Success | Failure | Stuck>(events, wait, signal);
         if (!result) continue;
 
         if ("stuck" in result) {
@@ -282,7 +297,7 @@ export class Channel {
     }
   }
 
-  /** Makes one attempt, with the probes that a write needs before and after it. */
+  /** Makes one attempt, with the probes that a write or a continuation needs before and after it. */
   async #run(call: Call, attempt: Attempt): Promise<Success | Failure> {
     const { node, controller } = attempt;
     const rule = call.method.retry;
@@ -297,9 +312,12 @@ export class Channel {
       return { attempt, error: call.error(message, "unavailable", "ConnectFailed", "no"), retryAfter: 0 };
     }
 
+    const hadNode = Boolean(call.resumption?.needsProbe) && (await this.#hasNode(call, node, limit));
+
     if (attempt.age !== undefined) attempt.age += performance.now() - startedAt;
     const result = await this.#send(call, attempt);
     if ("response" in result) return result;
+    if (!controller.signal.aborted) call.resumption?.handleFailedAttempt(result.error, performance.now(), hadNode);
 
     // Unless its node has stopped, the attempt of an idempotent write can still be running.
     if (rule === "idempotent" && result.error.status === undefined && result.error.executed !== "no") {
@@ -349,6 +367,18 @@ export class Channel {
       return isConnectError(Object(thrown).cause ?? thrown) || "origin" in globalThis ? "stopped" : "reachable";
     } finally {
       controller.abort();
+    }
+  }
+
+  /** Returns whether a node runs behind any proxies. It rejects a `GET` without calling the method. */
+  async #hasNode({ method, headers }: Call, node: Node, limit: number): Promise<boolean> {
+    try {
+      const init: RequestInit = { headers, signal: AbortSignal.timeout(Math.ceil(limit)), redirect: "manual", cache: "no-store" };
+      const response = await (this.#options.fetch ?? fetch)(`${node.url}/api/${method.path}`, init);
+      await response.text();
+      return response.status < 500;
+    } catch {
+      return false;
     }
   }
 

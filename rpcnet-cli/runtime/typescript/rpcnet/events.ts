@@ -11,8 +11,9 @@ const RESUMED_SILENCE_MAX = 6000;
 
 /** The name and the JSON of an event. An item has the name `message`. */
 export type StreamEvent = [string, string];
+export type Events = AsyncGenerator<StreamEvent, undefined>;
 
-export async function* readEvents(call: Call, response: Response, deadline: number): AsyncGenerator<StreamEvent, void> {
+export async function* readEvents(call: Call, response: Response, deadline: number): Events {
   let event = "message";
   let data: string[] = [];
 
@@ -63,4 +64,29 @@ async function* readLines(call: Call, response: Response, deadline: number): Asy
     yield* lines;
   }
   throw call.timedOut();
+}
+
+/**
+ * Returns the result of the continuation, or the next event if that comes first after `holdTime`. An item cancels the move, because
+ * two workers can continue one position differently.
+ */
+export async function raceMove<T>(
+  events: Events,
+  continuation: Promise<T | undefined>,
+  holdTime: number,
+): Promise<T | StreamEvent | undefined> {
+  let isRunning = true;
+  const moved = continuation.finally(() => {
+    isRunning = false;
+  });
+
+  const read = async () => {
+    await firstWithin([moved], holdTime, undefined);
+    for (;;) {
+      const { value } = await events.next();
+      if (value?.[0] !== "move" || !isRunning) return value;
+    }
+  };
+  const reading = read();
+  return (await Promise.race([moved, reading])) ?? reading;
 }

@@ -5,14 +5,13 @@ import type { RpcError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 
 export const HEADER = "rpcnet-resume";
+export const MOVE_HEADER = "rpcnet-move";
 export const START = "*";
 
 /** The time after which an open stream without items counts as making progress. */
 export const IDLE_PROGRESS_TIME = 10_000;
 
-/** The time for which a stream that still works waits for its continuation. */
-export const MOVE_HOLD_TIME = 250;
-
+const MOVE_HOLD_TIME = 250;
 const LENGTH_MAX = 16 << 20;
 const LOSSES_MAX = 3;
 const BREAKS_MAX = 20;
@@ -59,9 +58,13 @@ export class Resumption {
   #breaks = 0;
   #losses = 0;
   #waits = 0;
-  #doubtfulSince = Infinity;
+  #crashes = 0;
+  #openTime = 0;
+  #incompatibleSince = Infinity;
+  #crashingSince = Infinity;
   #interruptedAt = Infinity;
   #hasMethodError = false;
+  needsProbe = false;
 
   constructor(resume: Resume, body: string, random: () => number) {
     this.#resume = resume;
@@ -70,9 +73,14 @@ export class Resumption {
   }
 
   handleProgress(): void {
-    this.#breaks = this.#losses = this.#waits = 0;
-    this.#doubtfulSince = this.#interruptedAt = Infinity;
-    this.#hasMethodError = false;
+    this.#breaks = this.#losses = this.#waits = this.#crashes = this.#openTime = 0;
+    this.#incompatibleSince = this.#crashingSince = this.#interruptedAt = Infinity;
+    this.#hasMethodError = this.needsProbe = false;
+  }
+
+  /** Returns the time for which a move holds back the items. Without a position, its continuation could skip them. */
+  holdTime(): number {
+    return this.#items.length > 0 ? MOVE_HOLD_TIME : 0;
   }
 
   /** Returns the time since the first failure after the last progress. */
@@ -99,14 +107,17 @@ export class Resumption {
   }
 
   /** Returns the delay of the next call after an error of the stream, or `undefined` if the error is the result. */
-  handleBreak({ code, reason }: RpcError): number | undefined {
-    // After `Unauthenticated`, the next call can have a fresh token.
-    if (!["ConnectionLost", "Draining", "Unauthenticated"].includes(reason)) {
-      return code === "unavailable" ? this.#delay(this.#waits++) : undefined;
+  handleBreak({ code, reason }: RpcError, openTime: number): number | undefined {
+    this.#openTime += openTime;
+    if (this.#openTime >= IDLE_PROGRESS_TIME) this.handleProgress();
+
+    // A handler can pass on the rejection of a token, and the next call can have a fresh one.
+    if (!["ConnectionLost", "Draining"].includes(reason) && code !== "unauthenticated") {
+      return code === "unavailable" ? Math.max(this.#delay(this.#waits++) - openTime, 0) : undefined;
     }
 
-    this.#doubtfulSince = Infinity;
-    this.#waits = 0;
+    this.#incompatibleSince = Infinity;
+    this.#openTime = this.#waits = 0;
     this.#breaks += 1;
     if (reason === "ConnectionLost") this.#losses += 1;
     if (this.#breaks >= BREAKS_MAX || this.#losses >= LOSSES_MAX) {
@@ -115,31 +126,45 @@ export class Resumption {
     return this.#breaks === 1 ? 0 : this.#delay(this.#breaks - 2);
   }
 
+  /** Records an attempt of a continuation. `hadNode` is the result of the probe that `needsProbe` requests. */
+  handleFailedAttempt({ reason, executed, status }: RpcError, now: number, hadNode: boolean): void {
+    // This node may accept the stream later, so it has not confirmed the error of another one.
+    if ((status === 429 || status === 503) && reason !== "MethodError") this.#hasMethodError = false;
+
+    // The position may be what crashes the nodes. An outage has the same errors, but there the probe fails too.
+    const isBadGateway = reason === "Unspecified" && status === 502;
+    const isLost = isBadGateway || (reason === "ConnectionLost" && executed !== "no");
+    this.needsProbe ||= isLost;
+    if (!isLost || !hadNode) return;
+
+    this.#crashes += 1;
+    this.#crashingSince = Math.min(this.#crashingSince, now);
+    if (this.#crashes >= LOSSES_MAX && now - this.#crashingSince >= WAIT_MAX) {
+      throw new CannotResume(`${this.#crashes} calls have lost a node that was running before them`);
+    }
+  }
+
   /** Like `handleBreak`, for a call that has not continued the stream. */
-  handleFailedCall({ code, reason, executed, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
+  handleFailedCall({ code, reason, status }: RpcError, now: number, hasTimeout: boolean): number | undefined {
     if (reason === "MethodError") {
       // Only one node may have lost its database.
       const isConfirmed = this.#hasMethodError;
       this.#hasMethodError = true;
-      return isConfirmed ? undefined : 0;
+      return isConfirmed ? undefined : this.#delay(this.#waits++);
     }
 
-    // The position may be what crashes the nodes, and after an upgrade no version that reads it returns. A browser reports a lost
-    // connection also while it is offline.
-    const isOffline = Object(globalThis).navigator?.onLine === false;
-    const isBadGateway = reason === "Unspecified" && status === 502;
-    const mayHaveCrashed = isBadGateway || (reason === "ConnectionLost" && executed !== "no" && !isOffline);
-    if (OF_OTHER_VERSION.includes(reason) || mayHaveCrashed) {
-      this.#doubtfulSince = Math.min(this.#doubtfulSince, now);
-      if (now - this.#doubtfulSince >= WAIT_MAX) {
+    // After an upgrade, no version that reads the position returns.
+    if (OF_OTHER_VERSION.includes(reason)) {
+      this.#incompatibleSince = Math.min(this.#incompatibleSince, now);
+      if (now - this.#incompatibleSince >= WAIT_MAX) {
         throw new CannotResume(`no server could continue it for ${WAIT_MAX / 1000} s`);
       }
       return this.#delay(this.#waits++);
     }
 
     const isPassing = ["unavailable", "resource_exhausted"].includes(code) && reason !== "MessageTooLarge";
-    // A proxy without a node responds with 503 or 504, and one with a rate limit with 429.
-    const isOfProxy = reason === "Unspecified" && [429, 503, 504].includes(status ?? 0);
+    // A proxy without a node responds with 502 to 504, and one with a rate limit with 429.
+    const isOfProxy = reason === "Unspecified" && [429, 502, 503, 504].includes(status ?? 0);
     // A gateway without workers waits for one, longer than the client waits for a response.
     const isUnanswered = reason === "DeadlineExceeded" && !hasTimeout;
     return isPassing || isOfProxy || isUnanswered ? this.#delay(this.#waits++) : undefined;
