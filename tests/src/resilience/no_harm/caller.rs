@@ -118,7 +118,7 @@ async fn make_call(client: ResilientClient, run: Arc<Run>, mut call: Call) {
     };
     call.at = run.epoch.elapsed();
 
-    let result = Box::pin(services::call(client_for(client, &call), call.method, call.task));
+    let result = Box::pin(services::call(&run, client_for(client, &call), call.method, call.task));
     let result = timeout(2 * call.timeout, result)
         .await
         .expect("a call ends at its deadline, and a subscription does not stall");

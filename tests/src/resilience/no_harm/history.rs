@@ -23,6 +23,8 @@ pub(super) struct History {
     /// The numbers of the executions of each key.
     pub(super) numbers: BTreeMap<usize, Vec<usize>>,
     pub(super) calls: Vec<EndedCall>,
+    /// The number of delivered items by key, for each stream that has opened.
+    pub(super) items: BTreeMap<usize, usize>,
     /// The number of executions that ended with `not_executed`. They have no effect, and are not in `executions`.
     pub(super) refusals: usize,
     /// The number of attempts that the outage has rejected.

@@ -86,6 +86,7 @@ fn run_seed(seed: u64) -> Outcome {
     violations.extend(checker.check_planned_changes(|| run_plan(seed, plan.without_events())));
     violations
         .extend(checker.check_against_plain(|| run_plan(seed, Plan { is_plain: true, ..plan.clone() })));
+    violations.extend(checker.check_items(|| run_plan(seed, Plan { lacks_resume: true, ..plan.clone() })));
 
     let repeat = || format!("{history:?}") == format!("{:?}", run_plan(seed, plan.clone()));
     Outcome {

@@ -6,6 +6,7 @@ use rpcnet_cluster::ResilientClient;
 use super::{
     history::WRONG_ITEM,
     plan::{Method, Task},
+    run::Run,
 };
 
 #[rpc_trait]
@@ -67,6 +68,19 @@ pub(super) trait Feed {
     async fn subscribe(&self, task: Task, after: Option<usize>) -> rpcnet::Result<Streaming<usize>>;
 }
 
+mod without_resume {
+    use super::*;
+
+    #[rpc_trait]
+    pub(super) trait Feed {
+        #[rpc(read)]
+        async fn download(&self, task: Task, after: Option<usize>) -> rpcnet::Result<Streaming<usize>>;
+
+        #[rpc(read)]
+        async fn subscribe(&self, task: Task, after: Option<usize>) -> rpcnet::Result<Streaming<usize>>;
+    }
+}
+
 /// The second tier.
 #[rpc_trait]
 pub(super) trait Stock {
@@ -86,7 +100,12 @@ pub(super) trait Ledger {
 }
 
 /// Calls a method of the first tier through its generated client, and reads its stream.
-pub(super) async fn call(client: ResilientClient, method: Method, task: Task) -> Result<usize, CallError> {
+pub(super) async fn call(
+    run: &Run,
+    client: ResilientClient,
+    method: Method,
+    task: Task,
+) -> Result<usize, CallError> {
     match method {
         Method::Pay => PaymentsClient::new(client).pay(request_id(task, 0), task).await,
         Method::Compact => JobsClient::new(client).compact(task).await,
@@ -100,13 +119,7 @@ pub(super) async fn call(client: ResilientClient, method: Method, task: Task) ->
         Method::GetOrder => OrdersClient::new(client).get(task).await,
         Method::Price => CatalogClient::new(client).price(task).await,
         Method::Notify => JobsClient::new(client).notify(task).await,
-        Method::Download => {
-            read(FeedClient::new(client).download(task, None).await?, (0..task.items).map(Some).chain([None]))
-                .await
-        }
-        Method::Subscribe => {
-            read(FeedClient::new(client).subscribe(task, None).await?, (0..task.items).map(Some)).await
-        }
+        Method::Download | Method::Subscribe => read(run, client, method, task).await,
     }
 }
 
@@ -129,14 +142,21 @@ fn request_id(task: Task, tier: usize) -> Uuid {
     Uuid::from_u64_pair(task.key as u64, tier as u64 + 1)
 }
 
-async fn read(
-    mut items: Streaming<usize>,
-    expected: impl Iterator<Item = Option<usize>>,
-) -> Result<usize, CallError> {
-    for expected in expected {
+async fn read(run: &Run, client: ResilientClient, method: Method, task: Task) -> Result<usize, CallError> {
+    let is_download = method == Method::Download;
+    let mut items = match (is_download, run.plan.lacks_resume) {
+        (true, false) => FeedClient::new(client).download(task, None).await?,
+        (false, false) => FeedClient::new(client).subscribe(task, None).await?,
+        (true, true) => without_resume::FeedClient::new(client).download(task, None).await?,
+        (false, true) => without_resume::FeedClient::new(client).subscribe(task, None).await?,
+    };
+    run.history.lock().items.insert(task.key, 0);
+
+    for expected in (0..task.items).map(Some).chain(is_download.then_some(None)) {
         if items.next().await.transpose()? != expected {
             return Err(CallError::App(AppError::msg(WRONG_ITEM)));
         }
+        run.history.lock().items.extend(expected.map(|item| (task.key, item + 1)));
     }
     Ok(0)
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    CHANGE_NOTICED, Checker, Harm, LESS_WORK, LOST_MORE, Violation,
+    CHANGE_NOTICED, Checker, FEWER_ITEMS, Harm, LESS_WORK, LOST_MORE, Violation,
     excuses::{BEYOND_DRAIN, HIT_BY_FAULT, NO_ROOM, NOISE},
 };
 use crate::resilience::no_harm::history::{EndedCall, History};
@@ -78,6 +78,29 @@ impl Checker<'_> {
             losses as f64 > LOSS_MAX * calls as f64
         };
         self.violation(LOST_MORE, &failed, 0).filter(|_| (0..self.plan.processes.len()).any(loses_more))
+    }
+
+    /// Checks that the run, and each stream that has opened, delivers as many items as `without_resume`. Complete streams need no
+    /// comparison.
+    pub(in super::super) fn check_items(
+        &self,
+        without_resume: impl FnOnce() -> History,
+    ) -> Option<Violation> {
+        let mut failed =
+            Vec::from_iter(self.history.failed_calls().filter(|ended| ended.call.task.items > 0));
+        if failed.is_empty() {
+            return None;
+        }
+
+        let other = without_resume();
+        let total = |history: &History| history.items.values().sum::<usize>();
+        if total(self.history) >= total(&other) {
+            failed.retain(|ended| {
+                let delivered = self.history.items.get(&ended.call.task.key);
+                delivered.is_some() && delivered < other.items.get(&ended.call.task.key)
+            });
+        }
+        self.violation(FEWER_ITEMS, &failed, other.failed_calls().count())
     }
 
     /// Returns whether the call was running where a fault struck. No strategy can foresee this.

@@ -41,6 +41,7 @@ harms! {
     NOT_THROTTLED = "not_throttled", "rule 12: clients derived by `select` were not throttled in an overload";
     BEYOND_SLOTS = "beyond_slots", "rule 15: more calls ran at once than the worker has slots";
     ITEMS_DIFFER = "items_differ", "rule 16: a stream lost, repeated or reordered an item";
+    FEWER_ITEMS = "fewer_items", "rule 16: a stream or a run delivered fewer items than without `resume`";
     CHANGE_NOTICED = "change_noticed", "rule 17: a planned change failed a call or ended a stream";
     LOST_MORE = "lost_more", "rule 18: a caller lost more than 0.1 % of its calls, and the plain run none";
     LESS_WORK = "less_work", "rule 18: fewer calls succeeded than in the plain run, beyond the tolerance";

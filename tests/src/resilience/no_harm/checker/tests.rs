@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::*;
 use crate::resilience::no_harm::{
+    driver::run_plan,
     history::{REFUSAL, Response},
     plan::{ALL_WORKERS, Call, Fault, Lifetime, System},
 };
@@ -284,4 +285,33 @@ fn counts_an_excuse_only_where_it_prevents_a_violation() {
     };
 
     assert_eq!([uses(draining(paid())), uses(draining(paid_again(3_100)))], [0, 1]);
+}
+
+#[test]
+fn neither_a_run_nor_an_open_stream_may_deliver_fewer_items_than_without_resume() {
+    let harm = |items: &[(usize, usize)], without_resume: [(usize, usize); 2]| {
+        let mut script = Script::new().call(Method::Download, 0..9, error()).with(|call| call.task.items = 9);
+        script.history.items.extend(items.iter().copied());
+
+        let other = History { items: without_resume.into(), ..History::default() };
+        script.checker().check_items(|| other).map(|found| found.harm)
+    };
+
+    assert_eq!(harm(&[(0, 3), (1, 9)], [(0, 3), (1, 9)]), None);
+    assert_eq!(harm(&[(0, 3), (1, 9)], [(0, 4), (1, 0)]), Some(FEWER_ITEMS));
+    assert_eq!(harm(&[(1, 9)], [(0, 4), (1, 5)]), None);
+    assert_eq!(harm(&[(1, 9)], [(0, 4), (1, 6)]), Some(FEWER_ITEMS));
+}
+
+#[test]
+fn a_deployment_cuts_only_the_streams_of_the_run_without_resume() {
+    let mut plan = Plan::draw(630);
+    plan.calls.retain(|call| call.task.items > 0);
+    plan.faults.clear();
+
+    let planned: usize = plan.calls.iter().map(|call| call.task.items).sum();
+    let delivered =
+        |lacks_resume| run_plan(1, Plan { lacks_resume, ..plan.clone() }).items.values().sum::<usize>();
+    assert_eq!(delivered(false), planned);
+    assert!((1..planned).contains(&delivered(true)));
 }

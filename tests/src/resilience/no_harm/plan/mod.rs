@@ -42,6 +42,8 @@ pub(super) struct Plan {
     pub(super) batch_widths: Vec<usize>,
     /// Whether all apps use round robin and one attempt, and no automatic limit or throttle.
     pub(super) is_plain: bool,
+    /// Whether the callers use a version of the methods without `resume`.
+    pub(super) lacks_resume: bool,
 }
 
 /// A time after the end of each run.
