@@ -8,4 +8,5 @@ pub mod redis;
 pub mod repository;
 pub mod resilience;
 pub mod rolling;
+pub mod secrets;
 pub mod sim;

@@ -2,15 +2,15 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     path::Path,
     time::{Duration, Instant},
 };
 
-use rpcnet::{Result, transport::tls::development::CertificateAuthority};
+use rpcnet::Result;
 use rpcnet_tests::{
     process::ChildProcess,
     rolling::{Counts, NodeProcess},
+    secrets::write_secrets,
 };
 use tempfile::TempDir;
 
@@ -18,17 +18,6 @@ use crate::node::{self, LEADER_REQUEST, NODE_ARG, NODES};
 
 /// The time in which the nodes must agree on a leader. They usually need 5 s at most.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(60);
-
-const SECURITY_FILE: &str = r#"
-[tls]
-certificate = "tls.crt"
-key = "tls.key"
-roots = "ca.crt"
-servers = ["spiffe://shop/worker"]
-
-[gossip]
-keys = "gossip.keys"
-"#;
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn roll_forward_and_back(release: &str, released_program: &Path) -> Result<()> {
@@ -65,24 +54,6 @@ pub(crate) async fn roll_forward_and_back(release: &str, released_program: &Path
 
     if failed + wrong + json > 0 || duplicates > 0 || payments == 0 {
         return Err(format!("the current code is not compatible with {release}").into());
-    }
-    Ok(())
-}
-
-fn write_secrets(folder: &Path) -> Result<()> {
-    let authority = CertificateAuthority::new()?;
-    let gossip_key = format!("{:032x}{:032x}", fastrand::u128(..), fastrand::u128(..));
-
-    for role in ["worker", "client"] {
-        let folder = folder.join(role);
-        let issued = authority.issue([format!("spiffe://shop/{role}").as_str()])?;
-
-        fs::create_dir(&folder)?;
-        fs::write(folder.join("tls.crt"), issued.chain.to_vec()?)?;
-        fs::write(folder.join("tls.key"), issued.key.to_vec()?)?;
-        fs::write(folder.join("ca.crt"), authority.roots().to_vec()?)?;
-        fs::write(folder.join("gossip.keys"), &gossip_key)?;
-        fs::write(folder.join("security.toml"), SECURITY_FILE)?;
     }
     Ok(())
 }

@@ -31,6 +31,8 @@ pub(crate) struct Args {
 pub(crate) enum Child {
     #[command(long_flag = "worker", hide = true)]
     Worker { label: String, seed: u64, seed_addr: String },
+    #[command(long_flag = "app", hide = true)]
+    App { log: std::path::PathBuf },
 }
 
 impl Args {

@@ -4,7 +4,7 @@
 //! `--scenario no-harm --seeds 0..2000` runs that scenario with a range of seeds.
 //!
 //! With `--processes` (Linux only), the scenarios `kill`, `black-hole`, `rolling` and `restart` run with real processes. Each
-//! takes a few seconds.
+//! takes a few seconds. `deployments` exists only there, and takes minutes with `RPCNET_LONG_TESTS=1`.
 //!
 //! For each scenario, the program prints the setup, published results for comparison, the measurements with their goals, and a
 //! summary line for programs. It exits with status 1 if a goal is missed.
@@ -20,8 +20,12 @@ use rpcnet_tests::resilience::{Report, SCENARIOS, no_harm, run_scenario};
 fn main() -> ExitCode {
     let args = Args::parse();
     #[cfg(target_os = "linux")]
-    if let Some(args::Child::Worker { label, seed, seed_addr }) = &args.child {
-        return rpcnet_tests::resilience::processes::worker(label, *seed, seed_addr);
+    if let Some(child) = &args.child {
+        use rpcnet_tests::resilience::processes::{app, worker};
+        return match child {
+            args::Child::Worker { label, seed, seed_addr } => worker(label, *seed, seed_addr),
+            args::Child::App { log } => app(log),
+        };
     }
 
     match if args.processes { run_with_processes(&args) } else { run_simulated(&args) } {

@@ -4,6 +4,7 @@
 //! These scenarios run in real time, so results vary. The simulated scenarios cover long runs and exact measurements.
 
 mod black_hole;
+mod deployments;
 mod kill;
 mod overload;
 mod process_cluster;
@@ -14,7 +15,7 @@ mod worker;
 use std::pin::Pin;
 
 use self::process_cluster::ProcessCluster;
-pub use self::worker::main as worker;
+pub use self::{deployments::app, worker::main as worker};
 use super::{Report, format_millis};
 
 /// A scenario with real processes, by name.
@@ -31,8 +32,14 @@ pub struct ProcessScenario {
 type ProcessScenarioFuture = Pin<Box<dyn Future<Output = Result<Report, String>>>>;
 
 /// All scenarios, sorted by name.
-pub const PROCESS_SCENARIOS: &[ProcessScenario] =
-    &[black_hole::SCENARIO, kill::SCENARIO, overload::SCENARIO, restart::SCENARIO, rolling::SCENARIO];
+pub const PROCESS_SCENARIOS: &[ProcessScenario] = &[
+    black_hole::SCENARIO,
+    deployments::SCENARIO,
+    kill::SCENARIO,
+    overload::SCENARIO,
+    restart::SCENARIO,
+    rolling::SCENARIO,
+];
 
 impl ProcessScenario {
     /// Runs the scenario, which takes a few seconds. The seed determines the times and durations of the calls.
