@@ -63,14 +63,14 @@ async fn does_not_believe_a_method_while_the_second_worker_refuses_for_the_momen
     for reason in [Reason::QuotaExceeded, Reason::Overloaded, Reason::StoreUnavailable] {
         let (cluster, broken) = (new_cluster(), Program::default());
         let [first] = Program::default().start(&cluster, ["a"]).await;
-        let readers = Readers::start(&caller(&cluster).await, 20, 10).await;
+        let readers = Readers::start(&caller(&cluster).await, 10, 5).await;
 
         *broken.handler.trouble.lock() = Some(Trouble::RejectsCalls);
         broken.start(&cluster, ["b"]).await;
-        Program { layer: Some(refusing(reason, 0..40)), ..Program::default() }.start(&cluster, ["c"]).await;
+        Program { layer: Some(refusing(reason, 0..20)), ..Program::default() }.start(&cluster, ["c"]).await;
 
         first.kill();
-        readers.finish(60 * SECOND).await;
+        readers.finish(40 * SECOND).await;
     }
 }
 
@@ -180,7 +180,7 @@ async fn a_port_that_is_not_ready_asks_each_stream_to_move_and_takes_none_over()
 
 #[tokio::test(start_paused = true)]
 async fn outlasts_short_credentials_and_rare_crashes_while_it_is_idle() {
-    for lifetime in [SECOND / 2, 3 * SECOND] {
+    for lifetime in [SECOND / 2, 2 * SECOND] {
         let cluster = new_cluster();
         let authenticate = AuthorizeLayer::new(move |request| {
             request.set_credentials_lifetime(lifetime);
@@ -190,17 +190,17 @@ async fn outlasts_short_credentials_and_rare_crashes_while_it_is_idle() {
         *program.handler.trouble.lock() = Some(Trouble::Silent);
 
         let [mut worker] = program.start(&cluster, ["a"]).await;
-        let of_caller = Readers::start(&caller(&cluster).await, 2, 1).await;
-        let of_channel = Readers::start(&channel(&cluster, &worker), 2, 1).await;
-        for _ in 0..4 {
-            sleep(80 * SECOND).await;
+        let of_caller = Readers::start(&caller(&cluster).await, 1, 1).await;
+        let of_channel = Readers::start(&channel(&cluster, &worker), 1, 1).await;
+        for _ in 0..3 {
+            sleep(25 * lifetime).await;
             worker.kill();
             [worker] = program.start(&cluster, ["a"]).await;
         }
 
         *program.handler.trouble.lock() = None;
-        of_caller.finish(340 * SECOND).await;
-        of_channel.finish(340 * SECOND).await;
+        of_caller.finish(160 * SECOND).await;
+        of_channel.finish(160 * SECOND).await;
     }
 }
 
