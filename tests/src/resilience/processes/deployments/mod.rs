@@ -82,6 +82,9 @@ impl Worker {
 }
 
 async fn run() -> rpcnet::Result<Report> {
+    // The caller would otherwise install a subscriber, which would also print the logs of the later scenarios.
+    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
+
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
     write_secrets(folder)?;
