@@ -75,6 +75,31 @@ async fn does_not_believe_a_method_while_the_second_worker_refuses_for_the_momen
 }
 
 #[tokio::test(start_paused = true)]
+async fn tries_a_second_worker_although_all_have_rejected_another_stream() {
+    let cluster = new_cluster();
+    let [silent, programs @ ..] = [(); 3].map(|()| Program::default());
+    *silent.handler.trouble.lock() = Some(Trouble::Silent);
+    let [first] = silent.start(&cluster, ["a"]).await;
+    let model = ModelClient::new(caller(&cluster).await);
+    let mut streams = Vec::new();
+    for _ in 0..10 {
+        streams.push(model.answer(1, None).await.unwrap());
+    }
+
+    for (program, label) in programs.iter().zip(["b", "c"]) {
+        *program.handler.trouble.lock() = Some(Trouble::RejectsCalls);
+        program.start(&cluster, [label]).await;
+    }
+    first.kill();
+    assert_contains(streams.remove(0).next().await.unwrap().unwrap_err(), &["no database"]);
+
+    *programs[1].handler.trouble.lock() = None;
+    let readers =
+        streams.into_iter().map(|mut tokens| async move { tokens.next().await.unwrap().unwrap().0 });
+    assert_eq!(JoinSet::from_iter(readers).join_all().await, [0; 9]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn waits_for_the_rate_limit_of_the_server_of_its_channel() {
     let cluster = new_cluster();
     let program = Program { layer: Some(refusing(Reason::QuotaExceeded, 2..40)), ..Program::default() };
