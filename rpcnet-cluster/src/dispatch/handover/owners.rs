@@ -12,13 +12,12 @@ use rpcnet::private::{Handover, ServerRecords};
 use super::query::{Failure, reach};
 use crate::{
     balance::request_id_score,
-    base::NodeId,
     dispatch::{
         attempt_recorder::now,
         call::Call,
         turn::{Turn, name_of},
     },
-    endpoint::Endpoint,
+    endpoint::{Endpoint, node_of},
 };
 
 /// The number of connections that are opened ahead of the search for earlier owners.
@@ -40,90 +39,100 @@ pub(super) async fn possible_owners(
     turn: &mut Turn<'_>,
 ) -> Result<Vec<Arc<Endpoint>>, Failure> {
     let target = turn.target;
-    let mut ranking = ranking(call);
-    ranking.retain(|worker| {
-        !turn.skipped.contains(&name_of(worker.instance().id)) || Arc::ptr_eq(worker, target)
-    });
+    let ranking = ranking(call, turn);
+    let target_index = ranking.iter().position(|worker| Arc::ptr_eq(worker, target));
 
-    let mut is_before_target = ranking.iter().any(|worker| Arc::ptr_eq(worker, target));
     let tenure = Tenure::of(target, &turn.records, call.timeout());
-    turn.allows_optional_notes &=
-        is_before_target && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
+    turn.allows_optional_notes &= target_index.is_some()
+        && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
 
-    let asks_all_members = call.shared.registry.balancer().shares_request_ids
-        && !turn.records.is_shared
-        && node_of(&turn.records).is_some();
-
-    // One after the other, each silent address would add its wait.
-    let of_target = turn.records;
-    let all_members = ranking.iter().filter(|worker| asks_all_members && !Arc::ptr_eq(worker, target));
-    let mut reached =
-        join_all(all_members.map(|worker| reach(call, worker, Some(&of_target)))).await.into_iter();
-
+    let members = reach_members(call, turn, &ranking).await?;
     let mut search = Search::Start;
     let mut owners = Vec::new();
 
     for (index, worker) in ranking.iter().enumerate() {
-        let is_target = Arc::ptr_eq(worker, target);
-        is_before_target &= !is_target;
+        if Some(index) == target_index {
+            // A target that was missed can lack the request ids of any time.
+            if !turn.has_searched {
+                search.pass(tenure, now());
+            }
+            continue;
+        }
 
-        let records = if is_target {
-            Some(turn.records)
-        } else if let Some(records) = reached.next() {
-            records.map_err(|status| (Arc::clone(worker), status))?
-        } else if !is_before_target
-            && let Some(known) = worker.last_records()
-            && search.excludes(Tenure::of(worker, &known, call.timeout()), now())
-        {
-            // It is not asked, so the call does not wait for it. A restart would only make it younger.
-            Some(known)
-        } else {
-            ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
-            reach(call, worker, Some(&turn.records)).await.map_err(|status| (Arc::clone(worker), status))?
+        let mut precedes = Some(index) < target_index;
+        let records = match members.get(index) {
+            Some(records) => {
+                precedes |= records.is_none_or(|records| node_of(&records).is_some());
+                *records
+            }
+            None if !precedes && search == Search::Done => break,
+            None if !precedes && let Some(known) = search.excluded(worker, call.timeout()) => Some(known),
+            None => {
+                ranking[index..].iter().take(CONNECTS_AHEAD).for_each(Endpoint::connect_in_background);
+                records_of(call, turn, worker).await?
+            }
         };
 
-        let may_be_member = records.is_none_or(|records| node_of(&records).is_some());
-        let precedes = is_before_target || asks_all_members && may_be_member && !is_target;
         if precedes {
             turn.preceding.insert(worker.instance().id);
         }
-
         let Some(records) = records else { continue };
-        if let Some(node) = node_of(&records) {
-            turn.own_names.insert(name_of(node), name_of(worker.instance().id));
-        }
-
-        // A target that was missed can lack the request ids of any time.
-        let can_have_owned = !(is_target && turn.has_searched)
-            && search.pass(Tenure::of(worker, &records, call.timeout()), now());
-        if !is_target && (precedes || can_have_owned) {
+        if search.pass(Tenure::of(worker, &records, call.timeout()), now()) || precedes {
             owners.push(Arc::clone(worker));
-        }
-        if !asks_all_members && !is_before_target && search == Search::Done {
-            break;
         }
     }
     Ok(owners)
 }
 
+/// Returns the records of all workers if the client has a list of the members of a cluster, and none otherwise.
+///
+/// It connects to all at once, because each silent address would add its wait.
+async fn reach_members(
+    call: &Call<'_>,
+    turn: &Turn<'_>,
+    ranking: &[Arc<Endpoint>],
+) -> Result<Vec<Option<ServerRecords>>, Failure> {
+    let asks_all = call.shared.registry.balancer().shares_request_ids
+        && !turn.records.is_shared
+        && node_of(&turn.records).is_some();
+
+    let members = ranking.iter().filter(|_| asks_all);
+    join_all(members.map(|worker| records_of(call, turn, worker))).await.into_iter().collect()
+}
+
+/// Returns `None` if the worker cannot be reached.
+async fn records_of(
+    call: &Call<'_>,
+    turn: &Turn<'_>,
+    worker: &Arc<Endpoint>,
+) -> Result<Option<ServerRecords>, Failure> {
+    if Arc::ptr_eq(worker, turn.target) {
+        return Ok(Some(turn.records));
+    }
+    reach(call, worker, Some(&turn.records)).await.map_err(|status| (Arc::clone(worker), status))
+}
+
 /// Returns the workers that can get this call from any client, the owner of its request id first. Draining ones are included.
+/// Those that the turn skips or that share the store of the target are not.
 ///
 /// A starting worker without records has no service. If it has begun to serve meanwhile, the notes of other workers name it.
-fn ranking(call: &Call<'_>) -> Vec<Arc<Endpoint>> {
+fn ranking(call: &Call<'_>, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
     let snapshot = call.shared.registry.snapshot();
     let id = call.request.request_id.unwrap_or_default();
 
+    let store = turn.target.shared_store();
+    let is_left_out = |worker: &Endpoint| {
+        store.is_some() && worker.shared_store() == store
+            || turn.skipped.contains(&name_of(worker.instance().id))
+    };
+
     let mut ranking: Vec<_> = (snapshot.workers.iter())
+        .filter(|worker| Arc::ptr_eq(worker.endpoint(), turn.target) || !is_left_out(worker.endpoint()))
         .filter(|worker| call.shared.selection.serves(worker, call.request))
         .map(|worker| Arc::clone(worker.endpoint()))
         .collect();
     ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance())));
     ranking
-}
-
-/// Returns the id by which the members of its cluster know a worker.
-fn node_of(records: &ServerRecords) -> Option<NodeId> {
-    records.terms?.node.map(NodeId::new)
 }
 
 /// Since when a worker can have got request ids.
@@ -164,9 +173,10 @@ enum Search {
 }
 
 impl Search {
-    /// Returns whether the next worker cannot have owned the request id.
-    fn excludes(mut self, tenure: Option<Tenure>, now: Instant) -> bool {
-        !self.pass(tenure, now)
+    /// Returns the last records of the next worker if they show that it cannot have owned the request id. The call then does not wait
+    /// for its connection: a restart would only make it younger.
+    fn excluded(mut self, worker: &Endpoint, timeout: Duration) -> Option<ServerRecords> {
+        worker.last_records().filter(|known| !self.pass(Tenure::of(worker, known, timeout), now()))
     }
 
     /// Passes the next worker. Returns whether it can have owned the request id.

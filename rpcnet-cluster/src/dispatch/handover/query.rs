@@ -23,12 +23,12 @@ use crate::{
 const PING_DELAY: Duration = Duration::from_millis(250);
 /// The time after the ping from which a new connection decides whether the worker is reachable.
 const PONG_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a silent worker counts as paused after the first failed connection. Gossip usually decides earlier.
+/// The time for which calls wait for a silent worker after the first failed connection. Gossip usually reports its failure earlier.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The time between two connections to such a worker.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// The largest arguments that each query contains. They cost less than a second query for a layer that reads them.
+/// A query contains arguments up to this size. Sending them costs less than a second query, which a layer that reads them would need.
 const INCLUDED_BYTES_MAX: usize = 16 << 10;
 
 /// A worker that has not replied, and the cause.
@@ -177,7 +177,7 @@ async fn found_unreachable(
 pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result<ServerRecords, Status> {
     worker.handle_picked(Instant::now());
 
-    match worker.ready(deadline).await {
+    let records = match worker.ready(deadline).await {
         Ok(()) => worker.channel().server_records().ok_or_else(|| {
             Status::new(
                 Reason::ConnectionLost,
@@ -190,7 +190,10 @@ pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result
             records.ok().flatten().ok_or(status)
         }
         Err(status) => Err(status),
-    }
+    };
+
+    // The channel can have connected by itself.
+    records.inspect(|records| worker.announced.insert(*records))
 }
 
 /// Returns whether a status shows that the worker does not run this call: it lacks the method or does not accept the caller, or it

@@ -211,7 +211,7 @@ impl Route<'_> {
 
     /// Returns whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
     ///
-    /// A call to another worker than the owner would wait for each worker before it that has no connection.
+    /// A call to another worker than the owner would wait for each worker before it whose store is unknown.
     pub(super) fn needs_handover(&self, available: &AvailableWorkers<'_>) -> bool {
         if self.call.request.request_id.is_none() {
             return false;
@@ -219,14 +219,7 @@ impl Route<'_> {
 
         let reachable =
             available.workers.iter().zip(&available.statuses).filter(|(_, status)| !status.unreachable);
-        let mut stores = reachable.map(|(worker, _)| {
-            worker
-                .endpoint()
-                .channel()
-                .server_records()
-                .filter(|records| records.is_shared)
-                .map(|records| records.id)
-        });
+        let mut stores = reachable.map(|(worker, _)| worker.endpoint().shared_store());
         stores.next().flatten().is_none_or(|first| stores.any(|other| other != Some(first)))
     }
 

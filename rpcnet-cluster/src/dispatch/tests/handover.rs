@@ -1,5 +1,6 @@
 //! Tests of request ids that several client processes repeat while their worker changes.
 
+mod lists;
 mod orders;
 
 use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
@@ -79,6 +80,12 @@ fn authenticate(server: ServerBuilder) -> ServerBuilder {
     }))
 }
 
+fn spawn(server: Server) -> ServerHandle {
+    let handle = server.handle();
+    tokio::spawn(server.serve());
+    handle
+}
+
 /// A client with its own view of the cluster.
 struct Process {
     payments: PaymentsClient<ResilientClient>,
@@ -105,6 +112,10 @@ impl Cluster {
     }
 
     async fn serve(&self, number: u8, port: u16) -> ServerHandle {
+        spawn(self.bind(number, port).await)
+    }
+
+    async fn bind(&self, number: u8, port: u16) -> Server {
         let service = PaymentsServer::new(PaymentService(number, Arc::clone(&self.bank)));
         let builder = Server::builder().transport(self.network.host(worker_ip(number))).service(service);
 
@@ -114,11 +125,7 @@ impl Cluster {
             _ => Ok(()),
         });
         let builder = (self.configure)(builder, Box::new(|server| server.layer(gate)));
-        let server = builder.bind(SocketAddr::new(worker_ip(number), port)).await.unwrap();
-
-        let handle = server.handle();
-        tokio::spawn(server.serve());
-        handle
+        builder.bind(SocketAddr::new(worker_ip(number), port)).await.unwrap()
     }
 
     /// Starts a worker whose hello ends before the terms of a handover, as that of release 0.2.1 does.
