@@ -1,10 +1,10 @@
 //! One idempotency key at the HTTP ports of several workers.
 
 use rpcnet::{
-    AnyChannel, CallInvoker, Idempotency, Identity, Reason, Request, ServerBuilder, Status,
+    AnyChannel, Idempotency, Identity, Reason, Request, ServerBuilder, Status,
     layer::AuthorizeLayer,
     prelude::*,
-    private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute},
+    private::{AttemptTerms, Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute},
 };
 use rpcnet_app::App;
 use rpcnet_cluster::ResilientClient;
@@ -279,12 +279,14 @@ async fn only_a_running_worker_of_the_service_can_look_up_or_block_a_key() {
     let assert_rejected = async |group: &str| {
         let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
         let step = HandoverStep::Query { target: 1, is_note_optional: false };
-        let query = naming("spiffe://test/clients/1").handover(Handover { turn: 1, step });
-        let payments = PaymentsClient::new(channel.connect_lazy()).with(query);
+        let mut query = Request::untyped("Payments/pay", Vec::new(), naming("spiffe://test/clients/1"));
+        query.request_id = Some(unpaid);
+        let channel = channel.connect_lazy();
 
-        let results = tokio::join!(pay_as(&cluster, &secrets, group, paid), payments.pay(unpaid));
+        let reply = channel.invoke_attempt(query, Handover { turn: 1, step }.into());
+        let results = tokio::join!(pay_as(&cluster, &secrets, group, paid), reply);
         assert_contains(results.0.unwrap_err(), &["it does not trust"]);
-        assert_contains(results.1.unwrap_err(), &["it does not trust"]);
+        assert_contains(results.1.unwrap_err().status, &["it does not trust"]);
     };
     tokio::join!(assert_rejected("workers/thumbnails"), assert_rejected("workers/retired"));
 
@@ -411,11 +413,12 @@ async fn no_layer_runs_for_a_client_that_the_worker_cannot_verify() {
     cluster.start(&secrets.file("workers/eu"), &[], inventory).await;
     cluster.start(&secrets.file("workers/us"), &[], inventory).await;
 
-    let error_of = async |group: &str, method: &str, options: CallOptions| {
+    let error_of = async |group: &str, method: &str, options: CallOptions, handover| {
         let channel = Channel::builder(&cluster.workers[0].rpc).transport(secrets.security(group).tls());
         let mut request = Request::untyped(method, Vec::new(), options);
         (request.idempotency, request.request_id) = (Idempotency::Keyed, Some(Uuid::new_v4()));
-        CallInvoker::invoke(&channel.connect_lazy(), request).await.unwrap_err()
+        let terms = AttemptTerms { wait: None, handover };
+        channel.connect_lazy().invoke_attempt(request, terms).await.unwrap_err().status
     };
 
     let named = naming("spiffe://test/clients/1");
@@ -423,12 +426,11 @@ async fn no_layer_runs_for_a_client_that_the_worker_cannot_verify() {
         ("Inventory/count", named.clone(), "it does not trust"),
         ("Inventory/reserve", named.clone(), NO_RECORD),
     ] {
-        assert_contains(error_of("workers/us", method, options.clone()).await, &[expected]);
-        assert_contains(error_of("clients", method, options).await, &[IN_LAYER]);
+        assert_contains(error_of("workers/us", method, options.clone(), None).await, &[expected]);
+        assert_contains(error_of("clients", method, options, None).await, &[IN_LAYER]);
     }
 
-    let query = named.handover(Handover::LOOKUP);
-    let reply = error_of("workers/us", "Inventory/reserve", query).await;
+    let reply = error_of("workers/us", "Inventory/reserve", named, Some(Handover::LOOKUP)).await;
     assert!(HandoverNote::of(&reply).is_some(), "{reply}");
 }
 

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use rpcnet::{Code, MethodLayout, MethodName, Request, Response, ResponseKind, Status};
+use rpcnet::{
+    Code, MethodLayout, MethodName, Request, Response, ResponseKind, Status,
+    private::{Failure, FailureKind, Reply},
+};
 
 use super::{
     call::Call,
@@ -127,27 +130,23 @@ impl AttemptRecorder {
         self.update_health(now, no_response, |health, ticket| health.sent(ticket));
     }
 
-    /// Records the result of [`invoke_attempt`](rpcnet::Channel::invoke_attempt), and turns a replay into its response. If the
-    /// method has returned a stream, the attempt continues.
+    /// Records the outcome of the attempt. If the method has returned a stream, the attempt continues.
     #[inline]
-    pub(super) fn handle_result(&mut self, result: &mut Result<Response, Status>) {
-        match result {
-            Ok(response) if response.kind != ResponseKind::Ok => self.handle_error(response),
-            Ok(Response { items: Some(_), .. }) => self.handle_responded(true),
-            Ok(response) => {
-                self.handle_item(&response.payload);
+    pub(super) fn handle_outcome(&mut self, outcome: Result<Reply, Failure>) -> Result<Response, Failure> {
+        match &outcome {
+            Ok(reply) if reply.is_replayed => self.handle_replayed(),
+            Ok(reply) if reply.response.kind != ResponseKind::Ok => self.handle_error(&reply.response),
+            Ok(reply) if reply.response.items.is_some() => self.handle_responded(true),
+            Ok(reply) => {
+                self.handle_item(&reply.response.payload);
                 if self.stage != Stage::Ended {
                     self.handle_responded(false);
                 }
             }
-            Err(status) => match Response::from_replay(status) {
-                Some(response) => {
-                    self.handle_replayed();
-                    *result = Ok(response);
-                }
-                None => self.handle_failed(status),
-            },
+            Err(Failure { kind: FailureKind::NotExecuted(error), .. }) => self.handle_error(error),
+            Err(failure) => self.handle_failed(&failure.status, Verdict::of_failure(failure)),
         }
+        outcome.map(|reply| reply.response)
     }
 
     /// Ends the attempt without a result for its worker: the method has run at another time, and perhaps on another worker.
@@ -160,15 +159,7 @@ impl AttemptRecorder {
     }
 
     /// Records the failure of the call or of its response stream.
-    pub(super) fn handle_failed(&mut self, status: &Status) {
-        if let Some(response) = Response::from_not_executed(status) {
-            return self.handle_error(&response);
-        }
-
-        let verdict = match self.stage {
-            Stage::Receiving => Verdict::of_stream_end(status),
-            _ => Verdict::of(status),
-        };
+    pub(super) fn handle_failed(&mut self, status: &Status, verdict: Verdict) {
         let outcome = if verdict.cost == Cost::AtCapacity {
             // The calls that fill the connection count already. Thousands of such errors would keep calls away long after them.
             Some(AttemptOutcome::Ignored)

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rpcnet::Status;
+use rpcnet::{Status, private::HandoverNote};
 
 use super::{
     call_report::{AttemptEnd, AttemptReport, CallReport},
@@ -24,6 +24,10 @@ pub(super) struct AttemptLog {
     omitted_count: usize,
     failure_count: usize,
     wait_time: Duration,
+    /// The workers that have replied to an attempt with a note, and their notes. It has the same limit as `attempts`.
+    pub(super) notes: Vec<(NodeId, HandoverNote)>,
+    /// Whether a worker has left the call to the worker of this process.
+    pub(super) runs_at_port: bool,
 }
 
 impl AttemptLog {
@@ -35,6 +39,8 @@ impl AttemptLog {
             omitted_count: 0,
             failure_count: 0,
             wait_time: Duration::ZERO,
+            notes: Vec::new(),
+            runs_at_port: false,
         }
     }
 
@@ -68,6 +74,11 @@ impl AttemptLog {
             is_hedge,
             end,
         });
+    }
+
+    pub(super) fn add_note(&mut self, worker: NodeId, note: HandoverNote) {
+        self.notes.truncate(CallReport::ATTEMPTS_MAX - 1);
+        self.notes.push((worker, note));
     }
 
     /// Adds a time without a running attempt.

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use rpcnet::{
     Executed, Idempotency, Reason, Request, Response, ResponseKind, Status,
     private::{
-        CallSpan, DeadlineOrigin, ReplayableBody,
+        CallSpan, DeadlineOrigin, Failure, ReplayableBody,
         plain_json::{self, ErrorDetails},
         watch,
     },
@@ -54,7 +54,7 @@ struct RunningAttempt {
     watch: ConnectionWatch,
 }
 
-type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Response, Status>> + Send + 'a>>;
+type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Response, Failure>> + Send + 'a>>;
 
 /// An attempt in a race, with its response.
 type Racer<'a> = (RunningAttempt, ResponseFuture<'a>);
@@ -177,7 +177,7 @@ impl<'a> Driver<'a> {
                     Arc::clone(&worker),
                     status.clone(),
                 );
-                self.attempt_span(&worker, false).finish(&Err(status));
+                self.attempt_span(&worker, false).finish(Err(&status));
                 None
             }
         }
@@ -304,7 +304,7 @@ impl<'a> Driver<'a> {
     }
 
     #[inline]
-    fn send(&self, running: &RunningAttempt) -> impl Future<Output = Result<Response, Status>> + use<> {
+    fn send(&self, running: &RunningAttempt) -> impl Future<Output = Result<Response, Failure>> + use<> {
         let RunningAttempt { attempt, span, watch } = running;
         let call = self.plan.call();
         let now = attempt.started_at.into();
@@ -312,31 +312,38 @@ impl<'a> Driver<'a> {
             // The wait at the worker starts after the upload.
             id.handle_sent(
                 now,
-                attempt.wait_limit.map_or(Duration::ZERO, |wait| wait.max() + call.resend_cost()),
+                attempt.terms.wait.map_or(Duration::ZERO, |wait| wait.max() + call.resend_cost()),
             );
         }
 
         let mut request = Request { prior_attempt: attempt.prior, ..call.request.clone_without_items() };
-        request.options = request.options.wait_limit(attempt.wait_limit);
         if let Some(trace) = span.trace() {
             request.options = request.options.trace(trace);
         }
 
         let permit = attempt.endpoint.track_in_flight();
         let routing = Routing::of(call, attempt.parallel.is_some());
-        send_attempt(permit, watch.start(), request, routing, call.streaming.clone(), now, self.deadline())
+        send_attempt(
+            permit,
+            watch.start(),
+            (request, attempt.terms),
+            routing,
+            call.streaming.clone(),
+            now,
+            self.deadline(),
+        )
     }
 
     fn handle_ended(
         &mut self,
         running: &mut RunningAttempt,
-        mut result: Result<Response, Status>,
+        mut result: Result<Response, Failure>,
         is_oldest: bool,
     ) -> Outcome {
         let RunningAttempt { attempt, span, .. } = running;
-        span.finish(&result);
+        span.finish(result.as_ref().map_err(|failure| &failure.status));
 
-        if let Err(status) = &result
+        if let Err(Failure { status, .. }) = &result
             && status.reason() == Reason::DeadlineExceeded
             && status.executed() == Executed::Unknown
         {
@@ -416,7 +423,7 @@ impl<'a> Driver<'a> {
         );
 
         let result = Err(Status::new(Reason::Overloaded, Executed::No, message));
-        self.span.finish(&result);
+        self.span.finish(result.as_ref());
         result
     }
 
@@ -432,7 +439,7 @@ impl<'a> Driver<'a> {
 
         let result = self.deadline_origin.explain_result(result);
         self.span.span().record("rpcnet.attempts", i64::from(self.plan.attempt_count()));
-        self.span.finish(&result);
+        self.span.finish(result.as_ref());
         result
     }
 }
@@ -445,7 +452,7 @@ async fn sleep_until_some(time: Option<std::time::Instant>) {
 }
 
 /// Waits until one of the attempts ends, and returns its index. The caller must remove it. Cancel-safe.
-async fn next_ended(running: &mut [Racer<'_>]) -> (usize, Result<Response, Status>) {
+async fn next_ended(running: &mut [Racer<'_>]) -> (usize, Result<Response, Failure>) {
     poll_fn(|cx| {
         for (index, (_, response)) in running.iter_mut().enumerate() {
             if let Poll::Ready(result) = response.as_mut().poll(cx) {

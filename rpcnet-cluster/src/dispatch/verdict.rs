@@ -4,8 +4,8 @@
 //! the method returns is a response and has no verdict, unless the method has marked it as not executed.
 
 use rpcnet::{
-    Code, Executed, Reason, Response, Status,
-    private::{FULL, HandoverNote, runs_at_port},
+    Code, Executed, Reason, Status,
+    private::{Failure, FailureKind},
 };
 
 use crate::{
@@ -82,17 +82,23 @@ impl Verdict {
     /// The handler has ended without a result.
     const CRASHED: Self = Self { retry: Retry::IfIdempotent, ..Self::UNKNOWN };
 
-    /// Judges the status of an attempt that has no response.
+    /// Judges an attempt that has no result.
+    pub(crate) fn of_failure(failure: &Failure) -> Self {
+        match failure.kind {
+            FailureKind::Error => Self::of(&failure.status),
+            FailureKind::NotExecuted(_) => Self::REFUSED,
+            FailureKind::Note(_) | FailureKind::RunsAtPort => Self::UNSENT,
+            FailureKind::Full => Self { health: Ending::Full, ..Self::UNSENT },
+        }
+    }
+
+    /// Judges an error.
     pub(crate) fn of(status: &Status) -> Self {
         let may_have_run = status.executed() != Executed::No;
         let has_delay = status.retry_after().is_some();
         let unanswered = Self::unanswered(status);
 
         match (status.reason(), may_have_run) {
-            _ if Response::from_not_executed(status).is_some() => Self::REFUSED,
-            _ if HandoverNote::of(status).is_some() || runs_at_port(status) => Self::UNSENT,
-            (FULL, false) => Self { health: Ending::Full, ..Self::UNSENT },
-
             (Reason::ConnectFailed, _) => unanswered,
             (Reason::ConnectionLost, _) => Self {
                 health: Ending::ConnectionLost,

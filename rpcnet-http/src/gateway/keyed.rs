@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use rpcnet::{
     CallOptions, Code, Executed, Idempotency, Metadata, PriorAttempt, Reason, Request, Response, Status,
-    private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, NOT_KEYED},
+    private::{Handover, HandoverNote, HandoverStep, HttpCaller, KeyRoute, Sentence},
 };
 use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use tokio::time::Instant;
@@ -63,9 +63,9 @@ pub(super) async fn invoke_without_api(
 
     // The worker of the key does not know of a call that has run here in its place.
     if process.has_unrouted_keys.get().is_some() {
-        let options = here.options.clone().handover(Handover::LOOKUP);
-        let lookup = Request { options, measure: false, ..here.clone_without_items() };
-        let reply = local::invoke(process, caller.clone(), lookup).await;
+        let reply =
+            local::attempt(process, caller.clone(), here.clone_without_items(), Handover::LOOKUP.into())
+                .await;
         if reply.is_err_and(|status| HandoverNote::of(&status).is_some_and(|note| note.has_record)) {
             return local::invoke(process, caller, here).await;
         }
@@ -78,9 +78,10 @@ pub(super) async fn invoke_without_api(
     process.has_unrouted_keys.get_or_init(|| ());
 
     // The handover can have left a note here, whose turn permits the run. It names the worker that has just refused the call.
-    let result = local::invoke(process, caller.clone(), in_turn(&here, 0)).await;
+    let in_turn = |turn| Handover { turn, step: HandoverStep::Run { has_searched: true } }.into();
+    let result = local::attempt(process, caller.clone(), here.clone_without_items(), in_turn(0)).await;
     match result.as_ref().err().and_then(HandoverNote::of).map(|note| (note.turn, note.targets.len())) {
-        Some((turn, 0 | 1)) => local::invoke(process, caller, in_turn(&here, turn)).await,
+        Some((turn, 0 | 1)) => local::attempt(process, caller, here, in_turn(turn)).await,
         // A further target can have run the request. Without a turn, the call counts as a retry that is older than the records.
         Some(_) => local::invoke(process, caller, here).await,
         None => result,
@@ -92,11 +93,6 @@ fn cannot_verify_caller(status: &Status) -> bool {
     let is_untrusted =
         status.reason() == Reason::PermissionDenied && status.code() == Code::FailedPrecondition;
     status.executed() == Executed::No && (is_untrusted || status.reason() == Reason::IncompatibleMethod)
-}
-
-fn in_turn(request: &Request, turn: u64) -> Request {
-    let handover = Handover { turn, step: HandoverStep::Run { has_searched: true } };
-    Request { options: request.options.clone().handover(handover), ..request.clone_without_items() }
 }
 
 async fn invoke_here(process: &Process, caller: Caller, mut request: Request) -> Result<Response, Status> {
@@ -132,7 +128,7 @@ pub(super) async fn forward(
     add_caller(&mut keyed, caller, route)?;
 
     let rejection = match forward::invoke(client, caller, keyed, label, caller_timeout).await {
-        Err(status) if status.reason() == Reason::RequestIdReused && status.message().contains(NOT_KEYED) => {
+        Err(status) if status.reason() == Reason::RequestIdReused && Sentence::NotKeyed.is_in(&status) => {
             status
         }
         result => return result,

@@ -80,7 +80,14 @@ impl TestServer {
             Request::untyped(&format!("Jobs/{method}"), payload, CallOptions::new().timeout(60 * SECOND));
         request.streaming = matches!(method, "log" | "open");
 
-        self.handle.invoke_for(Peer::Socket(([192, 0, 2, 7], 80).into()), None, request).await
+        self.handle
+            .invoke_for(
+                Peer::Socket(([192, 0, 2, 7], 80).into()),
+                None,
+                request,
+                rpcnet::private::AttemptTerms::default(),
+            )
+            .await
     }
 
     async fn failure(&self, method: &str, json: &str) -> (Reason, Executed) {

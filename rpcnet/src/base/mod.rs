@@ -6,16 +6,15 @@ mod http_status;
 pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;
-mod not_executed;
 mod on_behalf;
 #[cfg(feature = "otel")]
 pub(crate) mod otel;
 mod payload;
 mod queue_terms;
-mod replayed;
 pub mod reserve;
 mod response_kind;
 mod resume_mark;
+mod sentence;
 mod status;
 pub mod text;
 pub(crate) mod time;
@@ -35,13 +34,13 @@ pub use self::{
     queue_terms::{FULL, Priority, WaitLimit},
     response_kind::ResponseKind,
     resume_mark::ResumeMark,
+    sentence::Sentence,
     status::{Code, Executed, Reason, Status},
     trace_context::{InvalidTrace, TraceContext},
 };
 pub(crate) use self::{
-    not_executed::NotExecutedError,
     payload::{Attachment, Payload, PayloadParts},
     queue_terms::QueueTerms,
-    replayed::ReplayedResponse,
+    response_kind::ResponseMark,
     write_batch::WriteBatch,
 };

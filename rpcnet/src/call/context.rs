@@ -1,11 +1,7 @@
 //! The context of a call, for its handler.
 
 use std::{
-    any::Any,
-    fmt,
-    hash::{DefaultHasher, Hash, Hasher},
     net::SocketAddr,
-    num::NonZeroU32,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -13,14 +9,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
-use tokio::sync::{Notify, futures::Notified};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
-use super::{DrainNotice, HttpCaller, RetryHistory};
+use super::{
+    DrainNotice, HttpCaller, KeyedExecution, PeerInfo, RetryHistory,
+    peer::{hash, origin_of},
+    response::ResponseExtras,
+};
 use crate::{
     base::{
-        Attachment, CallError, Executed, Metadata, Priority, QueueTerms, TraceContext, WaitLimit,
+        CallError, Executed, Metadata, Priority, QueueTerms, TraceContext, WaitLimit,
         trace_state::{TRACE_STATE, TraceParent, parse_trace_state},
     },
     transport::Identity,
@@ -79,12 +79,8 @@ struct Inner {
     cancelled: AtomicBool,
     /// The context with which the call has arrived, if this one is a fork.
     original: Option<Arc<Inner>>,
-    /// Whether the handler has marked its error as not executed. Only set in the original context.
-    marked_not_executed: AtomicBool,
-    /// Whether the response is that of another call with the same request id. Only set in the original context.
-    is_replayed: AtomicBool,
-    /// The large `Bytes` of the response, until the connection takes them.
-    response_attachments: Mutex<Vec<Attachment>>,
+    /// Only used in the original context.
+    response_extras: Mutex<ResponseExtras>,
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<dyn KeyedExecution>>,
     cancel_notify: Notify,
@@ -106,56 +102,11 @@ impl Inner {
             peer: Arc::clone(peer),
             cancelled: AtomicBool::new(false),
             original,
-            marked_not_executed: AtomicBool::new(false),
-            is_replayed: AtomicBool::new(false),
-            response_attachments: Mutex::default(),
+            response_extras: Mutex::default(),
             running_request: OnceLock::new(),
             cancel_notify: Notify::new(),
         })
     }
-}
-
-/// The client of a connection, and the state of the server that all calls of the connection share. The default describes a client in
-/// the same process.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct PeerInfo {
-    pub(crate) address: Option<SocketAddr>,
-    pub(crate) identity: Option<Identity>,
-    /// The subject of the client's certificate.
-    pub(crate) subject: Option<Identity>,
-    pub(crate) accepted_at: Option<Instant>,
-    /// Tells the connections of a server apart. 0 for a call without one.
-    pub(crate) connection: u64,
-    pub(crate) drain_notice: Option<DrainNotice>,
-    /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
-    pub(crate) is_replay_only: bool,
-    /// The HTTP client for which a node has sent this call.
-    pub(crate) http_caller: Option<HttpCaller>,
-    /// Whether the server cannot verify `http_caller`. `identity` is then that of the worker, and the call reaches no layer.
-    pub(crate) is_lookup_only: bool,
-}
-
-/// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
-pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
-    /// Returns whether the request may have run before.
-    fn is_rerun(&self) -> bool;
-
-    /// Returns whether a repeated call waits for the result.
-    fn has_attached_calls(&self) -> bool;
-
-    /// Returns a future that completes when a repeated call of any request has stopped waiting.
-    fn attached_call_ended(&self) -> Notified<'_>;
-}
-
-/// Returns the origin in the head of a call that is made for this caller.
-pub(super) fn origin_of(caller: impl Hash) -> NonZeroU32 {
-    NonZeroU32::new(hash(caller) as u32).unwrap_or(NonZeroU32::MIN)
-}
-
-fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }
 
 static EMPTY_METADATA: std::sync::LazyLock<Metadata> = std::sync::LazyLock::new(Metadata::new);
@@ -388,7 +339,7 @@ impl Context {
     /// ```
     #[must_use = "return the error, so that the call ends"]
     pub fn not_executed<E>(&self, error: E) -> E {
-        self.set_not_executed(true);
+        self.response_extras().is_not_executed = true;
         error
     }
 
@@ -412,29 +363,9 @@ impl Context {
         if error.executed() == Executed::No { self.not_executed(error) } else { error }
     }
 
-    pub(crate) fn set_not_executed(&self, is_marked: bool) {
-        self.original().marked_not_executed.store(is_marked, Ordering::Release);
-    }
-
-    pub(crate) fn is_marked_not_executed(&self) -> bool {
-        self.original().marked_not_executed.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn mark_replayed(&self) {
-        self.original().is_replayed.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn is_replayed(&self) -> bool {
-        self.original().is_replayed.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_response_attachments(&self, attachments: Vec<Attachment>) {
-        *self.original().response_attachments.lock() = attachments;
-    }
-
     #[inline]
-    pub(crate) fn take_response_attachments(&self) -> Vec<Attachment> {
-        std::mem::take(&mut self.original().response_attachments.lock())
+    pub(crate) fn response_extras(&self) -> MutexGuard<'_, ResponseExtras> {
+        self.original().response_extras.lock()
     }
 
     pub(crate) fn drain_notice(&self) -> Option<&DrainNotice> {

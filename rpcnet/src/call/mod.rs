@@ -3,6 +3,7 @@
 //!
 //! The context is here and not in `server`, because a call that a handler makes inherits the deadline and the trace from it.
 
+mod attempt;
 mod context;
 mod deadline;
 mod drain_notice;
@@ -10,7 +11,9 @@ mod drain_notice;
 mod execution_tracker;
 mod generated_ids;
 mod http_caller;
+mod keyed_execution;
 mod options;
+mod peer;
 mod request;
 mod request_ids;
 mod response;
@@ -21,6 +24,7 @@ pub use self::execution_tracker::{BoxError, ResponseFuture};
 #[cfg(feature = "tower")]
 pub(crate) use self::execution_tracker::{ExecutionTracker, ready_and_call};
 pub use self::{
+    attempt::{AttemptTerms, Failure, FailureKind, Reply},
     context::Context,
     deadline::DeadlineOrigin,
     generated_ids::{SeededRequestIds, new_request_id},
@@ -31,7 +35,8 @@ pub use self::{
     response::Response,
 };
 pub(crate) use self::{
-    context::{KeyedExecution, PeerInfo},
     drain_notice::{DrainNotice, GracePeriod},
+    keyed_execution::KeyedExecution,
+    peer::PeerInfo,
     retry_history::RetryHistory,
 };

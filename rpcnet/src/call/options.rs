@@ -7,11 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Context, DeadlineOrigin, context::origin_of};
+use super::{Context, DeadlineOrigin, peer::origin_of};
 use crate::{
     base::{
-        Attachment, Handover, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext,
-        WaitLimit,
+        Attachment, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
@@ -37,7 +36,6 @@ pub struct CallOptions {
     timeout: Option<Duration>,
     named_codec: Option<bool>,
     priority: Option<Priority>,
-    wait_limit: Option<WaitLimit>,
     /// Rarely used options, behind a pointer because options are copied with every call. `None` if none of them is set.
     extra: Option<Arc<ExtraOptions>>,
 }
@@ -56,7 +54,6 @@ struct ExtraOptions {
     names_http_caller: bool,
     wait_for_ready: Option<bool>,
     first_sent_at: Option<Instant>,
-    handover: Option<Handover>,
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
@@ -81,7 +78,6 @@ impl ExtraOptions {
             },
             wait_for_ready: self.wait_for_ready.or(base.wait_for_ready),
             first_sent_at: self.first_sent_at.or(base.first_sent_at),
-            handover: self.handover.or(base.handover),
             origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
@@ -266,7 +262,6 @@ impl CallOptions {
             timeout: self.timeout.or(base.timeout),
             named_codec: self.named_codec.or(base.named_codec),
             priority: self.priority.or(base.priority),
-            wait_limit: self.wait_limit.or(base.wait_limit),
             extra,
         }
     }
@@ -338,14 +333,6 @@ impl CallOptions {
         self
     }
 
-    /// Makes a keyed call take part in the handover of its request id. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn handover(mut self, handover: Handover) -> Self {
-        self.extra_mut().handover = Some(handover);
-        self
-    }
-
     /// Announces that the client resumes the stream of the call. For `rpcnet-http`.
     #[doc(hidden)]
     #[must_use]
@@ -359,20 +346,6 @@ impl CallOptions {
     #[inline]
     pub fn get_resume_mark(&self) -> Option<&ResumeMark> {
         self.extra.as_ref()?.resume_mark.as_ref()
-    }
-
-    /// Lets a full server refuse the call, so that it can try another one. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    #[must_use]
-    #[inline]
-    pub fn wait_limit(mut self, limit: Option<WaitLimit>) -> Self {
-        self.wait_limit = limit;
-        self
-    }
-
-    /// Adds a wait in the client to the place that the call has earned at the server.
-    pub(crate) fn add_wait(&mut self, time: Duration) {
-        self.wait_limit = self.wait_limit.map(|limit| limit.after_waiting(time));
     }
 
     /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.
@@ -390,17 +363,13 @@ impl CallOptions {
         QueueTerms {
             priority: self.priority.or(of_method).or(inherited.priority),
             origin: self.extra(|extra| extra.origin).or(inherited.origin),
-            wait: self.wait_limit,
+            wait: None,
         }
     }
 
     /// Returns the priority, if one is set.
     pub fn get_priority(&self) -> Option<Priority> {
         self.priority
-    }
-
-    pub(crate) fn get_handover(&self) -> Option<Handover> {
-        self.extra(|extra| extra.handover)
     }
 
     pub(crate) fn has_unverified_name(&self) -> bool {

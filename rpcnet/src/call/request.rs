@@ -11,9 +11,12 @@ use bytes::Bytes;
 use tracing::debug;
 use uuid::Uuid;
 
-use super::{CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
+use super::{AttemptTerms, CallOptions, DeadlineOrigin, PriorAttempt, deadline::select_deadline};
 use crate::{
-    base::{Code, Executed, Metadata, MethodId, OnBehalfOf, Payload, Priority, Reason, ResumeMark, Status},
+    base::{
+        Code, Executed, Metadata, MethodId, OnBehalfOf, Payload, Priority, QueueTerms, Reason, ResumeMark,
+        Status,
+    },
     codec::{Codec, CodecError, Codecs, named_to_json, plain_json},
     descriptor::{Idempotency, MethodLayout},
     streaming::Streaming,
@@ -199,8 +202,8 @@ impl Request {
 
     /// Converts the messages that the server cannot read.
     #[inline]
-    pub(crate) fn adapt_to(&mut self, server: &MethodVersions) -> Result<(), Status> {
-        let is_query = || self.options.get_handover().is_some_and(|handover| handover.is_query());
+    pub(crate) fn adapt_to(&mut self, server: &MethodVersions, terms: AttemptTerms) -> Result<(), Status> {
+        let is_query = || terms.handover.is_some_and(|handover| handover.is_query());
         if server.handover.is_none() && is_query() {
             let message =
                 "the server runs a release of RpcNet that cannot hand a request id over; upgrade it";
@@ -318,15 +321,14 @@ impl Request {
 
     /// Returns the head of the call's first frame, without the earlier attempts.
     #[inline]
-    pub(crate) fn head(&self, timeout: Option<Duration>) -> CallHead {
+    pub(crate) fn head(&self, timeout: Option<Duration>, mut terms: AttemptTerms) -> CallHead {
         let parent = self.options.current_parent();
         let metadata = self.options.sent_metadata(parent.as_ref());
 
-        let mut queue = self.options.queue_terms(self.method_priority());
         if let Some(waited) = super::Context::inherited_wait(timeout)
             && self.options.get_inherit_deadline() != Some(false)
         {
-            queue.wait = queue.wait.map(|limit| limit.after_waiting(waited));
+            terms.add_wait(waited);
         }
 
         CallHead {
@@ -341,8 +343,8 @@ impl Request {
             items_follow: self.items.is_some(),
             accepts_named: self.accepts_named(),
             names_http_caller: self.options.names_http_caller(),
-            handover: self.request_id.and_then(|_| self.options.get_handover()).map(Box::new),
-            queue,
+            handover: self.request_id.and(terms.handover).map(Box::new),
+            queue: QueueTerms { wait: terms.wait, ..self.options.queue_terms(self.method_priority()) },
             on_behalf_of: self.options.get_on_behalf_of().cloned(),
         }
     }
@@ -423,7 +425,7 @@ mod tests {
         let send = |mark| {
             let mut request = Request::untyped("Log/follow", "", CallOptions::new().resume_mark(mark));
             request
-                .adapt_to(&MethodVersions::default())
+                .adapt_to(&MethodVersions::default(), AttemptTerms::default())
                 .map_err(|status| (status.reason(), status.executed()))
         };
 

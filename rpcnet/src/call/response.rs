@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::{
-    base::{AppError, CallError, NotExecutedError, ReplayedResponse, ResponseKind, Status},
+    base::{AppError, Attachment, CallError, ResponseKind, ResponseMark},
     codec::{Codec, named_to_json, plain_json::ErrorDetails},
     descriptor::MethodLayout,
     streaming::Streaming,
@@ -24,19 +24,6 @@ impl Response {
     /// Creates a response without a stream.
     pub fn new(kind: ResponseKind, payload: impl Into<Bytes>) -> Self {
         Self { kind, payload: payload.into(), items: None }
-    }
-
-    /// Returns the error of the method, if the attempt has failed because the method marked it as not executed. For
-    /// `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn from_not_executed(status: &Status) -> Option<Self> {
-        NotExecutedError::of(status).map(|error| Self::new(error.kind, error.payload.clone()))
-    }
-
-    /// Returns the response of an attempt that the server has answered from a record. For `rpcnet-cluster`.
-    #[doc(hidden)]
-    pub fn from_replay(status: &Status) -> Option<Self> {
-        ReplayedResponse::of(status).map(|response| Self::new(response.kind, response.payload.clone()))
     }
 
     /// Returns the error of the method as text, for the logs of `rpcnet-cluster`. `layout` is that of the request.
@@ -75,5 +62,25 @@ impl Response {
                 Err(CallError::App(AppError::msg(message)))
             }
         }
+    }
+}
+
+/// The parts of a response that wait in the context of its call. Layers pass on only a [`Response`], and programs construct that.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseExtras {
+    /// Whether the handler has marked its error as not executed.
+    pub(crate) is_not_executed: bool,
+    pub(crate) is_replayed: bool,
+    /// The large `Bytes` of the response, until the connection takes them.
+    pub(crate) attachments: Vec<Attachment>,
+}
+
+impl ResponseExtras {
+    #[inline]
+    pub(crate) fn mark_of(&self, response: &Response) -> Option<ResponseMark> {
+        if self.is_not_executed && response.kind != ResponseKind::Ok {
+            return Some(ResponseMark::NotExecuted);
+        }
+        (self.is_replayed && response.items.is_none()).then_some(ResponseMark::Replayed)
     }
 }

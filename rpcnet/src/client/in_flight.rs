@@ -13,8 +13,8 @@ use super::{
     probe::ConnectionProbe,
 };
 use crate::{
-    base::Status,
-    call::Response,
+    base::ResponseMark,
+    call::{Failure, Reply, Response},
     driver::streams::{ConnectionRef, InboundStream, OutboundStreamTask},
     streaming::Streaming,
     wire::StreamId,
@@ -54,7 +54,7 @@ impl InFlightCall {
 }
 
 impl Future for InFlightCall {
-    type Output = Result<Response, Status>;
+    type Output = Result<Reply, Failure>;
 
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -76,7 +76,13 @@ impl Future for InFlightCall {
         drop(state);
         this.connection.capacity().notify_one();
         let items = items_follow.then(|| InboundStream::open(Arc::clone(&this.connection), this.id));
-        Poll::Ready(result.map(|(kind, payload)| Response { kind, payload, items }))
+
+        let (kind, payload, mark) = result?;
+        let response = Response { kind, payload, items };
+        Poll::Ready(match mark {
+            Some(ResponseMark::NotExecuted) => Err(Failure::not_executed(response)),
+            _ => Ok(Reply { response, is_replayed: mark == Some(ResponseMark::Replayed) }),
+        })
     }
 }
 

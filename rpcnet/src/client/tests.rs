@@ -88,14 +88,14 @@ async fn a_response_counts_that_arrived_before_the_deadline_while_the_thread_was
     });
     let outputs = server.read().await;
     let [ConnectionOutput::CallReceived(call)] = &outputs[..] else { panic!("{outputs:?}") };
-    server.connection.send_response(call.id, Ok((ResponseKind::Ok, "hello".into())), false);
+    server.connection.send_response(call.id, Ok((ResponseKind::Ok, "hello".into(), None)), false);
     server.write().await;
     tokio::time::pause();
     // The clock advances without a chance for the client to run.
     let _ = poll_fn(|cx| Poll::Ready(pin!(tokio::time::advance(Duration::from_secs(120))).poll(cx))).await;
     // Another caller wakes the driver before the runtime polls the sockets.
     other_caller.shared().wake_driver();
-    assert_eq!(response.await.unwrap().unwrap().payload, "hello");
+    assert_eq!(response.await.unwrap().unwrap().response.payload, "hello");
 }
 
 #[tokio::test(start_paused = true)]

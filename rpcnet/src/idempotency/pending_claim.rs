@@ -212,7 +212,7 @@ impl ExecutionLease {
 
     /// Sends the result to the waiting callers, and returns it for this one.
     fn finish_without_running(mut self, result: SharedResult) -> SharedResult {
-        self.close(now(), RequestOutcome::NotExecuted, &result);
+        self.close(now(), RequestOutcome::NotExecuted, &result.clone().map(|recorded| (recorded, false)));
         result
     }
 }

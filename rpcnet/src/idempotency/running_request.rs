@@ -14,7 +14,7 @@ use tokio::sync::{
 };
 
 use super::{
-    cache::{IdempotencyCache, SharedResult},
+    cache::{AttachedResult, IdempotencyCache},
     claimed_record::ClaimedRecord,
     key::RecordId,
     store::{RecordStore, StoreError},
@@ -68,12 +68,12 @@ impl KeyedExecution for RunningRequest {
 /// A repeated call that waits for the result of the running request. Fails if the request is aborted.
 #[derive(Debug)]
 pub(crate) struct AttachedCall {
-    pub(super) result: oneshot::Receiver<SharedResult>,
+    pub(super) result: oneshot::Receiver<AttachedResult>,
     pub(super) ended: Arc<Notify>,
 }
 
 impl Future for AttachedCall {
-    type Output = Result<SharedResult, RecvError>;
+    type Output = Result<AttachedResult, RecvError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.result).poll(cx)

@@ -88,11 +88,11 @@ impl ExecutionLease {
             Some(RequestOutcome::Responded(response)) => {
                 // The claim has ended with the commit.
                 self.store_lease = Some(StoreLease::new(claim.store));
-                context.set_not_executed(false);
+                context.response_extras().is_not_executed = false;
                 Ok(response.to_response())
             }
             Some(RequestOutcome::NotExecuted) => {
-                context.set_not_executed(true);
+                context.response_extras().is_not_executed = true;
                 result
             }
             Some(RequestOutcome::Unknown) => Err(statuses::commit_unresolved(self.request_id)),

@@ -161,7 +161,7 @@ where
         let response = span.in_scope(|| self.inner.call(request));
         let traced = async move {
             let result = response.await.map_err(|error| outcome.tracker.status_from_error(error));
-            outcome.call.finish(&result);
+            outcome.call.finish(result.as_ref());
             result
         };
         Box::pin(traced.instrument(span))

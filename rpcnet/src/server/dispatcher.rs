@@ -330,7 +330,7 @@ fn add_error_details(response: &mut Response, layout: &MethodLayout, context: &C
 
     let read_status = || layout.http_status.get()?(&layout.err, &response.payload);
     let http_status = catch_unwind(AssertUnwindSafe(read_status)).ok().flatten();
-    let executed = if context.is_marked_not_executed() { Executed::No } else { Executed::Yes };
+    let executed = if context.response_extras().is_not_executed { Executed::No } else { Executed::Yes };
     let details = ErrorDetails { http_status, executed };
     response.payload = details.append_to(std::mem::take(&mut response.payload));
 }

@@ -12,16 +12,13 @@ use std::{fmt, sync::Arc};
 
 use super::router::{Route, Router};
 use crate::{
-    base::{Code, Executed, Metadata, Reason, Status},
+    base::{Code, Executed, Metadata, Reason, Sentence::RunsAtPort, Status},
     call::{Context, HttpCaller, KeyRoute, PeerInfo},
     descriptor::Idempotency,
     idempotency::http_record_owner,
     transport::{BoxFuture, Identity, IdentityPattern},
     wire::CallHead,
 };
-
-/// The part of a message that sends a call back to the worker of its HTTP port. Earlier releases return the error to the client.
-const RUNS_AT_PORT: &str = "only the worker that has authenticated it can run the call";
 
 /// Returns the caller whose token is in the metadata, if the HTTP port of this server accepts its calls.
 pub(super) type TokenCheck = Box<dyn Fn(&Metadata) -> Option<Identity> + Send + Sync>;
@@ -176,17 +173,10 @@ impl TrustedGateways {
 /// Returns the error for a lookup that finds no record.
 pub(super) fn runs_at_port_error() -> Status {
     let message = format!(
-        "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RUNS_AT_PORT}; upgrade that worker, \
+        "call rejected: the worker of this idempotency key cannot verify the HTTP client, and {RunsAtPort}; upgrade that worker, \
          or add it to `ServerBuilder::trust_gateways`"
     );
     Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message)
-}
-
-/// Returns whether a server has no record of a keyed HTTP call, and leaves the call to the worker that has sent it.
-pub fn runs_at_port(status: &Status) -> bool {
-    status.reason() == Reason::PermissionDenied
-        && status.executed() == Executed::No
-        && status.message().contains(RUNS_AT_PORT)
 }
 
 /// Returns the error for a repeat whose first attempt has gone to the port of another worker.

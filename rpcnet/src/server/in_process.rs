@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Status},
-    call::{PeerInfo, Request, RequestIdTracker, Response},
+    call::{AttemptTerms, PeerInfo, Request, RequestIdTracker, Response},
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
@@ -73,11 +73,14 @@ impl InProcessChannel {
 
     /// Runs a call until the method has responded or the deadline has passed.
     async fn run(&self, mut request: Request, now: Instant) -> Result<Response, Status> {
-        request.adapt_to(&self.dispatcher.methods)?;
+        request.adapt_to(&self.dispatcher.methods, AttemptTerms::default())?;
 
         let identity = request.options.get_on_behalf_of().map(|caller| Identity::new(caller.name()));
         let call = LocalCall {
-            head: CallHead { retry: self.record_attempt(&request), ..request.head(None) },
+            head: CallHead {
+                retry: self.record_attempt(&request),
+                ..request.head(None, AttemptTerms::default())
+            },
             request,
             peer: Arc::new(PeerInfo { identity, ..PeerInfo::default() }),
             memory: Reservation::default(),

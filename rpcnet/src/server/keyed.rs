@@ -17,7 +17,10 @@ use super::{
     scheduling::requeue,
 };
 use crate::{
-    base::{Executed, FULL, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Status},
+    base::{
+        Executed, FULL, Handover, HandoverNote, HandoverStep, Reason, ResponseKind, Sentence::NotKeyed,
+        Status,
+    },
     call::{Context, Response},
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
@@ -351,7 +354,7 @@ async fn execute(
     let result = run.await;
 
     let result = lease.apply_report(&execution.request.context, result).await;
-    if execution.request.context.is_marked_not_executed() {
+    if execution.request.context.response_extras().is_not_executed {
         lease.mark_not_executed();
     }
     drop(execution);
@@ -377,15 +380,12 @@ async fn await_attached(
     let aborted = |_| {
         let message = "the request was aborted while it ran, and it is not known what it did; check the data that the method \
                        changes before you send a new request id";
-        Err(Status::new(Reason::OutcomeUnknown, Executed::Unknown, message))
+        Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
     };
 
-    let recorded = response.await.unwrap_or_else(aborted).or_else(|status| {
-        // Each client can then try another worker, and not only that of the first call.
-        let error = Response::from_not_executed(&status).ok_or(status)?;
-        context.set_not_executed(true);
-        Ok::<_, Status>(StoredResponse::new(&error))
-    })?;
+    let (recorded, is_not_executed) = response.await.map_err(aborted)??;
+    // Each client can then try another worker, and not only that of the first call.
+    context.response_extras().is_not_executed |= is_not_executed;
     replay(&recorded, &context, convert_with)
 }
 
@@ -396,7 +396,7 @@ fn replay(
     context: &Context,
     convert_with: Option<(&MethodLayout, Codecs)>,
 ) -> Result<Response, Status> {
-    context.mark_replayed();
+    context.response_extras().is_replayed = true;
     let response = recorded.to_response();
     let Some((method, codecs)) = convert_with else { return Ok(response) };
     let layout = if response.kind == ResponseKind::Ok { &method.ok } else { &method.err };
@@ -410,14 +410,11 @@ fn replay(
     Ok(Response::new(response.kind, payload))
 }
 
-/// The part of a message by which a gateway without a schema recognizes a method that is not keyed. Earlier releases send it too.
-pub const NOT_KEYED: &str = "the method is not keyed on the server";
-
 /// Rejects a call with a request id for a method that is not keyed: the client expects that the server recognizes a retry, and
 /// this method would run again.
 pub(super) fn not_keyed_error() -> Status {
     let message = format!(
-        "call rejected: it has a request id, but {NOT_KEYED}, and a retry would run again; send it without a request id, or add \
+        "call rejected: it has a request id, but {NotKeyed}, and a retry would run again; send it without a request id, or add \
          the parameter `request_id` to the server's method"
     );
     Status::new(Reason::RequestIdReused, Executed::No, message)

@@ -6,7 +6,6 @@
 mod accept;
 mod access;
 pub(crate) mod admission;
-mod attachments;
 pub(crate) mod bind_error;
 pub(crate) mod builder;
 mod connection;

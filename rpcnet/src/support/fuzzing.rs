@@ -106,7 +106,7 @@ impl FuzzConnection {
 
     pub fn send_response(&mut self, id: u64, response: Option<Bytes>, items_follow: bool) -> bool {
         let error = || Status::new(Reason::Panicked, Executed::Yes, "injected by the fuzzer");
-        let result = response.map(|payload| (ResponseKind::Ok, payload)).ok_or_else(error);
+        let result = response.map(|payload| (ResponseKind::Ok, payload, None)).ok_or_else(error);
         self.0.send_response(StreamId::from_bits(id), result, items_follow)
     }
 
@@ -157,7 +157,7 @@ impl FuzzConnection {
             },
             ConnectionOutput::CallCancelled(id) => Event::CallCancelled(id.to_bits()),
             ConnectionOutput::ResponseReceived { id, result, items_follow } => {
-                let result = result.map(|(_, payload)| payload);
+                let result = result.map(|(_, payload, _)| payload);
                 Event::ResponseReceived { id: id.to_bits(), result, items_follow }
             }
             ConnectionOutput::StreamReadable(id) => Event::StreamReadable(id.to_bits()),

@@ -113,7 +113,7 @@ impl ConnectionPair {
     fn serve_requests(&mut self, now: Instant) {
         while let Some(output) = self.server.poll_output() {
             if let ConnectionOutput::CallReceived(call) = output {
-                self.server.send_response(call.id, Ok((ResponseKind::Ok, call.payload)), false);
+                self.server.send_response(call.id, Ok((ResponseKind::Ok, call.payload, None)), false);
             }
         }
         while self.server.poll_transmit_bytes(&mut self.transmit_buffer) {

@@ -218,7 +218,7 @@ impl Drop for CallTimer {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
+pub(super) enum Outcome {
     Ok,
     AppError,
     Failed(Code),
@@ -226,7 +226,7 @@ enum Outcome {
 
 impl Outcome {
     #[inline]
-    fn of(result: Result<&Response, &Status>) -> Self {
+    pub(super) fn of(result: Result<&Response, &Status>) -> Self {
         match result {
             Ok(response) if response.kind == ResponseKind::Ok => Self::Ok,
             Ok(_) => Self::AppError,
@@ -234,7 +234,7 @@ impl Outcome {
         }
     }
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Ok => "OK",
             Self::AppError => "APP_ERROR",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::{Span, field::Empty};
 
-use super::metrics::{OTHER_METHOD, status_code};
+use super::metrics::{OTHER_METHOD, Outcome};
 use crate::{
     base::{Code, Executed, Reason, ResponseKind, Status, TraceContext, trace_state::TraceParent},
     call::{MethodName, Request, Response},
@@ -165,7 +165,7 @@ impl CallSpan {
 
     /// Records the result.
     #[inline]
-    pub fn finish(&mut self, result: &Result<Response, Status>) {
+    pub fn finish(&mut self, result: Result<&Response, &Status>) {
         if !self.is_enabled() {
             return;
         }
@@ -180,7 +180,7 @@ impl CallSpan {
             _ => (executed == Executed::Yes).then_some(true),
         };
         self.record_untyped_method(exists);
-        self.record_status(status_code(result), executed, error);
+        self.record_status(Outcome::of(result).name(), executed, error);
     }
 
     /// Records the method of an untyped call. `exists` is `None` if the result does not show it.

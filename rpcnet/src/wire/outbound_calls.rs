@@ -8,7 +8,7 @@ use tracing::trace;
 use super::{
     flow_control::{CallStreams, ReceivingStream},
     frame::{Frame, FrameKind, flags},
-    head::ReplyHead,
+    head::{ReplyHead, WireResponse},
     limits::{Limits, STATUS_MESSAGE_MAX},
     memory::Reservation,
     outbox::OutboxPosition,
@@ -17,7 +17,7 @@ use super::{
     shares::{Origin, Share, Shares},
     stream_id::StreamId,
 };
-use crate::base::{Executed, Reason, ResponseKind, Status, text::Printable};
+use crate::base::{Executed, Reason, Status, text::Printable};
 
 /// The state of the calls that this end has opened, by slot.
 ///
@@ -77,7 +77,7 @@ struct OpenCall {
 /// A call that failed, or whose response stream failed.
 #[derive(Debug)]
 pub(super) enum EndedCall {
-    Completed(StreamId, Result<(ResponseKind, Bytes), Status>),
+    Completed(StreamId, Result<WireResponse, Status>),
     StreamAborted(StreamId),
 }
 
@@ -104,7 +104,7 @@ pub(super) enum FrameOutcome {
     /// More frames are needed.
     Incomplete,
     /// The response is complete or invalid. If `items_follow`, its stream begins.
-    Response { id: StreamId, result: Result<(ResponseKind, Bytes), Status>, items_follow: bool },
+    Response { id: StreamId, result: Result<WireResponse, Status>, items_follow: bool },
     /// Items or the end of the stream can be read.
     StreamReadable(StreamId),
     /// This end has aborted the stream because of an invalid item.
@@ -254,7 +254,8 @@ impl OutboundCalls {
             Ok(Some((head, payload))) => head.into_result(payload),
             Err(status) => Err(status),
         };
-        let items_follow = items_follow && result.is_ok() && call.start_response_stream(limits.stream_window);
+        let is_unmarked = matches!(result, Ok((_, _, None)));
+        let items_follow = items_follow && is_unmarked && call.start_response_stream(limits.stream_window);
         if !items_follow {
             self.mark_done(id);
         }

@@ -4,8 +4,12 @@ use std::{fmt, time::Instant};
 
 use bytes::Bytes;
 
-use super::{head::CallHead, memory::Reservation, stream_id::StreamId};
-use crate::base::{ResponseKind, Status};
+use super::{
+    head::{CallHead, WireResponse},
+    memory::Reservation,
+    stream_id::StreamId,
+};
+use crate::base::{Sentence, Status};
 
 /// An event of a connection.
 #[derive(Debug)]
@@ -19,7 +23,7 @@ pub(crate) enum ConnectionOutput {
     CallCancelled(StreamId),
     /// A call of this end has its response. If `items_follow`, the response stream follows. The call occupies its slot
     /// until `close_call`.
-    ResponseReceived { id: StreamId, result: Result<(ResponseKind, Bytes), Status>, items_follow: bool },
+    ResponseReceived { id: StreamId, result: Result<WireResponse, Status>, items_follow: bool },
     /// The peer's stream of this call has items or has ended: call `read_items`.
     StreamReadable(StreamId),
     /// The stream that this end sends can continue or was closed: call `write_items`.
@@ -107,10 +111,12 @@ impl CloseReason {
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CloseReason::Starting => f.write_str("the worker is starting, and does not serve calls yet"),
+            CloseReason::Starting => {
+                write!(f, "the worker {}, and does not serve calls yet", Sentence::Starting)
+            }
             CloseReason::PeerClosed => f.write_str("the peer closed the connection"),
             CloseReason::TransportFailed(error) => write!(f, "the connection broke: {error}"),
-            CloseReason::NotThisProtocol => f.write_str("the peer does not speak the RpcNet protocol"),
+            CloseReason::NotThisProtocol => write!(f, "the peer {}", Sentence::NotThisProtocol),
             CloseReason::VersionMismatch { theirs: (min, max), ours } => {
                 write!(
                     f,

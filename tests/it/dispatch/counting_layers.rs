@@ -11,10 +11,10 @@ use std::{
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rpcnet::{
-    Identity, Reason, ServerBuilder, Status,
+    Channel, Identity, Reason, Request, ServerBuilder, Status,
     layer::{AuthorizeLayer, BearerLayer},
     prelude::*,
-    private::{Handover, HandoverStep},
+    private::{FailureKind, Handover, HandoverStep},
 };
 use rpcnet_cluster::LoadBalancing;
 
@@ -51,8 +51,14 @@ async fn keyed_calls_to_new_or_missed_workers_use_their_nonce_once() {
         let (bearer, nonces) = (AuthorizeLayer::bearer([("shop", "s3cret")]).unwrap(), nonces());
         let fixture = start(|server| server.layer_once(nonces.clone()).layer(bearer.clone())).await;
         for worker in fixture.gateway.registry().workers().into_iter().filter(|_| were_missed) {
-            let report = CallOptions::new().handover(Handover { turn: 0, step: HandoverStep::Missed });
-            ComputeClient::new(worker).with(report).charge(Uuid::from_u128(1)).await.unwrap_err();
+            let host = fixture.cluster.network().host(fixture.gateway.ip());
+            let channel = Channel::builder(worker.addr).transport(host).connect_lazy();
+            let mut request = Request::untyped("Compute/charge", "", CallOptions::new());
+            request.request_id = Some(Uuid::from_u128(1));
+
+            let report = Handover { turn: 0, step: HandoverStep::Missed };
+            let reply = channel.invoke_attempt(request, report.into()).await.unwrap_err();
+            assert!(matches!(reply.kind, FailureKind::Note(_)), "{reply:?}");
         }
 
         // A client without the token cannot use up a nonce.

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use rpcnet::{
     CacheLimits, CallOptions, Request,
-    private::{Handover, HandoverNote, HandoverStep, ServerRecords, watch},
+    private::{FailureKind, Handover, HandoverStep, ServerRecords, watch},
 };
 use tokio::{task::JoinHandle, time::Instant};
 use uuid::Uuid;
@@ -71,7 +71,7 @@ pub(super) fn report_missed(call: &Call<'_>, workers: Vec<NodeId>, records: &Ser
 
 fn spawn_report(call: &Call<'_>, worker: NodeId, records: Uuid) -> JoinHandle<()> {
     let request = Request::untyped(&call.request.name, Bytes::new(), CallOptions::new());
-    let request = Request { request_id: call.request.request_id, measure: false, ..request };
+    let request = Request { request_id: call.request.request_id, ..request };
 
     let registry = &call.shared.registry;
     let pending = Arc::downgrade(registry.missed_workers());
@@ -131,11 +131,11 @@ impl Report {
         let timeout = needed.clamp(CallOptions::TIMEOUT_DEFAULT, Handover::UNVERIFIED_TIMEOUT_MAX);
 
         let handover = Handover { turn: 0, step: HandoverStep::Missed };
-        let options = CallOptions::new().timeout(timeout).handover(handover);
+        let options = CallOptions::new().timeout(timeout);
         let request = Request { options, ..self.request.clone_without_items() };
 
-        let result = endpoint.channel().invoke_attempt(request).await;
-        if !result.is_err_and(|status| HandoverNote::of(&status).is_some()) {
+        let result = endpoint.channel().invoke_attempt(request, handover.into()).await;
+        if !result.is_err_and(|failure| matches!(failure.kind, FailureKind::Note(_))) {
             Delivery::Failed
         } else if timeout < needed {
             Delivery::Partial

@@ -31,7 +31,7 @@ use rpcnet::{
     private::{CallSpan, HandoverNote, text::Printable},
 };
 
-use self::{missed::report_missed, owners::possible_owners, query::Failure};
+use self::{missed::report_missed, owners::possible_owners, query::QueryFailure};
 use super::{
     attempt::connect_deadline,
     attempt_recorder::now,
@@ -61,7 +61,7 @@ impl<'a> HandoverRun<'a> {
     }
 
     /// Takes turns until the attempt can go to `target`, or to the worker that keeps the request id.
-    pub(super) async fn run(&self, mut target: Arc<Endpoint>) -> Result<Release, Failure> {
+    pub(super) async fn run(&self, mut target: Arc<Endpoint>) -> Result<Release, QueryFailure> {
         let mut turn =
             turn_after(self.notes().map(|(_, note)| note.turn).fold(self.plan.past_turns.last, u64::max));
         // The handover has preceded the first attempt there. A client that has moved the id since then has left a note.
@@ -117,7 +117,12 @@ impl<'a> HandoverRun<'a> {
     }
 
     /// Asks the possible owners of the request id, and then the workers that their notes name.
-    async fn take_turn(&self, target: &Arc<Endpoint>, turn: u64, is_first: bool) -> Result<TurnEnd, Failure> {
+    async fn take_turn(
+        &self,
+        target: &Arc<Endpoint>,
+        turn: u64,
+        is_first: bool,
+    ) -> Result<TurnEnd, QueryFailure> {
         let deadline = connect_deadline(self.call.deadline.into());
         let records =
             query::connect(target, deadline).await.map_err(|status| (Arc::clone(target), status))?;
@@ -155,7 +160,7 @@ impl<'a> HandoverRun<'a> {
         &self,
         workers: Vec<Arc<Endpoint>>,
         turn: &mut Turn<'_>,
-    ) -> Result<Option<TurnEnd>, Failure> {
+    ) -> Result<Option<TurnEnd>, QueryFailure> {
         let ask = |worker: Arc<Endpoint>| {
             let query = turn.start_query(worker.instance().id);
             let of_target = (!Arc::ptr_eq(&worker, turn.target)).then_some(turn.records);
@@ -224,7 +229,7 @@ impl<'a> HandoverRun<'a> {
 
     /// Returns the workers that have replied to an attempt of this call with a note, and their notes.
     fn notes(&self) -> impl Iterator<Item = (NodeId, &HandoverNote)> {
-        self.plan.log().failures().filter_map(|(worker, status)| Some((worker, HandoverNote::of(status)?)))
+        self.plan.log().notes.iter().map(|(worker, note)| (*worker, note))
     }
 
     /// Returns whether an attempt has shown that this worker does not serve the call.

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use rpcnet::private::{Handover, ServerRecords};
 
-use super::query::{Failure, reach};
+use super::query::{QueryFailure, reach};
 use crate::{
     balance::request_id_score,
     dispatch::{
@@ -37,7 +37,7 @@ const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(10);
 pub(super) async fn possible_owners(
     call: &Call<'_>,
     turn: &mut Turn<'_>,
-) -> Result<Vec<Arc<Endpoint>>, Failure> {
+) -> Result<Vec<Arc<Endpoint>>, QueryFailure> {
     let target = turn.target;
     let ranking = ranking(call, turn);
     let target_index = ranking.iter().position(|worker| Arc::ptr_eq(worker, target));
@@ -91,7 +91,7 @@ async fn reach_members(
     call: &Call<'_>,
     turn: &Turn<'_>,
     ranking: &[Arc<Endpoint>],
-) -> Result<Vec<Option<ServerRecords>>, Failure> {
+) -> Result<Vec<Option<ServerRecords>>, QueryFailure> {
     let asks_all = call.shared.registry.balancer().shares_request_ids
         && !turn.records.is_shared
         && node_of(&turn.records).is_some();
@@ -105,7 +105,7 @@ async fn records_of(
     call: &Call<'_>,
     turn: &Turn<'_>,
     worker: &Arc<Endpoint>,
-) -> Result<Option<ServerRecords>, Failure> {
+) -> Result<Option<ServerRecords>, QueryFailure> {
     if Arc::ptr_eq(worker, turn.target) {
         return Ok(Some(turn.records));
     }

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use rpcnet::{
-    CallOptions, Code, Executed, Reason, Request, Response, Status,
-    private::{CallSpan, Handover, HandoverNote, ServerRecords, plain_json},
+    CallOptions, Code, Executed, Reason, Request, Status,
+    private::{CallSpan, Failure, FailureKind, Handover, ServerRecords, plain_json},
 };
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 const INCLUDED_BYTES_MAX: usize = 16 << 10;
 
 /// A worker that has not replied, and the cause.
-pub(super) type Failure = (Arc<Endpoint>, Status);
+pub(super) type QueryFailure = (Arc<Endpoint>, Status);
 
 /// Sends a query to a worker, unless it shares the records of `target`.
 ///
@@ -58,7 +58,7 @@ pub(super) async fn ask(
     let is_short = records.accepts_short_queries && call.request.arguments_len() > INCLUDED_BYTES_MAX;
     let send = async {
         match send_query(call, span, worker, query, is_short).await {
-            Err(status) if is_short && status.reason() == Reason::UndecodableArguments => {
+            Err(failure) if is_short && failure.status.reason() == Reason::UndecodableArguments => {
                 send_query(call, span, worker, query, false).await
             }
             result => result,
@@ -74,14 +74,14 @@ pub(super) async fn ask(
     };
 
     // A layer can respond in place of the method. It will do the same for the call.
-    let Err(status) = result else { return Ok(Reply::Rejected) };
-    match HandoverNote::of(&status) {
-        Some(note) => Ok(Reply::Note(note.clone())),
+    let Err(Failure { kind, status }) = result else { return Ok(Reply::Rejected) };
+    match kind {
+        FailureKind::Note(note) => Ok(Reply::Note(note)),
         // A draining worker replies to queries for as long as it has records.
-        None if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
-        None if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => Ok(Reply::Denied),
-        None if is_rejection(&status) => Ok(Reply::Rejected),
-        None => Err(query_error(status)),
+        _ if status.reason() == Reason::Draining => Ok(Reply::Unreachable),
+        _ if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => Ok(Reply::Denied),
+        _ if is_rejection(&status) => Ok(Reply::Rejected),
+        _ => Err(query_error(status)),
     }
 }
 
@@ -127,22 +127,21 @@ async fn send_query(
     worker: &Arc<Endpoint>,
     query: Handover,
     omits_arguments: bool,
-) -> Result<Response, Status> {
+) -> Result<(), Failure> {
     let timeout = call.time_left(now());
-    let mut options = CallOptions::new().timeout(timeout).handover(query).or(&call.request.options);
+    let mut options = CallOptions::new().timeout(timeout).or(&call.request.options);
     if let Some(trace) = span.trace() {
         options = options.trace(trace);
     }
-    let mut request =
-        Request { options, measure: false, wait_for_capacity: true, ..call.request.clone_without_items() };
+    let mut request = Request { options, wait_for_capacity: true, ..call.request.clone_without_items() };
     if omits_arguments {
         request.omit_arguments();
     }
 
     let _in_flight = worker.track_in_flight();
     let process_id = worker.connected_process();
-    let result = worker.channel().invoke_attempt(request).await;
-    result.inspect_err(|status| record_fault(worker, call.request.method, process_id, status))
+    let result = worker.channel().invoke_attempt(request, query.into()).await.map(drop);
+    result.inspect_err(|failure| record_fault(worker, call.request.method, process_id, failure))
 }
 
 /// Completes when the registry no longer has this worker.
@@ -199,10 +198,9 @@ pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result
 /// Returns whether a status shows that the worker does not run this call: it lacks the method or does not accept the caller, or it
 /// drains and has no record.
 pub(super) fn is_rejection(status: &Status) -> bool {
-    let has_run_method = Response::from_not_executed(status).is_some();
     // A worker that cannot verify the HTTP client of a gateway can have its record from another gateway.
     let is_final = status.code() == Code::FailedPrecondition && status.reason() == Reason::PermissionDenied;
-    let is_refused = Verdict::of(status).cost == Cost::Refusal && !has_run_method && !is_final;
+    let is_refused = Verdict::of(status).cost == Cost::Refusal && !is_final;
 
     let rejects_all =
         matches!(status.reason(), Reason::Draining | Reason::UnknownMethod | Reason::RequestIdReused);

@@ -14,7 +14,7 @@ use std::{
 
 use rpcnet::{
     Executed, PriorAttempt, Reason, Response, ResponseKind, Status,
-    private::{FULL, Handover, HandoverNote, HandoverStep, ResumeMark, WaitLimit, text::Printable},
+    private::{AttemptTerms, Failure, FailureKind, Handover, HandoverStep, ResumeMark, text::Printable},
 };
 
 use self::{
@@ -42,6 +42,8 @@ pub(super) struct Plan<'a> {
     last_failure: Option<Status>,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
     not_executed_error: Option<Response>,
+    /// The turn in which a keyed call may run.
+    handover: Option<Handover>,
     /// The longest burst that the first attempt can join.
     burst_length: u32,
     /// The number of attempts started.
@@ -67,8 +69,7 @@ pub(super) struct Attempt {
     pub(super) parallel: Option<Parallel>,
     /// For a keyed call: the earlier attempts of any call with this request id.
     pub(super) prior: Option<PriorAttempt>,
-    /// Its longest wait at a full worker. `None` if it cannot go to another one.
-    pub(super) wait_limit: Option<WaitLimit>,
+    pub(super) terms: AttemptTerms,
 }
 
 impl Attempt {
@@ -101,6 +102,7 @@ impl<'a> Plan<'a> {
             log: AttemptLog::new(call.started_at, is_reported),
             last_failure: None,
             not_executed_error: None,
+            handover: None,
             burst_length: 0,
             attempt_count: 0,
             past_turns: PastTurns::default(),
@@ -307,17 +309,15 @@ impl<'a> Plan<'a> {
 
         let Call { request, started_at, .. } = &mut self.call;
         let step = HandoverStep::Run { has_searched: release.has_searched };
-        let mut options =
-            std::mem::take(&mut request.options).handover(Handover { turn: release.turn, step });
+        self.handover = Some(Handover { turn: release.turn, step });
         match release.tie {
             Some(Tie::Stays) => self.schedule.pin(release.worker.instance()),
             Some(Tie::Untraceable) => {
-                options =
-                    options.first_sent_at(started_at.checked_sub(UNTRACEABLE_AGE).unwrap_or(*started_at));
+                let sent_at = started_at.checked_sub(UNTRACEABLE_AGE).unwrap_or(*started_at);
+                request.options = std::mem::take(&mut request.options).first_sent_at(sent_at);
             }
             None => {}
         }
-        request.options = options;
         self.past_turns.last = release.turn;
         self.past_turns.asked.extend(&release.asked);
 
@@ -338,8 +338,9 @@ impl<'a> Plan<'a> {
         self.schedule.handle_started(worker.instance());
         let attempt = self.count_attempt(started_at, worker, None);
 
-        self.record_failure(now, &attempt, &status);
-        self.schedule_retry(now, &attempt, status);
+        let failure = Failure::from(status);
+        self.record_failure(now, &attempt, &failure);
+        self.schedule_retry(now, &attempt, failure);
         if attempt.endpoint.instance() != target.instance() {
             // Each other target needs the same query.
             self.schedule.delay_untried_workers();
@@ -370,8 +371,9 @@ impl<'a> Plan<'a> {
             )
         });
 
-        let wait_limit = self.room.wait_limit(now, &self.route(), parallel).filter(|_| prior.is_none());
-        Attempt { prior, wait_limit, ..self.count_attempt(now, endpoint, parallel) }
+        let wait = self.room.wait_limit(now, &self.route(), parallel).filter(|_| prior.is_none());
+        let terms = AttemptTerms { wait, handover: self.handover };
+        Attempt { prior, terms, ..self.count_attempt(now, endpoint, parallel) }
     }
 
     /// Counts an attempt, without recording that its request id is sent to this worker.
@@ -387,7 +389,7 @@ impl<'a> Plan<'a> {
         }
 
         endpoint.handle_picked(now.into());
-        Attempt { endpoint, started_at: now, parallel, prior: None, wait_limit: None }
+        Attempt { endpoint, started_at: now, parallel, prior: None, terms: AttemptTerms::default() }
     }
 
     /// Returns when an attempt without a response gets a hedge, or `None` if the call is not hedged.
@@ -462,14 +464,14 @@ impl<'a> Plan<'a> {
         &mut self,
         now: Instant,
         attempt: &Attempt,
-        result: Result<Response, Status>,
+        result: Result<Response, Failure>,
         is_oldest: bool,
     ) -> Outcome {
         let is_decisive = is_oldest && !self.schedule.has_given_up();
         let response = match result {
             Ok(response) => response,
-            Err(status) => {
-                self.handle_failed(now, attempt, status, is_decisive);
+            Err(failure) => {
+                self.handle_failed(now, attempt, failure, is_decisive);
                 return Outcome::Open;
             }
         };
@@ -487,19 +489,22 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn handle_failed(&mut self, now: Instant, attempt: &Attempt, status: Status, is_decisive: bool) {
-        self.record_keyed_failure(attempt, status.executed());
-        if status.reason() == FULL && status.executed() == Executed::No {
-            return self.handle_refused(now, attempt, &status);
+    fn handle_failed(&mut self, now: Instant, attempt: &Attempt, failure: Failure, is_decisive: bool) {
+        let executed = failure.status.executed();
+        self.record_keyed_failure(attempt, executed);
+        if let FailureKind::Full = failure.kind {
+            return self.handle_refused(now, attempt, &failure.status);
         }
 
-        self.record_failure(now, attempt, &status);
-        if HandoverNote::of(&status).is_some() {
-            self.schedule.handle_note(attempt.endpoint.instance());
-        } else if is_decisive {
-            self.schedule_retry(now, attempt, status);
-        } else {
-            self.schedule.handle_parallel_failure(status.executed(), Verdict::of(&status).was_sent());
+        self.record_failure(now, attempt, &failure);
+        self.log.runs_at_port |= matches!(failure.kind, FailureKind::RunsAtPort);
+        match failure.kind {
+            FailureKind::Note(note) => {
+                self.log.add_note(attempt.endpoint.instance().id, note);
+                self.schedule.handle_note(attempt.endpoint.instance());
+            }
+            _ if is_decisive => self.schedule_retry(now, attempt, failure),
+            _ => self.schedule.handle_parallel_failure(executed, Verdict::of_failure(&failure).was_sent()),
         }
     }
 
@@ -544,12 +549,13 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn record_failure(&mut self, now: Instant, attempt: &Attempt, status: &Status) {
+    fn record_failure(&mut self, now: Instant, attempt: &Attempt, failure: &Failure) {
+        let status = &failure.status;
         tracing::debug!(call = %Printable(&self.call.request.name), worker = %attempt.endpoint, status = %Printable(status), "attempt failed");
         metrics::record_attempt_failure(status);
         self.record_attempt(now, attempt, AttemptEnd::Failed(status.clone()));
 
-        let verdict = Verdict::of(status);
+        let verdict = Verdict::of_failure(failure);
         let is_early = self.room.is_early(now, attempt.started_at, self.call.deadline);
 
         self.call.with_record(now, |record| {
@@ -562,23 +568,23 @@ impl<'a> Plan<'a> {
     }
 
     /// Passes a decisive failure to the schedule. It is the result of the call unless a retry follows.
-    fn schedule_retry(&mut self, now: Instant, attempt: &Attempt, status: Status) {
-        let mut failure = AttemptFailure::from(&status);
+    fn schedule_retry(&mut self, now: Instant, attempt: &Attempt, ended: Failure) {
+        let mut failure = AttemptFailure { verdict: Verdict::of_failure(&ended), ..(&ended.status).into() };
         failure.is_starting = attempt.endpoint.is_starting();
         self.room.handle_failure(attempt.started_at, failure.verdict);
 
         failure.stream_consumed =
             self.call.streaming.as_ref().is_some_and(|streams| !streams.request_body.reclaim());
 
-        if let Some(error) = Response::from_not_executed(&status) {
-            self.not_executed_error = Some(error);
+        if let FailureKind::NotExecuted(error) = ended.kind {
+            self.not_executed_error = Some(*error);
             if self.call.request.request_id.is_some() && !self.call.can_move_keyed_call() {
                 failure.verdict.retry = Retry::Never;
             }
-        } else if status.executed() != Executed::No {
+        } else if failure.executed != Executed::No {
             self.not_executed_error = None;
         }
-        self.last_failure = Some(status);
+        self.last_failure = Some(ended.status);
 
         failure.is_retry_free = failure.verdict.is_overload
             && self.call.shared.methods.settings.permits_retries()

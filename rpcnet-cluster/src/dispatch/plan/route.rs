@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use rpcnet::{Idempotency, private::runs_at_port};
+use rpcnet::Idempotency;
 
 use super::load_shedding::is_below_max_load;
 use crate::{
@@ -254,8 +254,7 @@ impl Route<'_> {
 
     /// Returns the worker of this process if another one has left the call to it. It accepts calls in the notice of its drain too.
     fn worker_of_port<'w>(&self, snapshot: &'w Snapshot) -> Option<&'w Worker> {
-        self.call.request.request_id?;
-        self.log.failures().find(|(_, status)| runs_at_port(status))?;
+        self.call.request.request_id.filter(|_| self.log.runs_at_port)?;
 
         let own_id = self.call.shared.registry.balancer().own_node?;
         snapshot.workers.iter().find(|worker| worker.id == own_id)

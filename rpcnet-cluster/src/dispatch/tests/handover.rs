@@ -645,8 +645,11 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn runs_step(cluster: &Cluster, id: u128, step: HandoverStep) -> bool {
     let channel =
         Channel::builder(SocketAddr::new(worker_ip(1), 80)).transport(cluster.network.host(worker_ip(203)));
-    let options = CallOptions::new().timeout(HOUR).handover(Handover { turn: 1, step });
-    PaymentsClient::new(channel.connect_lazy()).with(options).pay(Uuid::from_u128(id), 10).await.is_ok()
+    let arguments = [rpcnet::Codec::JSON_PREFIX, b"[10]"].concat();
+    let mut request = rpcnet::Request::untyped("Payments/pay", arguments, CallOptions::new().timeout(HOUR));
+    request.request_id = Some(Uuid::from_u128(id));
+
+    channel.connect_lazy().invoke_attempt(request, Handover { turn: 1, step }.into()).await.is_ok()
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rpcnet::{
     Address, Executed, Reason, Status,
-    private::text::split_list,
+    private::{Sentence, text::split_list},
     transport::{Tcp, Transport},
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -13,7 +13,6 @@ use super::{
     super::WorkerRegistry,
     access::{FeedAccess, SNAPSHOT_TIMEOUT, feed_error},
     client::{FeedEnds, RemoteSource},
-    protocol::{OTHER_CLUSTER, STARTING},
 };
 use crate::{agent::resolver::SystemResolver, balance::Balancer};
 
@@ -145,7 +144,7 @@ impl RemoteRegistryBuilder {
             let is_final =
                 errors.values().all(|error| advice_for_rejection(error).is_some() && !may_change(error));
             // An address that refuses has as long as a silent one.
-            let is_starting = errors.values().any(|error| error.message().contains(STARTING));
+            let is_starting = errors.values().any(|error| Sentence::Starting.is_in(error));
             let retry_time = if is_starting { STARTING_WAIT_MAX } else { SNAPSHOT_TIMEOUT };
             if errors.len() >= address_count && (is_final || started_at.elapsed() >= retry_time) {
                 return Err(connect_error(&errors));
@@ -170,7 +169,7 @@ fn advice_for_rejection(error: &Status) -> Option<&'static str> {
         Reason::PermissionDenied | Reason::Unauthenticated => {
             Some("An `App` shows its list to the callers that may call `rpcnet/feed`")
         }
-        _ if error.message().contains(OTHER_CLUSTER) => {
+        _ if Sentence::OtherCluster.is_in(error) => {
             Some("Correct the address, or the name of the cluster: for an `App`, RPCNET_CLUSTER")
         }
         _ => None,
@@ -179,11 +178,11 @@ fn advice_for_rejection(error: &Status) -> Option<&'static str> {
 
 /// Returns the fix for an error that can end by itself.
 fn advice_for_failure(error: &Status) -> &'static str {
-    if error.message().contains(STARTING) {
+    if Sentence::Starting.is_in(error) {
         "Its log shows what it waits for. To start without a worker, use `connect_lazy` of an `App`, or `build` of a registry"
-    } else if error.message().contains("has not joined its cluster") {
+    } else if Sentence::NotJoined.is_in(error) {
         "The worker runs, but has reached none of its own seeds. Start one of them, or use the address of another worker"
-    } else if error.message().contains("does not speak the RpcNet protocol") {
+    } else if Sentence::NotThisProtocol.is_in(error) {
         "If the worker uses TLS, the caller needs a security file too. It must be the RPC address of a running worker"
     } else {
         "It must be the RPC address of a running worker"

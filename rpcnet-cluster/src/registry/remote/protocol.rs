@@ -14,12 +14,6 @@ pub(super) const NODES_PER_MESSAGE_MAX: usize = 32;
 /// The metadata in which a client names the cluster that it expects. Earlier releases ignore it.
 pub(super) const CLUSTER_METADATA: &str = "rpcnet-cluster";
 
-/// The part of a message by which a client recognizes the refusal of another cluster.
-pub(super) const OTHER_CLUSTER: &str = "the node belongs to the cluster";
-
-/// The part of a message by which a client recognizes a node that will have a list soon. The error of a starting port has it too.
-pub(super) const STARTING: &str = "is starting";
-
 /// Returns the name of a cluster as a valid value of metadata.
 pub(super) fn cluster_value(name: &str) -> String {
     name.escape_debug().take(512).collect()

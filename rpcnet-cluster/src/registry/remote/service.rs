@@ -3,13 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rpcnet::{AppError, Context, Service, StreamSender, Streaming, private::watch};
+use rpcnet::{
+    AppError, Context, Service, StreamSender, Streaming,
+    private::{
+        Sentence::{NotJoined, OtherCluster, Starting},
+        watch,
+    },
+};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{
     super::source::NodeEvents,
     feed::FeedPublisher,
-    protocol::{CLUSTER_METADATA, OTHER_CLUSTER, RegistryFeed, RegistryFeedServer, STARTING, cluster_value},
+    protocol::{CLUSTER_METADATA, RegistryFeed, RegistryFeedServer, cluster_value},
 };
 use crate::agent::ClusterMembership;
 
@@ -36,16 +42,16 @@ impl RegistryFeed for FeedService {
     async fn follow(&self, ctx: Context) -> Result<Streaming<Bytes>, AppError> {
         let own = &self.cluster_name;
         if let Some(expected) = ctx.metadata().get(CLUSTER_METADATA).filter(|expected| expected != own) {
-            return Err(AppError::msg(format!("{OTHER_CLUSTER} `{own}`, and not to `{expected}`")));
+            return Err(AppError::msg(format!("{OtherCluster} `{own}`, and not to `{expected}`")));
         }
 
         // A node that has just started knows only some nodes, and the registry would take them for the whole cluster.
         if self.feed.is_loading() {
-            return Err(AppError::msg(format!("this node {STARTING}, and has not joined its cluster yet")));
+            return Err(AppError::msg(format!("this node {Starting}, and {NotJoined} yet")));
         }
         // A worker whose seeds do not respond can be the only one that runs. The list of another such node would be empty.
         if !self.is_worker && !*self.is_joined.borrow() {
-            return Err(AppError::msg("this node has not joined its cluster yet"));
+            return Err(AppError::msg(format!("this node {NotJoined} yet")));
         }
         let (sender, stream) = Streaming::channel(STREAM_BUFFER);
         tokio::spawn(stream_updates(Arc::clone(&self.feed), sender, ctx.draining()));

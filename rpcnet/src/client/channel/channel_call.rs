@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
-    call::{CallOptions, PriorAttempt, Request, Response},
+    call::{AttemptTerms, CallOptions, DeadlineOrigin, Failure, PriorAttempt, Reply, Request, Response},
     codec::{Codec, Codecs},
     descriptor::MethodLayout,
     streaming::{Streaming, replay::ReplayableBody},
@@ -39,6 +39,7 @@ const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 struct ChannelCall<'a> {
     channel: &'a Channel,
     request: &'a mut Request,
+    terms: AttemptTerms,
     deadline: Option<Instant>,
     /// Whether this is the first attempt with its request id.
     is_first_attempt: bool,
@@ -64,8 +65,10 @@ enum KeyedConnectionUse {
 impl CallInvoker for Channel {
     #[inline]
     fn invoke(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
-        self.send(request, |status| {
-            Response::from_replay(&status).or_else(|| Response::from_not_executed(&status)).ok_or(status)
+        self.send(request, AttemptTerms::default(), |outcome, mut timer, origin| {
+            let result = outcome.map(|reply| reply.response).or_else(Failure::into_result);
+            timer.finish(result.as_ref());
+            origin.explain_result(result)
         })
     }
 
@@ -91,33 +94,39 @@ impl CallInvoker for Channel {
 }
 
 impl Channel {
-    /// Like `invoke`, but two kinds of response are a status: an error that the method has marked as not executed, and a replay.
-    /// `Response::from_not_executed` and `Response::from_replay` convert them back. For `rpcnet-cluster`.
+    /// Sends one attempt of a call. Its caller measures the call and explains its deadline. For `rpcnet-cluster`.
     #[doc(hidden)]
     #[inline]
-    pub fn invoke_attempt(&self, request: Request) -> impl Future<Output = Result<Response, Status>> + Send {
-        self.send(request, Err)
+    pub fn invoke_attempt(
+        &self,
+        mut request: Request,
+        terms: AttemptTerms,
+    ) -> impl Future<Output = Result<Reply, Failure>> + Send {
+        request.measure = false;
+        self.send(request, terms, |outcome, _, _| outcome)
     }
 
-    /// Sends a call, and passes its failure to `recover`.
+    /// Sends a call, and passes its outcome to `finish`. A further level of `async` would copy this large future.
     #[expect(
         clippy::manual_async_fn,
         reason = "the future of an `async fn` would reserve memory for the request twice"
     )]
     #[inline]
-    fn send(
+    fn send<T>(
         &self,
         mut request: Request,
-        recover: fn(Status) -> Result<Response, Status>,
-    ) -> impl Future<Output = Result<Response, Status>> + Send {
+        terms: AttemptTerms,
+        finish: impl FnOnce(Result<Reply, Failure>, CallTimer, DeadlineOrigin) -> T + Send,
+    ) -> impl Future<Output = T> + Send {
         async move {
             let now = Instant::now();
-            let mut timer = CallTimer::start(&mut request, now);
+            let timer = CallTimer::start(&mut request, now);
             request.options = std::mem::take(&mut request.options).or(&self.options);
             let (deadline, origin) = request.deadline_with_origin(now.into_std());
             let mut call = ChannelCall {
                 channel: self,
                 request: &mut request,
+                terms,
                 deadline: deadline.map(Instant::from_std),
                 is_first_attempt: false,
                 is_in_other_runtime: false,
@@ -143,17 +152,17 @@ impl Channel {
                         Box::pin(other_runtime::await_response(sent, call.deadline)).await
                     }
                     Ok(sent) => sent.await,
-                    Err(status) => Err(status),
+                    Err(status) => Err(status.into()),
                 };
                 match result {
-                    Err(status) if call.prepare_retry(&status) => attempt_at = Instant::now(),
+                    Err(failure) if call.prepare_retry(&failure.status) => attempt_at = Instant::now(),
                     result => break result,
                 }
             };
 
-            let result = result.or_else(|status| recover(call.handle_failure(now, status)));
-            timer.finish(result.as_ref());
-            origin.explain_result(result)
+            let explain =
+                |Failure { kind, status }| Failure { kind, status: call.handle_failure(now, status) };
+            finish(result.map_err(explain), timer, origin)
         }
     }
 }
@@ -274,12 +283,13 @@ impl ChannelCall<'_> {
                 let waited = started_at.elapsed();
                 return Err(status.with_context(format_args!("no capacity within {waited:?}")));
             }
-            self.request.options.add_wait(waits_since.elapsed());
+            self.terms.add_wait(waits_since.elapsed());
         }
     }
 
     fn register_at<'c>(&self, connection: &'c ClientConnection) -> CapacityWaiter<'c> {
-        let is_large = is_large_call(self.request.head(None).encoded_len(), self.request.arguments_len());
+        let is_large =
+            is_large_call(self.request.head(None, self.terms).encoded_len(), self.request.arguments_len());
         connection.capacity().register(self.request.streaming, is_large, self.request.flow().0)
     }
 
@@ -292,7 +302,7 @@ impl ChannelCall<'_> {
         let reserve = &self.channel.inner.reserve;
         let started_at = Instant::now();
         loop {
-            let displaced = DisplacedCall::new(self.request, full)?;
+            let displaced = DisplacedCall::new(self.request, self.terms, full)?;
             if !displaced.fits_empty_reserve() {
                 // Other callers that wait ahead of this call would have opened the reserve.
                 if displaced.is_of_only_caller() && reserve.connection.current().is_none() {
@@ -322,7 +332,7 @@ impl ChannelCall<'_> {
             freed.as_mut().enable();
 
             let now = Instant::now();
-            self.request.options.add_wait(now - *waits_since);
+            self.terms.add_wait(now - *waits_since);
             *waits_since = now;
 
             let start = std::future::poll_fn(|cx| {
@@ -405,9 +415,9 @@ impl ChannelCall<'_> {
         cx: &std::task::Context<'_>,
     ) -> Result<InFlightCall, RejectedCall> {
         let invalid = |status| RejectedCall { status, cause: RejectionCause::InvalidCall };
-        self.request.adapt_to(connection.server_methods()).map_err(invalid)?;
-        let mut head =
-            self.request.head(self.deadline.map(|deadline| deadline.saturating_duration_since(now)));
+        self.request.adapt_to(connection.server_methods(), self.terms).map_err(invalid)?;
+        let timeout = self.deadline.map(|deadline| deadline.saturating_duration_since(now));
+        let mut head = self.request.head(timeout, self.terms);
         if head.request_id.is_some() && !head.is_query() {
             head.retry = self.record_attempt(now, &connection);
         }

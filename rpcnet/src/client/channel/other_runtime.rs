@@ -8,25 +8,22 @@ use tokio::time::Instant;
 
 use crate::{
     base::{Executed, Reason, Status},
-    call::Response,
+    call::{Failure, Reply},
     client::in_flight::InFlightCall,
 };
 
 /// Waits for the response. If the runtime of the connection is not running, only this timer ends the call.
-pub(super) async fn await_response(
-    call: InFlightCall,
-    deadline: Option<Instant>,
-) -> Result<Response, Status> {
+pub(super) async fn await_response(call: InFlightCall, deadline: Option<Instant>) -> Result<Reply, Failure> {
     let Some(deadline) = deadline else { return call.await };
-    let response = tokio::time::timeout_at(deadline, call).await.map_err(|_| timeout_status())??;
+    let mut reply = tokio::time::timeout_at(deadline, call).await.map_err(|_| timeout_status())??;
 
-    let items = response.items.map(|items| {
+    reply.response.items = reply.response.items.map(|items| {
         items.abort_on(async move {
             tokio::time::sleep_until(deadline).await;
             timeout_status().with_executed(Executed::Yes)
         })
     });
-    Ok(Response { items, ..response })
+    Ok(reply)
 }
 
 fn timeout_status() -> Status {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::{super::connection::ClientConnection, reconnecting::ReconnectingConnection};
 use crate::{
     base::reserve,
-    call::Request,
+    call::{AttemptTerms, Request},
     wire::{CallHead, LimitUse},
 };
 
@@ -36,8 +36,8 @@ pub(super) struct DisplacedCall {
 
 impl DisplacedCall {
     /// Returns `None` if the call waits for no limit that has a reserve.
-    pub(super) fn new(request: &Request, full: &ClientConnection) -> Option<Self> {
-        let head = request.head(None);
+    pub(super) fn new(request: &Request, terms: AttemptTerms, full: &ClientConnection) -> Option<Self> {
+        let head = request.head(None, terms);
         let payload_len = request.arguments_len();
         let limits = full.limit_uses(&head, payload_len)?;
 

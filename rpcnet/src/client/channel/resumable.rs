@@ -13,8 +13,8 @@ use super::{
     other_runtime,
 };
 use crate::{
-    base::{Executed, NotExecutedError, Reason, ResponseKind, ResumeMark, Status},
-    call::Response,
+    base::{Executed, Reason, ResponseKind, ResumeMark, Status},
+    call::{Failure, Reply},
     streaming::Streaming,
 };
 
@@ -28,19 +28,21 @@ pub(super) async fn await_response(
     call: InFlightCall,
     mark: ResumeMark,
     own_deadline: Option<Instant>,
-) -> Result<Response, Status> {
+) -> Result<Reply, Failure> {
     let connection = call.probe();
     let server = call.probe();
-    let response = other_runtime::await_response(call, own_deadline).await?;
+    let mut reply = other_runtime::await_response(call, own_deadline).await?;
 
-    if response.kind == ResponseKind::Ok {
+    if reply.response.kind == ResponseKind::Ok {
         mark.move_when(move || server.is_server_draining());
     } else if mark.is_repeat() {
         // The method has accepted this stream before, and is safe to repeat. In this form, a cluster client tries other workers
         // before it returns the error.
-        return Err(NotExecutedError { kind: response.kind, payload: response.payload }.into());
+        return Err(Failure::not_executed(reply.response));
     }
-    Ok(Response { items: response.items.map(|items| end_after_silence(items, connection)), ..response })
+
+    reply.response.items = reply.response.items.map(|items| end_after_silence(items, connection));
+    Ok(reply)
 }
 
 /// Watches a stream once it has made progress. A server that blocks while it prepares the first item could otherwise never send it.

@@ -134,6 +134,9 @@ fn deep_responses_are_errors() {
 fn is_not_sent_to_a_server_of_92f950c() {
     let mut call = Request::untyped("Files/store", request(&Node::Empty, Output::Plain), CallOptions::new());
 
-    assert_eq!(call.adapt_to(&MethodVersions::default()).unwrap_err().reason(), Reason::IncompatibleMethod);
-    call.adapt_to(&MethodVersions::default().with_named(true)).unwrap();
+    assert_eq!(
+        call.adapt_to(&MethodVersions::default(), crate::call::AttemptTerms::default()).unwrap_err().reason(),
+        Reason::IncompatibleMethod
+    );
+    call.adapt_to(&MethodVersions::default().with_named(true), crate::call::AttemptTerms::default()).unwrap();
 }

@@ -28,7 +28,7 @@ struct MethodIdentities {
     is_used: bool,
 }
 
-/// What the layers have done with a query. The layer that rejects it drops its context.
+/// Records the identities that the layers set for a query. Its context cannot keep them, because a layer that rejects the query drops it.
 #[derive(Default)]
 pub(super) struct QueryTrail {
     pub(super) identities: Vec<Identity>,

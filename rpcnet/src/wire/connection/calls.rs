@@ -12,7 +12,7 @@ use crate::{
         AttachmentPermit,
         flow_control::CallStreams,
         frame::FrameKind,
-        head::{CallHead, ReplyHead},
+        head::{CallHead, ReplyHead, WireResponse},
         limits::{FRAME_PAYLOAD_MAX, Limits, too_many_streams},
         memory::{SMALL_CALL_BYTES_MAX, call_size},
         outbound_calls::OpenError,
@@ -106,7 +106,7 @@ impl Connection {
     pub(crate) fn send_response(
         &mut self,
         id: StreamId,
-        result: Result<(ResponseKind, Bytes), Status>,
+        result: Result<WireResponse, Status>,
         items_follow: bool,
     ) -> bool {
         self.send_response_with(id, result, &[], items_follow)
@@ -122,7 +122,7 @@ impl Connection {
     pub(crate) fn send_response_with(
         &mut self,
         id: StreamId,
-        result: Result<(ResponseKind, Bytes), Status>,
+        result: Result<WireResponse, Status>,
         attachments: &[Attachment],
         items_follow: bool,
     ) -> bool {
@@ -130,7 +130,7 @@ impl Connection {
         let window = peer.hello.stream_window;
 
         let (head, copied) = self.enforce_response_limits(id, result, attachments);
-        let is_value = head == ReplyHead::Response(ResponseKind::Ok);
+        let is_value = head == ReplyHead::Response(ResponseKind::Ok, None);
         let payload = Payload { copied: &copied, attachments: if is_value { attachments } else { &[] } };
 
         let items_follow = items_follow && is_value;
@@ -174,7 +174,7 @@ impl Connection {
     fn enforce_response_limits(
         &self,
         id: StreamId,
-        result: Result<(ResponseKind, Bytes), Status>,
+        result: Result<WireResponse, Status>,
         attachments: &[Attachment],
     ) -> (ReplyHead, Bytes) {
         let replace = |reason, message| {

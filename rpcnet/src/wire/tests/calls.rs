@@ -29,8 +29,8 @@ fn preserves_errors_of_the_method_and_of_the_server() {
     let status =
         Status::new(Reason::Overloaded, Executed::No, "busy").with_retry_after(Duration::from_millis(250));
     for sent in [
-        Ok((ResponseKind::TypedError, "typed".into())),
-        Ok((ResponseKind::AppError, "known".into())),
+        Ok((ResponseKind::TypedError, "typed".into(), None)),
+        Ok((ResponseKind::AppError, "known".into(), None)),
         Err(status),
     ] {
         pair.open_call("");

@@ -165,7 +165,7 @@ fn unread_responses_of_all_connections_have_a_common_limit() {
 #[test]
 fn a_long_message_counts_until_the_last_write_that_refers_to_it_is_complete() {
     let message = Bytes::from(vec![0; 4 << 20]);
-    let reply = ReplyHead::split_result(Ok((ResponseKind::Ok, Bytes::new()))).0;
+    let reply = ReplyHead::split_result(Ok((ResponseKind::Ok, Bytes::new(), None))).0;
     let id = StreamId::from_bits(1);
     let take_write = |outbox: &mut Outbox| outbox.take_next_write(&mut WriteBatch::default());
 

@@ -1,0 +1,17 @@
+//! The view that a context has of its keyed request.
+
+use std::{any::Any, fmt};
+
+use tokio::sync::futures::Notified;
+
+/// The state of a keyed request while its handler runs. `idempotency` implements it, and gets its own type back through [`Any`].
+pub(crate) trait KeyedExecution: Any + fmt::Debug + Send + Sync {
+    /// Returns whether the request may have run before.
+    fn is_rerun(&self) -> bool;
+
+    /// Returns whether a repeated call waits for the result.
+    fn has_attached_calls(&self) -> bool;
+
+    /// Returns a future that completes when a repeated call of any request has stopped waiting.
+    fn attached_call_ended(&self) -> Notified<'_>;
+}
