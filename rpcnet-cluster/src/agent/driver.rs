@@ -344,6 +344,11 @@ impl Driver {
     fn process_outputs(&mut self) {
         self.counters.update_from_membership(&self.membership);
         self.persist_generation();
+        self.publisher.renew_presence(
+            now(),
+            self.membership.quorum_expires_at(),
+            self.membership.is_isolated(),
+        );
 
         // The quorum is published before the events, so that it is held when a program receives `PartitionHealed`.
         self.publisher.set_quorum(self.membership.quorum(), self.membership.quorum_expires_at());

@@ -28,6 +28,7 @@ mod join_progress;
 mod key_file;
 mod keyring;
 mod leader_query;
+mod presence;
 mod quorum;
 mod readiness;
 mod reconciler;

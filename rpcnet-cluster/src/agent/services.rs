@@ -1,10 +1,10 @@
 //! Announces the services of a worker, and its version of RpcNet.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use rpcnet::Server;
 
-use super::{ClusterMembership, drain::DRAINING_VALUE};
+use super::{ClusterMembership, drain::DRAINING_VALUE, presence::LocalNode};
 use crate::{
     base::{DRAINING_TAG, SERVICES_TAG, VERSION_TAG},
     membership::{TAGS_BYTES_MAX, tags_bytes},
@@ -51,10 +51,12 @@ impl ClusterMembership {
         }
     }
 
-    /// Lets clients with a list of addresses find out that other clients know this server by the id of its node.
+    /// Lets clients with a list of addresses find out that other clients know this server by the id of its node. The
+    /// server also learns when the node was absent.
     pub(super) fn announce_to_clients_of(&self, server: &Server) {
         if self.has_gossip() {
-            server.set_node_id(*self.local_node_id().as_uuid());
+            let presence = Arc::clone(&self.inner.publisher.presence);
+            server.set_node(LocalNode { id: self.local_node_id(), presence });
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::presence::Presence;
 use crate::{
     base::{ClusterEvent, Node, NodeId, PublishedView, Subscription, View},
     partition::Quorum,
@@ -28,6 +29,7 @@ pub(super) struct ViewPublisher {
     quorum: watch::Sender<Quorum>,
     /// When the quorum expires. Separate from `quorum`, so that a renewal does not wake the receivers.
     quorum_expires_at: Mutex<Option<Instant>>,
+    pub(super) presence: Arc<Mutex<Presence>>,
     /// The minority and the majority of the current network partition.
     partition: Mutex<Option<[Vec<NodeId>; 2]>>,
 }
@@ -38,6 +40,7 @@ impl ViewPublisher {
             view: PublishedView::new(VisibleNodes::new()),
             quorum: watch::Sender::new(Quorum::default()),
             quorum_expires_at: Mutex::default(),
+            presence: Arc::default(),
             partition: Mutex::default(),
         }
     }
@@ -87,6 +90,13 @@ impl ViewPublisher {
         self.quorum.send_if_modified(|current| std::mem::replace(current, quorum) != quorum);
         // Written last and read first. Otherwise another thread could combine the quorum from before a pause with the new time.
         *self.quorum_expires_at.lock() = expires_at;
+    }
+
+    /// Records that the node runs. Without a further call, it counts as paused from `stalled_at` on.
+    pub(super) fn renew_presence(&self, now: Instant, stalled_at: Option<Instant>, is_isolated: bool) {
+        // A single silent peer can as well have crashed. Each keyed call of the survivor would then wait for it.
+        let is_cut_off = is_isolated && self.view.read(|nodes| nodes.len() > 2);
+        self.presence.lock().renew(now, if is_cut_off { Some(now) } else { stalled_at });
     }
 
     /// Returns the quorum, and whether it is still valid at the time `now`. It expires if the driver did not run, for example

@@ -271,10 +271,10 @@ impl Server {
         Ok(self.router.add_built_in(name, name_in_layers, service)?)
     }
 
-    /// Sets the id of the server's node, which it announces to its clients. For `rpcnet-cluster`.
+    /// Sets the server's node. For `rpcnet-cluster`.
     #[doc(hidden)]
-    pub fn set_node_id(&self, id: uuid::Uuid) {
-        self.settings.node_id.get_or_init(|| id);
+    pub fn set_node(&self, node: impl super::node::ServerNode) {
+        self.settings.node.get_or_init(|| Arc::new(node));
     }
 
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.

@@ -23,6 +23,7 @@ use super::{
     gateways::TrustedGateways,
     handler::{HandlerFuture, ReceivedRequest},
     keyed::not_keyed_error,
+    node::ServerNode,
     router::{Route, Router},
     settings::ServerSettings,
 };
@@ -46,7 +47,7 @@ pub(crate) struct RequestDispatcher {
     pub(crate) compression: bool,
     /// The ids that the server announces on each connection.
     process_id: Uuid,
-    node_id: Option<Uuid>,
+    pub(super) node: Option<Arc<dyn ServerNode>>,
     pub(crate) methods: MethodVersions,
     pub(crate) admission: Arc<Admission>,
     /// The tower layers around every method, if the server has any.
@@ -78,7 +79,7 @@ impl RequestDispatcher {
             limits: settings.limits,
             compression: settings.compression,
             process_id: Uuid::new_v4(),
-            node_id: settings.node_id.get().copied(),
+            node: settings.node.get().cloned(),
             admission: settings.admission(),
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
@@ -99,7 +100,8 @@ impl RequestDispatcher {
 
     /// Returns the methods for the hello of a new connection.
     pub(crate) fn methods_for_hello(&self) -> MethodVersions {
-        let terms = self.cache.handover_terms(Instant::now().into_std(), self.node_id);
+        let node = self.node.as_deref().map(ServerNode::id);
+        let terms = self.cache.handover_terms(Instant::now().into_std(), node);
         let methods = self.methods.clone().with_on_behalf(self.gateways.on_behalf.is_some());
         methods.with_handover(terms).with_short_queries(true).with_shared_records(self.cache.is_shared())
     }

@@ -241,13 +241,25 @@ impl RequestDispatcher {
     #[inline]
     pub(super) fn handle_missed(&self, context: &Context) -> Result<(), Status> {
         let head = context.head();
-        if head.handover.as_ref().is_none_or(|handover| handover.step != HandoverStep::Missed) {
+        let Some(handover) = &head.handover else { return Ok(()) };
+        if handover.step != HandoverStep::Missed {
+            self.check_absence();
             return Ok(());
         }
 
         let timeout = head.timeout.unwrap_or(Duration::MAX).min(Handover::UNVERIFIED_TIMEOUT_MAX);
         self.cache.handle_missed(Instant::now().into_std(), Some(timeout));
         Err(HandoverNote { was_missed: true, ..HandoverNote::default() }.into())
+    }
+
+    /// Counts this server as missed if its node was absent. The calls that have waited in its connections or in its queue
+    /// meanwhile would otherwise run before the report of any client.
+    fn check_absence(&self) {
+        let Some(node) = self.node.as_ref().filter(|_| !self.cache.is_shared()) else { return };
+
+        if let Some(absent_at) = node.time_since_absence().and_then(|time| Instant::now().checked_sub(time)) {
+            self.cache.handle_missed(absent_at.into_std(), Some(Handover::UNVERIFIED_TIMEOUT_MAX));
+        }
     }
 
     /// Looks up the record of a request, and claims its id if it has none.
@@ -263,6 +275,7 @@ impl RequestDispatcher {
             turn: turn_of(&request.context),
         };
 
+        self.check_absence();
         let mut action = self.cache.begin(Instant::now().into_std(), &call);
         if let (KeyedCallAction::ClaimFromStore(claim), Some(method)) = (&mut action, route.method) {
             claim.include_legacy_records(

@@ -23,6 +23,7 @@ mod local;
 mod local_calls;
 mod local_transport;
 pub(crate) mod method_limits;
+pub(crate) mod node;
 pub(crate) mod open_ports;
 pub(crate) mod resumable;
 pub(crate) mod router;

@@ -5,9 +5,7 @@ use std::{
     time::Duration,
 };
 
-use uuid::Uuid;
-
-use super::{admission::Admission, builder::Server, gateways::TrustedGateways};
+use super::{admission::Admission, builder::Server, gateways::TrustedGateways, node::ServerNode};
 use crate::{
     idempotency::{CacheLimits, KeyedCallMonitor, store::RecordStore},
     wire::{Limits, ServerMemory},
@@ -23,8 +21,7 @@ pub(crate) struct ServerSettings {
     pub(crate) store: Option<Arc<dyn RecordStore>>,
     pub(crate) keyed_gauge: KeyedCallMonitor,
     pub(crate) gateways: TrustedGateways,
-    /// The id of the server's node in its cluster.
-    pub(crate) node_id: OnceLock<Uuid>,
+    pub(crate) node: OnceLock<Arc<dyn ServerNode>>,
     pub(crate) connections_max: usize,
     pub(crate) concurrent_calls_max: usize,
     pub(crate) queued_calls_max: Option<usize>,
@@ -48,7 +45,7 @@ impl Default for ServerSettings {
             store: None,
             keyed_gauge: KeyedCallMonitor::default(),
             gateways: TrustedGateways::default(),
-            node_id: OnceLock::new(),
+            node: OnceLock::new(),
             connections_max: Server::CONNECTIONS_MAX_DEFAULT,
             concurrent_calls_max: Server::CONCURRENT_CALLS_MAX_DEFAULT,
             queued_calls_max: None,

@@ -1,5 +1,6 @@
 //! How a `ResilientClient` handles workers that fail, are slow or are overloaded.
 
+mod absence;
 mod breaker;
 mod connect_timeout;
 mod counting_layers;

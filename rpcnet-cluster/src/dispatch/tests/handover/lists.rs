@@ -16,9 +16,22 @@ enum Departure {
     Silent,
 }
 
+#[derive(Debug)]
+struct Member(u8);
+
+impl rpcnet::private::ServerNode for Member {
+    fn id(&self) -> Uuid {
+        *node(self.0, 1).id.as_uuid()
+    }
+
+    fn time_since_absence(&self) -> Option<Duration> {
+        None
+    }
+}
+
 async fn start_member(cluster: &Cluster, host: u8, number: u8) -> ServerHandle {
     let server = cluster.bind(host, 80).await;
-    server.set_node_id(*node(number, 1).id.as_uuid());
+    server.set_node(Member(number));
     spawn(server)
 }
 
