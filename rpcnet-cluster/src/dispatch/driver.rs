@@ -221,19 +221,24 @@ impl<'a> Driver<'a> {
         None
     }
 
-    /// Starts a hedge at `hedge_at`, backups while all attempts are stuck, and a takeover when the first worker has failed.
+    /// Starts a hedge at `hedge_at`, backups while all attempts are stuck, and takeovers while the worker of the newest one has failed.
     async fn race(
         &mut self,
         first: Racer<'_>,
         mut hedge_at: Option<std::time::Instant>,
         mut check_at: Option<std::time::Instant>,
     ) -> Option<Response> {
-        let mut takeover = self.plan.takeover(&first.0.attempt);
-        let mut failure = pin!(wait_for_failure(self.plan.call(), first.0.attempt.endpoint.addr()));
+        let takeover = self.plan.takeover(&first.0.attempt);
+        let mut takeover_at = takeover.map(|_| now());
         let mut running = vec![first];
         let mut error = None;
 
-        while !running.is_empty() {
+        while let Some(newest) = running.last().map(|(newest, _)| newest.attempt.endpoint.addr()) {
+            let failure = async {
+                sleep_until_some(takeover_at).await;
+                wait_for_failure(self.plan.call(), newest).await;
+            };
+
             tokio::select! {
                 biased;
                 (index, result) = next_ended(&mut running) => {
@@ -251,8 +256,10 @@ impl<'a> Driver<'a> {
                     hedge_at = None;
                     running.extend(self.start_parallel(Parallel::Hedge));
                 }
-                () = &mut failure, if takeover.is_some() => {
-                    running.extend(takeover.take().and_then(|kind| self.start_parallel(kind)));
+                () = failure => {
+                    // A takeover can fail, or lack a worker or a budget.
+                    takeover_at = Some(now() + self.plan.schedule().ping_timeout());
+                    running.extend(takeover.and_then(|kind| self.start_parallel(kind)));
                 }
                 () = sleep_until_some(check_at) => {
                     for (attempt, _) in &mut running {
