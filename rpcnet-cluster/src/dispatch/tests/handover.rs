@@ -2,6 +2,7 @@
 
 mod lists;
 mod orders;
+mod states;
 
 use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
 

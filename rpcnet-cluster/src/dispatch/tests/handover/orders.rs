@@ -1,4 +1,6 @@
 //! Enumerates the orders in which three workers receive the messages of two clients with one request id, with at most one fault.
+//!
+//! It runs whole clients, and therefore varies only their first messages. `states` covers orders of any length.
 
 use tokio::sync::oneshot;
 
