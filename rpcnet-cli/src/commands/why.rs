@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use rpcnet::{Address, CallError, Channel};
 use rpcnet_cluster::status::{
     CLIENT_METHOD, CallSummary, ClientView, Evidence, Member, PortKind, Probe, Problem, STATUS_METHOD,
-    ServerStatus, Severity, diagnose,
+    ServerStatus, Severity, Standing, diagnose,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -195,17 +195,33 @@ impl Investigation {
         );
 
         let count = |has: fn(&ClientView) -> bool| views.iter().filter(|(_, view)| has(view)).count();
-        let avoiding = count(|view| view.connect_error.is_some() || !view.ejections.is_empty());
+        let avoiding = count(|view| {
+            view.standing > Some(Standing::Healthy)
+                || view.connect_error.is_some()
+                || !view.ejections.is_empty()
+        });
         let text = format!(
-            "{} of {} responded: {} connected to it, {avoiding} avoiding it",
+            "{} of {} responded: {} connected to it, {avoiding} avoiding it{}",
             views.len(),
             units::count(clients.len(), "node"),
             count(|view| view.is_connected),
+            describe_standings(&views),
         );
 
         self.record("clients", (!views.is_empty()).then_some(avoiding == 0), text);
         self.evidence.clients = views;
     }
+}
+
+/// Lists the standings by which clients avoid a worker now, the worst one first.
+fn describe_standings(views: &[(String, ClientView)]) -> String {
+    let mut standings = Vec::from_iter(views.iter().filter_map(|(_, view)| view.standing));
+    standings.retain(|standing| *standing != Standing::Healthy);
+    standings.sort_unstable();
+
+    let groups = standings.chunk_by(PartialEq::eq).rev();
+    let texts = Vec::from_iter(groups.map(|equal| format!("{} for {}", equal[0].text(), equal.len())));
+    if texts.is_empty() { String::new() } else { format!(" ({})", texts.join(", ")) }
 }
 
 /// Prefers nodes without an RPC address, because they exist only to make calls.

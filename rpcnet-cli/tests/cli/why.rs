@@ -119,6 +119,8 @@ fn asks_a_client_for_its_view() {
         "the gossip port has no access rules, so it must not return errors of methods"
     );
 
+    cluster.wait_for(&["why", "shop-3"], &["1 avoiding it (ejected for 1)"]);
+
     let _confused = cluster.start("reports", "client role=shpo");
     cluster.wait_for(
         &["why", "shop-1", "--client", "reports"],

@@ -7,6 +7,7 @@
 //! | `interface` | the interface of link-local addresses |
 //! | `event`, `published_view` | the changes of a cluster, and subscriptions to them |
 //! | `circuit_state` | the state of a circuit breaker or an ejected worker |
+//! | `standing` | how good a worker is for a call |
 //! | `slow_start` | the growing share of a worker that has started to get calls |
 //! | `backoff`, `sliding_window`, `time` | growing delays, expiring counts, and times that cannot overflow |
 
@@ -21,6 +22,7 @@ mod published_view;
 mod selector;
 mod sliding_window;
 mod slow_start;
+mod standing;
 mod tags;
 mod time;
 
@@ -29,6 +31,7 @@ pub use event::ClusterEvent;
 pub use id::{Generation, Incarnation, NodeId};
 pub use node::{MemberView, Node, NodeState};
 pub use selector::{Selector, SelectorError};
+pub use standing::Standing;
 pub use tags::{DRAINING_TAG, IDENTITY_TAG, SERVICES_TAG, VERSION_TAG};
 
 pub(crate) use backoff::{Backoff, jittered_backoff};

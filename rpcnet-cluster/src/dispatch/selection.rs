@@ -15,6 +15,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::{
     balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
+    base::Standing,
     dispatch::methods::{MethodKey, Methods},
     registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
@@ -232,8 +233,7 @@ fn check_worker(
     worker: &Worker,
     is_suitable: impl Fn(&Worker) -> bool,
 ) -> Result<Candidate<'_>, Unusable> {
-    let (is_disconnected, _) = worker.endpoint().connection_status(now);
-    if is_disconnected {
+    if worker.endpoint().connection_standing(now) != Standing::Healthy {
         Err(Unusable::Disconnected)
     } else if is_suitable(worker) {
         Ok(worker.candidate(now))

@@ -49,7 +49,7 @@ use self::{
 };
 use crate::{
     balance::{Balancer, WorkerLoad},
-    base::{CircuitState, Instance},
+    base::{CircuitState, Instance, Standing},
     health::{ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups},
     metrics,
 };
@@ -261,15 +261,18 @@ impl Endpoint {
         &self.health
     }
 
-    /// Returns whether the worker is avoided because of its connection, and whether this is because connecting failed.
-    pub(crate) fn connection_status(&self, now: std::time::Instant) -> (bool, bool) {
+    /// Returns whether the worker is healthy, reconnecting or unreachable.
+    #[inline]
+    pub(crate) fn connection_standing(&self, now: std::time::Instant) -> Standing {
         if self.is_reachable.load(Ordering::Relaxed) {
-            return (false, false);
+            return Standing::Healthy;
         }
 
-        let reachability = self.state.lock().reachability;
-        let is_disconnected = !reachability.admits(now);
-        (is_disconnected, is_disconnected && reachability.has_failed())
+        match self.state.lock().reachability {
+            reachability if reachability.admits(now) => Standing::Healthy,
+            reachability if reachability.has_failed() => Standing::Unreachable,
+            _ => Standing::Reconnecting,
+        }
     }
 
     /// Returns why the worker is ejected, or `None` if it is not. This does not change while the worker waits for its next probe.
@@ -296,8 +299,7 @@ impl Endpoint {
 
     /// Returns whether connecting has failed, and the next try is not due.
     pub(crate) fn is_unreachable(&self, now: std::time::Instant) -> bool {
-        let reachability = self.state.lock().reachability;
-        reachability.has_failed() && !reachability.admits(now)
+        self.connection_standing(now) == Standing::Unreachable
     }
 
     /// Ends the backoff after a failed connection, unless the worker is silent and would delay the call.

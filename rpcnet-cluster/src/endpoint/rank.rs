@@ -2,38 +2,47 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{Instance, is_majority};
+use crate::base::{Instance, Standing, is_majority};
 
 /// The status of a worker during the selection for one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EndpointStatus {
     pub(crate) instance: Instance,
-    /// The cluster suspects the worker, the worker reports itself as degraded, or the calls of the method are paused.
-    pub(crate) suspected: bool,
-    /// Connecting failed recently, or the connection was lost and the reconnect has not finished.
-    pub(crate) disconnected: bool,
-    /// The worker is disconnected because connecting failed.
-    pub(crate) unreachable: bool,
-    /// The worker is ejected for the method of the call. For a new keyed call, also: it is not ready.
-    pub(crate) ejected: bool,
+    /// The standing if the worker had a connection.
+    pub(crate) service: Standing,
+    /// Kept apart, because some calls ignore a lost connection.
+    pub(crate) connection: Standing,
 }
 
 impl EndpointStatus {
+    pub(crate) fn standing(self) -> Standing {
+        self.service.max(self.connection)
+    }
+
+    pub(crate) fn is_disconnected(self) -> bool {
+        self.connection != Standing::Healthy
+    }
+
     /// Returns whether no other worker can have a better rank for a first attempt.
     pub(crate) fn is_healthy(self) -> bool {
-        self.is_available() && !self.suspected
+        self.standing() == Standing::Healthy
     }
 
     /// Returns whether the worker is neither disconnected nor ejected.
     pub(crate) fn is_available(self) -> bool {
-        !self.disconnected && !self.ejected
+        self.standing() < Standing::Ejected
     }
 
     /// Returns the status for a keyed call, which ignores suspicion and lost connections.
     ///
     /// Neither proves that the process has stopped, and only this process knows the result of an earlier attempt.
     pub(crate) fn for_keyed_call(self) -> Self {
-        Self { suspected: false, disconnected: self.unreachable, ..self }
+        let from = |lowest, standing| if standing < lowest { Standing::Healthy } else { standing };
+        Self {
+            service: from(Standing::Ejected, self.service),
+            connection: from(Standing::Unreachable, self.connection),
+            ..self
+        }
     }
 }
 
@@ -106,12 +115,16 @@ pub(crate) fn eligible_after_attempts(
     attempts: &AttemptCounts,
 ) -> EligibleEndpoints {
     let is_panicking =
-        is_majority(statuses.iter().filter(|status| status.disconnected).count(), statuses.len());
+        is_majority(statuses.iter().filter(|status| status.is_disconnected()).count(), statuses.len());
     let rank = |status: &EndpointStatus| Rank {
-        lacks_connection: if is_panicking { status.unreachable } else { status.disconnected },
-        ejected: status.ejected,
+        lacks_connection: if is_panicking {
+            status.connection == Standing::Unreachable
+        } else {
+            status.is_disconnected()
+        },
+        ejected: status.service >= Standing::Ejected,
         attempts: attempts.get(status.instance),
-        suspected: status.suspected,
+        suspected: status.service > Standing::Healthy,
     };
 
     let best = statuses.iter().map(rank).min();
@@ -131,10 +144,16 @@ mod tests {
     fn parse_statuses(marks: &str) -> Vec<EndpointStatus> {
         let status = |(number, mark)| EndpointStatus {
             instance: instance(number),
-            suspected: matches!(mark, 's' | 'b'),
-            disconnected: matches!(mark, 'e' | 'b' | 'r'),
-            unreachable: mark == 'r',
-            ejected: mark == 'f',
+            service: match mark {
+                's' | 'b' => Standing::Suspect,
+                'f' => Standing::Ejected,
+                _ => Standing::Healthy,
+            },
+            connection: match mark {
+                'e' | 'b' => Standing::Reconnecting,
+                'r' => Standing::Unreachable,
+                _ => Standing::Healthy,
+            },
         };
         (0..).zip(marks.chars()).map(status).collect()
     }

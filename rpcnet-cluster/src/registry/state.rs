@@ -157,8 +157,7 @@ mod tests {
     /// Formats the workers as `id.generation`, with a `?` if suspected or degraded.
     fn format_workers(state: &mut RegistryState) -> Vec<String> {
         let text = |worker: &Worker| {
-            let mark =
-                if worker.endpoint_status(std::time::Instant::now(), None).suspected { "?" } else { "" };
+            let mark = if worker.is_suspect_or_degraded() { "?" } else { "" };
             format!("{}.{}{mark}", worker.id.as_uuid().as_u128(), worker.instance().generation.0)
         };
         state.snapshot().workers.iter().map(text).collect()

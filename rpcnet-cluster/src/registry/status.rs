@@ -59,6 +59,7 @@ impl ClientStatus for RegistryStatus {
 
         let Ok(index) = snapshot.workers.binary_search_by_key(&worker, |worker| worker.id) else { return };
         let endpoint = snapshot.workers[index].endpoint();
+        view.standing = view.standing.max(Some(snapshot.workers[index].standing(Instant::now().into_std())));
         view.is_connected |= endpoint.channel().is_connected();
         if let Some(error) = endpoint.last_connect_error() {
             view.connect_error = Some(shorten(&error.to_string()));

@@ -18,6 +18,7 @@ pub use self::{
     calls::{CallCounts, CallSummary},
     diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose},
 };
+pub use crate::base::Standing;
 use crate::base::{
     DRAINING_TAG, Generation, Incarnation, MemberView, NOT_READY_TAG, Node, NodeId, NodeState, SERVICES_TAG,
     STARTING_VALUE, VERSION_TAG, split_services,
@@ -182,6 +183,9 @@ pub fn remove_replaced(members: &mut Vec<Member>) -> Vec<Member> {
 pub struct ClientView {
     /// The identity with which the process calls workers.
     pub identity: Option<String>,
+    /// The worst standing of the worker. `None` if no registry has it, and for releases before 0.2.3.
+    #[serde(default)]
+    pub standing: Option<Standing>,
     /// Whether the process has an open connection to the worker.
     pub is_connected: bool,
     /// The error of the last connection, unless the worker has been reachable since.

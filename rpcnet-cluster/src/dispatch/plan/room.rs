@@ -12,7 +12,7 @@ use rpcnet::{Status, private::WaitLimit};
 
 use super::route::{AvailableWorkers, Route};
 use crate::{
-    base::{Instance, is_majority},
+    base::{Instance, Standing, is_majority},
     dispatch::{
         call::Call,
         retry::Parallel,
@@ -250,10 +250,10 @@ fn is_last_resort(now: Instant, call: &Call<'_>, worker: &Worker, wait: Duration
     let status = worker.endpoint_status(now, Some(call.health_key()));
     let time_left = call.time_left(now);
 
-    match (status.disconnected, status.ejected) {
-        (true, _) => false,
-        (false, true) => wait >= time_left,
-        (false, false) => !worker.is_ready() && wait >= (time_left / 10).min(WAIT_RANGE.1),
+    match status.standing() {
+        Standing::Ejected => wait >= time_left,
+        Standing::NotReady => wait >= (time_left / 10).min(WAIT_RANGE.1),
+        _ => false,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Selects the worker for an attempt.
 //!
 //! 1. `selection` keeps the workers that match the client's selector.
-//! 2. This file removes those that lack the method, and those that `load_shedding` finds full.
+//! 2. This file finds the [`Standing`] of each, and removes those that lack the method or that `load_shedding` finds full.
 //! 3. The retry schedule keeps the workers with the best rank: see `crate::endpoint::rank`.
 //! 4. `crate::balance` applies the zone, the subset, slow start and the strategy.
 //!
@@ -15,6 +15,7 @@ use rpcnet::Idempotency;
 use super::load_shedding::is_below_max_load;
 use crate::{
     balance::{Candidate, PickScope, pick_by_request_id},
+    base::Standing,
     dispatch::{attempts::AttemptLog, call::Call, retry::RetrySchedule},
     endpoint::{Endpoint, EndpointStatus},
     registry::{Snapshot, Worker},
@@ -79,32 +80,29 @@ impl Route<'_> {
     /// Returns the status of a worker for this call.
     #[inline]
     fn status(&self, now: Instant, worker: &Worker) -> EndpointStatus {
-        let mut status = worker.endpoint_status(now, Some(self.call.health_key()));
+        let (call, endpoint) = (self.call, worker.endpoint());
+        let status = worker.endpoint_status(now, Some(call.health_key()));
+        let is_keyed = call.request.idempotency == Idempotency::Keyed;
+        let diverts = || endpoint.health().diverts((now, call.random), call.health_key(), || call.affinity());
 
-        // A worker in slow start is better than a queue.
-        let affinity = || self.call.affinity();
-        status.suspected |=
-            worker.endpoint().health().diverts((now, self.call.random), self.call.health_key(), affinity)
-                && !self.is_searching;
-
-        if self.call.request.idempotency == Idempotency::Keyed {
-            self.keyed_status(worker, status)
-        } else {
-            status
-        }
+        let service = match status.service {
+            _ if !worker.may_serve(&call.request.name) => Standing::LacksService,
+            _ if endpoint.lacks_method(call.request.method) => Standing::LacksMethod,
+            _ if is_keyed && !call.can_move_keyed_call() => Standing::Healthy,
+            // A keyed call would ignore anything less.
+            Standing::NotReady if is_keyed => Standing::Ejected,
+            // A worker in slow start is better than a queue.
+            Standing::Healthy if diverts() && !self.is_searching => Standing::Diverted,
+            standing => standing,
+        };
+        EndpointStatus { service, ..status }
     }
 
     /// Returns whether the worker passes all filters and has the best possible rank.
     fn is_suitable(&self, now: Instant, worker: &Worker) -> bool {
-        worker.may_serve(&self.call.request.name)
-            && self.may_have_method(worker)
-            && self.has_room(worker)
+        self.has_room(worker)
             && !self.schedule.has_tried(worker.instance())
             && self.status(now, worker).is_healthy()
-    }
-
-    fn may_have_method(&self, worker: &Worker) -> bool {
-        !worker.endpoint().lacks_method(self.call.request.method)
     }
 
     fn has_room(&self, worker: &Worker) -> bool {
@@ -138,17 +136,19 @@ impl Route<'_> {
         }
 
         let matching = selection.matching_indexes(now, snapshot);
-        let mut workers: Vec<_> = matching.iter().map(worker_at).collect();
+        let workers = matching.iter().map(worker_at).chain(self.draining_owner(snapshot));
+        let mut available = with_statuses(workers.collect(), false);
+
         // The call waits for a worker with its service, as for one that matches the selector.
-        workers.retain(|worker| worker.may_serve(&self.call.request.name));
-        let has_service = !workers.is_empty();
-        workers.retain(|worker| self.may_have_method(worker));
-        if workers.is_empty() && has_service {
+        if available.statuses.iter().map(|status| status.service).min() == Some(Standing::LacksMethod) {
             return Err(Unavailable::MissingMethod);
         }
+        if available.statuses.iter().any(|status| status.service >= Standing::LacksMethod) {
+            let all = available.workers.into_iter().zip(available.statuses);
+            (available.workers, available.statuses) =
+                all.filter(|(_, status)| status.service < Standing::LacksMethod).unzip();
+        }
 
-        workers.extend(self.draining_owner(snapshot));
-        let mut available = with_statuses(workers, false);
         self.ignore_suspicion_if_keyed(now, &mut available);
         self.apply_load_max(available)
     }
@@ -217,16 +217,13 @@ impl Route<'_> {
             return false;
         }
 
-        let reachable =
-            available.workers.iter().zip(&available.statuses).filter(|(_, status)| !status.unreachable);
+        let reachable = available
+            .workers
+            .iter()
+            .zip(&available.statuses)
+            .filter(|(_, status)| status.connection != Standing::Unreachable);
         let mut stores = reachable.map(|(worker, _)| worker.endpoint().shared_store());
         stores.next().flatten().is_none_or(|first| stores.any(|other| other != Some(first)))
-    }
-
-    /// Returns the status of a worker for a keyed call, given its status for other calls.
-    fn keyed_status(&self, worker: &Worker, status: EndpointStatus) -> EndpointStatus {
-        let ejected = self.call.can_move_keyed_call() && (status.ejected || !worker.is_ready());
-        EndpointStatus { ejected, ..status }
     }
 
     /// Keeps a keyed call with a worker that is suspected or paused, unless it is new and all workers are known to share a store.
@@ -238,10 +235,10 @@ impl Route<'_> {
 
         if applies && (self.is_bound() || self.needs_handover(available)) {
             for (status, worker) in available.statuses.iter_mut().zip(&available.workers) {
-                let suspected = status.suspected
-                    && !self.is_bound()
-                    && worker.endpoint().health().is_failing(now, self.call.health_key());
-                *status = EndpointStatus { suspected, ..status.for_keyed_call() };
+                let leaves =
+                    !self.is_bound() && worker.endpoint().health().is_failing(now, self.call.health_key());
+                let keyed = status.for_keyed_call();
+                *status = if leaves { EndpointStatus { service: status.service, ..keyed } } else { keyed };
             }
         }
     }

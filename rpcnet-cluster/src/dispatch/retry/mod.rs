@@ -199,7 +199,7 @@ impl RetrySchedule {
         } else if eligible.all_tried {
             self.reached_worker |= statuses
                 .iter()
-                .any(|status| !status.disconnected && self.at_capacity.contains(&status.instance));
+                .any(|status| !status.is_disconnected() && self.at_capacity.contains(&status.instance));
             self.retry_tried_workers(now, eligible.indexes)
         } else {
             self.attempt_or_wait(now, self.not_before.untried_worker, eligible.indexes)

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use rpcnet::{Reason, Status};
 
 use super::*;
+use crate::base::Standing;
 use crate::{
     dispatch::verdict::{Cost, Verdict},
     registry::testing::instance,
@@ -38,10 +39,8 @@ impl TestCall {
         let start = Instant::now();
         let status = |number| EndpointStatus {
             instance: instance(number, 1),
-            suspected: false,
-            disconnected: false,
-            unreachable: false,
-            ejected: false,
+            service: Standing::Healthy,
+            connection: Standing::Healthy,
         };
         Self {
             start,
@@ -272,7 +271,7 @@ fn a_keyed_call_whose_handler_panicked_is_not_retried() {
 #[test]
 fn a_keyed_call_goes_to_another_worker_if_its_process_has_left() {
     let mut call = TestCall::with_workers(3, Keyed);
-    call.endpoints[0].suspected = true;
+    call.endpoints[0].service = Standing::Suspect;
     assert_eq!(call.next_step(), "0ns try [0, 1, 2]");
     call.fail(CONNECTION_LOST.0, CONNECTION_LOST.1);
     assert_eq!(call.next_step(), "0ns wait 25ms");
@@ -378,9 +377,9 @@ fn an_infinite_ready_timeout_is_valid() {
 #[test]
 fn a_keyed_call_avoids_only_unreachable_workers() {
     let mut call = TestCall::with_workers(4, Keyed);
-    call.endpoints[0].suspected = true;
-    call.endpoints[1].disconnected = true;
-    (call.endpoints[2].disconnected, call.endpoints[2].unreachable) = (true, true);
+    call.endpoints[0].service = Standing::Suspect;
+    call.endpoints[1].connection = Standing::Reconnecting;
+    call.endpoints[2].connection = Standing::Unreachable;
     assert_eq!(call.next_step(), "0ns try [0, 1, 3]");
     call.fail(Reason::ConnectFailed, No);
     assert_eq!(call.next_step(), "0ns try [1, 3]");
@@ -481,7 +480,7 @@ proptest! {
         let (mut ended, mut is_unreachable) = (false, false);
         for (pick, (millis, reason, executed), random, ejected) in steps {
             for (status, ejected) in call.endpoints.iter_mut().zip(ejected) {
-                (status.disconnected, status.unreachable) = (ejected, ejected);
+                status.connection = if ejected { Standing::Unreachable } else { Standing::Healthy };
             }
             match call.schedule.next_decision(call.now, &call.endpoints) {
                 RetryDecision::Wait { until } => {
@@ -501,7 +500,7 @@ proptest! {
                     let ran_unsafely = idempotency != Idempotent && !may_have_run.is_empty() && !is_pinned;
                     prop_assert!(!ran_unsafely, "a call that may have run was retried unsafely");
                     let picked_attempts = attempts.get(&picked).copied().unwrap_or(0);
-                    let available = call.endpoints.iter().filter(|status| !status.disconnected);
+                    let available = call.endpoints.iter().filter(|status| !status.is_disconnected());
                     let other_attempts = available.map(|status| attempts.get(&status.instance).copied().unwrap_or(0));
                     prop_assert!(is_pinned || other_attempts.min().is_none_or(|fewest| picked_attempts <= fewest), "a worker was tried again before the others");
                     prop_assert!(sent_attempts < attempts_max, "more attempts than `attempts_max`");

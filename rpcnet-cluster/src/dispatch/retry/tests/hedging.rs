@@ -74,11 +74,15 @@ fn a_hedge_needs_a_healthy_worker() {
         call.start_hedge()
     };
     assert_eq!(hedge(|_| ()), "hedge [1, 2]");
-    assert_eq!(hedge(|statuses| statuses[1].disconnected = true), "hedge [2]");
-    assert_eq!(hedge(|statuses| statuses[2].suspected = true), "hedge [1]");
-    assert_eq!(hedge(|statuses| statuses[1..].iter_mut().for_each(|status| status.suspected = true)), "none");
-    let two_of_three_ejected =
-        hedge(|statuses| statuses[..2].iter_mut().for_each(|status| status.disconnected = true));
+    assert_eq!(hedge(|statuses| statuses[1].connection = Standing::Reconnecting), "hedge [2]");
+    assert_eq!(hedge(|statuses| statuses[2].service = Standing::Suspect), "hedge [1]");
+    assert_eq!(
+        hedge(|statuses| statuses[1..].iter_mut().for_each(|status| status.service = Standing::Suspect)),
+        "none"
+    );
+    let two_of_three_ejected = hedge(|statuses| {
+        statuses[..2].iter_mut().for_each(|status| status.connection = Standing::Reconnecting)
+    });
     assert_eq!(two_of_three_ejected, "none", "the remaining workers are busy enough");
     let mut single_worker_call = TestCall::with_workers(1, Idempotent);
     single_worker_call.next_step();
@@ -132,7 +136,7 @@ proptest! {
         let mut ended = false;
         for (millis, is_hedged, pick, (_, reason, executed), ejected) in steps {
             if running.is_empty() {
-                call.endpoints.iter_mut().zip(ejected).for_each(|(status, ejected)| status.disconnected = ejected);
+                call.endpoints.iter_mut().zip(ejected).for_each(|(status, ejected)| status.connection = if ejected { Standing::Reconnecting } else { Standing::Healthy });
                 match call.schedule.next_decision(call.now, &call.endpoints) {
                     RetryDecision::Wait { until } => call.now = until,
                     RetryDecision::GiveUp(_) => {
