@@ -1,17 +1,13 @@
 //! The state that a client keeps between calls: one record per method and set of workers, so that the trouble of one does not
 //! affect the others.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Instant};
 
 use parking_lot::Mutex;
 use rpcnet::MethodId;
 
 use super::{
-    hedge::HedgeController, overloaded::OverloadedWorkers, refusals::CommonRefusals, retry::Budget,
-    search_budget::SearchBudget, settings::Resilience, throttle::Throttle, verdict::Verdict,
+    hedge::HedgeController, pressure::Pressure, refusals::CommonRefusals, retry::Budget, settings::Resilience,
 };
 use crate::balance::MethodSpeed;
 
@@ -36,15 +32,13 @@ pub(crate) struct MethodKey {
 /// The recent calls of one method.
 #[derive(Debug)]
 pub(super) struct MethodRecord {
-    pub(super) throttle: Throttle,
-    pub(super) overloaded: OverloadedWorkers,
+    pub(super) pressure: Pressure,
     pub(super) budget: Budget,
-    pub(super) searches: SearchBudget,
     pub(super) hedging: HedgeController,
     pub(super) refusals: CommonRefusals,
     pub(super) speed: MethodSpeed,
     /// Whether an attempt has reached a worker that has the method.
-    exists: bool,
+    pub(super) exists: bool,
     used_at: Instant,
 }
 
@@ -112,38 +106,13 @@ fn remove_half(records: &mut BTreeMap<MethodKey, Box<MethodRecord>>) {
 impl MethodRecord {
     fn new(now: Instant, settings: Resilience) -> Self {
         Self {
-            throttle: Throttle::new(now),
-            overloaded: OverloadedWorkers::default(),
+            pressure: Pressure::new(now),
             budget: Budget::new(now, settings.retry_ratio, settings.retries_per_second_min),
-            searches: SearchBudget::new(now),
             hedging: HedgeController::new(),
             refusals: CommonRefusals::default(),
             speed: MethodSpeed::new(now),
             exists: false,
             used_at: now,
-        }
-    }
-
-    /// Records that the method has returned a value or an error.
-    pub(super) fn handle_responded(&mut self, now: Instant) {
-        self.exists = true;
-        self.throttle.handle_ended(now, false);
-    }
-
-    /// The throttle fails calls at once, which uses up the input of a batch job. It therefore counts only early rejections.
-    pub(super) fn handle_failed(
-        &mut self,
-        now: Instant,
-        verdict: Verdict,
-        retry_after: Option<Duration>,
-        is_early: bool,
-    ) {
-        if verdict.was_sent() {
-            self.exists = true;
-            self.throttle.handle_ended(now, verdict.is_overload && is_early);
-        }
-        if verdict.is_overload {
-            self.hedging.handle_overloaded(now, retry_after);
         }
     }
 }
@@ -157,7 +126,7 @@ mod tests {
         let (now, methods) = (Instant::now(), Methods::new(Resilience::default()));
         for number in 0..2 * Methods::RECORDS_MAX {
             let key = MethodKey { workers: number as u64, method: MethodId::from_name("Orders/get") };
-            methods.update(now, key, |record| record.handle_responded(now));
+            methods.update(now, key, |record| record.exists = true);
             assert!(methods.records.lock().len() <= Methods::RECORDS_MAX);
         }
     }

@@ -7,7 +7,7 @@
 //! | the public API | `resilient_client`, `settings`, `broadcast`, `call_report`, `failed_attempts` |
 //! | the I/O of a call | `driver` runs it, `attempt` sends to one worker, `attempt_recorder` measures it, and `watch` pings it. `handover` asks the other workers of a keyed call, `twins` orders the calls with one request id, `failed_worker` waits for gossip, and `own_server` takes the calls of the last worker during its drain |
 //! | the decisions of a call, without I/O | `plan` makes them from `call` and its `attempts`. `verdict` judges a failure, `retry` schedules the next attempt, and `turn` reads the replies of a handover |
-//! | the state between calls | `selection` per client, and `methods` per method: `throttle`, `overloaded`, `search_budget`, `refusals`, and `hedge` with `latency_histogram` |
+//! | the state between calls | `selection` per client, and `methods` per method: `pressure`, `refusals`, and `hedge` with `latency_histogram` |
 
 mod attempt;
 mod attempt_recorder;
@@ -22,18 +22,16 @@ mod handover;
 mod hedge;
 mod latency_histogram;
 mod methods;
-mod overloaded;
 mod own_server;
 mod plan;
+mod pressure;
 mod refusals;
 mod resilient_client;
 mod retry;
-mod search_budget;
 mod selection;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod throttle;
 mod turn;
 mod twins;
 mod verdict;

@@ -147,19 +147,19 @@ impl<'a> Plan<'a> {
         let throttles = self.call.shared.methods.settings.throttle;
         let deposit = |record: &mut MethodRecord| {
             record.budget.deposit(now);
-            (record.speed.burst_length(now), !record.searches.permits_search(now))
+            (record.speed.burst_length(now), !record.pressure.searches.permits_search(now))
         };
 
         let admitted = self.call.with_record(now, |record| {
-            let admits =
-                !throttles || record.throttle.admits(now, (self.call.random)(), || self.call.request.flow());
+            let admits = !throttles
+                || record.pressure.throttle.admits(now, (self.call.random)(), || self.call.request.flow());
             admits.then(|| deposit(record))
         });
         let admitted = admitted.or_else(|| {
             let proceeds = self.route().can_avoid_overload(now);
             self.call.with_record(now, |record| {
                 if !proceeds {
-                    record.throttle.handle_throttled(now);
+                    record.pressure.throttle.handle_throttled(now);
                 }
                 proceeds.then(|| deposit(record))
             })
@@ -410,7 +410,7 @@ impl<'a> Plan<'a> {
     pub(super) fn start_parallel(&mut self, now: Instant, kind: Parallel) -> Option<Attempt> {
         let is_held_back = self.call.with_record(now, |record| {
             kind == Parallel::Hedge && !record.hedging.allows(now)
-                || record.throttle.reject_probability(now) > 0.0
+                || record.pressure.throttle.reject_probability(now) > 0.0
         });
         if is_held_back {
             return None;
@@ -559,10 +559,14 @@ impl<'a> Plan<'a> {
         let is_early = self.room.is_early(now, attempt.started_at, self.call.deadline);
 
         self.call.with_record(now, |record| {
-            record.handle_failed(now, verdict, status.retry_after(), is_early);
+            if verdict.was_sent() {
+                record.exists = true;
+                // The throttle fails calls at once, which uses up the input of a batch job. It therefore counts only early rejections.
+                record.pressure.throttle.handle_ended(now, verdict.is_overload && is_early);
+            }
             if verdict.is_overload {
-                record.throttle.handle_rejected(now, self.call.request.flow());
-                record.overloaded.handle_rejected(attempt.endpoint.instance(), self.call.request.flow());
+                record.hedging.handle_overloaded(now, status.retry_after());
+                record.pressure.handle_rejected(now, attempt.endpoint.instance(), self.call.request.flow());
             }
         });
     }
@@ -616,10 +620,10 @@ impl<'a> Plan<'a> {
     fn record_response(&self, now: Instant, attempt: &Attempt, kind: ResponseKind) {
         let elapsed = now.saturating_duration_since(attempt.started_at);
         self.call.with_record(now, |record| {
-            record.handle_responded(now);
-            record.overloaded.handle_responded(attempt.endpoint.instance());
+            record.exists = true;
+            record.pressure.handle_responded(now, attempt.endpoint.instance());
             record.refusals.remove(&self.call.request.options);
-            self.room.handle_responded(now, &mut record.searches);
+            self.room.handle_responded(now, &mut record.pressure.searches);
             // A stream can load its worker long after a fast response, and a fast error does not show a fast method.
             if self.call.streaming.is_none() && kind == ResponseKind::Ok {
                 record.speed.handle_responded(now, elapsed);

@@ -15,8 +15,8 @@ use crate::{
     base::{Instance, Standing, is_majority},
     dispatch::{
         call::Call,
+        pressure::{SearchBudget, TRIES_RANGE},
         retry::Parallel,
-        search_budget::{SearchBudget, TRIES_RANGE},
         verdict::{Cost, Verdict},
     },
     registry::Worker,
@@ -166,7 +166,7 @@ impl RoomSearch {
         refused.full.push((worker, wait));
 
         let has_waited = refused.has_waited;
-        call.with_record(now, |record| record.searches.add(now, has_waited, cost.into()));
+        call.with_record(now, |record| record.pressure.searches.add(now, has_waited, cost.into()));
     }
 
     /// Returns whether a worker has refused the call since its last wait.
@@ -212,7 +212,7 @@ impl RoomSearch {
             || full.len() >= TRIES_RANGE.1
             || !(are_most_out
                 || call.with_record(now, |record| {
-                    record.searches.permits_try(now, refused.has_waited, full.len())
+                    record.pressure.searches.permits_try(now, refused.has_waited, full.len())
                 }))
         {
             return Vec::new();

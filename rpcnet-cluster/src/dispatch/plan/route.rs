@@ -315,7 +315,7 @@ impl Route<'_> {
 
         let flow = self.call.request.flow();
         self.call.with_record(now, |record| {
-            indexes.retain(|index| !record.overloaded.contains(available.statuses[*index].instance, flow));
+            indexes.retain(|index| !record.pressure.is_overloaded(available.statuses[*index].instance, flow));
         });
         indexes
     }

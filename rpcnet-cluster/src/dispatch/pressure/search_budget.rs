@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 /// The number of workers that one search tries at least and at most. In between, it ends when it has taken half of the expected wait.
-pub(super) const TRIES_RANGE: (usize, usize) = (2, 16);
+pub(crate) const TRIES_RANGE: (usize, usize) = (2, 16);
 
 /// Limits the searches of a method that find no room. During an overload of all workers, they would only multiply the messages.
 #[derive(Debug)]
-pub(super) struct SearchBudget {
+pub(crate) struct SearchBudget {
     first: Debt,
     /// The searches after a wait. Thousands of waiting calls must not take the first search from a new one.
     repeated: Debt,
@@ -22,28 +22,28 @@ struct Debt {
 
 impl SearchBudget {
     /// Returns the number of refusals that one counts as. After a long wait at one worker, room at another is unlikely.
-    pub(super) fn cost(expected_wait: Duration) -> u32 {
+    pub(crate) fn cost(expected_wait: Duration) -> u32 {
         if expected_wait < Duration::from_millis(250) { 1 } else { 10 }
     }
 
-    pub(super) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         let debt = Debt { refusals: 0.0, updated_at: now };
         Self { first: debt, repeated: debt }
     }
 
     /// Returns whether a new call can search.
     #[inline]
-    pub(super) fn permits_search(&mut self, now: Instant) -> bool {
+    pub(crate) fn permits_search(&mut self, now: Instant) -> bool {
         self.first.is_within_budget(now)
     }
 
     /// Returns whether a search can go on after this number of tries. A waiting call can always find a worker that has joined.
-    pub(super) fn permits_try(&mut self, now: Instant, has_waited: bool, tries: usize) -> bool {
+    pub(crate) fn permits_try(&mut self, now: Instant, has_waited: bool, tries: usize) -> bool {
         has_waited && tries < TRIES_RANGE.0 || self.debt(has_waited).is_within_budget(now)
     }
 
     /// Counts refusals. A negative number takes them back.
-    pub(super) fn add(&mut self, now: Instant, has_waited: bool, refusals: f64) {
+    pub(crate) fn add(&mut self, now: Instant, has_waited: bool, refusals: f64) {
         self.debt(has_waited).add(now, refusals);
     }
 
