@@ -17,7 +17,7 @@ pub enum Hedge {
     AtP95,
 }
 
-/// Decides when the calls of a method are hedged. Holds the hedging budget and the response times, and pauses after an overload.
+/// Decides when the calls of a method are hedged. Holds the hedging budget and the response times.
 ///
 /// Hedging after the 95th percentile is from Dean and Barroso, "The Tail at Scale", CACM 56 (2013): it reduced the 99.9th
 /// percentile of a read from 1800 to 74 ms with 2 % more requests. The budget is a token bucket like that of gRPC's proposal
@@ -26,7 +26,6 @@ pub enum Hedge {
 pub(crate) struct HedgeController {
     /// The balance of the budget. One hedge costs [`RESPONSES_PER_HEDGE`](Self::RESPONSES_PER_HEDGE).
     tokens: u32,
-    paused_until: Option<Instant>,
     latencies: Option<LatencyHistogram>,
 }
 
@@ -38,13 +37,10 @@ impl HedgeController {
     const HEDGES_SAVED_MAX: u32 = 10;
     /// The minimum delay before a hedge. An earlier hedge would only react to delays within this process.
     const DELAY_MIN: Duration = Duration::from_millis(1);
-    /// The minimum pause after a worker reported an overload. Hedges would then only add load. The queue of a healthy server
-    /// is processed in less than a second.
-    const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 
     pub(crate) fn new() -> Self {
         let tokens = Self::HEDGES_SAVED_MAX * Self::RESPONSES_PER_HEDGE;
-        Self { tokens, paused_until: None, latencies: None }
+        Self { tokens, latencies: None }
     }
 
     /// Returns how long the first attempt of a call may take before it is hedged, or `None` if the call is not hedged.
@@ -57,9 +53,9 @@ impl HedgeController {
         Some(delay.max(Self::DELAY_MIN))
     }
 
-    /// Returns whether the budget allows another hedge and hedging is not paused.
-    pub(crate) fn allows(&self, now: Instant) -> bool {
-        self.tokens >= Self::RESPONSES_PER_HEDGE && self.paused_until.is_none_or(|until| now >= until)
+    /// Returns whether the budget allows another hedge.
+    pub(crate) fn allows(&self) -> bool {
+        self.tokens >= Self::RESPONSES_PER_HEDGE
     }
 
     /// Withdraws a hedge from the budget.
@@ -71,14 +67,6 @@ impl HedgeController {
     pub(crate) fn handle_responded(&mut self, now: Instant, hedge: Hedge, elapsed: Duration) {
         self.tokens = (self.tokens + 1).min(Self::HEDGES_SAVED_MAX * Self::RESPONSES_PER_HEDGE);
         self.record_latency(now, hedge, elapsed);
-    }
-
-    /// Pauses hedging because a worker was overloaded: for its `retry_after`, at least 1 s and at most 5 s.
-    pub(crate) fn handle_overloaded(&mut self, now: Instant, retry_after: Option<Duration>) {
-        const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
-        let until =
-            now + retry_after.unwrap_or(Self::OVERLOAD_PAUSE).clamp(Self::OVERLOAD_PAUSE, RETRY_AFTER_MAX);
-        self.paused_until = self.paused_until.max(Some(until));
     }
 
     /// Records a response time, or the elapsed time of a first attempt that was cancelled because the hedge responded first.
@@ -141,17 +129,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn hedging_pauses_after_an_overload() {
-        let (now, mut controller) = (Instant::now(), HedgeController::new());
-        assert!(controller.allows(now));
-        controller.handle_overloaded(now, Some(ms(2_000)));
-        controller.handle_overloaded(now, None);
-        assert!(!controller.allows(now + ms(1_999)) && controller.allows(now + ms(2_000)));
-        controller.handle_overloaded(now, Some(ms(3_600_000)));
-        assert!(controller.allows(now + ms(5_000)), "the pause is at most 5 s");
-    }
-
     proptest! {
         #[test]
         fn hedges_are_limited_to_a_twentieth_of_the_responses_plus_ten(events in prop::collection::vec(any::<bool>(), 1..2_000)) {
@@ -161,7 +138,7 @@ mod tests {
                 if is_response {
                     controller.handle_responded(now, Hedge::After(ms(5)), ms(1));
                     responses += 1;
-                } else if controller.allows(now) {
+                } else if controller.allows() {
                     controller.handle_hedged();
                     hedges += 1;
                 }

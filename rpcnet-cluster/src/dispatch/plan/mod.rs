@@ -409,7 +409,8 @@ impl<'a> Plan<'a> {
     /// Starts an attempt beside the running ones, if there is a worker and a budget for it.
     pub(super) fn start_parallel(&mut self, now: Instant, kind: Parallel) -> Option<Attempt> {
         let is_held_back = self.call.with_record(now, |record| {
-            kind == Parallel::Hedge && !record.hedging.allows(now)
+            kind == Parallel::Hedge
+                && (!record.hedging.allows() || record.pressure.throttle.has_rejections(now))
                 || record.pressure.throttle.reject_probability(now) > 0.0
         });
         if is_held_back {
@@ -565,7 +566,6 @@ impl<'a> Plan<'a> {
                 record.pressure.throttle.handle_ended(now, verdict.is_overload && is_early);
             }
             if verdict.is_overload {
-                record.hedging.handle_overloaded(now, status.retry_after());
                 record.pressure.handle_rejected(now, attempt.endpoint.instance(), self.call.request.flow());
             }
         });

@@ -74,6 +74,11 @@ impl Throttle {
         self.handle_ended(now, true);
     }
 
+    /// Returns whether workers have just rejected any flow. A hedge would then only add load.
+    pub(crate) fn has_rejections(&self, now: Instant) -> bool {
+        self.rejected.first().is_some_and(|(flow, _)| self.was_rejected(now, *flow))
+    }
+
     fn was_rejected(&self, now: Instant, flow: Flow) -> bool {
         self.rejected.iter().any(|(other, at)| *other == flow && now < *at + Self::FLOW_DURATION)
     }

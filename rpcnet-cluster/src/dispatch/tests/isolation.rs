@@ -309,3 +309,16 @@ async fn refused_calls_are_retried_again_after_a_success() {
     shop.reject(|worker, _, _| (worker == 1).then(|| rejection(Reason::PermissionDenied)));
     assert_eq!(errors(&client, "search").await.len(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_hedges_of_a_method_pause_for_a_second_after_its_overload() {
+    let shop = TestShop::start(2, LoadBalancing::RoundRobin).await;
+    let client = shop.workers.client().with(CallOptions::new().idempotent(true)).hedge(Hedge::After(ms(10)));
+    shop.reject(|_, _, _| Some(rejection(Reason::Overloaded)));
+    client.call("work", "").await.unwrap_err();
+
+    shop.reject(|_, _, _| None);
+    assert!(!client.call_with_report("work", "").await.1.is_hedged());
+    sleep(ms(1_000)).await;
+    assert!(client.call_with_report("work", "").await.1.is_hedged());
+}
