@@ -163,6 +163,8 @@ impl AttemptRecorder {
         let outcome = if verdict.cost == Cost::AtCapacity {
             // The calls that fill the connection count already. Thousands of such errors would keep calls away long after them.
             Some(AttemptOutcome::Ignored)
+        } else if verdict.is_overload && self.stage != Stage::Receiving {
+            Some(AttemptOutcome::Overloaded { method: self.key.method, retry_after: status.retry_after() })
         } else {
             verdict.is_penalized.then(|| AttemptOutcome::Failed { retry_after: status.retry_after() })
         };

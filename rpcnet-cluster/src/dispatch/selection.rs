@@ -131,6 +131,7 @@ impl WorkerSelection {
         &self,
         now: Instant,
         snapshot: &Arc<Snapshot>,
+        method: MethodId,
         is_suitable: impl Fn(&Worker) -> bool,
     ) -> Option<Vec<usize>> {
         let state = self.state_for(now, snapshot);
@@ -139,7 +140,9 @@ impl WorkerSelection {
         }
         let (order, mut subset) = (Arc::clone(&state.order), Subset::default());
         drop(state);
-        order.find_subset(&mut subset, |index| check_worker(now, &snapshot.workers[index], &is_suitable));
+        order.find_subset(&mut subset, |index| {
+            check_worker(now, method, &snapshot.workers[index], &is_suitable)
+        });
         subset.indexes.sort_unstable();
         Some(subset.indexes).filter(|indexes| !indexes.is_empty())
     }
@@ -150,13 +153,13 @@ impl WorkerSelection {
         &self,
         now: Instant,
         snapshot: &'a Arc<Snapshot>,
-        has_streams: bool,
+        request: &Request,
         burst_length: u32,
         is_suitable: impl Fn(&Worker) -> bool,
     ) -> Option<&'a Worker> {
         let check = |index: usize| {
-            check_worker(now, &snapshot.workers[index], &is_suitable)
-                .map(|worker| worker.for_call(has_streams))
+            check_worker(now, request.method, &snapshot.workers[index], &is_suitable)
+                .map(|worker| worker.for_call(request))
         };
         let state = &mut *self.state_for(now, snapshot);
         if let Some(index) = state.bursts.join(now, burst_length)
@@ -164,7 +167,7 @@ impl WorkerSelection {
         {
             return Some(&snapshot.workers[index]);
         }
-        state.refresh_subset(now, snapshot);
+        state.refresh_subset(now, snapshot, request.method);
         let index = state.picker.pick_by_sampling(&state.subset, check)?;
         state.bursts.start(now, index);
         Some(&snapshot.workers[index])
@@ -214,11 +217,11 @@ impl SelectionState {
     /// The maximum age of a subset. It limits how late a client with few calls notices that an ejection or a peak has ended.
     const SUBSET_AGE_MAX: Duration = Duration::from_millis(100);
 
-    fn refresh_subset(&mut self, now: Instant, snapshot: &Snapshot) {
+    fn refresh_subset(&mut self, now: Instant, snapshot: &Snapshot, method: MethodId) {
         match &mut self.subset_lifetime {
             Some((picks @ 1.., until)) if now < *until => *picks -= 1,
             lifetime => {
-                let check = |index: usize| check_worker(now, &snapshot.workers[index], |_| true);
+                let check = |index: usize| check_worker(now, method, &snapshot.workers[index], |_| true);
                 self.order.find_subset(&mut self.subset, check);
                 let picks = self.subset.checked_count / Self::CHECKS_PER_PICK;
                 let picks = if self.subset.is_local { picks } else { picks.max(Self::PICKS_MIN) };
@@ -230,13 +233,14 @@ impl SelectionState {
 
 fn check_worker(
     now: Instant,
+    method: MethodId,
     worker: &Worker,
     is_suitable: impl Fn(&Worker) -> bool,
 ) -> Result<Candidate<'_>, Unusable> {
     if worker.endpoint().connection_standing(now) != Standing::Healthy {
         Err(Unusable::Disconnected)
     } else if is_suitable(worker) {
-        Ok(worker.candidate(now))
+        Ok(Candidate { method: Some(method), ..worker.candidate(now) })
     } else {
         Err(Unusable::ForThisCall)
     }

@@ -24,7 +24,7 @@ pub(crate) struct Verdict {
     /// Whether load balancing avoids the worker for all methods. A panic, the store, the quorum or the quota of a caller affects
     /// only some calls, so `health` alone decides about those.
     pub(crate) is_penalized: bool,
-    /// Whether the failure counts for the throttle, and pauses hedges.
+    /// Whether the failure counts for the pressure and the load balancing of its method.
     pub(crate) is_overload: bool,
     /// The effect on the endpoint of the worker.
     pub(crate) fault: Option<Fault>,
@@ -127,7 +127,7 @@ impl Verdict {
             (Reason::MessageTooLarge, false) => Self::REFUSED,
 
             (Reason::Overloaded, false) => {
-                Self { health: Ending::Overloaded, is_penalized: true, is_overload: true, ..Self::REJECTED }
+                Self { health: Ending::Overloaded, is_overload: true, ..Self::REJECTED }
             }
             // During a network partition, the client may also reach workers of the majority, which accept writes.
             (QUORUM_LOST, false) => Self::REJECTED,
@@ -220,7 +220,7 @@ mod tests {
         MessageTooLarge         uy   Never         Budget      Failed          ---  -
         TooManyCalls            n    Always        AtCapacity  Unrelated       ---  -
         TooManyCalls            uy   IfSafe        Budget      Failed          ---  Error
-        Overloaded              n    Always        Budget      Overloaded      P-O  -
+        Overloaded              n    Always        Budget      Overloaded      --O  -
         Overloaded              uy   IfSafe        Budget      Failed          ---  Error
         Panicked                nuy  IfIdempotent  Budget      Failed          ---  Error
         DeadlineExceeded        n    Always        Unsent      TimedOut        ---  -

@@ -87,7 +87,7 @@ impl RegistryTask {
         let (snapshot, now) = (self.publisher.snapshot(), Instant::now().into_std());
         let mut connected: Vec<_> = (snapshot.workers.iter().map(Worker::endpoint))
             .filter(|endpoint| endpoint.channel().is_connected())
-            .map(|endpoint| (endpoint.load().snapshot(now).idle.unwrap_or(Duration::MAX), endpoint))
+            .map(|endpoint| (endpoint.load().snapshot(now, None).idle.unwrap_or(Duration::MAX), endpoint))
             .collect();
         connected.sort_by_key(|(idle, _)| *idle);
         for (_, endpoint) in connected.iter().skip(self.subset_size).filter(|(idle, _)| *idle >= IDLE_TIMEOUT)

@@ -63,7 +63,7 @@ impl Route<'_> {
         self.call.shared.selection.pick_by_sampling(
             now,
             snapshot,
-            self.call.request.streaming,
+            self.call.request,
             burst_length,
             is_suitable,
         )
@@ -130,7 +130,8 @@ impl Route<'_> {
             return Ok(with_statuses(vec![worker], false));
         }
         if self.scope() != PickScope::All
-            && let Some(subset) = selection.subset_indexes(now, snapshot, is_suitable)
+            && let Some(subset) =
+                selection.subset_indexes(now, snapshot, self.call.request.method, is_suitable)
         {
             return Ok(with_statuses(subset.iter().map(worker_at).collect(), true));
         }
@@ -187,7 +188,7 @@ impl Route<'_> {
     ) -> Arc<Endpoint> {
         let candidates: Vec<_> = indexes
             .iter()
-            .map(|index| available.workers[*index].candidate(now).for_call(self.call.request.streaming))
+            .map(|index| available.workers[*index].candidate(now).for_call(self.call.request))
             .collect();
 
         let owner = self.needs_handover(available).then(|| self.pick_owner(&candidates)).flatten();

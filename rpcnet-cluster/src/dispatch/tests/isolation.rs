@@ -322,3 +322,27 @@ async fn the_hedges_of_a_method_pause_for_a_second_after_its_overload() {
     sleep(ms(1_000)).await;
     assert!(client.call_with_report("work", "").await.1.is_hedged());
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_overloaded_method_avoids_its_worker() {
+    for balancing in [LoadBalancing::PeakEwma, LoadBalancing::LeastConnections] {
+        let shop = TestShop::start(2, balancing).await;
+        let client = shop.workers.client().attempts_max(1);
+        sleep(ms(10_000)).await;
+        let calls_at_first = async |method, count| {
+            let responses = futures_util::future::join_all((0..count).map(|_| client.call(method, ""))).await;
+            responses.iter().flatten().filter(|response| response[0] == 1).count()
+        };
+        calls_at_first("work", 20).await;
+
+        shop.reject(|worker, method, _| {
+            (worker == 1 && method == "search").then(|| rejection(Reason::Overloaded))
+        });
+        calls_at_first("search", 20).await;
+        shop.reject(|_, _, _| None);
+
+        assert_eq!(calls_at_first("search", 4).await, 0, "{balancing:?}");
+        let others = calls_at_first("work", 20).await;
+        assert!((9..=11).contains(&others), "{balancing:?}: {others} of 20 calls");
+    }
+}
