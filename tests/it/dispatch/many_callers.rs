@@ -1,8 +1,12 @@
 //! The cost of many simultaneous keyed calls.
 
-use std::time::Instant;
+use std::{future::poll_fn, pin::pin, time::Instant};
 
 use rpcnet::{RequestIdTracker, prelude::Uuid};
+use rpcnet_cluster::LoadBalancing;
+use tokio::task::JoinSet;
+
+use super::{ComputeClient, ComputeCluster};
 
 #[test]
 fn a_refused_attempt_costs_about_the_same_among_few_and_many_request_ids() {
@@ -22,4 +26,39 @@ fn a_refused_attempt_costs_about_the_same_among_few_and_many_request_ids() {
 
     let (few, many) = (fastest_refusal(600), fastest_refusal(60_000));
     assert!(many < 20 * few, "{few:?} and {many:?}");
+}
+
+/// Returns how often these simultaneous callers are polled. Each attempt, query and wake-up counts.
+async fn count_polls(callers: u128) -> usize {
+    let mut limits = rpcnet::Limits::default();
+    limits.calls_max = 8;
+    let fixture = ComputeCluster::with_settings(
+        3,
+        LoadBalancing::PeakEwma,
+        |node| node,
+        |server| server.limits(limits),
+    )
+    .await;
+    let compute = ComputeClient::new(fixture.client());
+
+    let count = |id| {
+        let compute = compute.clone();
+        async move {
+            let mut call = pin!(compute.charge(Uuid::from_u128(id)));
+            let mut polls = 0;
+            let counted = poll_fn(|cx| {
+                polls += 1;
+                call.as_mut().poll(cx)
+            });
+            counted.await.unwrap();
+            polls
+        }
+    };
+    (1..=callers).map(count).collect::<JoinSet<usize>>().join_all().await.iter().sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn ten_times_the_callers_at_full_connections_need_about_ten_times_the_steps() {
+    let (few, many) = (count_polls(100).await, count_polls(1_000).await);
+    assert!(many < 15 * few, "{few} and {many} polls");
 }
