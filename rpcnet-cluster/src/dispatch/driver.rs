@@ -191,9 +191,9 @@ impl<'a> Driver<'a> {
         let response = pin!(self.send(&first));
         let mut response = pin!(response.instrument(first.span.span().clone()));
 
-        let hedge_at = self.plan.hedge_time(&first.attempt);
-        let check_at = self.plan.check_time(first.attempt.started_at, &first.attempt);
-        let race_at = if self.plan.takeover(&first.attempt).is_some() {
+        let hedge_at = first.attempt.hedge_time(&self.plan.route());
+        let check_at = first.attempt.check_time(first.attempt.started_at, &self.plan.route());
+        let race_at = if first.attempt.takeover(&self.plan.route()).is_some() {
             Some(first.attempt.started_at)
         } else {
             hedge_at.into_iter().chain(check_at).min()
@@ -228,7 +228,7 @@ impl<'a> Driver<'a> {
         mut hedge_at: Option<std::time::Instant>,
         mut check_at: Option<std::time::Instant>,
     ) -> Option<Response> {
-        let takeover = self.plan.takeover(&first.0.attempt);
+        let takeover = first.0.attempt.takeover(&self.plan.route());
         let mut takeover_at = takeover.map(|_| now());
         let mut running = vec![first];
         let mut error = None;
@@ -270,7 +270,8 @@ impl<'a> Driver<'a> {
 
             let backup = self.start_backup_if_stuck(&running);
             running.extend(backup);
-            check_at = running.last().and_then(|(newest, _)| self.plan.check_time(now(), &newest.attempt));
+            check_at =
+                running.last().and_then(|(newest, _)| newest.attempt.check_time(now(), &self.plan.route()));
         }
         error
     }
@@ -282,7 +283,7 @@ impl<'a> Driver<'a> {
         let silent_since =
             |each: &RunningAttempt| each.watch.silent_since().filter(|since| now >= *since + ping_timeout);
         let is_stuck = |each: &RunningAttempt| {
-            self.plan.is_stuck(now.into_std(), &each.attempt, silent_since(each).is_some())
+            each.attempt.is_stuck(now.into_std(), &self.plan.route(), silent_since(each).is_some())
         };
 
         let (oldest, _) = running.first()?;

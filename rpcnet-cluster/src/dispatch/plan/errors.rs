@@ -1,28 +1,52 @@
-//! The errors of a call for which no worker is available.
+//! The errors of a call that gets no further attempt.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use rpcnet::{
     Code, Executed, Reason, Status,
     private::{service_of, text::Printable},
 };
 
+use super::route::Route;
 use crate::{
-    dispatch::{call::Call, failed_attempts::FailedAttempts},
+    dispatch::{call::Call, retry::GiveUpReason},
     metrics,
     reason::NO_WORKERS,
     registry::{Snapshot, Worker},
 };
 
-/// Returns the error of a call that is not sent, or not retried, because all workers have reached `load_max`.
-pub(super) fn shed_error(
-    call: &Call<'_>,
-    failed: FailedAttempts,
-    executed: Executed,
-    worker_count: usize,
-    ejected_count: usize,
+pub(super) fn give_up_error(
+    now: Instant,
+    route: &Route<'_>,
+    reason: GiveUpReason,
+    snapshot: &Snapshot,
 ) -> Status {
+    let (call, executed) = (&route.call.request.name, route.schedule.executed());
+    let failed = route.log.failed_attempts();
+    if reason == GiveUpReason::DeadlineExceeded && now >= route.call.deadline {
+        return failed.into_deadline_status(call, executed);
+    }
+    if reason == GiveUpReason::MissingMethod && failed.count() == 0 {
+        let message = format!(
+            "{call}: no worker has the method: each has rejected an earlier call; check its name and the selector, or \
+             update the workers"
+        );
+        return Status::new(Reason::UnknownMethod, Executed::No, message);
+    }
+    match route.last_failure.cloned() {
+        Some(last) => failed.into_status(last.with_executed(executed), reason),
+        None => no_workers_error(route.call, now - route.call.started_at, snapshot),
+    }
+}
+
+/// Returns the error of a call that is not sent, or not retried, because all workers have reached `load_max`.
+pub(super) fn shed_error(route: &Route<'_>, worker_count: usize, ejected_count: usize) -> Status {
     metrics::record_load_shed();
+    let call = route.call;
+    let failed = route.log.failed_attempts();
     let load_max = call.policy.load_max.unwrap_or_default();
     let each_has = if ejected_count > 0 { "is ejected or has" } else { "has" };
     let tried = if failed.count() > 0 { format!("; tried before: {failed}") } else { String::new() };
@@ -31,11 +55,11 @@ pub(super) fn shed_error(
              ({load_max} of its capacity) allows{tried}",
         call.request.name
     );
-    Status::new(Reason::Overloaded, executed, message).caused_by(failed)
+    Status::new(Reason::Overloaded, route.schedule.executed(), message).caused_by(failed)
 }
 
 /// Returns the error of a call that has waited for a worker in vain.
-pub(super) fn no_workers_error(call: &Call<'_>, waited: Duration, snapshot: &Snapshot) -> Status {
+fn no_workers_error(call: &Call<'_>, waited: Duration, snapshot: &Snapshot) -> Status {
     Status::with_code(Code::Unavailable, NO_WORKERS, Executed::No, no_workers_message(call, waited, snapshot))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! It sends nothing and never waits. The time and random numbers are arguments. ARCHITECTURE.md shows the states of a call.
 
+mod accounting;
+mod attempt;
 mod errors;
 mod load_shedding;
 mod room;
@@ -13,10 +15,11 @@ use std::{
 };
 
 use rpcnet::{
-    Executed, PriorAttempt, Reason, Response, ResponseKind, Status,
+    Executed, Reason, Response, ResponseKind, Status,
     private::{AttemptTerms, Failure, FailureKind, Handover, HandoverStep, ResumeMark, text::Printable},
 };
 
+pub(super) use self::attempt::Attempt;
 use self::{
     room::RoomSearch,
     route::{AvailableWorkers, Route, Unavailable},
@@ -25,7 +28,6 @@ use super::{
     attempts::AttemptLog,
     call::Call,
     call_report::{AttemptEnd, CallReport},
-    methods::MethodRecord,
     retry::{AttemptFailure, GiveUpReason, Parallel, RetryDecision, RetryPolicy, RetrySchedule},
     turn::{PastTurns, Release, Tie},
     verdict::{Cost, Retry, Verdict},
@@ -59,23 +61,6 @@ pub(super) enum Step {
         until: Instant,
     },
     Finish(Result<Response, Status>),
-}
-
-/// One transmission of the call.
-pub(super) struct Attempt {
-    pub(super) endpoint: Arc<Endpoint>,
-    pub(super) started_at: Instant,
-    /// `None` unless the attempt has started beside another one.
-    pub(super) parallel: Option<Parallel>,
-    /// For a keyed call: the earlier attempts of any call with this request id.
-    pub(super) prior: Option<PriorAttempt>,
-    pub(super) terms: AttemptTerms,
-}
-
-impl Attempt {
-    pub(super) fn is_hedge(&self) -> bool {
-        self.parallel == Some(Parallel::Hedge)
-    }
 }
 
 /// The meaning of an ended attempt for its call.
@@ -131,40 +116,20 @@ impl<'a> Plan<'a> {
     }
 
     #[inline]
-    fn route(&self) -> Route<'_> {
+    pub(super) fn route(&self) -> Route<'_> {
         let Self { call, schedule, log, .. } = self;
         Route {
             call,
             schedule,
             log,
             is_searching: self.room.is_searching(),
-            is_retry: self.last_failure.is_some(),
+            last_failure: self.last_failure.as_ref(),
         }
     }
 
-    /// Counts the call in the record of its method. Returns false if the call is throttled.
+    /// Returns false if the call is throttled.
     pub(super) fn admit(&mut self, now: Instant) -> bool {
-        let throttles = self.call.shared.methods.settings.throttle;
-        let deposit = |record: &mut MethodRecord| {
-            record.budget.deposit(now);
-            (record.speed.burst_length(now), !record.pressure.searches.permits_search(now))
-        };
-
-        let admitted = self.call.with_record(now, |record| {
-            let admits = !throttles
-                || record.pressure.throttle.admits(now, (self.call.random)(), || self.call.request.flow());
-            admits.then(|| deposit(record))
-        });
-        let admitted = admitted.or_else(|| {
-            let proceeds = self.route().can_avoid_overload(now);
-            self.call.with_record(now, |record| {
-                if !proceeds {
-                    record.pressure.throttle.handle_throttled(now);
-                }
-                proceeds.then(|| deposit(record))
-            })
-        });
-
+        let admitted = accounting::admit(now, &self.route());
         (self.burst_length, self.room.waits) = admitted.unwrap_or_default();
         admitted.is_some()
     }
@@ -179,7 +144,7 @@ impl<'a> Plan<'a> {
     /// Decides how the call goes on while no attempt is running.
     pub(super) fn next_step(&mut self, now: Instant, snapshot: &Arc<Snapshot>) -> Step {
         if snapshot.is_loading
-            && let Some(until) = self.wait_for_loading(now, snapshot)
+            && let Some(until) = self.route().wait_for_loading(now, snapshot, self.attempt_count == 0)
         {
             return Step::Wait { until };
         }
@@ -196,17 +161,10 @@ impl<'a> Plan<'a> {
         let workers = match self.route().available_workers(now, snapshot) {
             Ok(workers) => workers,
             Err(Unavailable::Busy { worker_count, ejected_count }) => {
-                let (failed, executed) = (self.log.failed_attempts(), self.schedule.executed());
-                return self.fail(errors::shed_error(
-                    &self.call,
-                    failed,
-                    executed,
-                    worker_count,
-                    ejected_count,
-                ));
+                return self.fail(errors::shed_error(&self.route(), worker_count, ejected_count));
             }
             Err(Unavailable::MissingMethod) => {
-                self.schedule.handle_method_missing();
+                self.schedule.prevent_retry(GiveUpReason::MissingMethod);
                 AvailableWorkers::default()
             }
         };
@@ -216,25 +174,11 @@ impl<'a> Plan<'a> {
                 Step::Send(self.route().pick_endpoint(now, &workers, &indexes))
             }
             RetryDecision::Wait { until } => Step::Wait { until },
-            RetryDecision::GiveUp(reason) => self.fail(self.give_up_error(now, reason, snapshot)),
+            RetryDecision::GiveUp(reason) => {
+                accounting::record_give_up(now, &self.route(), reason);
+                self.fail(errors::give_up_error(now, &self.route(), reason, snapshot))
+            }
         }
-    }
-
-    /// Returns until when the call waits for a list of workers that is loading, or `None` if the known workers are sufficient.
-    ///
-    /// A key must select the same worker as in other clients, and a method that all known workers lack may exist on others.
-    #[cold]
-    fn wait_for_loading(&self, now: Instant, snapshot: &Arc<Snapshot>) -> Option<Instant> {
-        let selects_by_key = self.attempt_count == 0 && self.call.affinity_key().is_some();
-        let lacks_method =
-            || matches!(self.route().available_workers(now, snapshot), Err(Unavailable::MissingMethod));
-
-        // A lookup that hangs must leave time for the call.
-        let until = self.call.started_at + (self.call.timeout() / 2).min(self.call.policy.ready_timeout);
-
-        // Without any worker, the schedule waits.
-        let must_wait = now < until && !snapshot.workers.is_empty() && (selects_by_key || lacks_method());
-        must_wait.then_some(until)
     }
 
     /// Selects the next worker of a running search. Returns `None` if the schedule must select one, at which the call then waits.
@@ -265,31 +209,6 @@ impl<'a> Plan<'a> {
 
     fn resumes_stream(&self) -> bool {
         self.call.request.options.get_resume_mark().is_some_and(ResumeMark::is_repeat)
-    }
-
-    fn give_up_error(&self, now: Instant, reason: GiveUpReason, snapshot: &Snapshot) -> Status {
-        let (call, executed) = (&self.call.request.name, self.schedule.executed());
-        if reason == GiveUpReason::BudgetExhausted {
-            metrics::record_budget_exhausted();
-        }
-        if self.schedule.was_refused_by_all() {
-            self.call.with_record(now, |record| record.refusals.insert(now, &self.call.request.options));
-        }
-        let failed = self.log.failed_attempts();
-        if reason == GiveUpReason::DeadlineExceeded && now >= self.call.deadline {
-            return failed.into_deadline_status(call, executed);
-        }
-        if reason == GiveUpReason::MissingMethod && failed.count() == 0 {
-            let message = format!(
-                "{call}: no worker has the method: each has rejected an earlier call; check its name and the selector, or \
-                 update the workers"
-            );
-            return Status::new(Reason::UnknownMethod, Executed::No, message);
-        }
-        match self.last_failure.clone() {
-            Some(last) => failed.into_status(last.with_executed(executed), reason),
-            None => errors::no_workers_error(&self.call, now - self.call.started_at, snapshot),
-        }
     }
 
     /// Records the duration of a [`Step::Wait`].
@@ -392,20 +311,6 @@ impl<'a> Plan<'a> {
         Attempt { endpoint, started_at: now, parallel, prior: None, terms: AttemptTerms::default() }
     }
 
-    /// Returns when an attempt without a response gets a hedge, or `None` if the call is not hedged.
-    pub(super) fn hedge_time(&self, attempt: &Attempt) -> Option<Instant> {
-        let hedge = self.call.hedge_policy().filter(|_| self.schedule.allows_parallel(Parallel::Hedge))?;
-        let now = attempt.started_at;
-        let delay = self.call.with_record(now, |record| record.hedging.delay(now, hedge))?;
-        attempt.started_at.checked_add(delay)
-    }
-
-    /// Returns when an attempt without a response is next checked, or `None` if it can get no backup.
-    pub(super) fn check_time(&self, now: Instant, attempt: &Attempt) -> Option<Instant> {
-        let next = || self.schedule.next_check(now, attempt.started_at);
-        self.call.permits_backups().then(next)?
-    }
-
     /// Starts an attempt beside the running ones, if there is a worker and a budget for it.
     pub(super) fn start_parallel(&mut self, now: Instant, kind: Parallel) -> Option<Attempt> {
         let is_held_back = self.call.with_record(now, |record| {
@@ -440,22 +345,6 @@ impl<'a> Plan<'a> {
         Some(self.new_attempt(now, endpoint, Some(kind)))
     }
 
-    /// Returns the attempt that starts if the cluster reports the worker of this one as failed.
-    ///
-    /// This one continues, because its worker can be only paused. Without `rerun`, no other worker could have a better result.
-    #[inline]
-    pub(super) fn takeover(&self, attempt: &Attempt) -> Option<Parallel> {
-        let records = self.call.request.permits_rerun().then(|| attempt.endpoint.last_records())??;
-        records.is_shared.then_some(Parallel::Takeover { records: records.id })
-    }
-
-    /// Returns whether a running attempt needs a backup. `is_silent` is true if its worker does not reply to pings.
-    pub(super) fn is_stuck(&self, now: Instant, attempt: &Attempt, is_silent: bool) -> bool {
-        let usual = || attempt.endpoint.health().usual_times(self.call.health_key());
-        self.call.permits_backups()
-            && self.schedule.is_stuck(now, now - attempt.started_at, is_silent, usual())
-    }
-
     /// Records the result of an attempt.
     ///
     /// An error does not end the call while another attempt can succeed. Only the failure of the oldest running attempt is decisive:
@@ -478,11 +367,11 @@ impl<'a> Plan<'a> {
         };
 
         self.record_attempt(now, attempt, AttemptEnd::Responded);
-        self.record_response(now, attempt, response.kind);
+        accounting::record_response(now, &self.call, &self.room, attempt, response.kind);
         if response.kind == ResponseKind::Ok {
             Outcome::Final(response)
         } else if is_decisive {
-            self.schedule.handle_error_returned();
+            self.schedule.prevent_retry(GiveUpReason::NotRetryable);
             Outcome::Error(response)
         } else {
             self.schedule.handle_parallel_failure(Executed::Yes, true);
@@ -492,7 +381,7 @@ impl<'a> Plan<'a> {
 
     fn handle_failed(&mut self, now: Instant, attempt: &Attempt, failure: Failure, is_decisive: bool) {
         let executed = failure.status.executed();
-        self.record_keyed_failure(attempt, executed);
+        accounting::record_keyed_failure(&mut self.call, attempt, executed);
         if let FailureKind::Full = failure.kind {
             return self.handle_refused(now, attempt, &failure.status);
         }
@@ -536,7 +425,7 @@ impl<'a> Plan<'a> {
 
     /// Prevents the retry of such a write.
     pub(super) fn handle_still_running(&mut self) {
-        self.schedule.handle_still_running();
+        self.schedule.prevent_retry(GiveUpReason::StillRunning);
     }
 
     /// Takes back an attempt that a full worker has refused.
@@ -551,24 +440,8 @@ impl<'a> Plan<'a> {
     }
 
     fn record_failure(&mut self, now: Instant, attempt: &Attempt, failure: &Failure) {
-        let status = &failure.status;
-        tracing::debug!(call = %Printable(&self.call.request.name), worker = %attempt.endpoint, status = %Printable(status), "attempt failed");
-        metrics::record_attempt_failure(status);
-        self.record_attempt(now, attempt, AttemptEnd::Failed(status.clone()));
-
-        let verdict = Verdict::of_failure(failure);
-        let is_early = self.room.is_early(now, attempt.started_at, self.call.deadline);
-
-        self.call.with_record(now, |record| {
-            if verdict.was_sent() {
-                record.exists = true;
-                // The throttle fails calls at once, which uses up the input of a batch job. It therefore counts only early rejections.
-                record.pressure.throttle.handle_ended(now, verdict.is_overload && is_early);
-            }
-            if verdict.is_overload {
-                record.pressure.handle_rejected(now, attempt.endpoint.instance(), self.call.request.flow());
-            }
-        });
+        self.record_attempt(now, attempt, AttemptEnd::Failed(failure.status.clone()));
+        accounting::record_failure(now, &self.call, &self.room, attempt, failure);
     }
 
     /// Passes a decisive failure to the schedule. It is the result of the call unless a retry follows.
@@ -609,42 +482,11 @@ impl<'a> Plan<'a> {
         });
 
         if failure.verdict.cost == Cost::AtCapacity && self.call.has_capacity_wait_expired(now) {
-            self.schedule.handle_capacity_timeout();
+            self.schedule.prevent_retry(GiveUpReason::NoWorkers);
         }
     }
 
     fn record_attempt(&mut self, now: Instant, attempt: &Attempt, end: AttemptEnd) {
         self.log.add_attempt(now, &attempt.endpoint, attempt.started_at, attempt.is_hedge(), end);
-    }
-
-    fn record_response(&self, now: Instant, attempt: &Attempt, kind: ResponseKind) {
-        let elapsed = now.saturating_duration_since(attempt.started_at);
-        self.call.with_record(now, |record| {
-            record.exists = true;
-            record.pressure.handle_responded(now, attempt.endpoint.instance());
-            record.refusals.remove(&self.call.request.options);
-            self.room.handle_responded(now, &mut record.pressure.searches);
-            // A stream can load its worker long after a fast response, and a fast error does not show a fast method.
-            if self.call.streaming.is_none() && kind == ResponseKind::Ok {
-                record.speed.handle_responded(now, elapsed);
-            }
-            if let Some(hedge) = self.call.hedge_policy() {
-                record.hedging.handle_responded(now, hedge, elapsed);
-            }
-        });
-    }
-
-    /// Records whether a keyed call may have run after a failed attempt.
-    fn record_keyed_failure(&mut self, attempt: &Attempt, executed: Executed) {
-        let Some(id) = self.call.request.tracking_id() else { return };
-        let first_sent_at = match attempt.prior {
-            None if executed == Executed::No => return self.call.shared.request_ids.forget(id),
-            None => attempt.started_at,
-            Some(prior) => prior.first_sent_at,
-        };
-
-        // The tracker of a busy client can drop the id before the next attempt.
-        self.call.request.options =
-            std::mem::take(&mut self.call.request.options).first_sent_at(first_sent_at);
     }
 }

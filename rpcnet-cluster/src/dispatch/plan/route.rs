@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use rpcnet::Idempotency;
+use rpcnet::{Idempotency, Status};
 
 use super::load_shedding::is_below_max_load;
 use crate::{
@@ -22,14 +22,14 @@ use crate::{
 };
 
 /// The workers as one call sees them after its attempts so far.
-pub(super) struct Route<'a> {
+pub(in crate::dispatch) struct Route<'a> {
     pub(super) call: &'a Call<'a>,
     pub(super) schedule: &'a RetrySchedule,
     pub(super) log: &'a AttemptLog,
     /// Whether a full worker has refused the current attempt.
     pub(super) is_searching: bool,
-    /// Whether an attempt has failed.
-    pub(super) is_retry: bool,
+    /// `Some` for a retry.
+    pub(super) last_failure: Option<&'a Status>,
 }
 
 /// The workers that can get the next attempt of a call.
@@ -67,6 +67,28 @@ impl Route<'_> {
             burst_length,
             is_suitable,
         )
+    }
+
+    /// Returns until when the call waits for a list of workers that is loading, or `None` if the known workers are sufficient.
+    ///
+    /// A key must select the same worker as in other clients, and a method that all known workers lack may exist on others.
+    #[cold]
+    pub(super) fn wait_for_loading(
+        &self,
+        now: Instant,
+        snapshot: &Arc<Snapshot>,
+        is_new: bool,
+    ) -> Option<Instant> {
+        let selects_by_key = is_new && self.call.affinity_key().is_some();
+        let lacks_method =
+            || matches!(self.available_workers(now, snapshot), Err(Unavailable::MissingMethod));
+
+        // A lookup that hangs must leave time for the call.
+        let until = self.call.started_at + (self.call.timeout() / 2).min(self.call.policy.ready_timeout);
+
+        // Without any worker, the schedule waits.
+        let must_wait = now < until && !snapshot.workers.is_empty() && (selects_by_key || lacks_method());
+        must_wait.then_some(until)
     }
 
     fn scope(&self) -> PickScope {
@@ -281,7 +303,7 @@ impl Route<'_> {
         let mut indexes: Vec<_> = (0..available.workers.len()).filter(is_next).collect();
 
         // A retry goes to the next worker of its request id. A new call can still reach each of them.
-        if self.is_retry && !indexes.is_empty() && self.needs_handover(&available) {
+        if self.last_failure.is_some() && !indexes.is_empty() && self.needs_handover(&available) {
             let candidates: Vec<_> =
                 indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
             indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));
@@ -296,7 +318,7 @@ impl Route<'_> {
         available: &AvailableWorkers<'_>,
         indexes: Vec<usize>,
     ) -> Vec<usize> {
-        if !self.is_retry || self.needs_handover(available) {
+        if self.last_failure.is_none() || self.needs_handover(available) {
             return indexes;
         }
 

@@ -232,19 +232,9 @@ impl RetrySchedule {
         self.attempt_counts.get(instance) > 0
     }
 
-    /// Records that all workers lack the method. The call then fails without waiting.
-    pub(crate) fn handle_method_missing(&mut self) {
-        self.give_up_reason.get_or_insert(GiveUpReason::MissingMethod);
-    }
-
-    /// Records that a retry would overlap with the failed attempt. The call then fails.
-    pub(crate) fn handle_still_running(&mut self) {
-        self.give_up_reason.get_or_insert(GiveUpReason::StillRunning);
-    }
-
-    /// Records that the call has waited too long for capacity. It then fails.
-    pub(crate) fn handle_capacity_timeout(&mut self) {
-        self.give_up_reason.get_or_insert(GiveUpReason::NoWorkers);
+    /// Starts no further attempt. The running ones can still succeed, and an earlier reason stays.
+    pub(crate) fn prevent_retry(&mut self, reason: GiveUpReason) {
+        self.give_up_reason.get_or_insert(reason);
     }
 
     /// Retries on workers that were tried before: after a delay, and only for a limited time if none could be reached.
@@ -467,11 +457,6 @@ impl RetrySchedule {
         if executed != Executed::No {
             self.executed = combine_executed(self.executed, Executed::Unknown);
         }
-    }
-
-    /// Records that the method has returned an error. No further attempt starts, but the running ones can still succeed.
-    pub(crate) fn handle_error_returned(&mut self) {
-        self.give_up_reason = Some(GiveUpReason::NotRetryable);
     }
 
     pub(crate) fn has_given_up(&self) -> bool {
