@@ -187,9 +187,12 @@ impl<'a> Driver<'a> {
     async fn run_attempt(&mut self, attempt: Attempt) -> Option<Response> {
         let mut first = self.watch(attempt);
 
+        // With the feature `log` of `tracing`, even a disabled span costs time in each poll.
+        let span = if first.span.is_enabled() { first.span.span().clone() } else { tracing::Span::none() };
+
         // Pinned first, because `instrument` would copy the large future.
         let response = pin!(self.send(&first));
-        let mut response = pin!(response.instrument(first.span.span().clone()));
+        let mut response = pin!(response.instrument(span));
 
         let hedge_at = first.attempt.hedge_time(&self.plan.route());
         let check_at = first.attempt.check_time(first.attempt.started_at, &self.plan.route());
@@ -406,7 +409,7 @@ impl<'a> Driver<'a> {
 
     /// Creates the span of the attempt that starts now.
     fn attempt_span(&self, endpoint: &Endpoint, is_hedge: bool) -> CallSpan {
-        let _entered = self.span.span().enter();
+        let _entered = self.span.is_enabled().then(|| self.span.span().enter());
         let parent = || {
             self.span.trace().map(Into::into).or_else(|| self.plan.call().request.options.current_parent())
         };
@@ -446,7 +449,9 @@ impl<'a> Driver<'a> {
         }
 
         let result = self.deadline_origin.explain_result(result);
-        self.span.span().record("rpcnet.attempts", i64::from(self.plan.attempt_count()));
+        if self.span.is_enabled() {
+            self.span.span().record("rpcnet.attempts", i64::from(self.plan.attempt_count()));
+        }
         self.span.finish(result.as_ref());
         result
     }

@@ -38,6 +38,8 @@ pub(super) struct AvailableWorkers<'a> {
     pub(super) workers: Vec<&'a Worker>,
     pub(super) statuses: Vec<EndpointStatus>,
     is_subset: bool,
+    /// Whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
+    needs_handover: bool,
 }
 
 /// Why none of the matching workers can get a call.
@@ -144,8 +146,9 @@ impl Route<'_> {
         let (selection, worker_at) = (&self.call.shared.selection, |index: &usize| &snapshot.workers[*index]);
         let is_suitable = |worker: &Worker| self.is_suitable(now, worker);
         let with_statuses = |workers: Vec<&'w Worker>, is_subset| {
-            let statuses = workers.iter().map(|worker| self.status(now, worker)).collect();
-            AvailableWorkers { workers, statuses, is_subset }
+            let statuses: Vec<_> = workers.iter().map(|worker| self.status(now, worker)).collect();
+            let needs_handover = self.call.request.request_id.is_some() && !share_store(&workers, &statuses);
+            AvailableWorkers { workers, statuses, is_subset, needs_handover }
         };
 
         if let Some(worker) = self.worker_of_port(snapshot) {
@@ -213,7 +216,7 @@ impl Route<'_> {
             .map(|index| available.workers[*index].candidate(now).for_call(self.call.request))
             .collect();
 
-        let owner = self.needs_handover(available).then(|| self.pick_owner(&candidates)).flatten();
+        let owner = available.needs_handover.then(|| self.pick_owner(&candidates)).flatten();
         let picked = owner.unwrap_or_else(|| {
             let picker = &mut self.call.shared.selection.lock().picker;
             if available.is_subset {
@@ -232,23 +235,6 @@ impl Route<'_> {
             && (self.schedule.pinned_to().is_some() || !self.call.can_move_keyed_call())
     }
 
-    /// Returns whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
-    ///
-    /// A call to another worker than the owner would wait for each worker before it whose store is unknown.
-    pub(super) fn needs_handover(&self, available: &AvailableWorkers<'_>) -> bool {
-        if self.call.request.request_id.is_none() {
-            return false;
-        }
-
-        let reachable = available
-            .workers
-            .iter()
-            .zip(&available.statuses)
-            .filter(|(_, status)| status.connection != Standing::Unreachable);
-        let mut stores = reachable.map(|(worker, _)| worker.endpoint().shared_store());
-        stores.next().flatten().is_none_or(|first| stores.any(|other| other != Some(first)))
-    }
-
     /// Keeps a keyed call with a worker that is suspected or paused, unless it is new and all workers are known to share a store.
     ///
     /// A new call also leaves such a worker if its calls fail. Unlike a silent one, it replies to the query of the handover.
@@ -256,7 +242,7 @@ impl Route<'_> {
         let applies = self.call.request.idempotency == Idempotency::Keyed
             && available.statuses.iter().any(|status| *status != status.for_keyed_call());
 
-        if applies && (self.is_bound() || self.needs_handover(available)) {
+        if applies && (self.is_bound() || available.needs_handover) {
             for (status, worker) in available.statuses.iter_mut().zip(&available.workers) {
                 let leaves =
                     !self.is_bound() && worker.endpoint().health().is_failing(now, self.call.health_key());
@@ -303,7 +289,7 @@ impl Route<'_> {
         let mut indexes: Vec<_> = (0..available.workers.len()).filter(is_next).collect();
 
         // A retry goes to the next worker of its request id. A new call can still reach each of them.
-        if self.last_failure.is_some() && !indexes.is_empty() && self.needs_handover(&available) {
+        if self.last_failure.is_some() && !indexes.is_empty() && available.needs_handover {
             let candidates: Vec<_> =
                 indexes.iter().map(|index| available.workers[*index].candidate(now)).collect();
             indexes = Vec::from_iter(self.pick_owner(&candidates).map(|owner| indexes[owner]));
@@ -318,7 +304,7 @@ impl Route<'_> {
         available: &AvailableWorkers<'_>,
         indexes: Vec<usize>,
     ) -> Vec<usize> {
-        if self.last_failure.is_none() || self.needs_handover(available) {
+        if self.last_failure.is_none() || available.needs_handover {
             return indexes;
         }
 
@@ -342,4 +328,14 @@ impl Route<'_> {
         });
         indexes
     }
+}
+
+/// Returns whether the reachable workers with the method are known to share a store.
+///
+/// A call to another worker than the owner would wait for each worker before it whose store is unknown.
+fn share_store(workers: &[&Worker], statuses: &[EndpointStatus]) -> bool {
+    let reachable =
+        workers.iter().zip(statuses).filter(|(_, status)| status.standing() < Standing::Unreachable);
+    let mut stores = reachable.map(|(worker, _)| worker.endpoint().shared_store());
+    stores.next().flatten().is_some_and(|first| stores.all(|other| other == Some(first)))
 }
