@@ -97,6 +97,27 @@ async fn keyed_calls_leave_the_queue_of_a_slow_worker_without_a_failed_attempt()
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_keyed_calls_stay_in_equal_queues_and_so_need_no_other_worker() {
+    let queries = Arc::new(parking_lot::Mutex::new(0));
+    let counter = Arc::clone(&queries);
+    let layer = rpcnet::layer::AuthorizeLayer::new(move |request| {
+        *counter.lock() += usize::from(request.is_query());
+        Ok(())
+    });
+    let serve = |server| one_slot(server).layer(layer.clone());
+    let fixture = ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await;
+    fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(1_000))));
+
+    let jobs = start_jobs(&fixture, 36, true);
+    sleep(ms(500)).await;
+    let of_first_search = std::mem::take(&mut *queries.lock());
+    jobs.join_all().await;
+
+    let later = *queries.lock();
+    assert!(later < of_first_search, "{of_first_search} queries, and {later} during the wait");
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_ids_that_move_between_full_workers_run_once() {
     let fixture = job_cluster(4).await;
     let first = start_jobs(&fixture, 24, true);

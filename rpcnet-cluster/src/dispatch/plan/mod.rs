@@ -192,7 +192,7 @@ impl<'a> Plan<'a> {
                 self.room.waits = false;
                 return Some(self.route().pick_endpoint(now, &available, &untried));
             }
-            queue = self.room.best_queue(&available).map(|index| available.workers[index]);
+            queue = self.room.best_queue(now, &available).map(|index| available.workers[index]);
         }
 
         self.room.end_search();

@@ -6,13 +6,16 @@
 //!
 //! A refusal does not use an attempt or the retry budget, and does not count for ejection or the throttle.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use rpcnet::{Status, private::WaitLimit};
 
 use super::route::{AvailableWorkers, Route};
 use crate::{
-    base::{Instance, Standing, is_majority},
+    base::{Instance, Standing, add_clamped, is_majority},
     dispatch::{
         call::Call,
         pressure::{SearchBudget, TRIES_RANGE},
@@ -47,6 +50,9 @@ struct Refused {
     search_started_at: Instant,
     /// The full workers of the current search, with their expected waits.
     full: Vec<(Instance, Duration)>,
+    /// The workers that a keyed call has tried, and when it would have started there. Each move of its request id needs a query to
+    /// all of them, so it returns to one only to wait there.
+    visited: BTreeMap<Instance, Instant>,
     /// The shortest of the waits in `full`.
     expected_wait: Duration,
     /// Whether the current search follows a wait.
@@ -149,6 +155,7 @@ impl RoomSearch {
             Box::new(Refused {
                 search_started_at: now,
                 full: Vec::new(),
+                visited: BTreeMap::new(),
                 expected_wait: Duration::MAX,
                 has_waited: false,
                 debt: 0,
@@ -164,6 +171,9 @@ impl RoomSearch {
         refused.debt += cost;
         refused.expected_wait = refused.expected_wait.min(wait);
         refused.full.push((worker, wait));
+        if call.request.request_id.is_some() {
+            refused.visited.insert(worker, add_clamped(now, wait));
+        }
 
         let has_waited = refused.has_waited;
         call.with_record(now, |record| record.pressure.searches.add(now, has_waited, cost.into()));
@@ -181,9 +191,21 @@ impl RoomSearch {
     }
 
     /// Returns the index of the full worker at which the call waits.
-    pub(super) fn best_queue(&self, available: &AvailableWorkers<'_>) -> Option<usize> {
-        let full = &self.refused.as_ref()?.full;
+    pub(super) fn best_queue(&self, now: Instant, available: &AvailableWorkers<'_>) -> Option<usize> {
+        let Refused { full, visited, .. } = self.refused.as_deref()?;
         let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
+
+        if available.needs_handover {
+            let (last, wait) = *full.last()?;
+            let known = || visited.iter().filter_map(|(worker, at)| Some((index_of(*worker)?, *at)));
+            let (best, starts_at) = known().min_by_key(|(_, at)| *at)?;
+
+            // A move must save much, and its handover would wait for a silent worker.
+            let saved = wait.saturating_sub(starts_at.saturating_duration_since(now));
+            let moves = saved > wait.max(self.waited(now)) / 2
+                && known().all(|(index, _)| available.workers[index].endpoint().channel().is_connected());
+            return index_of(last).filter(|_| !moves).or(Some(best));
+        }
 
         // Among equals, the last one: the others have just refused many calls that were on their way to them.
         let waits = full.iter().rev().filter_map(|(worker, wait)| Some((index_of(*worker)?, *wait)));
@@ -200,6 +222,7 @@ impl RoomSearch {
     ) -> Vec<usize> {
         let call = route.call;
         let Some(refused) = &self.refused else { return Vec::new() };
+        let visited = if available.needs_handover { &refused.visited } else { &BTreeMap::new() };
         let (full, wait) = (&refused.full, refused.expected_wait);
 
         // If most workers are out, the cause is often a common check, and the few others cannot serve all calls. Their refusals would
@@ -209,7 +232,7 @@ impl RoomSearch {
 
         let is_worthwhile = full.len() < TRIES_RANGE.0 || now - refused.search_started_at < wait / 2;
         if !is_worthwhile
-            || full.len() >= TRIES_RANGE.1
+            || full.len().max(visited.len()) >= TRIES_RANGE.1
             || !(are_most_out
                 || call.with_record(now, |record| {
                     record.pressure.searches.permits_try(now, refused.has_waited, full.len())
@@ -221,7 +244,7 @@ impl RoomSearch {
         let is_untried = |index: &usize| {
             let worker = available.workers[*index];
             let has_refused = full.iter().any(|(instance, _)| *instance == worker.instance());
-            !has_refused && worker.candidate(now).weight() > 0
+            !has_refused && !visited.contains_key(&worker.instance()) && worker.candidate(now).weight() > 0
         };
         // A worker that fails each call at once always has room, and long calls take long to show that the others are better.
         let is_promising = |index: &usize| {

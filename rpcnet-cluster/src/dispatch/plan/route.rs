@@ -39,7 +39,7 @@ pub(super) struct AvailableWorkers<'a> {
     pub(super) statuses: Vec<EndpointStatus>,
     is_subset: bool,
     /// Whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
-    needs_handover: bool,
+    pub(super) needs_handover: bool,
 }
 
 /// Why none of the matching workers can get a call.
