@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The strongest reason against a worker. The lowest value is the best.
 ///
-/// Clients select by it, and `rpcnet why` prints it.
+/// Clients select by it, and rank the values from `Diverted` to `NotReady` alike. `rpcnet why` prints it for the worker as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

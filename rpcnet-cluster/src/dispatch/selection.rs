@@ -1,6 +1,7 @@
 //! The workers that match the selector of a client, and its subset of them. Cached per snapshot of the registry.
 
 use std::{
+    cell::Cell,
     hash::Hasher,
     sync::{
         Arc, Weak,
@@ -50,6 +51,8 @@ pub(crate) struct SelectionState {
     subset: Subset,
     /// For how many more picks, and until when, `subset` is used.
     subset_lifetime: Option<(usize, Instant)>,
+    /// The only method for which `subset` is valid, if workers have recent failures. An overload counts only for its own method.
+    subset_method: Option<MethodId>,
     pub(crate) picker: Picker,
     bursts: Bursts,
 }
@@ -62,6 +65,7 @@ impl WorkerSelection {
             order: Arc::default(),
             subset: Subset::default(),
             subset_lifetime: None,
+            subset_method: None,
             picker: Picker::new(registry.balancer(), fastrand::Rng::new()),
             bursts: Bursts::default(),
         };
@@ -219,10 +223,21 @@ impl SelectionState {
 
     fn refresh_subset(&mut self, now: Instant, snapshot: &Snapshot, method: MethodId) {
         match &mut self.subset_lifetime {
-            Some((picks @ 1.., until)) if now < *until => *picks -= 1,
+            Some((picks @ 1.., until))
+                if now < *until && self.subset_method.is_none_or(|own| own == method) =>
+            {
+                *picks -= 1
+            }
             lifetime => {
-                let check = |index: usize| check_worker(now, method, &snapshot.workers[index], |_| true);
-                self.order.find_subset(&mut self.subset, check);
+                let has_failures = Cell::new(false);
+                self.order.find_subset(&mut self.subset, |index| {
+                    let worker = &snapshot.workers[index];
+                    has_failures
+                        .set(has_failures.get() || worker.endpoint().load().recent_failures(now, None) > 0);
+                    check_worker(now, method, worker, |_| true)
+                });
+                self.subset_method = has_failures.get().then_some(method);
+
                 let picks = self.subset.checked_count / Self::CHECKS_PER_PICK;
                 let picks = if self.subset.is_local { picks } else { picks.max(Self::PICKS_MIN) };
                 *lifetime = Some((picks, now + Self::SUBSET_AGE_MAX));

@@ -346,3 +346,25 @@ async fn only_the_overloaded_method_avoids_its_worker() {
         assert!((9..=11).contains(&others), "{balancing:?}: {others} of 20 calls");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_overloaded_method_leaves_the_zone() {
+    let workers = TestWorkers::with_workers([], Balancer::default().zone("zone-1")).await;
+    let shop = TestShop { workers, rule: Arc::new(Mutex::new(Box::new(|_, _, _| None))) };
+    for number in 1..=2 {
+        shop.add_worker(number).await;
+        let mut node = node(number, 1);
+        Arc::make_mut(&mut node.tags).insert("zone".into(), format!("zone-{number}"));
+        shop.workers.membership.send(NodeJoined(node));
+    }
+    sleep(ms(10_000)).await;
+    shop.reject(|worker, method, _| {
+        (worker == 1 && method == "search").then(|| rejection(Reason::Overloaded))
+    });
+
+    let client = shop.workers.client();
+    for _ in 0..10 {
+        assert_eq!(client.call("search", "").await.unwrap()[0], 2);
+        assert_eq!(client.call("work", "").await.unwrap()[0], 1);
+    }
+}
