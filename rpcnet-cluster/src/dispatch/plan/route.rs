@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The workers as one call sees them after its attempts so far.
-pub(in crate::dispatch) struct Route<'a> {
+pub(crate) struct Route<'a> {
     pub(super) call: &'a Call<'a>,
     pub(super) schedule: &'a RetrySchedule,
     pub(super) log: &'a AttemptLog,
