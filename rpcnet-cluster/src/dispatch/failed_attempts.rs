@@ -86,7 +86,7 @@ impl FailedAttempts {
     pub(super) fn passing_refusal(self) -> Option<Status> {
         self.attempts.into_iter().map(|attempt| attempt.status).find(|status| {
             matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
-                && status.reason() != Reason::ConnectFailed
+                && !matches!(status.reason(), Reason::ConnectFailed | Reason::MessageTooLarge)
         })
     }
 

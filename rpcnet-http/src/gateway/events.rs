@@ -59,11 +59,11 @@ pub(super) fn resumed_response(
 }
 
 /// Refuses the continuation of a stream that still works, if it would have to move again. The port accepts that of a broken stream.
-pub(super) fn check_move(mark: &ResumeMark, headers: &HeaderMap) -> Result<(), Status> {
+pub(super) fn check_move(mark: &ResumeMark, headers: &HeaderMap, executed: Executed) -> Result<(), Status> {
     if headers.contains_key("rpcnet-move") && mark.should_move() {
         let message =
             "the node or its worker is not ready or is shutting down; keep the stream, or try another node";
-        return Err(Status::new(Reason::Draining, Executed::No, message).with_retry_after(RESUMED_KEEPALIVE));
+        return Err(Status::new(Reason::Draining, executed, message).with_retry_after(RESUMED_KEEPALIVE));
     }
     Ok(())
 }

@@ -122,7 +122,7 @@ impl Gateway {
         if let Some(mark) = &mark {
             let process = Arc::clone(&self.process);
             mark.move_when(move || process.check_ready().is_err());
-            events::check_move(mark, headers)?;
+            events::check_move(mark, headers, Executed::No)?;
         }
 
         let response =
@@ -131,7 +131,7 @@ impl Gateway {
         match (response.items, response.kind) {
             (Some(items), _) if let Some(mark) = mark => {
                 // Only now is the worker of a forwarded call known.
-                events::check_move(&mark, headers)?;
+                events::check_move(&mark, headers, Executed::Yes)?;
                 Ok(events::resumed_response(items, &response.payload, mark, encoding, shutdown.clone())?)
             }
             (Some(items), _) => Ok(events::response(items, encoding)),

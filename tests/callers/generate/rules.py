@@ -352,10 +352,11 @@ class StreamRules(Scenario):
 
     def test_moves_a_stream_when_its_node_asks_for_it(self):
         # On a slow machine, an item cancels the move, and the next event starts another one.
-        first = self.node(events(("data: 2\n\n" + MOVE) * 20 + "data: 3\n\n" + END, ACCEPTED))
+        first = self.node(events("".join(f"data: {item}\n\n{MOVE}" for item in range(10, 30)) + END, ACCEPTED))
         second = self.node(*[events("data: 4\n\n" + END, ACCEPTED)] * 20)
         *before, last = self.check([first, second], TOKENS, {"error": "absent"})["items"]
         self.assertEqual((second.requests[-1].body["so_far"], last), ([1, *before], 4))
+        self.assertEqual(before, list(range(10, 10 + len(before))))
 
     def test_moves_an_idle_stream_to_a_node_that_accepts_it_slowly(self) -> None:
         first = self.node(steps(events("data: 2\n\n" + MOVE * 2, ACCEPTED), hang))
@@ -387,6 +388,15 @@ class StreamRules(Scenario):
         first = self.node(events("data: 2\n\n", ACCEPTED), *[fail(500, "MethodError", "yes")] * 3)
         second = self.node(*[BUSY] * 3, events("data: 4\n\n" + END, ACCEPTED))
         self.check([first, second], TOKENS, {"items": [2, 4], "error": "absent"})
+
+    def test_a_proxy_without_a_node_does_not_hide_the_error_of_a_continuation(self) -> None:
+        first = self.node(events("data: 2\n\n", ACCEPTED), *[fail(422, "MethodError", "yes")] * 2)
+        self.check([first, self.node(*[respond(503, "<html>")] * 3)], TOKENS, {"items": [2], "reason": "MethodError"})
+
+    def test_a_move_without_a_position_holds_no_item_back(self) -> None:
+        # The events arrive together.
+        first = self.node(respond(200, MOVE + "data: 2\n\n" + END, ACCEPTED | {"Content-Type": "text/event-stream"}))
+        self.check([first, self.node(events("data: 4\n\n" + END, ACCEPTED))], TOKENS, {"items": [2], "error": "absent"})
 
     def test_keeps_a_stream_that_no_node_takes_over(self):
         for refusal in [hang, REFUSED]:

@@ -104,6 +104,12 @@ class Blocking(Rules, StreamRules, LongStreamRules, unittest.TestCase):
         error = rpcnet.RpcError("", "unavailable", "Unauthenticated", "yes")
         self.assertEqual({resumption.handle_break(error, 1) for _ in range(100)}, {0})
 
+    def test_the_time_of_an_interruption_grows_while_the_handler_fails_each_stream(self) -> None:
+        resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
+        for now in range(0, 60, 2):
+            self.assertTrue(resumption.handle_break(rpcnet.RpcError("", "unavailable", "StoreUnavailable", "yes"), 2))
+            self.assertEqual(resumption.interrupted_for(now), now)
+
     def test_a_stream_waits_for_an_unavailable_node_without_a_limit(self):
         resumption = Resumption(rpcnet.Resume("after", "after", keeps_all=False), b"{}", lambda: 0.0)
         error = rpcnet.RpcError("", "unavailable", "ConnectFailed", "no")

@@ -117,6 +117,21 @@ async fn all_continuations_start_before_the_new_calls_of_their_priority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn continuations_leave_another_method_its_share_of_the_slots() {
+    let (cluster, program) = (new_cluster(), Program::with_slots(1, "Model/*"));
+    let [worker] = program.start(&cluster, ["a"]).await;
+    let arguments = format!(r#"{{"seconds":2,"after":[4,"{0}","{0}"]}}"#, Uuid::nil());
+    for _ in 0..10 {
+        http_call(&worker, "Model/answer", &[("rpcnet-resume", "after")], &arguments);
+    }
+    sleep(TOKEN_TIME).await;
+
+    let _job = start_jobs(&cluster, &channel(&cluster, &worker), 1).await;
+    sleep(2 * SECOND).await;
+    assert_eq!(*program.handler.started_jobs.lock(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_app_without_a_drain_time_stops_at_once_and_without_a_warning() {
     let cluster = new_cluster();
     let worker = cluster.app("a").var("RPCNET_DRAIN_SECONDS", 0);

@@ -230,6 +230,19 @@ async fn outlasts_short_credentials_and_rare_crashes_while_it_is_idle() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ends_if_a_layer_keeps_accepting_expired_credentials() {
+    let cluster = new_cluster();
+    let authenticate = AuthorizeLayer::new(|request| {
+        request.set_credentials_lifetime(Duration::ZERO);
+        Ok(())
+    });
+    let [worker] = Program { layer: Some(authenticate), ..Program::default() }.start(&cluster, ["a"]).await;
+
+    let mut tokens = ModelClient::new(channel(&cluster, &worker)).answer(1, None).await.unwrap();
+    assert_contains(timeout(60 * SECOND, tokens.next()).await.unwrap().unwrap().unwrap_err(), &["expired"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lasts_only_while_its_credentials_are_renewed() {
     let (cluster, revoked_at) = (new_cluster(), Instant::now() + 20 * SECOND);
     let authenticate = AuthorizeLayer::new(move |request| {

@@ -230,10 +230,13 @@ class BaseClient:
             random=random.random,
         )
 
+        # A move that waits at one node must not keep its stream from the other ones.
+        end = min(retries.deadline, time.monotonic() + (_TIMEOUT_DEFAULT if MOVE_HEADER in call.headers else math.inf))
+
         running: dict[asyncio.Task[httpx.Response | _Failure], str] = {}
         watches: dict[str, asyncio.Task[None]] = {}
         try:
-            while (now := time.monotonic()) < retries.deadline:
+            while (now := time.monotonic()) < end:
                 start, url = retries.next_attempt(now) or (retries.deadline, "")
                 if start <= now:
                     age = retries.handle_start(url, now)
@@ -242,7 +245,7 @@ class BaseClient:
                         watches[url] = asyncio.create_task(self._wait_until_stuck(url, timeout))
                 elif running:
                     tasks: list[asyncio.Task[Any]] = [*running, *watches.values()]
-                    await asyncio.wait(tasks, timeout=start - now, return_when="FIRST_COMPLETED")
+                    await asyncio.wait(tasks, timeout=min(start, end) - now, return_when="FIRST_COMPLETED")
 
                     for url in [url for url, watch in watches.items() if watch.done()]:
                         watches.pop(url).result()

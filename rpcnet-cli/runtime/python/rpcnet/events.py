@@ -93,7 +93,12 @@ async def race_move(
     reading = asyncio.create_task(read())
     try:
         await asyncio.wait([continuation, reading], return_when="FIRST_COMPLETED")
-        return (continuation.done() and continuation.result()) or await reading
+        moved = continuation.result() if continuation.done() else None
+        if moved and not hold_time and reading.done():
+            # A continuation without a position could skip this event.
+            await moved.aclose()
+            return await reading
+        return moved or await reading
     finally:
         continuation.cancel()
         reading.cancel()

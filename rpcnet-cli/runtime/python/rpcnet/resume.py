@@ -23,6 +23,7 @@ _BREAKS_MAX = 20
 _WAIT_MAX = 30.0
 _DELAY_MIN = 0.02
 _DELAY_MAX = 1.0
+_NOT_OF_BUSY_WORKER = {"ConnectFailed", "MethodError", "NoWorkers", "Unspecified"}
 _OF_OTHER_VERSION = {"IncompatibleMethod", "UndecodableArguments", "UnknownMethod"}
 
 
@@ -97,12 +98,16 @@ class Resumption:
         if self._open_time >= IDLE_PROGRESS_TIME:
             self.handle_progress()
 
+        if (error.code, error.reason) == ("unavailable", "Unauthenticated"):
+            return 0  # The token has expired.
+        self._open_time = 0
+
         # A handler can pass on the rejection of a token, and the next call can have a fresh one.
         if error.reason not in ("ConnectionLost", "Draining") and error.code != "unauthenticated":
-            return max(self._wait() - open_time, 0) if error.code == "unavailable" else None
+            return self._wait() if error.code == "unavailable" else None
 
         self._incompatible_since = math.inf
-        self._open_time = self._waits = 0
+        self._waits = 0
         self._breaks += 1
         self._losses += error.reason == "ConnectionLost"
         if self._breaks >= _BREAKS_MAX or self._losses >= _LOSSES_MAX:
@@ -112,7 +117,7 @@ class Resumption:
     def handle_failed_attempt(self, error: RpcError, now: float, *, had_node: bool) -> None:
         """Records an attempt of a continuation. `had_node` is the result of the probe that `needs_probe` requests."""
         # This node may accept the stream later, so it has not confirmed the error of another one.
-        if error.status in (429, 503) and error.reason != "MethodError":
+        if error.status == 429 or (error.status == 503 and error.reason not in _NOT_OF_BUSY_WORKER):
             self._has_method_error = False
 
         # The position may be what crashes the nodes. An outage has the same errors, but there the probe fails too.

@@ -246,10 +246,13 @@ export class Channel {
       random: Math.random,
     });
 
+    // A move that waits at one node must not keep its stream from the other ones.
+    const end = Math.min(retries.deadline, performance.now() + (call.headers.has(MOVE_HEADER) ? TIMEOUT_DEFAULT : Infinity));
+
     const running = new Map<Attempt, Promise<Success | Failure>>();
     const watches = new Map<Attempt, { stuck: Promise<Stuck>; controller: AbortController }>();
     try {
-      for (let now = performance.now(); now < retries.deadline; now = performance.now()) {
+      for (let now = performance.now(); now < end; now = performance.now()) {
         signal?.throwIfAborted();
         const next = retries.nextAttempt(now);
         if (!next && running.size === 0) break;
@@ -264,7 +267,7 @@ export class Channel {
         }
 
         const events = [...running.values(), ...Array.from(watches.values(), ({ stuck }) => stuck)];
-        const wait = (next?.start ?? retries.deadline) - now;
+        const wait = Math.min(next?.start ?? end, end) - now;
         const result = await firstWithin<Success | Failure | Stuck>(events, wait, signal);
         if (!result) continue;
 

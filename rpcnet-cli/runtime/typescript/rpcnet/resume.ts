@@ -18,6 +18,7 @@ const BREAKS_MAX = 20;
 const WAIT_MAX = 30_000;
 const DELAY_MIN = 20;
 const DELAY_MAX = 1000;
+const NOT_OF_BUSY_WORKER = ["ConnectFailed", "MethodError", "NoWorkers", "Unspecified"];
 const OF_OTHER_VERSION = ["IncompatibleMethod", "UndecodableArguments", "UnknownMethod"];
 
 /** The `#[rpc(resume)]` of a method, with the names in JSON. */
@@ -111,13 +112,16 @@ export class Resumption {
     this.#openTime += openTime;
     if (this.#openTime >= IDLE_PROGRESS_TIME) this.handleProgress();
 
+    if (code === "unavailable" && reason === "Unauthenticated") return 0; // The token has expired.
+    this.#openTime = 0;
+
     // A handler can pass on the rejection of a token, and the next call can have a fresh one.
     if (!["ConnectionLost", "Draining"].includes(reason) && code !== "unauthenticated") {
-      return code === "unavailable" ? Math.max(this.#delay(this.#waits++) - openTime, 0) : undefined;
+      return code === "unavailable" ? this.#delay(this.#waits++) : undefined;
     }
 
     this.#incompatibleSince = Infinity;
-    this.#openTime = this.#waits = 0;
+    this.#waits = 0;
     this.#breaks += 1;
     if (reason === "ConnectionLost") this.#losses += 1;
     if (this.#breaks >= BREAKS_MAX || this.#losses >= LOSSES_MAX) {
@@ -129,7 +133,7 @@ export class Resumption {
   /** Records an attempt of a continuation. `hadNode` is the result of the probe that `needsProbe` requests. */
   handleFailedAttempt({ reason, executed, status }: RpcError, now: number, hadNode: boolean): void {
     // This node may accept the stream later, so it has not confirmed the error of another one.
-    if ((status === 429 || status === 503) && reason !== "MethodError") this.#hasMethodError = false;
+    if (status === 429 || (status === 503 && !NOT_OF_BUSY_WORKER.includes(reason))) this.#hasMethodError = false;
 
     // The position may be what crashes the nodes. An outage has the same errors, but there the probe fails too.
     const isBadGateway = reason === "Unspecified" && status === 502;

@@ -50,10 +50,8 @@ pub(super) struct ResumeSchedule {
     waits: u32,
     /// Since when all calls have found only incompatible servers.
     incompatible_since: Option<Instant>,
-    /// The time for which its calls were open since the last break.
+    /// The time for which it was open since the last failure, over all renewals of its credentials.
     open_time: Duration,
-    /// The time for which the last call was open. It counts towards the next backoff.
-    last_open_time: Duration,
 }
 
 impl ResumeSchedule {
@@ -67,7 +65,6 @@ impl ResumeSchedule {
         if self.open_time >= IDLE_PROGRESS_TIME {
             self.handle_progress();
         }
-        self.last_open_time = open_time;
     }
 
     /// Handles the error that has ended a stream. `random` is in `0.0..1.0`.
@@ -79,6 +76,8 @@ impl ResumeSchedule {
             (Reason::ConnectionLost, _) => self.handle_break(true, random),
             // A handler can pass on the rejection of a token, and the next call can have a fresh one.
             (Reason::Draining, _) | (_, Code::Unauthenticated) => self.handle_break(false, random),
+            // The credentials have expired.
+            (Reason::Unauthenticated, Code::Unavailable) => Step::CallAfter(Duration::ZERO),
             (_, Code::Unavailable) => self.wait(status, random),
             _ => Step::Fail,
         }
@@ -126,7 +125,8 @@ impl ResumeSchedule {
     }
 
     fn wait(&mut self, status: &Status, random: f64) -> Step {
-        let backoff = delay(self.waits, random).saturating_sub(std::mem::take(&mut self.last_open_time));
+        let backoff = delay(self.waits, random);
+        self.open_time = Duration::ZERO;
         self.waits = self.waits.saturating_add(1);
         Step::CallAfter(backoff.saturating_add(status.retry_after().unwrap_or_default()))
     }

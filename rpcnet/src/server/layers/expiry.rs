@@ -20,6 +20,9 @@ pub(super) fn end_at_expiry(
 ) -> Option<Streaming<Bytes>> {
     let Some((at, code)) = expiry else { return items };
     let at = Instant::from_std(at);
+    // A layer that accepts expired credentials would cause an endless loop.
+    let code = if Instant::now() < at { code } else { Code::Unauthenticated };
+
     let message = "the credentials of the stream have expired; call again with fresh ones";
     let expired = move || Status::with_code(code, Reason::Unauthenticated, Executed::Yes, message);
 

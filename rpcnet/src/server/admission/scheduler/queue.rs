@@ -75,8 +75,8 @@ impl Queue {
         self.waiters.len()
     }
 
-    pub(super) fn next_priority(&self) -> Option<Precedence> {
-        self.order.first_key_value().map(|(_, (priority, _))| *priority)
+    pub(super) fn next_priority(&self) -> Option<Priority> {
+        self.order.first_key_value().map(|(_, ((priority, _), _))| *priority)
     }
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
@@ -96,7 +96,7 @@ impl Queue {
         self.remove_idle_flows();
 
         let waiter = Waiter::new(now, call);
-        let is_outranked = self.next_priority() > Some(call.precedence());
+        let is_outranked = self.order.values().next().is_some_and(|(first, _)| *first > call.precedence());
         let flow = self.flows.entry(call.flow()).or_default();
         flow.calls.insert((waiter.waits_since(), ticket));
 

@@ -307,11 +307,15 @@ fn neither_a_run_nor_an_open_stream_may_deliver_fewer_items_than_without_resume(
 fn a_deployment_cuts_only_the_streams_of_the_run_without_resume() {
     let mut plan = Plan::draw(630);
     plan.calls.retain(|call| call.task.items > 0);
+    plan.calls.iter_mut().for_each(|call| call.at = Duration::ZERO);
     plan.faults.clear();
+    plan.drain_time = Some(ms(1_000));
 
     let planned: usize = plan.calls.iter().map(|call| call.task.items).sum();
     let delivered =
         |lacks_resume| run_plan(1, Plan { lacks_resume, ..plan.clone() }).items.values().sum::<usize>();
     assert_eq!(delivered(false), planned);
-    assert!((1..planned).contains(&delivered(true)));
+
+    let without_resume = delivered(true);
+    assert!((1..planned).contains(&without_resume), "{without_resume} of {planned}");
 }
