@@ -1,8 +1,7 @@
 //! The decisions in one turn of a handover: which workers remain to be asked, and what their replies mean. `handover` does the I/O.
 
 use std::{
-    collections::BTreeSet,
-    net::SocketAddr,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -12,7 +11,7 @@ use rpcnet::private::{Handover, HandoverNote, HandoverStep, ServerRecords};
 use crate::{
     base::NodeId,
     endpoint::Endpoint,
-    registry::{FailedWorker, Snapshot, aliases_of},
+    registry::{FailedWorker, Snapshot, listed_node_id},
 };
 
 /// The number of skipped workers up to which a search continues behind those that were missed. After a partition, all have been.
@@ -29,6 +28,8 @@ pub(super) struct Turn<'a> {
     pub(super) records: ServerRecords,
     /// The workers that can have run the request according to a note.
     named: BTreeSet<u64>,
+    /// The names that this client has for the connected workers, by the names of their nodes. They differ in a list of addresses.
+    own_names: BTreeMap<u64, u64>,
     asked: BTreeSet<u64>,
     /// The asked workers whose note can be missing. The workers after them can then have owned the request id.
     pub(super) skipped: BTreeSet<u64>,
@@ -125,6 +126,7 @@ impl<'a> Turn<'a> {
             asked: BTreeSet::new(),
             allows_optional_notes: is_first && named.is_empty(),
             named,
+            own_names: BTreeMap::new(),
             skipped: BTreeSet::new(),
             preceding: BTreeSet::new(),
             reached: BTreeSet::new(),
@@ -143,21 +145,22 @@ impl<'a> Turn<'a> {
         self.named.difference(&self.asked)
     }
 
-    /// Replaces the names of the workers that have joined or were connected after a note had named them.
-    pub(super) fn translate_names(&mut self, snapshot: &Snapshot) {
-        self.named = self.named.iter().map(|name| own_name(*name, snapshot)).collect();
+    /// Records the name that members have for a connected worker.
+    pub(super) fn add_name(&mut self, worker: &Endpoint, records: ServerRecords) {
+        self.own_names.extend(node_of(&records).map(|node| (name_of(node), name_of(worker.instance().id))));
     }
 
-    /// Records that the process with this name has stopped, so that it cannot be asked.
-    pub(super) fn handle_stopped(&mut self, name: u64) {
-        self.asked.insert(name);
+    /// Replaces the names of the workers that were connected after a note had named them.
+    pub(super) fn translate_names(&mut self) {
+        self.named = self.named.iter().map(|name| *self.own_names.get(name).unwrap_or(name)).collect();
     }
 
     /// Returns whether a note names a worker that was not asked, and is not known to have departed. It can be alive and have the record.
     ///
-    /// A departed worker does not count: it may only have refused the request, which could then not run anywhere.
+    /// A departed worker does not count: it may only have refused the request, which could then not run anywhere. This needs
+    /// the name that this client had for it. A node that has left a list can still drain, or serve at another address.
     pub(super) fn names_unknown_worker(&self, snapshot: &Snapshot) -> bool {
-        let has_departed = |name: &u64| snapshot.departed.iter().any(|worker| name_of(worker.id) == *name);
+        let has_departed = |name: &u64| snapshot.departed.iter().any(|id| name_of(*id) == *name);
         !self.open_names().all(has_departed)
     }
 
@@ -196,8 +199,9 @@ impl<'a> Turn<'a> {
 
                 // The attempt itself finds a note on its target.
                 let target = name_of(self.target.instance().id);
-                let names = note.targets.into_iter().map(|name| own_name(name, snapshot));
-                self.named.extend(names.filter(|name| *name != target));
+                let names =
+                    Vec::from_iter(note.targets.into_iter().map(|name| self.own_name(name, snapshot)));
+                self.named.extend(names.into_iter().filter(|name| *name != target));
                 (note.turn != self.number).then_some(TurnEnd::Lost(note.turn))
             }
             Reply::SameRecords => None,
@@ -239,29 +243,29 @@ impl<'a> Turn<'a> {
         };
         TurnEnd::Released { release, missed, records: self.records }
     }
-}
 
-/// Translates a name in a note. Clients with a list name a worker after its address, and other clients after its node.
-fn own_name(name: u64, snapshot: &Snapshot) -> u64 {
-    let mut workers = snapshot.workers.iter();
-    if workers.clone().any(|worker| name_of(worker.id) == name) {
-        return name;
+    /// Translates a name in a note. Clients with a list name a worker after its address, and other clients after its node.
+    fn own_name(&self, name: u64, snapshot: &Snapshot) -> u64 {
+        if let Some(own) = self.own_names.get(&name) {
+            return *own;
+        }
+
+        let workers = &snapshot.workers;
+        if workers.iter().any(|worker| name_of(worker.id) == name) {
+            return name;
+        }
+        let listed = workers.iter().find(|worker| name_of(listed_node_id(worker.endpoint().addr())) == name);
+        listed.map_or(name, |worker| name_of(worker.id))
     }
-
-    let aliased = workers.clone().find(|worker| aliases_of(worker).any(|id| name_of(id) == name));
-    let successor =
-        || former_address(name, snapshot).and_then(|addr| workers.find(|worker| worker.addr == addr));
-    aliased.or_else(successor).map_or(name, |worker| name_of(worker.id))
-}
-
-/// Returns the address of the departed worker that has this name only for other clients.
-pub(super) fn former_address(name: u64, snapshot: &Snapshot) -> Option<SocketAddr> {
-    let mut others = snapshot.departed.iter().filter(|worker| name_of(worker.id) != name);
-    Some(others.rfind(|worker| worker.aliases.iter().any(|id| name_of(*id) == name))?.addr)
 }
 
 /// Returns the name of a worker in notes. It stays the same after a restart, because the records in a file do too.
 pub(super) fn name_of(worker: NodeId) -> u64 {
     let (high, low) = worker.as_uuid().as_u64_pair();
     high ^ low
+}
+
+/// Returns the id by which the members of its cluster know a worker.
+pub(super) fn node_of(records: &ServerRecords) -> Option<NodeId> {
+    records.terms?.node.map(NodeId::new)
 }

@@ -9,12 +9,10 @@
 //! |---|---|
 //! | `reachability` | ejects a worker while connecting fails. `crate::health` decides about failed calls |
 //! | `missing_methods` | the methods that a worker has rejected as unknown |
-//! | `announced` | the records and the node in the hello of a worker |
 //! | `rank` | which workers can get a call, given their status |
 //! | `node_report` | what an endpoint reports to the source of the registry |
 //! | `broadcast_deadline` | the deadline that the calls of a broadcast share |
 
-mod announced;
 mod broadcast_deadline;
 mod missing_methods;
 mod node_report;
@@ -25,9 +23,8 @@ mod starting;
 use std::{
     fmt,
     net::SocketAddr,
-    num::NonZeroU64,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -42,11 +39,7 @@ use rpcnet::{
 use tokio::{sync::mpsc, time::Instant};
 use uuid::Uuid;
 
-use self::{
-    announced::{Announced, store_of},
-    missing_methods::MissingMethods,
-    reachability::Reachability,
-};
+use self::{missing_methods::MissingMethods, reachability::Reachability};
 use crate::{
     balance::{Balancer, WorkerLoad},
     base::{CircuitState, Instance, Standing},
@@ -54,7 +47,6 @@ use crate::{
     metrics,
 };
 
-pub(crate) use announced::node_of;
 pub(crate) use broadcast_deadline::BroadcastDeadline;
 pub(crate) use node_report::NodeReport;
 pub(crate) use rank::{
@@ -120,7 +112,7 @@ impl EndpointFactory {
             health: HealthTable::new(Arc::clone(&self.peer_groups)),
             is_reachable: AtomicBool::new(true),
             missing_methods: MissingMethods::default(),
-            announced: Announced::default(),
+            first_store: OnceLock::new(),
             state: Mutex::default(),
             node_reports: self.node_reports.clone(),
         })
@@ -140,7 +132,8 @@ pub(crate) struct Endpoint {
     load: WorkerLoad,
     health: HealthTable,
     missing_methods: MissingMethods,
-    pub(crate) announced: Announced,
+    /// The shared store that a member has first announced. Each keyed call reads it for all workers, so it has no lock.
+    first_store: OnceLock<Option<Uuid>>,
     state: Mutex<EndpointState>,
     /// Whether `state.reachability` is `Reachable`. Each call checks several workers, and locking them would cost more than the
     /// selection itself.
@@ -164,6 +157,7 @@ struct EndpointState {
     appeared_at: Option<std::time::Instant>,
     /// When the worker last replied that request ids have passed it by.
     missed_at: Option<std::time::Instant>,
+    last_records: Option<ServerRecords>,
 }
 
 /// The effect of a failed attempt on its endpoint.
@@ -328,17 +322,18 @@ impl Endpoint {
 
     /// Returns what the worker has last announced about its records, also while it is silent.
     pub(crate) fn last_records(&self) -> Option<ServerRecords> {
-        self.channel.server_records().or_else(|| self.announced.latest())
+        self.channel.server_records().or_else(|| self.state.lock().last_records)
     }
 
-    /// Returns a number for the shared store of the worker, or `None` if it is not known to have one.
-    pub(crate) fn shared_store(&self) -> Option<NonZeroU64> {
-        let announced = self.announced.store()?;
-        match self.instance.generation {
-            // A restarted member gets a new endpoint. In a list, only an open connection rules out a restart with other records.
-            Instance::UNKNOWN_GENERATION => store_of(&self.channel.server_records()?),
-            _ => Some(announced),
+    /// Returns the id of the worker's records if they are known to be in a shared store.
+    pub(crate) fn shared_store(&self) -> Option<Uuid> {
+        let store = || self.channel.server_records().map(|records| records.is_shared.then_some(records.id));
+
+        // A restarted member gets a new endpoint. In a list, only an open connection rules out a restart with other records.
+        if self.instance.generation == Instance::UNKNOWN_GENERATION {
+            return store()?;
         }
+        *self.first_store.get().or_else(|| store().map(|store| self.first_store.get_or_init(|| store)))?
     }
 
     /// Returns the last failure of the worker.
@@ -505,7 +500,7 @@ impl Endpoint {
         state.connecting = None;
         match result {
             Ok(()) => {
-                self.channel.server_records().into_iter().for_each(|records| self.announced.insert(records));
+                state.last_records = self.channel.server_records();
                 self.update_reachability(&mut state, Reachability::handle_connected);
                 if let Some(process_id) = self.channel.server_process_id() {
                     let _ = self.node_reports.try_send(NodeReport::Connected(self.instance.id, process_id));

@@ -4,7 +4,6 @@
 //! lists of addresses (`static_list`). `task` applies the events to `state`, and `events` publishes the result.
 
 mod dashboard;
-mod departed;
 mod events;
 mod failed_workers;
 mod handle;
@@ -31,7 +30,7 @@ pub use select_error::SelectError;
 pub use static_list::{ListedWorker, StaticRegistryBuilder};
 pub use worker::Worker;
 
-pub(crate) use departed::aliases_of;
 pub(crate) use failed_workers::FailedWorker;
 pub(crate) use handle::{MissedWorkers, MovingIds};
 pub(crate) use state::Snapshot;
+pub(crate) use static_list::listed_node_id;

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use super::{departed::DepartedWorker, failed_workers::FailedWorker, worker::Worker};
+use super::{failed_workers::FailedWorker, worker::Worker};
 use crate::{
     balance::{PreferredZone, ZONE_TAG},
     base::{ClusterEvent, IDENTITY_TAG, Instance, Node, NodeId},
@@ -40,7 +40,7 @@ pub(crate) struct Snapshot {
     /// The workers that failed recently, sorted by id.
     pub(crate) failed_workers: Vec<FailedWorker>,
     /// The workers that this registry has had and lost, the latest one last. Some can be back.
-    pub(crate) departed: Arc<[DepartedWorker]>,
+    pub(crate) departed: Arc<[NodeId]>,
     /// Whether further workers are expected soon, so that the absence of a worker proves nothing. A broadcast or a key would
     /// otherwise select from a part of the workers. A new snapshot follows when this changes.
     pub(crate) is_loading: bool,

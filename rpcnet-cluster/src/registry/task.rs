@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
-    departed::DepartedWorker,
     events::{RegistryPublisher, RegistryReader, registry_channel},
     failed_workers::FailedWorkers,
     source::{EventSource, SourceEvent, next_batch, ready_events},
@@ -136,16 +135,17 @@ impl RegistryTask {
 }
 
 /// Adds the workers that `after` lacks to those that have departed.
-fn departed_workers(before: &Snapshot, after: &Snapshot) -> Arc<[DepartedWorker]> {
+fn departed_workers(before: &Snapshot, after: &Snapshot) -> Arc<[NodeId]> {
     /// Enough for the deployment of a large cluster.
     const DEPARTED_MAX: usize = 1024;
 
-    let mut lost = before.workers.iter().filter(|worker| !has_worker(after, worker.id)).peekable();
+    let mut lost =
+        before.workers.iter().map(|worker| worker.id).filter(|id| !has_worker(after, *id)).peekable();
     if lost.peek().is_none() {
         return Arc::clone(&before.departed);
     }
 
-    let departed: Vec<_> = before.departed.iter().cloned().chain(lost.map(Into::into)).collect();
+    let departed: Vec<_> = before.departed.iter().copied().chain(lost).collect();
     departed[departed.len().saturating_sub(DEPARTED_MAX)..].into()
 }
 

@@ -37,7 +37,7 @@ use super::{
     attempt_recorder::now,
     call::Call,
     plan::Plan,
-    turn::{Release, Tie, Turn, TurnEnd, former_address, name_of},
+    turn::{Release, Tie, Turn, TurnEnd, name_of},
 };
 use crate::{
     base::{NodeId, jittered_backoff},
@@ -139,9 +139,10 @@ impl<'a> HandoverRun<'a> {
             }
 
             let mut workers = possible_owners(self.call, &mut state).await?;
+            state.translate_names();
             workers.retain(|worker| !state.has_asked(worker.instance().id));
             if workers.is_empty() {
-                workers = self.find_named(&mut state).await;
+                workers = self.find_named(&state).await;
             }
 
             if workers.is_empty() {
@@ -187,15 +188,13 @@ impl<'a> HandoverRun<'a> {
     }
 
     /// Returns the named workers that were not asked yet. Waits briefly if the registry has none of them: they can have just joined.
-    async fn find_named(&self, turn: &mut Turn<'_>) -> Vec<Arc<Endpoint>> {
+    async fn find_named(&self, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
         let mut registry = self.call.shared.registry.watch();
         let until = connect_deadline(self.call.deadline.into())
             .min((self.call.started_at + UNKNOWN_WORKER_WAIT).into());
 
         loop {
             let snapshot = Arc::clone(&registry.borrow_and_update());
-            turn.translate_names(&snapshot);
-
             let is_due = |name| turn.open_names().any(|open| *open == name);
             let found = snapshot.workers.iter().filter(|worker| is_due(name_of(worker.id)));
             let found: Vec<_> = found.map(|worker| Arc::clone(worker.endpoint())).collect();
@@ -205,24 +204,7 @@ impl<'a> HandoverRun<'a> {
             }
             drop(snapshot);
             if !matches!(tokio::time::timeout_at(until, registry.changed()).await, Ok(Ok(()))) {
-                self.find_stopped(turn).await;
                 return found;
-            }
-        }
-    }
-
-    /// Finds the stopped processes among the workers that this client has known by another name.
-    ///
-    /// Their departure does not suffice: a list drops a worker that still drains, and an address can have a new worker.
-    async fn find_stopped(&self, turn: &mut Turn<'_>) {
-        let registry = &self.call.shared.registry;
-        let until = connect_deadline(self.call.deadline.into())
-            .min((now() + registry.balancer().connect_timeout).into());
-
-        for name in Vec::from_iter(turn.open_names().copied()) {
-            let Some(addr) = former_address(name, &registry.snapshot()) else { continue };
-            if tokio::time::timeout_at(until, registry.is_vacant(addr)).await == Ok(true) {
-                turn.handle_stopped(name);
             }
         }
     }

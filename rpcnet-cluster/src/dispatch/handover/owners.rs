@@ -15,9 +15,9 @@ use crate::{
     dispatch::{
         attempt_recorder::now,
         call::Call,
-        turn::{Turn, name_of},
+        turn::{Turn, name_of, node_of},
     },
-    endpoint::{Endpoint, node_of},
+    endpoint::Endpoint,
 };
 
 /// The number of connections that are opened ahead of the search for earlier owners.
@@ -52,6 +52,7 @@ pub(super) async fn possible_owners(
 
     for (index, worker) in ranking.iter().enumerate() {
         if Some(index) == target_index {
+            turn.add_name(worker, turn.records);
             // A target that was missed can lack the request ids of any time.
             if !turn.has_searched {
                 search.pass(tenure, now());
@@ -77,6 +78,7 @@ pub(super) async fn possible_owners(
             turn.preceding.insert(worker.instance().id);
         }
         let Some(records) = records else { continue };
+        turn.add_name(worker, records);
         if search.pass(Tenure::of(worker, &records, call.timeout()), now()) || precedes {
             owners.push(Arc::clone(worker));
         }

@@ -176,7 +176,7 @@ async fn found_unreachable(
 pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result<ServerRecords, Status> {
     worker.handle_picked(Instant::now());
 
-    let records = match worker.ready(deadline).await {
+    match worker.ready(deadline).await {
         Ok(()) => worker.channel().server_records().ok_or_else(|| {
             Status::new(
                 Reason::ConnectionLost,
@@ -189,10 +189,7 @@ pub(super) async fn connect(worker: &Arc<Endpoint>, deadline: Instant) -> Result
             records.ok().flatten().ok_or(status)
         }
         Err(status) => Err(status),
-    };
-
-    // The channel can have connected by itself.
-    records.inspect(|records| worker.announced.insert(*records))
+    }
 }
 
 /// Returns whether a status shows that the worker does not run this call: it lacks the method or does not accept the caller, or it
