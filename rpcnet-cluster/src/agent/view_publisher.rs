@@ -70,6 +70,8 @@ impl ViewPublisher {
     /// Ends all subscriptions and gives up the quorum.
     pub(super) fn close(&self) {
         self.view.close();
+        // The server can go on without its node.
+        self.presence.lock().renew(super::clock::now(), None);
         // A node that has left the cluster must not accept writes, and reaches no other node.
         self.quorum.send_modify(|quorum| *quorum = Quorum { epoch: quorum.epoch + 1, ..Quorum::default() });
     }

@@ -198,6 +198,7 @@ impl RequestDispatcher {
         let key =
             RequestKey { caller: owner.as_ref(), method: route.id, request_id: require_request_id(context)? };
 
+        self.check_absence();
         let now = Instant::now().into_std();
         let is_drained = context.is_replay_only()
             && context.retry().is_none()

@@ -26,7 +26,7 @@ impl Payments for Bank {
 }
 
 /// Calls the first worker while a node is paused. Returns whether the client must ask other workers first.
-async fn needs_search(fixture: &ComputeCluster, paused: &TestNode) -> bool {
+async fn needs_search(fixture: &ComputeCluster, paused: &TestNode, leaves: bool) -> bool {
     let (worker, network) = (&fixture.workers[0], fixture.cluster.network());
     let addr = SocketAddr::new(worker.ip(), 81);
     let server = Server::builder().transport(network.host(worker.ip())).service(PaymentsServer::new(Bank));
@@ -41,6 +41,9 @@ async fn needs_search(fixture: &ComputeCluster, paused: &TestNode) -> bool {
     request.request_id = Some(Uuid::from_u128(1));
     let run = Handover { turn: 1, step: HandoverStep::Run { has_searched: false } };
 
+    if leaves {
+        worker.membership().clone().leave().await;
+    }
     paused.pause();
     sleep(ms(4_000)).await;
     let resume = async {
@@ -58,13 +61,13 @@ async fn needs_search(fixture: &ComputeCluster, paused: &TestNode) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_has_waited_in_the_connection_of_a_paused_worker_needs_a_search() {
     let fixture = ComputeCluster::new(2, LoadBalancing::Random).await;
-    assert!(needs_search(&fixture, &fixture.workers[0]).await);
+    assert!(needs_search(&fixture, &fixture.workers[0], false).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_of_another_node_causes_no_search() {
-    for workers in [1, 2] {
+async fn leaving_or_the_pause_of_another_node_causes_no_search() {
+    for (workers, leaves) in [(1, false), (2, false), (2, true)] {
         let fixture = ComputeCluster::new(workers, LoadBalancing::Random).await;
-        assert!(!needs_search(&fixture, &fixture.gateway).await, "{workers} workers");
+        assert!(!needs_search(&fixture, &fixture.gateway, leaves).await, "{workers} workers, {leaves}");
     }
 }
