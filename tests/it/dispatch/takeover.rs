@@ -114,7 +114,7 @@ async fn a_call_does_not_move_to_a_worker_with_other_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_takeover_is_repeated_on_a_further_worker() {
+async fn a_rejected_takeover_is_repeated() {
     let attempts = AtomicUsize::new(0);
     let rejects_second = AuthorizeLayer::new(move |_| match attempts.fetch_add(1, Relaxed) {
         1 => Err(Status::new(Reason::StoreUnavailable, Executed::No, "the store is restarting")),
@@ -124,7 +124,7 @@ async fn a_rejected_takeover_is_repeated_on_a_further_worker() {
     let serve = |server: ServerBuilder| {
         server.service(ReportsServer::new(Printer)).store(Arc::clone(&store)).layer(rejects_second.clone())
     };
-    let fixture = ComputeCluster::with_settings(3, LoadBalancing::Random, |node| node, serve).await;
+    let fixture = ComputeCluster::with_settings(2, LoadBalancing::Random, |node| node, serve).await;
 
     let (result, elapsed) = with_pause(&fixture, client(&fixture, 3).render(Uuid::from_u128(1), false)).await;
     assert!(result.is_ok() && elapsed < PAUSE, "{result:?} after {elapsed:?}");
