@@ -21,10 +21,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
     ("ChannelBuilder", &["skip_starting_server"]),
-    (
-        "CallOptions",
-        &["handover", "new", "or", "origin", "parent", "unverified_name", "wait_limit", "resume_mark"],
-    ),
+    ("CallOptions", &["new", "or", "origin", "parent", "unverified_name", "resume_mark"]),
     ("ResilientClient", &["new", "with_own_budgets"]),
     ("Resilience", &[]),
     ("CircuitBreakerBuilder", &[]),

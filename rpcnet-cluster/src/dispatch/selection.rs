@@ -226,7 +226,7 @@ impl SelectionState {
             Some((picks @ 1.., until))
                 if now < *until && self.subset_method.is_none_or(|own| own == method) =>
             {
-                *picks -= 1
+                *picks -= 1;
             }
             lifetime => {
                 let has_failures = Cell::new(false);
