@@ -90,8 +90,10 @@ impl Overload {
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
-    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
-        if !self.is_lasting() {
+    ///
+    /// A call that had too little `time_at_arrival` has expired before, and must not permit further rejections with each retry.
+    pub(super) fn handle_lost(&mut self, now: Instant, time_at_arrival: Duration, call_time: Duration) {
+        if !self.is_lasting() && time_at_arrival > TOLERANCE * call_time {
             self.rejections_max += f64::from(SHORT_WAITS_MAX);
         }
         if !self.is_shedding() && self.age(now) >= self.timeout {

@@ -273,7 +273,9 @@ impl Queue {
 
         // The losses of an impatient caller do not count for a patient one, once that has waited longer.
         self.overload.take_if(|overload| !overload.applies_to(waiter.waited(now)));
-        self.overload.get_or_insert_with(|| Overload::new(now, timeout)).handle_lost(now, call_time);
+
+        let overload = self.overload.get_or_insert_with(|| Overload::new(now, timeout));
+        overload.handle_lost(now, timeout.saturating_sub(waiter.call.waited), call_time);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
             flow.has_lost = true;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    super::{Call, Ending, Gate, Refusal, Run, Scheduler, Ticket},
+    super::{Call, Ending, Gate, Refusal, Run, Scheduler, Ticket, overload::Overload},
     model::DEFAULTS,
 };
 use crate::base::Priority;
@@ -107,6 +107,24 @@ fn a_wide_batch_job_ends_the_early_rejections_at_once() {
     let mut server = Server::shedding();
     server.run_job(50, 10);
     assert_eq!(server.run_job(50, 1_000), 0);
+}
+
+#[test]
+fn the_retries_of_expired_calls_permit_no_further_early_rejections() {
+    let timeout = 10 * Server::STEP;
+    let permitted_rejections = |retries| {
+        let now = Instant::now();
+        let mut overload = Overload::new(now, timeout);
+        (0..100).for_each(|_| overload.handle_lost(now, timeout, Server::STEP));
+        (0..retries).for_each(|_| overload.handle_lost(now, Server::STEP, Server::STEP));
+
+        (0..1_000).position(|_| {
+            overload.handle_rejected_early(now, Server::STEP, Server::STEP);
+            overload.is_over(now)
+        })
+    };
+
+    assert_eq!(permitted_rejections(200).unwrap(), permitted_rejections(0).unwrap());
 }
 
 #[test]
