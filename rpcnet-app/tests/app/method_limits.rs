@@ -49,6 +49,25 @@ impl Ledger for Database {
     }
 }
 
+/// Holds a connection of its own pool during a call of the next tier.
+struct OuterTier(Semaphore, LedgerClient<ResilientClient>);
+
+impl Reports for OuterTier {
+    async fn daily(&self) -> rpcnet::Result<()> {
+        let _connection = self.0.acquire().await?;
+        Ok(self.1.sum().await?)
+    }
+
+    async fn monthly(&self) -> rpcnet::Result<()> {
+        self.daily().await
+    }
+}
+
+fn with_two_tiers(app: App, outer_pool: usize, inner_pool: usize) -> App {
+    let outer = OuterTier(Semaphore::new(outer_pool), LedgerClient::new(app.client()));
+    app.service(ReportsServer::new(outer)).service(LedgerServer::new(Database(Semaphore::new(inner_pool))))
+}
+
 fn reports() -> ReportsServer<Database> {
     ReportsServer::new(Database(Semaphore::new(4)))
 }
@@ -68,6 +87,10 @@ struct TestWorker {
 
 impl TestWorker {
     async fn start(value: &str, code: Code) -> Self {
+        Self::with_services(value, move |app| code(app).service(reports())).await
+    }
+
+    async fn with_services(value: &str, add: impl FnOnce(App) -> App + Send + 'static) -> Self {
         discard_other_logs();
         let cluster = TestCluster::new(1);
         let (sender, server) = oneshot::channel();
@@ -75,7 +98,7 @@ impl TestWorker {
         let wire = move |settings: AppBuilder| async move {
             let app = settings.bind().await?;
             sender.send(app.server().unwrap().handle()).unwrap();
-            rpcnet::Result::<_>::Ok(code(app).service(reports()).service(InventoryServer::new(Stock(1))))
+            rpcnet::Result::<_>::Ok(add(app).service(InventoryServer::new(Stock(1))))
         };
         let app = cluster.app("a").var(VARIABLE, value).start(wire).await.unwrap();
 
@@ -133,6 +156,15 @@ async fn the_code_and_the_variable_turn_the_automatic_limit_off_for_their_method
     for (value, code, is_limited) in cases {
         let worker = TestWorker::start(value, code).await;
         assert_eq!(worker.is_limited_in_overload().await, is_limited, "{value}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outer_tier_gets_a_limit_only_for_its_own_line() {
+    for (outer_pool, inner_pool, is_limited) in [(10_000, 4, false), (4, 10_000, true)] {
+        let worker =
+            TestWorker::with_services("", move |app| with_two_tiers(app, outer_pool, inner_pool)).await;
+        assert_eq!(worker.is_limited_in_overload().await, is_limited, "a pool of {outer_pool}");
     }
 }
 

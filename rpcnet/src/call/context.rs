@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::{
     DrainNotice, HttpCaller, KeyedExecution, PeerInfo, RetryHistory,
+    nested_time::NestedTime,
     peer::{hash, origin_of},
     response::ResponseExtras,
 };
@@ -84,6 +85,7 @@ struct Inner {
     /// The request of a keyed call. Set before its handler starts.
     running_request: OnceLock<Box<dyn KeyedExecution>>,
     cancel_notify: Notify,
+    nested_time: NestedTime,
 }
 
 impl Inner {
@@ -105,6 +107,7 @@ impl Inner {
             response_extras: Mutex::default(),
             running_request: OnceLock::new(),
             cancel_notify: Notify::new(),
+            nested_time: NestedTime::default(),
         })
     }
 }
@@ -279,6 +282,11 @@ impl Context {
             (parent.time_remaining()? <= timeout?).then_some(waited)
         };
         CURRENT.try_with(wait).ok()?
+    }
+
+    #[inline]
+    pub(crate) fn nested_time(&self) -> &NestedTime {
+        &self.original().nested_time
     }
 
     /// Returns the request id (idempotency key) of a keyed call.

@@ -72,12 +72,11 @@ impl Future for Execution {
         let is_first_poll = matches!(self.stage, Stage::Admitted);
         let mut result = ready!(self.poll_handler(cx));
         self.stage = Stage::Finished;
-        self.request
-            .permits
-            .server
-            .iter_mut()
-            .filter(|_| is_first_poll)
-            .for_each(RunPermit::handle_returned_at_once);
+
+        let nested_time = self.request.context.nested_time().get();
+        if let Some(permit) = &mut self.request.permits.server {
+            permit.handle_returned(is_first_poll, nested_time);
+        }
 
         if let Ok(response) = &mut result
             && let Some(items) = response.items.take()

@@ -67,8 +67,9 @@ impl RunPermit {
     }
 
     #[inline]
-    pub(crate) fn handle_returned_at_once(&mut self) {
-        self.took_one_poll = true;
+    pub(crate) fn handle_returned(&mut self, took_one_poll: bool, nested_time: Duration) {
+        self.took_one_poll = took_one_poll;
+        self.run.nested_time = nested_time;
     }
 
     /// Records that the call ends before its handler has returned.

@@ -29,6 +29,8 @@ pub(crate) struct Run {
     pub(super) deadline: Option<Instant>,
     /// The time that it has waited before its arrival.
     pub(super) waited: Duration,
+    /// The time that its handler has spent in nested calls. Zero until the handler returns.
+    pub(crate) nested_time: Duration,
     /// Whether it counts towards the slots or the automatic limit of its method.
     pub(crate) has_place: bool,
     /// The number of calls of the method that had returned before its start.

@@ -3,7 +3,8 @@
 //! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
 //! 2. Then as many calls run as return within a target time, but at least the *floor*: about as many as the line has served at once.
 //! 3. By Little's law, the limit thus rises while calls are faster than the target, and falls while they are slower.
-//! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout.
+//! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
+//!    that compute need a tenth of the timeout, because their responses also wait in the runtime.
 //! 5. All limited methods of a server aim at the highest of their needs, because they can share a pool.
 //! 6. If calls are late even at the floor, by more than other methods can cause, rule 4 applies to three times their duration.
 //! 7. The limit ends if its target or its calls take more than half of the timeout.

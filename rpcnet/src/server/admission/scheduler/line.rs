@@ -3,6 +3,9 @@
 //! In a line, calls get slower and more numerous together, and hardly any call passes the others. A provider that gets slower, a surge,
 //! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only if it
 //! outgrows the timeout.
+//!
+//! A wait in nested calls is the line of the next tier. A second limit before that tier would leave it idle at times, and the workers
+//! without a limit would displace those with one.
 
 use std::time::{Duration, Instant};
 
@@ -154,7 +157,8 @@ impl Line {
         self.passing_share += (f64::from(has_passed) - self.passing_share) / f64::from(RECENT_CALLS);
 
         let sample = self.growth.add(call);
-        let is_in_order = self.passing_share * f64::from(SAMPLE_CALLS) < 1.0;
+        let has_waited_here = call.run.nested_time <= half_of(call.duration);
+        let is_in_order = has_waited_here && self.passing_share * f64::from(SAMPLE_CALLS) < 1.0;
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
         let is_line =

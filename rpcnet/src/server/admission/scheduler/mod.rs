@@ -298,6 +298,7 @@ impl Scheduler {
             started_at: now,
             deadline,
             waited,
+            nested_time: Duration::ZERO,
             has_place,
             concurrency: method.places,
             returned_before: method.returned,
