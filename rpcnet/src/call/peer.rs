@@ -19,8 +19,10 @@ pub(crate) struct PeerInfo {
     /// The subject of the client's certificate.
     pub(crate) subject: Option<Identity>,
     pub(crate) accepted_at: Option<Instant>,
-    /// Tells the connections of a server apart. 0 for a call without one.
-    pub(crate) connection: u64,
+    /// The process id of the server, and the number of the connection there. Zeros for a call without one.
+    ///
+    /// The next tier gets a hash of it as the origin. With the number alone, two clients of different servers would be one caller there.
+    pub(crate) connection: (uuid::Uuid, u64),
     pub(crate) drain_notice: Option<DrainNotice>,
     /// Whether the connection was accepted during the shutdown, so that its calls get recorded results but must not run.
     pub(crate) is_replay_only: bool,
