@@ -52,6 +52,7 @@ impl Checker<'_> {
                 executions.any(|execution| execution.ended_at - execution.started_at >= DRAIN_TIME),
             )
         });
+        failed.retain(|ended| !self.has_avoided_second_run(ended));
         self.violation(CHANGE_NOTICED, &failed, 0)
     }
 
@@ -72,6 +73,7 @@ impl Checker<'_> {
         }
 
         failed.retain(|ended| !self.excuse(HIT_BY_FAULT, self.was_hit_by_fault(ended)));
+        failed.retain(|ended| !self.has_avoided_second_run(ended));
         let loses_more = |process| {
             let calls = self.history.calls.iter().filter(|ended| ended.call.process == process).count();
             let losses = failed.iter().filter(|ended| ended.call.process == process).count();

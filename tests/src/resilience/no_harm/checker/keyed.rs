@@ -40,6 +40,18 @@ impl Checker<'_> {
         self.plan.records != Records::SharedStore && self.has_stopped(execution.worker, at)
     }
 
+    /// Returns whether a repeat has an unknown outcome because its request has run, and the record has ended with its worker.
+    /// Only a second run could give it a response.
+    pub(super) fn has_avoided_second_run(&self, ended: &EndedCall) -> bool {
+        let has_ended = |execution: &Execution| {
+            self.plan.workers[execution.worker].tier == 0
+                && execution.started_at < ended.call.at
+                && self.has_lost_record(execution, ended.ended_at)
+        };
+        let mut executions = self.history.executions_of(ended.call.task.key);
+        self.excuse(RECORD_ENDED, ended.symptom == "DedupWindowExceeded" && executions.any(has_ended))
+    }
+
     fn is_record_paused(&self, execution: &Execution, at: Duration) -> bool {
         let pause = self.plan.period(Cause::Paused(execution.worker));
         self.plan.records != Records::SharedStore

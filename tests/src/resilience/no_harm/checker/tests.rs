@@ -251,6 +251,21 @@ fn a_planned_change_may_fail_a_call_only_without_room_or_after_a_fault() {
 }
 
 #[test]
+fn a_planned_change_may_refuse_a_repeat_only_if_its_record_has_ended() {
+    let harm = |before: Script, at| {
+        let mut script = draining(before).call(Method::Pay, at..at + 10, error());
+        script.history.calls.last_mut().unwrap().symptom = "DedupWindowExceeded".to_owned();
+        script.plan.system = Some(System::default());
+
+        script.checker().check_planned_changes(History::default).map(|found| found.harm)
+    };
+
+    assert_eq!(harm(paid(), 30_000), None);
+    assert_eq!(harm(paid(), 1_500), Some(CHANGE_NOTICED), "the worker still has the record");
+    assert_eq!(harm(Script::new(), 30_000), Some(CHANGE_NOTICED), "the request has never run");
+}
+
+#[test]
 fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
     let harm = |losses, plain| {
         losing(losses).checker().check_against_plain(|| losing(plain).history).map(|found| found.harm)
