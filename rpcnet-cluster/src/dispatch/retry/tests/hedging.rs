@@ -81,7 +81,7 @@ fn a_hedge_needs_a_healthy_worker() {
         "none"
     );
     let two_of_three_ejected = hedge(|statuses| {
-        statuses[..2].iter_mut().for_each(|status| status.connection = Standing::Reconnecting)
+        statuses[..2].iter_mut().for_each(|status| status.connection = Standing::Reconnecting);
     });
     assert_eq!(two_of_three_ejected, "none", "the remaining workers are busy enough");
     let mut single_worker_call = TestCall::with_workers(1, Idempotent);

@@ -12,7 +12,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of};
+use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of, most_of};
 
 #[derive(Debug)]
 pub(super) struct Overload {
@@ -93,7 +93,7 @@ impl Overload {
     ///
     /// A call that had too little `time_at_arrival` has expired before, and must not permit further rejections with each retry.
     pub(super) fn handle_lost(&mut self, now: Instant, time_at_arrival: Duration, call_time: Duration) {
-        if !self.is_lasting() && time_at_arrival > TOLERANCE * call_time {
+        if !self.is_lasting() && time_at_arrival > most_of(self.timeout).min(TOLERANCE * call_time) {
             self.rejections_max += f64::from(SHORT_WAITS_MAX);
         }
         if !self.is_shedding() && self.age(now) >= self.timeout {
