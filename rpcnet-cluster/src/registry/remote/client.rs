@@ -186,7 +186,10 @@ impl Follower {
             let rounds =
                 if worker.is_some() { 0 } else { failures / (addresses.len() + self.workers_per_round) };
             let delay = RECONNECT_BACKOFF.delay(rounds.try_into().unwrap_or(u32::MAX), fastrand::f64());
-            sleep(delay).await;
+
+            // The addresses share a grown delay. Otherwise each one that is down would prolong an outage.
+            let shares = if rounds == 0 { 1 } else { addresses.len() };
+            sleep(delay.div_f64(shares as f64)).await;
         }
     }
 

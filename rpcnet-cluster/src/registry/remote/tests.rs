@@ -149,6 +149,21 @@ async fn after_a_crash_of_the_followed_node_only_differences_are_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn addresses_that_stay_down_do_not_prolong_an_outage() {
+    let (cluster, _first, second) = start_cluster().await;
+    let addresses = (FEED_PORT..FEED_PORT + 20).map(|port| SocketAddr::new(second.ip(), port));
+    let follow = |host| {
+        WorkerRegistry::remote(addresses.clone()).transport(cluster.network().host([10, 9, 0, host])).build()
+    };
+    let registries = [1, 2, 3, 4].map(follow);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    serve_feed(&cluster, &second).await;
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    assert_eq!(registries.map(|registry| registry.staleness()), [None; 4]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unresponsive_node_is_replaced_within_twenty_seconds() {
     let (cluster, first, second) = start_cluster().await;
     let registry = start_follower(&cluster, &[&first, &second]).await;
