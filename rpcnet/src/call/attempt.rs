@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Response;
 use crate::base::{Code, Executed, FULL, Handover, HandoverNote, Reason, Sentence, Status, WaitLimit};
 
-/// What an attempt adds to its request. A plain call has the default.
+/// The terms that an attempt adds to its request. A plain call has the default.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AttemptTerms {
     /// Lets a full server refuse the attempt, so that the call can try another one.
@@ -41,7 +41,7 @@ pub struct Reply {
 /// The outcome of an attempt without the result of a run.
 #[derive(Debug)]
 pub struct Failure {
-    /// What the attempt means for its call.
+    /// The meaning of the attempt for its call.
     pub kind: FailureKind,
     /// The description for reports, spans and errors.
     pub status: Status,

@@ -1,4 +1,4 @@
-//! What a server knows about its node in a cluster.
+//! The state of the cluster node that a server belongs to.
 
 use std::{fmt::Debug, time::Duration};
 

@@ -434,7 +434,7 @@ impl RetrySchedule {
                 let unavailable = statuses.iter().filter(|status| !status.is_available()).count();
                 !all_tried && !is_majority(unavailable, statuses.len())
             }
-            // The workers of its running attempts have failed, and are no candidates.
+            // The workers of its running attempts have failed, and are not candidates.
             Parallel::Takeover { .. } => true,
             Parallel::Backup { is_silent } => {
                 !all_tried || is_silent && self.attempt_counts.total() == self.in_flight

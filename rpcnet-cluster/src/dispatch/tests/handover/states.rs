@@ -40,7 +40,7 @@ enum Stage {
     Done(usize),
 }
 
-/// What a client has learned in its turn.
+/// The replies that a client has received in its turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Knowledge {
     target: usize,
