@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use rpcnet::metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations};
 use rpcnet_cluster::{
     CircuitState, Health, NodeId, WorkerHealth,
-    status::{Member, MemberState, QueueStatus, remove_replaced},
+    status::{Member, MemberState, QueueStatus, Severity, remove_replaced},
 };
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
     if insight != Insight::Full {
         workers.iter_mut().for_each(remove_error_texts);
     }
-    let problems = finder.lock().find(&process, shown(&members), shown(&workers), insight);
+    let (problems, tree) = finder.lock().find(&process, shown(&members), shown(&workers), insight);
 
     let server = process.server.get().map(|server| {
         let load = server.load();
@@ -91,6 +91,7 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
     });
     let (not_ready, node) = (process.check_ready().err(), process.local_node());
     let log = process.event_log.borrow();
+    let errors = tree.causes.iter().filter(|cause| cause.problem.severity == Severity::Error);
     let own_id = node.as_ref().map(|node| node.id);
     json!({
         "time": unix_millis(SystemTime::now()),
@@ -101,6 +102,8 @@ async fn snapshot(process: Arc<Process>, finder: Arc<Mutex<ProblemFinder>>, insi
         "store": store,
         "quorum": quorum,
         "problems": table(&problems, Value::clone),
+        "methods": table(&tree.methods, |row| json!(row)),
+        "failingWorkers": Vec::from_iter(errors.flat_map(|cause| &cause.workers)),
         "members": table(&members, |member| member_row(member, &replaced)),
         "workers": table(&workers, worker_row),
         "partition": log.partition.as_ref().map(|sides| sides.each_ref().map(|side| partition_side(side, own_id, &members))),

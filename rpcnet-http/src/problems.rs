@@ -1,20 +1,16 @@
 //! The problems that the live page shows. The diagnosis is that of `rpcnet why`, with the evidence that this process has.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{collections::BTreeMap, sync::Arc};
 
-use rpcnet::metrics::{OTHER_METHOD, Side};
+use parking_lot::Mutex;
 use rpcnet_cluster::{
     Health, NodeId, WorkerHealth,
-    status::{
-        CallCounts, CallSummary, Evidence, Member, MemberState, Problem, ServerStatus, Severity, diagnose,
-    },
+    status::{CallTree, Evidence, Member, MemberState, Problem, ServerStatus, Severity, Survey, diagnose},
 };
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use crate::{access::Insight, event_log::display_name, process::Process};
-
-/// The number of updates over which the share of failed calls is computed: about five seconds.
-const WINDOW_UPDATES: usize = 5;
 
 /// The maximum number of workers that a problem names.
 const NAMES_MAX: usize = 5;
@@ -22,19 +18,20 @@ const NAMES_MAX: usize = 5;
 /// Finds the problems for one open page.
 #[derive(Debug, Default)]
 pub(crate) struct ProblemFinder {
-    served: RecentCalls,
-    sent: RecentCalls,
+    survey: Arc<Mutex<Survey>>,
+    /// Reads the other workers while the page is open. A silent one so delays no update.
+    reader: JoinSet<()>,
 }
 
 impl ProblemFinder {
-    /// Returns the problems of this process, of its calls, and of these members and workers. Errors come first.
+    /// Returns the problems of this process, of these members and workers, and of the calls between methods, which it also returns.
     pub(crate) fn find(
         &mut self,
         process: &Process,
         members: &[Member],
         workers: &[WorkerHealth],
         insight: Insight,
-    ) -> Vec<Value> {
+    ) -> (Vec<Value>, CallTree) {
         let mut subjects = BTreeMap::new();
         for member in members.iter().filter(|member| member.state != MemberState::Left) {
             let evidence = Evidence { member: Some(member.clone()), ..Evidence::default() };
@@ -43,23 +40,39 @@ impl ProblemFinder {
         add_client_views(process, workers, insight, &mut subjects);
 
         let own_id = process.node.get().map(|node| node.local_node_id());
-        let (_, own) =
+        let (own_name, own) =
             subjects.entry(own_id).or_insert_with(|| ("This process".to_owned(), Evidence::default()));
         own.server = Some(process.server.get().map_or_else(ServerStatus::without_server, ServerStatus::of));
         own.should_serve = process.server.get().is_some_and(|server| server.is_serving());
-        own.recent_calls = self.served.update(Side::Server);
 
-        // If all workers fail alike, none is ejected, and only the calls of this process show it.
-        let mut recent_calls = self.sent.update(Side::Client);
-        if let Some(calls) = recent_calls.remove(OTHER_METHOD) {
-            recent_calls.insert("other methods".to_owned(), calls);
+        // The reports are read with the permissions of this node.
+        if insight == Insight::Full && self.reader.is_empty() {
+            self.start_reader(process, own_id);
         }
-        let cluster = ("The cluster".to_owned(), Evidence { recent_calls, ..Evidence::default() });
+        let mut survey = self.survey.lock();
+        survey.record(own.server.clone().map(|status| (Default::default(), own_name.clone(), status)));
+        let tree = survey.tree(None);
 
-        let found = subjects.into_values().chain([cluster]);
-        group(found.flat_map(|(name, evidence)| {
+        let causes = tree.causes.iter().map(|cause| (cause.subject(), cause.problem.clone()));
+        let mut rows = Vec::from_iter(causes.flat_map(|cause| group([cause].into_iter())));
+        rows.extend(group(subjects.into_values().flat_map(|(name, evidence)| {
             diagnose(&evidence).into_iter().map(move |problem| (name.clone(), problem))
-        }))
+        })));
+        rows.sort_by_key(|row| row["isError"] == false);
+        (rows, tree)
+    }
+
+    fn start_reader(&mut self, process: &Process, own_id: Option<NodeId>) {
+        let Some(client) = process.client.lock().clone() else { return };
+        let (reader, survey) = (client.status_reader(), Arc::clone(&self.survey));
+
+        self.reader.spawn(async move {
+            loop {
+                let readings = reader.read().await.into_iter();
+                survey.lock().record(readings.filter(|(id, ..)| Some(NodeId::new(*id)) != own_id));
+                tokio::time::sleep(Survey::INTERVAL).await;
+            }
+        });
     }
 }
 
@@ -104,20 +117,4 @@ fn group(problems: impl Iterator<Item = (String, Problem)>) -> Vec<Value> {
         json!({ "isError": severity == Severity::Error, "names": names, "more": more, "text": text, "fix": fix })
     };
     groups.into_iter().map(row).collect()
-}
-
-/// The last readings of the calls of this process.
-#[derive(Debug, Default)]
-struct RecentCalls(VecDeque<CallCounts>);
-
-impl RecentCalls {
-    /// Adds a reading, and returns the calls since the oldest one.
-    fn update(&mut self, side: Side) -> BTreeMap<String, CallSummary> {
-        let now = CallCounts::of_this_process(side);
-        let recent = self.0.back().map(|oldest| now.since(oldest)).unwrap_or_default();
-
-        self.0.truncate(WINDOW_UPDATES - 1);
-        self.0.push_front(now);
-        recent
-    }
 }

@@ -10,6 +10,7 @@ mod secrets;
 mod services;
 mod top;
 mod why;
+mod why_service;
 
 use std::process::ExitCode;
 

@@ -1,13 +1,13 @@
 //! The command `rpcnet why`. It collects the evidence, and `rpcnet-cluster` diagnoses it. It calls no method of the application.
 
-use std::{process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Instant};
 
 use clap::{ArgAction, ArgMatches, Command, arg};
 use futures_util::future::join_all;
 use rpcnet::{Address, CallError, Channel};
 use rpcnet_cluster::status::{
     CLIENT_METHOD, CallSummary, ClientView, Evidence, Member, PortKind, Probe, Problem, STATUS_METHOD,
-    ServerStatus, Severity, Standing, diagnose,
+    ServerStatus, Severity, Standing, Survey, diagnose,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -22,17 +22,14 @@ use crate::{
     output::{self, Tone, plain, units},
 };
 
-/// The time for which the calls of the worker are counted.
-const SAMPLE_TIME: Duration = Duration::from_secs(1);
-
 /// The maximum number of nodes that are asked for their view of the worker.
 const CLIENTS_MAX: usize = 32;
 
 pub(super) fn command() -> Command {
     Command::new("why")
-        .about("Explains why a worker gets no calls or fails them, and what to do")
-        .after_help("Exit status: 0 without a problem, 1 with a problem, 2 if the worker is unknown or no node responds.")
-        .arg(arg!(<WORKER> "The worker's label, address, or the start of its id"))
+        .about("Explains why a service, a method or a worker fails, and what to do")
+        .after_help("Exit status: 0 without a problem, 1 with a problem, 2 if the name is unknown or no node responds.")
+        .arg(arg!(<NAME> "A service, a method, or a worker's label, address, or the start of its id"))
         .arg(arg!(--client <NODE> "Asks this client for its view [default: up to 32 nodes]").action(ArgAction::Append))
         .args(cluster::arguments())
 }
@@ -51,7 +48,7 @@ struct Investigation {
 }
 
 pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
-    let name = value(arguments, "WORKER").expect("clap requires the worker");
+    let name = value(arguments, "NAME").expect("clap requires the name");
     let address = Some(Address::from(name)).filter(|address| address.check_connectable().is_ok());
     let connector = Connector::new(arguments)?;
 
@@ -66,7 +63,9 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
 
     let worker = match (member, &address, &cluster) {
         (Some(member), ..) => Worker::of_member(member, &connector).filter(|_| member.is_visible()),
-        (None, None, Some(cluster)) => return Err(cluster.unknown_member(name).into()),
+        (None, None, Some(cluster)) => {
+            return super::why_service::run(cluster, name, arguments.get_flag("json")).await;
+        }
         (None, address, _) => address.as_ref().map(|address| Worker::at(connector.channel(address, None))),
     };
 
@@ -166,24 +165,34 @@ impl Investigation {
 
     async fn sample_calls(&mut self, channel: &Channel) -> Result<(), CallError> {
         let earlier: ServerStatus = read(channel, STATUS_METHOD, &()).await?;
-        tokio::time::sleep(SAMPLE_TIME).await;
-        let status: ServerStatus = read(channel, STATUS_METHOD, &()).await?;
+        let started_at = Instant::now();
 
-        let recent_calls = status.calls.since(&earlier.calls);
-        let mut total = CallSummary::default();
-        recent_calls.values().for_each(|calls| total.add(calls));
+        // Slow calls need longer to end.
+        let (status, recent_calls, total) = loop {
+            tokio::time::sleep(Survey::INTERVAL).await;
+            let status: ServerStatus = read(channel, STATUS_METHOD, &()).await?;
+            let recent_calls = status.calls.since(&earlier.calls);
+            let total = CallSummary::total(recent_calls.values());
 
+            let is_idle = status.running == 0 && total.errors() == 0;
+            if is_idle || total.is_failing().is_some() || started_at.elapsed() >= Survey::WINDOW {
+                break (status, recent_calls, total);
+            }
+        };
+
+        let seconds = started_at.elapsed().as_secs();
         let text = format!(
-            "{} in the last second, of which {} failed; {} running, {} queued",
+            "{} in {seconds} s, of which {} failed; {} running, {} queued",
             total.calls(),
             total.errors(),
             status.running,
             status.queued
         );
-        let only_calls = Evidence { recent_calls, ..Evidence::default() };
-        self.record("calls", Some(diagnose(&only_calls).is_empty()), text);
+        let passed =
+            recent_calls.values().filter_map(CallSummary::is_failing).max().map(|is_failing| !is_failing);
+        self.record("calls", passed, text);
 
-        self.evidence.recent_calls = only_calls.recent_calls;
+        self.evidence.recent_calls = recent_calls;
         self.evidence.server = Some(status);
         Ok(())
     }
@@ -245,6 +254,10 @@ async fn ask_client(client: &Member, worker: Uuid, connector: &Connector) -> Res
             Err(error) if !is_denied(&error) => {}
             result => return result,
         }
+    }
+    if connector.has_tls() && !connector.has_gossip_key() {
+        // The node would log the connection as one from an incompatible node.
+        return Err(cluster::invalid_report("the gossip port needs the gossip key"));
     }
     read(&connector.gossip_channel(&client.addr.into()), CLIENT_METHOD, &worker).await
 }

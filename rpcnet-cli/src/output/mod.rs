@@ -10,7 +10,7 @@ use std::{
     io::{self, IsTerminal, Write},
 };
 
-use rpcnet_cluster::status::{Problem, Severity};
+use rpcnet_cluster::status::{MethodState, Problem, Severity};
 
 pub(crate) use self::table::Table;
 
@@ -26,6 +26,15 @@ pub(crate) enum Tone {
 }
 
 impl Tone {
+    pub(crate) fn of_method(state: MethodState) -> Self {
+        match state {
+            MethodState::Cause => Self::Bad,
+            MethodState::Affected => Self::Warning,
+            MethodState::Healthy => Self::Good,
+            MethodState::NotMeasured => Self::Faint,
+        }
+    }
+
     /// Returns the tone for the [condition](rpcnet_cluster::status::Member::condition) of a member.
     pub(crate) fn of_condition(condition: &str) -> Self {
         match condition {

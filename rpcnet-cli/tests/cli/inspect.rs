@@ -29,7 +29,7 @@ fn an_app_serves_all_that_the_command_reads() {
     let worker = cluster.start("shop-1", "app");
     cluster.wait_for(&["members", &worker.rpc], &["1 alive", "Orders", env!("CARGO_PKG_VERSION")]);
 
-    cluster.run(&["why", "shop-1"]).expect(0, &["✓ calls"]);
+    cluster.run(&["why", "shop-1"]).expect(0, &["- calls       0 in"]);
     cluster.run(&["describe", "Orders/place"]).expect(0, &["Example"]);
     cluster.run(&["call", "Orders/worker"]).expect(0, &["shop-1"]);
     cluster.run(&["call", "Stock/count"]).expect(2, &["the services are: Orders"]);

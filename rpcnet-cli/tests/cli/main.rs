@@ -4,6 +4,7 @@
 
 mod bad_servers;
 mod call;
+mod drills;
 mod generate;
 mod inspect;
 mod load;
@@ -11,4 +12,5 @@ mod node;
 mod schema;
 mod secrets;
 mod test_cluster;
+mod tier;
 mod why;

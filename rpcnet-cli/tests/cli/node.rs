@@ -143,6 +143,9 @@ impl Orders for Desk {
 async fn run() {
     let Ok(kind) = env::var("TEST_NODE") else { return };
     let label = env::var("RPCNET_LABEL").unwrap();
+    if let Some(fault) = kind.strip_prefix("tier ") {
+        return Box::pin(crate::tier::run(fault, wait_for_end_of_test())).await;
+    }
     if kind.ends_with("app") {
         return Box::pin(run_app(label, kind == "starting app")).await;
     }

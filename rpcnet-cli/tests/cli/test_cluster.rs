@@ -120,7 +120,7 @@ impl Drop for Running {
 pub(crate) struct TestNode {
     pub(crate) gossip: String,
     pub(crate) rpc: String,
-    _process: Running,
+    pub(crate) process: Running,
 }
 
 /// The secrets of a cluster, and its first node as the seed.
@@ -142,6 +142,15 @@ impl TestCluster {
 
     /// Starts a node of a kind that `node.rs` knows, and waits until the seed lists it.
     pub(crate) fn start(&mut self, label: &str, kind: &str) -> TestNode {
+        self.start_with(label, kind, |command| command)
+    }
+
+    pub(crate) fn start_with(
+        &mut self,
+        label: &str,
+        kind: &str,
+        configure: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> TestNode {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
             .args(["node::run", "--exact", "--ignored", "--nocapture"])
@@ -153,13 +162,13 @@ impl TestCluster {
         );
         command.env_remove("RPCNET_SEEDS").envs(self.seed.iter().map(|seed| ("RPCNET_SEEDS", seed)));
 
-        let process = Running::start(&mut command);
+        let process = Running::start(configure(&mut command));
         let line = process.wait_for_line(|line| line.starts_with("listening "));
         let [_, gossip, rpc] = Vec::from_iter(line.split(' ').map(str::to_owned)).try_into().unwrap();
 
         self.seed.get_or_insert_with(|| gossip.clone());
         self.wait_for(&["members"], &[&gossip]);
-        TestNode { gossip, rpc, _process: process }
+        TestNode { gossip, rpc, process }
     }
 
     /// Starts the successor of a node, makes it the seed, and kills the node.

@@ -57,6 +57,11 @@ impl ClusterMembership {
         rpcnet::metrics::enable();
         self.announce_to_clients_of(server);
 
+        let label = self.visible_node(self.local_node_id()).map(|node| node.label).unwrap_or_default();
+        server.set_worker_name(
+            format!("{label} at {}", server.local_addr()).trim_start_matches(" at ").to_owned(),
+        );
+
         let handle = server.handle();
         self.register(server, STATUS_METHOD, move |_, ()| std::future::ready(ServerStatus::of(&handle)))?;
         // The command would take a node without gossip for a whole cluster, and call it at an address that it does not know.

@@ -90,9 +90,9 @@ impl FailedAttempts {
         })
     }
 
-    /// Returns the status of the call: `last`, with a message that states why there is no further attempt and lists all attempts.
+    /// Returns the status of the call: `last`, with a message that lists all attempts, and then why there is no further one.
     pub(crate) fn into_status(self, last: Status, reason: GiveUpReason) -> Status {
-        let message = format!("{}{self}", self.message_prefix(reason));
+        let message = format!("{self}{}", self.message_suffix(reason));
         last.with_message(message).caused_by(self)
     }
 
@@ -106,32 +106,32 @@ impl FailedAttempts {
         Status::new(Reason::DeadlineExceeded, executed, message).caused_by(self)
     }
 
-    fn message_prefix(&self, reason: GiveUpReason) -> String {
+    fn message_suffix(&self, reason: GiveUpReason) -> String {
         let attempts = self.count();
         let is_at_capacity = |attempt: &FailedAttempt| Verdict::of(&attempt.status).cost == Cost::AtCapacity;
         match reason {
             GiveUpReason::NotRetryable if attempts == 1 => String::new(),
-            GiveUpReason::NotRetryable => format!("after {attempts} attempts: "),
+            GiveUpReason::NotRetryable => format!("; after {attempts} attempts"),
             GiveUpReason::MayHaveRun => {
-                "not retried: it may have run, and its method is not marked `#[rpc(idempotent)]`: ".into()
+                "; not retried: it may have run, and its method is not marked `#[rpc(idempotent)]`".into()
             }
             GiveUpReason::StillRunning => {
-                "not retried: it may still be running, and could overwrite a later write: ".into()
+                "; not retried: it may still be running, and could overwrite a later write".into()
             }
             GiveUpReason::StreamConsumed => {
-                "not retried: more of the request stream was already sent than the client keeps (512 KiB): "
+                "; not retried: more of the request stream was already sent than the client keeps (512 KiB)"
                     .into()
             }
-            GiveUpReason::MissingMethod => "no worker has the method: ".into(),
-            GiveUpReason::AttemptsExhausted => format!("gave up after {attempts} attempts: "),
+            GiveUpReason::MissingMethod => "; no worker has the method".into(),
+            GiveUpReason::AttemptsExhausted => format!("; gave up after {attempts} attempts"),
             GiveUpReason::BudgetExhausted => {
-                "not retried: this client already retries too many calls (retry_budget_exhausted): ".into()
+                "; not retried: this client already retries too many calls (retry_budget_exhausted)".into()
             }
-            GiveUpReason::DeadlineExceeded => "not retried: the deadline is too close: ".into(),
+            GiveUpReason::DeadlineExceeded => "; not retried: the deadline is too close".into(),
             GiveUpReason::NoWorkers if self.attempts.iter().any(is_at_capacity) => {
-                format!("no worker accepted the call in {attempts} attempts: ")
+                format!("; no worker accepted the call in {attempts} attempts")
             }
-            GiveUpReason::NoWorkers => format!("no worker could be reached in {attempts} attempts: "),
+            GiveUpReason::NoWorkers => format!("; no worker could be reached in {attempts} attempts"),
         }
     }
 }
@@ -150,12 +150,22 @@ impl fmt::Display for FailedAttempt {
 
 impl fmt::Display for FailedAttempts {
     /// Lists the attempts, separated by semicolons. Consecutive attempts with the same text are listed once, with their
-    /// number.
+    /// number. An error that differs from the previous one only in the address is not repeated.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let texts: Vec<String> = self.attempts.iter().map(ToString::to_string).collect();
-        for (index, equal) in texts.chunk_by(|a, b| a == b).enumerate() {
+        let mut previous = String::new();
+        for (index, equal) in self.attempts.chunk_by(|a, b| a.to_string() == b.to_string()).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
-            write!(f, "{separator}{}", equal[0])?;
+            let FailedAttempt { addr, status, .. } = &equal[0];
+            let error = status.message().replace(&addr.to_string(), "");
+
+            // The query of a handover puts its own words before the error.
+            if !previous.is_empty() && (error.ends_with(&previous) || previous.ends_with(&error)) {
+                write!(f, "; {} at {addr}: the same error", equal[0].display_name())?;
+            } else {
+                write!(f, "{separator}{}", equal[0])?;
+            }
+            previous = error;
+
             if equal.len() > 1 {
                 write!(f, " (×{})", equal.len())?;
             }

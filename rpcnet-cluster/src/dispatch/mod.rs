@@ -4,7 +4,7 @@
 //!
 //! | part | modules |
 //! |---|---|
-//! | the public API | `resilient_client`, `settings`, `broadcast`, `call_report`, `failed_attempts` |
+//! | the public API | `resilient_client`, `settings`, `broadcast`, `call_report`, `failed_attempts`, `status_reader` |
 //! | the I/O of a call | `driver` runs it, `attempt` sends to one worker, `attempt_recorder` measures it, and `watch` pings it. `handover` asks the other workers of a keyed call, `twins` orders the calls with one request id, `failed_worker` waits for gossip, and `own_server` takes the calls of the last worker during its drain |
 //! | the decisions of a call, without I/O | `plan` makes them from `call` and its `attempts`. `verdict` judges a failure, `retry` schedules the next attempt, and `turn` reads the replies of a handover |
 //! | the state between calls | `selection` per client, and `methods` per method: `pressure`, `refusals`, and `hedge` with `latency_histogram` |
@@ -30,6 +30,7 @@ mod resilient_client;
 mod retry;
 mod selection;
 mod settings;
+mod status_reader;
 #[cfg(test)]
 mod tests;
 mod turn;

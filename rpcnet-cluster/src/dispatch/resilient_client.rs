@@ -22,11 +22,13 @@ use super::{
     methods::Methods,
     own_server::OwnServer,
     settings::{CallPolicy, Resilience},
+    status_reader::StatusReader,
 };
 use crate::{
     balance::hash_key,
     base::NodeId,
     registry::{Selector, SelectorError, Worker, WorkerRegistry},
+    status::Survey,
 };
 
 /// A client that sends each call to one of the workers of a registry, and retries it on another worker where that is safe.
@@ -440,6 +442,27 @@ impl ResilientClient {
         other_servers: Weak<()>,
     ) {
         self.own_server.get_or_init(|| OwnServer::new(handle, identity, other_servers));
+    }
+
+    /// Follows the calls of a service or method to the deepest one that fails or is slow, and returns the text of `rpcnet why`.
+    ///
+    /// Counts the calls of up to 128 workers for 1 to 10 s, so the service must get calls meanwhile. The access rules of the workers must
+    /// allow this client to call `rpcnet/status`. The text is for people, and can change.
+    ///
+    /// ```no_run
+    /// # async fn example(client: rpcnet_cluster::ResilientClient) {
+    /// println!("{}", client.why("Checkout").await);
+    /// # }
+    /// ```
+    pub async fn why(&self, name: &str) -> String {
+        let reader = self.status_reader();
+        Survey::follow(name, || reader.read()).await.to_string()
+    }
+
+    /// Returns a reader with the credentials of this client. For `rpcnet-http`.
+    #[doc(hidden)]
+    pub fn status_reader(&self) -> StatusReader {
+        StatusReader::new(self.shared.registry.clone(), self.options.clone())
     }
 
     async fn run_with_report(&self, mut request: Request) -> (Result<Response, Status>, CallReport) {

@@ -3,12 +3,19 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rpcnet::{
-    metrics::{BUCKET_BOUNDS_MICROS, Side, call_durations},
+    metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations, durations_by_handler},
     schema::Schema,
 };
 use serde::{Deserialize, Serialize};
 
-/// The buckets of [`BUCKET_BOUNDS_MICROS`] by method, and then by outcome.
+/// The share of failed calls from which a method counts as failing. It is the threshold of the alert in `deploy/alerts.yml`.
+const FAILED_SHARE_MIN: f64 = 0.05;
+
+/// The number of failed or successful calls from which a method counts as failing or healthy. Single failures are normal.
+const CALLS_MIN: u64 = 3;
+
+/// The buckets of [`BUCKET_BOUNDS_MICROS`] by method, and then by outcome. The sum of the durations follows them, in microseconds.
+/// Releases before 0.2.3 neither send nor read it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CallCounts(pub BTreeMap<String, BTreeMap<String, Vec<u64>>>);
 
@@ -16,12 +23,27 @@ impl CallCounts {
     /// Returns the calls since the process has enabled its metrics.
     pub fn of_this_process(side: Side) -> Self {
         let mut counts = Self::default();
-        // The command that shows these calls also reads the schema.
-        for calls in call_durations(side).into_iter().filter(|calls| *calls.method != *Schema::METHOD) {
-            let outcomes = counts.0.entry(calls.method.to_string()).or_default();
-            outcomes.insert(calls.status_code.to_owned(), calls.buckets.to_vec());
+        call_durations(side).iter().for_each(|calls| counts.insert(calls));
+        counts
+    }
+
+    /// Returns the calls that this process has made, by handler.
+    pub(super) fn sent() -> BTreeMap<String, Self> {
+        let mut counts = BTreeMap::<_, Self>::new();
+        for (handler, calls) in durations_by_handler() {
+            counts.entry(handler.as_deref().unwrap_or_default().to_owned()).or_default().insert(&calls);
         }
         counts
+    }
+
+    fn insert(&mut self, calls: &CallDurations) {
+        // The command that shows these calls also reads the schema.
+        if *calls.method != *Schema::METHOD {
+            let outcomes = self.0.entry(calls.method.to_string()).or_default();
+            let numbers = [&calls.buckets[..], &[calls.sum.as_micros() as u64]].concat();
+            let totals = outcomes.entry(calls.status_code.to_owned()).or_insert(vec![0; numbers.len()]);
+            totals.iter_mut().zip(numbers).for_each(|(own, added)| *own = own.saturating_add(added));
+        }
     }
 
     /// Returns the calls that were added since an earlier reading of the same process, by method.
@@ -48,11 +70,26 @@ impl CallCounts {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CallSummary {
     buckets: [u64; BUCKET_BOUNDS_MICROS.len() + 1],
+    micros: u64,
     /// The number of failed calls by outcome, such as `APP_ERROR`.
     pub failures: BTreeMap<String, u64>,
 }
 
 impl CallSummary {
+    /// Adds up the calls of several methods or workers.
+    pub fn total<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut total = Self::default();
+        parts.into_iter().for_each(|part| total.add(part));
+        total
+    }
+
+    /// Returns whether too many calls fail, or `None` if there are too few calls to decide this.
+    pub fn is_failing(&self) -> Option<bool> {
+        let is_failing = self.faults() as f64 >= FAILED_SHARE_MIN * self.calls() as f64;
+        let evidence = if is_failing { self.faults() } else { self.calls().saturating_sub(self.errors()) };
+        (evidence >= CALLS_MIN).then_some(is_failing)
+    }
+
     /// Returns the number of calls.
     pub fn calls(&self) -> u64 {
         sum(&self.buckets)
@@ -63,8 +100,39 @@ impl CallSummary {
         sum(self.failures.values())
     }
 
+    /// Returns the number of failed calls that were not cancelled. Clients cancel the slower attempt of each hedged call.
+    pub fn faults(&self) -> u64 {
+        self.errors().saturating_sub(self.failures.get("CANCELLED").copied().unwrap_or(0))
+    }
+
+    /// Returns the most frequent outcome of the [faults](Self::faults).
+    pub(super) fn main_fault(&self) -> Option<&str> {
+        let faults = self.failures.iter().filter(|(outcome, _)| *outcome != "CANCELLED");
+        Some(faults.max_by_key(|(_, count)| **count)?.0)
+    }
+
+    /// Returns the sum of the durations.
+    pub(super) fn total_micros(&self) -> u64 {
+        self.micros
+    }
+
+    /// Returns the bucket that contains a quantile, such as `5–10 s`. A histogram has no more precise value.
+    pub fn quantile_range(&self, share: f64) -> Option<String> {
+        let rank = (share * self.calls() as f64).max(1.0);
+        let index = (0..self.buckets.len()).find(|index| sum(&self.buckets[..=*index]) as f64 >= rank)?;
+        let lower = BUCKET_BOUNDS_MICROS[..index].last().map_or(0.0, |micros| *micros as f64);
+
+        Some(match BUCKET_BOUNDS_MICROS.get(index).map(|micros| *micros as f64) {
+            Some(upper @ ..1e3) => format!("{lower}–{upper} µs"),
+            Some(upper @ ..1e6) => format!("{}–{} ms", lower / 1e3, upper / 1e3),
+            Some(upper) => format!("{}–{} s", lower / 1e6, upper / 1e6),
+            None => format!("over {} s", lower / 1e6),
+        })
+    }
+
     /// Adds the calls of another method or worker.
     pub fn add(&mut self, other: &Self) {
+        self.micros = self.micros.saturating_add(other.micros);
         for (own, other) in self.buckets.iter_mut().zip(other.buckets) {
             *own = own.saturating_add(other);
         }
@@ -93,6 +161,9 @@ impl CallSummary {
     }
 
     fn add_difference(&mut self, outcome: &str, now: &[u64], before: &[u64]) {
+        let micros = |numbers: &[u64]| numbers.get(self.buckets.len()).copied().unwrap_or(0);
+        self.micros = self.micros.saturating_add(micros(now).saturating_sub(micros(before)));
+
         let mut total = 0_u64;
         for (index, (own, now)) in self.buckets.iter_mut().zip(now).enumerate() {
             let added = now.saturating_sub(before.get(index).copied().unwrap_or(0));

@@ -5,6 +5,8 @@
 
 mod calls;
 mod diagnosis;
+mod graph;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +19,8 @@ use uuid::Uuid;
 pub use self::{
     calls::{CallCounts, CallSummary},
     diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose},
+    graph::{CallTree, Cause, MethodRow, MethodState, is_in},
+    survey::{Reading, Survey},
 };
 pub use crate::base::Standing;
 use crate::base::{
@@ -214,6 +218,9 @@ pub struct ServerStatus {
     pub methods: BTreeMap<String, Option<Vec<String>>>,
     /// The calls that the process has served.
     pub calls: CallCounts,
+    /// The calls that the process has made, by the method whose handler made them. The name is empty for other calls.
+    #[serde(default)]
+    pub sent: BTreeMap<String, CallCounts>,
     /// The number of running calls.
     pub running: usize,
     /// The number of queued calls.
@@ -292,7 +299,8 @@ impl ServerStatus {
 
     /// Reads the part of the state that a process without a server has too.
     pub fn without_server() -> Self {
-        Self { certificate_seconds_left: first_certificate_expiry().map(seconds_until), ..Self::default() }
+        let certificate_seconds_left = first_certificate_expiry().map(seconds_until);
+        Self { sent: CallCounts::sent(), certificate_seconds_left, ..Self::default() }
     }
 }
 

@@ -189,3 +189,74 @@ async fn both_sides_report_the_other_one_as_cut_off_until_the_partition_heals() 
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!([cut_off(0).await, cut_off(4).await], ["", ""]);
 }
+
+#[test]
+fn a_quantile_is_shown_as_its_bucket() {
+    let range = |millis| {
+        let calls = calls_of(("Orders/get", "OK", millis, 1)).since(&CallCounts::default());
+        calls["Orders/get"].quantile_range(0.5).unwrap()
+    };
+    assert_eq!(
+        [0, 1, 6_000, 10_001, 31_000].map(range),
+        ["0–50 µs", "0.5–1 ms", "5–10 s", "10–30 s", "over 30 s"]
+    );
+}
+
+/// A method, an outcome, the duration of each call in milliseconds, and the number of calls.
+type Calls = (&'static str, &'static str, u64, u64);
+
+fn calls_of((method, outcome, millis, count): Calls) -> CallCounts {
+    let bounds = rpcnet::metrics::BUCKET_BOUNDS_MICROS;
+    let mut buckets = vec![0; bounds.len() + 1];
+    buckets[bounds.partition_point(|bound| *bound < millis * 1_000)] = count;
+    buckets.push(count.saturating_mul(millis * 1_000));
+
+    CallCounts([(method.to_owned(), [(outcome.to_owned(), buckets)].into())].into())
+}
+
+/// Returns the states in the tree of `Web`. Each worker serves the first calls, and its handler makes the second ones.
+fn states(workers: &[(Calls, Calls)]) -> Vec<MethodState> {
+    let mut survey = Survey::default();
+    for (number, &(served, sent)) in workers.iter().enumerate() {
+        let status = ServerStatus {
+            methods: [(served.0.to_owned(), None)].into(),
+            calls: calls_of(served),
+            sent: [(served.0.to_owned(), calls_of(sent))].into(),
+            ..ServerStatus::default()
+        };
+        survey.record(
+            [ServerStatus::default(), status].map(|status| (Uuid::nil(), number.to_string(), status)),
+        );
+    }
+    survey.tree(Some("Web")).methods.iter().map(|row| row.state).collect()
+}
+
+#[test]
+fn a_callee_is_blamed_only_for_most_of_the_errors_or_of_the_time() {
+    use MethodState::{Affected, Cause, Healthy, NotMeasured};
+
+    let with = |own, outcome, millis, count| {
+        states(&[(("Web/order", own, 10_001, 100), ("Stock/get", outcome, millis, count))])
+    };
+    assert_eq!(with("APP_ERROR", "APP_ERROR", 4, 100), [Affected, Cause]);
+    assert_eq!(with("APP_ERROR", "APP_ERROR", 4, 10), [Cause, Cause]);
+    assert_eq!(with("APP_ERROR", "OK", 9_000, 100), [Cause, Healthy]);
+    assert_eq!(with("DEADLINE_EXCEEDED", "OK", 3_000, 100), [Cause, Healthy]);
+    assert_eq!(with("DEADLINE_EXCEEDED", "DEADLINE_EXCEEDED", 9_990, 100), [Affected, Cause]);
+    assert_eq!(with("DEADLINE_EXCEEDED", "OK", 200, 5_000), [Affected, Cause]);
+    assert_eq!(with("OK", "OK", 9_000, 100), [Healthy, Healthy]);
+    assert_eq!(with("OK", "APP_ERROR", 4, 2), [Healthy, NotMeasured]);
+    assert_eq!(with("OK", "CANCELLED", 4, 100), [Healthy, NotMeasured]);
+}
+
+#[test]
+fn methods_that_call_each_other_still_have_a_cause() {
+    let [web, stock] = ["Web/order", "Stock/get"].map(|method| (method, "APP_ERROR", 4, u64::MAX));
+    assert_eq!(states(&[(web, stock), (stock, web)]), [MethodState::Cause; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_without_calls_is_not_measured() {
+    let answer = Survey::follow("Web", || async { Vec::new() }).await.to_string();
+    assert!(answer.contains("Not measured"), "{answer}");
+}

@@ -61,6 +61,7 @@ pub(super) async fn commit(
     match &result {
         Ok(()) => claimed.report(RequestOutcome::Responded(response)),
         Err(CommitError::RolledBack { .. }) => claimed.report(RequestOutcome::NotExecuted),
+        Err(_) if !rpcnet::private::is_warning_due("failed commit", "") => {}
         Err(error) => tracing::warn!(%error, "cannot commit a keyed call"),
     }
     result

@@ -3,6 +3,7 @@
 mod error;
 mod handover;
 mod http_status;
+pub(crate) mod log_limit;
 pub(crate) mod machine_sleep;
 mod metadata;
 mod method_id;

@@ -266,6 +266,12 @@ impl Context {
         CURRENT.try_with(terms).unwrap_or_default()
     }
 
+    /// Returns the method and the deadline of the current handler.
+    #[inline]
+    pub(crate) fn current_call() -> Option<(crate::base::MethodId, Option<Instant>)> {
+        CURRENT.try_with(|current| (current.head().method, current.deadline())).ok()
+    }
+
     /// Returns the time that the call has waited for room before its arrival.
     #[inline]
     pub(crate) fn waited(&self) -> Duration {

@@ -41,3 +41,4 @@ pub(crate) use self::{
     peer::PeerInfo,
     retry_history::RetryHistory,
 };
+pub use response::hide_error_texts;

@@ -1,5 +1,7 @@
 //! The encoded response of a method.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use bytes::Bytes;
 
 use crate::{
@@ -8,6 +10,20 @@ use crate::{
     descriptor::MethodLayout,
     streaming::Streaming,
 };
+
+static HIDES_ERROR_TEXTS: AtomicBool = AtomicBool::new(false);
+
+/// Keeps the texts of the errors that methods return out of the log, the live page and the reports of this process.
+///
+/// Call it at the start of each program if these texts can contain personal data. The log still names the method and the worker where
+/// an error began, and callers still get the error.
+///
+/// ```
+/// rpcnet::hide_error_texts();
+/// ```
+pub fn hide_error_texts() {
+    HIDES_ERROR_TEXTS.store(true, Relaxed);
+}
 
 /// The encoded response of a method.
 #[derive(Debug)]
@@ -26,14 +42,21 @@ impl Response {
         Self { kind, payload: payload.into(), items: None }
     }
 
-    /// Returns the error of the method as text, for the logs of `rpcnet-cluster`. `layout` is that of the request.
+    /// Returns the error of the method with its causes, for logs. `layout` is that of the request.
     #[doc(hidden)]
     pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
+        if HIDES_ERROR_TEXTS.load(Relaxed) {
+            return "(hidden)".to_owned();
+        }
+
         let layout = layout.filter(|_| Codec::of_message(&self.payload) != Codec::Json);
         let as_json = layout.and_then(|layout| layout.err.write_as_json(&self.payload).ok());
         let without_details = || self.payload.slice_ref(ErrorDetails::split(&self.payload).0);
         let payload = as_json.map_or_else(without_details, Bytes::from);
-        Self::new(self.kind, payload).into_result().err().map(|error| error.to_string()).unwrap_or_default()
+        match Self::new(self.kind, payload).into_result() {
+            Err(CallError::App(error)) => format!("{error:?}"),
+            _ => String::new(),
+        }
     }
 
     /// Converts the response for a caller that does not know the types of the method.
@@ -71,6 +94,12 @@ pub(crate) struct ResponseExtras {
     /// Whether the handler has marked its error as not executed.
     pub(crate) is_not_executed: bool,
     pub(crate) is_replayed: bool,
+    /// Where the error of the handler began, for its client.
+    pub(crate) source: Option<Box<str>>,
+    /// The source of the last nested call that has failed.
+    pub(crate) nested_source: Option<Box<str>>,
+    /// The source of the last failed attempt of a nested call. A further attempt can still succeed.
+    pub(crate) attempt_source: Option<Box<str>>,
     /// The large `Bytes` of the response, until the connection takes them.
     pub(crate) attachments: Vec<Attachment>,
 }

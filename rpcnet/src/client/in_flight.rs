@@ -17,6 +17,7 @@ use crate::{
     call::{Failure, Reply, Response},
     driver::streams::{ConnectionRef, InboundStream, OutboundStreamTask},
     streaming::Streaming,
+    telemetry::errors,
     wire::StreamId,
 };
 
@@ -64,7 +65,8 @@ impl Future for InFlightCall {
         }
         let mut state = this.connection.shared().lock();
         let slot = &mut state.role_state.response_slots[this.id.slot()];
-        let ResponseSlot::Received { result, items_follow } = std::mem::replace(slot, ResponseSlot::Empty)
+        let ResponseSlot::Received { result, items_follow, source } =
+            std::mem::replace(slot, ResponseSlot::Empty)
         else {
             *slot = ResponseSlot::Waiting(cx.waker().clone());
             return Poll::Pending;
@@ -77,6 +79,7 @@ impl Future for InFlightCall {
         this.connection.capacity().notify_one();
         let items = items_follow.then(|| InboundStream::open(Arc::clone(&this.connection), this.id));
 
+        source.as_deref().into_iter().for_each(errors::handle_received);
         let (kind, payload, mark) = result?;
         let response = Response { kind, payload, items };
         Poll::Ready(match mark {

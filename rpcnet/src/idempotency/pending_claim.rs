@@ -20,7 +20,7 @@ use super::{
     store_lease::StoreLease,
 };
 use crate::{
-    base::{Executed, Status},
+    base::{Executed, Status, log_limit::is_warning_due},
     descriptor::MethodLayout,
     transport::Identity,
 };
@@ -177,7 +177,9 @@ impl PendingClaim {
                     return Err(lease.finish_without_running(result));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "keyed call rejected: cannot look up its record");
+                    if is_warning_due("failed look-up", "") {
+                        tracing::warn!(%error, "keyed call rejected: cannot look up its record");
+                    }
                     lease.cache.store_health.record_failure(&error);
 
                     let may_have_run = claim.first_attempt_age().is_some();

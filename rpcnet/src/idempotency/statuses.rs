@@ -144,9 +144,8 @@ pub(super) fn records_unavailable(error: &StoreError, executed: Executed, is_sha
         }
         error => error.to_string(),
     };
-    let message = format!(
-        "call rejected: cannot check whether the request ran before: {cause}; retry later with the same request id"
-    );
+    let message =
+        format!("{cause}: cannot check whether the request ran before; retry later with the same request id");
 
     let status = Status::new(Reason::StoreUnavailable, executed, message);
     if is_shared { status.with_retry_after(CHECK_INTERVAL) } else { status }

@@ -19,7 +19,7 @@ use super::{
     store::{RecordStore, StoreError},
 };
 use crate::{
-    base::{ResponseKind, Status},
+    base::{ResponseKind, Status, log_limit::is_warning_due},
     call::{Context, Response},
 };
 
@@ -128,7 +128,9 @@ impl ExecutionLease {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await {
-                    tracing::warn!(%error, "cannot record that a keyed call was aborted");
+                    if is_warning_due("unrecorded abort", "") {
+                        tracing::warn!(%error, "cannot record that a keyed call was aborted");
+                    }
                 }
             });
         }
@@ -157,7 +159,6 @@ struct HeldClaim {
 
 impl HeldClaim {
     async fn renew_periodically(self, interval: Duration) {
-        let mut has_failed = false;
         let mut pause = interval;
 
         loop {
@@ -171,14 +172,13 @@ impl HeldClaim {
                 Err(StoreError::Fenced) => {
                     return tracing::error!(id = %self.id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
                 }
-                Err(error) if !has_failed => {
+                Err(error) if is_warning_due("failed renewal", "") => {
                     tracing::warn!(id = %self.id, %error, "cannot renew the claim of a running keyed call");
                 }
                 _ => {}
             }
 
-            has_failed = renewed.is_err();
-            pause = if has_failed {
+            pause = if renewed.is_err() {
                 RETRY_DELAY.min(interval)
             } else {
                 interval.saturating_sub(started_at.elapsed())

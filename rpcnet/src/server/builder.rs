@@ -277,6 +277,12 @@ impl Server {
         self.settings.node.get_or_init(|| Arc::new(node));
     }
 
+    /// Sets the name with which the errors of this server appear in the logs of its clients, for `rpcnet-cluster`.
+    #[doc(hidden)]
+    pub fn set_worker_name(&mut self, name: String) {
+        self.router.worker = Some(name);
+    }
+
     /// Returns the services in the names of the methods, for `rpcnet-cluster`.
     #[doc(hidden)]
     pub fn service_names(&self) -> BTreeSet<String> {

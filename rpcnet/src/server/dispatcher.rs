@@ -68,6 +68,7 @@ pub(crate) struct RequestDispatcher {
 impl RequestDispatcher {
     pub(crate) fn new(router: Router, settings: ServerSettings, started_at: std::time::Instant) -> Arc<Self> {
         router.resolve_access_rules(settings.gateways.on_behalf.as_deref().unwrap_or_default());
+        router.pass_worker_to_routes();
         settings.admission().add_methods(&router);
 
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
@@ -113,12 +114,17 @@ impl RequestDispatcher {
     }
 
     /// Starts to measure a call that has arrived at `now`.
-    pub(super) fn start_timer(&self, method: MethodId, now: Instant) -> CallTimer {
+    pub(super) fn start_timer(
+        &self,
+        method: MethodId,
+        now: Instant,
+        deadline: Option<std::time::Instant>,
+    ) -> CallTimer {
         let name = || match self.router.find(method) {
             Some(route) => route.name.clone(),
             None => MethodName::Static(metrics::OTHER_METHOD),
         };
-        CallTimer::start_at_server(method, name, now)
+        CallTimer::start_at_server(method, name, now, deadline)
     }
 
     /// Finds the method of a call, and checks the access rules. Returns the future that runs the call.

@@ -18,9 +18,10 @@ use super::{
     router::Route,
 };
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Executed, Reason, ResponseKind, Status},
     call::{Context, Response},
     streaming::{ItemSource, PollFill, Streaming},
+    telemetry::errors,
     wire::{Reservation, flow_control::ItemQueue},
 };
 
@@ -76,6 +77,11 @@ impl Future for Execution {
         let nested_time = self.request.context.nested_time().get();
         if let Some(permit) = &mut self.request.permits.server {
             permit.handle_returned(is_first_poll, nested_time);
+        }
+
+        if let Some(error) = result.as_ref().ok().filter(|response| response.kind != ResponseKind::Ok) {
+            let Route { name, method, worker, .. } = &*self.route;
+            errors::handle_returned(name, *method, worker.get(), &self.request.context, error);
         }
 
         if let Ok(response) = &mut result

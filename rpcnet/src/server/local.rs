@@ -57,7 +57,7 @@ impl LocalCall {
 
         let (deadline, origin) = request.deadline_with_origin(now.into_std());
         let lifetime = Lifetime { deadline: deadline.map(Instant::from_std), is_stopped };
-        let mut timer = dispatcher.start_timer(head.method, now);
+        let mut timer = dispatcher.start_timer(head.method, now, deadline);
 
         let request = ReceivedRequest {
             context: Context::new(head, deadline, &peer),

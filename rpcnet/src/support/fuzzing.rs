@@ -156,7 +156,7 @@ impl FuzzConnection {
                 items_follow: call.head.items_follow,
             },
             ConnectionOutput::CallCancelled(id) => Event::CallCancelled(id.to_bits()),
-            ConnectionOutput::ResponseReceived { id, result, items_follow } => {
+            ConnectionOutput::ResponseReceived { id, result, items_follow, .. } => {
                 let result = result.map(|(_, payload, _)| payload);
                 Event::ResponseReceived { id: id.to_bits(), result, items_follow }
             }

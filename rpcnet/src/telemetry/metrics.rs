@@ -31,9 +31,10 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::errors;
 use crate::{
     base::{Code, FULL, HandoverNote, MethodId, Reason, ResponseKind, Status},
-    call::{MethodName, Request, Response},
+    call::{Context, MethodName, Request, Response},
     codec::{Codec, FallbackReason},
     descriptor::MethodLayout,
 };
@@ -53,6 +54,10 @@ const HISTOGRAMS_MAX: usize = 1_024;
 
 /// Threads record into different shards, so that they do not compete for a lock or a cache line.
 const SHARD_COUNT: usize = 16;
+
+/// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
+/// later by the delay of the request.
+const TIMED_OUT_SHARE: f64 = 0.9;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static SHARDS: [Shard; SHARD_COUNT] = [const { Shard(Mutex::new(BTreeMap::new())) }; SHARD_COUNT];
@@ -75,14 +80,30 @@ pub(crate) fn is_enabled() -> bool {
 /// Returns one histogram per method and status code, sorted by method and then by code. They contain all calls since [`enable`],
 /// except those to RpcNet's own methods, whose names start with `rpcnet.` or `rpcnet/`. Calls for the schema are included.
 pub fn call_durations(side: Side) -> Vec<CallDurations> {
+    merge(side, |_| None).into_iter().map(|(_, durations)| durations).collect()
+}
+
+/// Returns the histograms of the clients, each with the method whose handler has made the calls. For `rpcnet-cluster`.
+#[doc(hidden)]
+pub fn durations_by_handler() -> impl Iterator<Item = (Option<MethodName>, CallDurations)> {
+    let served = BTreeMap::from_iter(merge(Side::Server, |key| key.method));
+    let name = move |id| Some(served.get(&Some(id))?.method.clone());
+
+    merge(Side::Client, |key| key.handler).into_iter().map(move |(id, calls)| (id.and_then(&name), calls))
+}
+
+/// Adds up the histograms with the same group, method and outcome.
+fn merge(side: Side, group: impl Fn(&Key) -> Option<MethodId>) -> Vec<(Option<MethodId>, CallDurations)> {
     let mut merged = BTreeMap::new();
     for Shard(histograms) in &SHARDS {
-        for (_, part) in histograms.lock().iter().filter(|(key, _)| key.side == side) {
-            let entry = merged.entry((part.method.to_string(), part.status_code));
+        for (key, part) in histograms.lock().iter().filter(|(key, _)| key.side == side) {
+            let entry = merged.entry((group(key), part.method.to_string(), part.status_code));
             entry.and_modify(|total: &mut CallDurations| total.add(part)).or_insert_with(|| part.clone());
         }
     }
-    merged.into_values().filter(|durations| !is_own_method(&durations.method)).collect()
+
+    merged.retain(|(_, method, _), _| !is_own_method(method));
+    merged.into_iter().map(|((group, ..), durations)| (group, durations)).collect()
 }
 
 /// Returns the number of messages that this process has encoded in another codec than bincode, sorted by method, codec and reason.
@@ -147,7 +168,7 @@ pub struct CallDurations {
     /// The full name, such as `Orders/get`, or [`OTHER_METHOD`].
     pub method: MethodName,
     /// The [outcome](status_code). It is `CANCELLED` at a client that dropped the call, and at a server whose client stopped
-    /// waiting.
+    /// waiting well before the deadline.
     pub status_code: &'static str,
     /// The number of calls in each [bucket](BUCKET_BOUNDS_MICROS), without those of the lower buckets.
     pub buckets: [u64; BUCKET_BOUNDS_MICROS.len() + 1],
@@ -174,22 +195,50 @@ impl CallDurations {
     }
 }
 
-/// Measures one call, for implementations of [`CallInvoker`](crate::CallInvoker). Dropping it counts the call as cancelled.
+/// Measures one call, for implementations of [`CallInvoker`](crate::CallInvoker). Dropping it counts the call as cancelled, or
+/// as timed out if it has used up the time of its handler.
 #[derive(Debug)]
 #[must_use]
-pub struct CallTimer(Option<(Side, MethodId, MethodName, Instant)>);
+pub struct CallTimer(Option<RunningCall>);
+
+#[derive(Debug)]
+struct RunningCall {
+    /// Has the outcome of a cancelled call.
+    key: Key,
+    name: MethodName,
+    started_at: Instant,
+    /// The deadline of the handler that serves or makes the call.
+    deadline: Option<std::time::Instant>,
+}
+
+impl RunningCall {
+    #[inline]
+    fn timeout(&self) -> Option<Duration> {
+        Some(self.deadline? - self.started_at.into_std())
+    }
+}
 
 impl CallTimer {
     /// Starts to measure a call at the client. Clears [`Request::measure`], so that its attempts do not count as further calls.
     #[inline]
     pub fn start(request: &mut Request, now: Instant) -> Self {
         let is_measured = std::mem::take(&mut request.measure) && is_enabled();
-        Self(is_measured.then(|| (Side::Client, request.method, request.name.clone(), now)))
+        Self(is_measured.then(|| {
+            let (handler, deadline) = Context::current_call().unzip();
+            let key = Key { handler, ..Key::new(Side::Client, request.method) };
+            RunningCall { key, name: request.name.clone(), started_at: now, deadline: deadline.flatten() }
+        }))
     }
 
     /// Starts to measure a call at the server. `name` is only called if metrics are enabled.
-    pub(crate) fn start_at_server(method: MethodId, name: impl FnOnce() -> MethodName, now: Instant) -> Self {
-        Self(is_enabled().then(|| (Side::Server, method, name(), now)))
+    pub(crate) fn start_at_server(
+        method: MethodId,
+        name: impl FnOnce() -> MethodName,
+        started_at: Instant,
+        deadline: Option<std::time::Instant>,
+    ) -> Self {
+        let key = Key::new(Side::Server, method);
+        Self(is_enabled().then(|| RunningCall { key, name: name(), started_at, deadline }))
     }
 
     /// Records the duration of the call.
@@ -200,9 +249,19 @@ impl CallTimer {
             self.0 = None;
         }
 
-        if let Some((side, method, name, started_at)) = &self.0 {
-            SHARD.with(|shard| shard.record(Key::new(*side, *method, result), name, started_at.elapsed()));
-            self.0 = None;
+        let Some(call) = self.0.take() else { return };
+        let (mut key, elapsed) = (call.key, call.started_at.elapsed());
+
+        // A handler that blocks its thread returns although its client has given up.
+        let is_late = key.side == Side::Server
+            && result.is_ok()
+            && call.timeout().is_some_and(|timeout| elapsed >= timeout);
+        key.outcome = if is_late { Outcome::Failed(Code::DeadlineExceeded) } else { Outcome::of(result) };
+        key.method.take_if(|_| result.is_err_and(|status| status.reason() == Reason::UnknownMethod));
+        SHARD.with(|shard| shard.record(key, &call.name, elapsed));
+
+        if key.handler.is_some() && key.outcome != Outcome::Ok {
+            errors::handle_nested_failure(&call.name);
         }
     }
 }
@@ -210,10 +269,13 @@ impl CallTimer {
 impl Drop for CallTimer {
     #[inline]
     fn drop(&mut self) {
-        if let Some((side, method, name, started_at)) = &self.0 {
-            let key = Key { method: Some(*method), side: *side, outcome: Outcome::Failed(Code::Cancelled) };
-            SHARD.with(|shard| shard.record(key, name, started_at.elapsed()));
+        let Some(call) = &mut self.0 else { return };
+        let elapsed = call.started_at.elapsed();
+
+        if call.timeout().is_some_and(|timeout| elapsed >= timeout.mul_f64(TIMED_OUT_SHARE)) {
+            call.key.outcome = Outcome::Failed(Code::DeadlineExceeded);
         }
+        SHARD.with(|shard| shard.record(call.key, &call.name, elapsed));
     }
 }
 
@@ -249,13 +311,14 @@ struct Key {
     method: Option<MethodId>,
     side: Side,
     outcome: Outcome,
+    /// The method whose handler has made the call.
+    handler: Option<MethodId>,
 }
 
 impl Key {
     #[inline]
-    fn new(side: Side, method: MethodId, result: Result<&Response, &Status>) -> Self {
-        let is_unknown = result.is_err_and(|status| status.reason() == Reason::UnknownMethod);
-        Self { method: (!is_unknown).then_some(method), side, outcome: Outcome::of(result) }
+    fn new(side: Side, method: MethodId) -> Self {
+        Self { method: Some(method), side, outcome: Outcome::Failed(Code::Cancelled), handler: None }
     }
 }
 
@@ -283,7 +346,7 @@ mod tests {
     use super::*;
 
     fn record(shard: &Shard, name: MethodName, duration: Duration) {
-        let key = Key { method: Some(MethodId::from_name(&name)), side: Side::Client, outcome: Outcome::Ok };
+        let key = Key::new(Side::Client, MethodId::from_name(&name));
         shard.record(key, &name, duration);
     }
 

@@ -1,4 +1,5 @@
-//! Records the tracing span and the duration of each call, for clients and servers.
+//! Records the tracing span, the duration and the error of each call, for clients and servers.
 
+pub(crate) mod errors;
 pub mod metrics;
 pub(crate) mod span;

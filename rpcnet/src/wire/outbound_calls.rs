@@ -91,7 +91,7 @@ impl EndedCall {
     pub(super) fn into_output(self) -> ConnectionOutput {
         match self {
             EndedCall::Completed(id, result) => {
-                ConnectionOutput::ResponseReceived { id, result, items_follow: false }
+                ConnectionOutput::ResponseReceived { id, result, items_follow: false, source: None }
             }
             EndedCall::StreamAborted(id) => ConnectionOutput::StreamReadable(id),
         }

@@ -79,12 +79,20 @@ impl Outbox {
         &mut self,
         stream: StreamId,
         head: ReplyHead,
+        source: Option<&str>,
         payload: Payload<'_>,
         items_follow: bool,
     ) {
-        let (flags, head_len) = (if items_follow { flags::ITEMS } else { 0 }, head.encoded_len());
+        let source = source.map(|source| head.encode_source(source)).unwrap_or_default();
+        let (flags, head_len) =
+            (if items_follow { flags::ITEMS } else { 0 }, head.encoded_len() + source.len());
         let header = FrameHeader { flags, head_len, ..FrameHeader::without_body(FrameKind::Reply, stream) };
-        self.send_message(header, |out| head.encode(out), payload);
+
+        let write_head = |out: &mut BytesMut| {
+            head.encode(out);
+            out.extend_from_slice(&source);
+        };
+        self.send_message(header, write_head, payload);
     }
 
     /// Queues an item of a stream or a part of it.

@@ -22,8 +22,13 @@ pub(crate) enum ConnectionOutput {
     /// response that is due.
     CallCancelled(StreamId),
     /// A call of this end has its response. If `items_follow`, the response stream follows. The call occupies its slot
-    /// until `close_call`.
-    ResponseReceived { id: StreamId, result: Result<WireResponse, Status>, items_follow: bool },
+    /// until `close_call`. `source` is the place where an error began.
+    ResponseReceived {
+        id: StreamId,
+        result: Result<WireResponse, Status>,
+        items_follow: bool,
+        source: Option<Box<str>>,
+    },
     /// The peer's stream of this call has items or has ended: call `read_items`.
     StreamReadable(StreamId),
     /// The stream that this end sends can continue or was closed: call `write_items`.

@@ -26,7 +26,7 @@ use crate::{
 pub(super) fn command() -> Command {
     Command::new("top")
         .about("Shows the rate, errors and latency of each worker and method, live")
-        .after_help("The workers measure the calls, and latencies are estimated from their histograms. In a pipe, each update is printed.")
+        .after_help("The workers measure the calls, and a latency is the range of its bucket in their histograms. In a pipe, each update is printed.")
         .arg(cluster::address_argument())
         .arg(arg!(--interval <DURATION> "The time between two updates").value_parser(parse_duration).default_value("1s"))
         .arg(arg!(-n --count <UPDATES> "Prints this number of updates and ends").value_parser(value_parser!(u64).range(1..)))
@@ -59,8 +59,8 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The lines of the summary, the problems, the workers and the methods.
-type Sections = [Vec<Vec<Text>>; 4];
+/// The lines of the summary, the problems, the calls between methods, the workers and the methods.
+type Sections = [Vec<Vec<Text>>; 5];
 
 fn sections(sample: &Sample) -> Sections {
     let total = sample.total();
@@ -74,9 +74,18 @@ fn sections(sample: &Sample) -> Sections {
         },
     ];
 
-    let problems = sample.workers.iter().flat_map(|worker| {
-        worker.problems.iter().map(|problem| output::problem_line(&worker.name, problem).to_vec())
+    // The causes replace the findings of each tier about its own calls.
+    let causes =
+        sample.tree.causes.iter().map(|cause| output::problem_line(&cause.subject(), &cause.problem));
+    let others = sample.workers.iter().flat_map(|worker| {
+        let others = worker
+            .problems
+            .iter()
+            .filter(|problem| !matches!(problem.kind, "failing_calls" | "unknown_method"));
+        others.map(|problem| output::problem_line(&worker.name, problem))
     });
+    let problems = causes.chain(others).map(Vec::from);
+    let tree = sample.tree.methods.iter().map(|row| vec![Tone::of_method(row.state).text(row)]);
 
     let mut workers = Table::new(&[
         "WORKER",
@@ -91,8 +100,15 @@ fn sections(sample: &Sample) -> Sections {
         "",
     ]);
     for worker in &sample.workers {
-        let name =
-            [Tone::Strong.text(&worker.name), Tone::of_condition(worker.condition).text(worker.condition)];
+        let state = match (
+            worker.condition,
+            worker.traffic.as_ref().and_then(|traffic| traffic.calls.is_failing()),
+        ) {
+            ("alive", Some(true)) => Tone::Bad.text("failing"),
+            ("alive", None) => Tone::Faint.text("alive"),
+            (condition, _) => Tone::of_condition(condition).text(condition),
+        };
+        let name = [Tone::Strong.text(&worker.name), state];
         let load = worker.load.map_or_else(|| [dash(), dash()], |load| load.map(plain));
         let full = worker.saturation.map_or_else(dash, |share| plain(format_args!("{:.0} %", share * 100.0)));
         let remark = Tone::Faint.text(worker.remark.as_deref().unwrap_or_default());
@@ -101,7 +117,7 @@ fn sections(sample: &Sample) -> Sections {
         );
     }
 
-    [vec![summary], problems.collect(), workers.lines(), method_table(sample).lines()]
+    [vec![summary], problems.collect(), tree.collect(), workers.lines(), method_table(sample).lines()]
 }
 
 /// Has the columns of the queues only if a method has one, so that it usually fits a narrow terminal.
@@ -153,8 +169,7 @@ fn queue_cells(queue: Option<&QueueSample>) -> [Text; 4] {
 
 fn traffic_cells(traffic: Option<&Traffic>) -> [Text; 4] {
     let Some(traffic) = traffic else { return [dash(), dash(), dash(), dash()] };
-    let quantile =
-        |share| traffic.calls.quantile(share).map_or_else(dash, |latency| plain(units::duration(latency)));
+    let quantile = |share| traffic.calls.quantile_range(share).map_or_else(dash, plain);
 
     [
         plain(units::rate(traffic.calls_per_second)),
@@ -208,5 +223,5 @@ fn sample_json(sample: &Sample) -> Value {
         (name, method)
     });
 
-    json!({ "workers": Value::from_iter(workers), "methods": Value::from_iter(methods), "outdated": sample.source.as_ref().err() })
+    json!({ "workers": Value::from_iter(workers), "methods": Value::from_iter(methods), "tree": sample.tree, "outdated": sample.source.as_ref().err() })
 }

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::{StreamExt, stream};
 use rpcnet::{CallError, CallOptions, Channel, Reason};
 use rpcnet_cluster::status::{
-    CallSummary, Evidence, Member, MemberState, Probe, Problem, STATUS_METHOD, ServerStatus, diagnose,
+    CallSummary, CallTree, Evidence, Member, MemberState, Probe, Problem, STATUS_METHOD, ServerStatus,
+    Survey, diagnose,
 };
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use uuid::Uuid;
@@ -72,6 +73,7 @@ pub(super) struct Sample {
     pub(super) source: Result<String, String>,
     pub(super) workers: Vec<WorkerSample>,
     pub(super) methods: BTreeMap<String, Traffic>,
+    pub(super) tree: CallTree,
 }
 
 impl Sample {
@@ -94,6 +96,7 @@ pub(super) struct Sampler {
     cluster: Cluster,
     interval: Interval,
     processes: BTreeMap<ProcessKey, Process>,
+    survey: Survey,
 }
 
 impl Sampler {
@@ -103,7 +106,7 @@ impl Sampler {
         let mut interval = tokio::time::interval_at(Instant::now() + period, period);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        let mut sampler = Self { cluster, interval, processes: BTreeMap::new() };
+        let mut sampler = Self { cluster, interval, processes: BTreeMap::new(), survey: Survey::default() };
         let sample = sampler.read_workers(Ok(source)).await;
 
         let running = Vec::from_iter(sample.workers.iter().filter(|worker| worker.condition != "failed"));
@@ -141,7 +144,13 @@ impl Sampler {
         });
         let readings = stream::iter(readings).buffered(CONCURRENT_READS_MAX).collect::<Vec<_>>().await;
 
-        let mut sample = Sample { source, workers: Vec::new(), methods: BTreeMap::new() };
+        self.survey.record(readings.iter().filter_map(|((id, _), (worker, _), process)| {
+            let (_, status) = worker.load.and(process.last_reading.clone())?;
+            Some((*id, worker.name.clone(), status))
+        }));
+
+        let tree = self.survey.tree(None);
+        let mut sample = Sample { source, workers: Vec::new(), methods: BTreeMap::new(), tree };
         for (key, (worker, methods), process) in readings {
             for (name, traffic) in methods {
                 sample.methods.entry(name).or_default().add(&traffic);

@@ -93,9 +93,15 @@ fn read_events() -> mpsc::Receiver<io::Result<Event>> {
     receiver
 }
 
-fn draw(frame: &mut Frame<'_>, [summary, problems, workers, methods]: &Sections, first_row: &mut usize) {
+fn draw(
+    frame: &mut Frame<'_>,
+    [summary, problems, tree, workers, methods]: &Sections,
+    first_row: &mut usize,
+) {
     let problem_lines = problems.len().clamp(1, PROBLEM_LINES_MAX);
     let free = usize::from(frame.area().height).saturating_sub(problem_lines + 5);
+    let tree_lines = if tree.is_empty() { 0 } else { (tree.len() + 1).min(free / 3) };
+    let free = free - tree_lines;
     // Each table gets half of the lines, and those that the other one does not need.
     let worker_lines = workers.len().min(free - methods.len().min(free / 2));
 
@@ -103,17 +109,20 @@ fn draw(frame: &mut Frame<'_>, [summary, problems, workers, methods]: &Sections,
     let layout = Layout::vertical([
         lines(2),
         lines(problem_lines + 1),
+        lines(tree_lines),
         lines(worker_lines + 1),
         Constraint::Fill(1),
         lines(1),
     ]);
-    let [summary_area, problem_area, worker_area, method_area, help_area] = layout.areas(frame.area());
+    let [summary_area, problem_area, tree_area, worker_area, method_area, help_area] =
+        layout.areas(frame.area());
 
     render(frame, summary_area, summary);
     if problems.is_empty() {
         render(frame, problem_area, [&vec![Tone::Good.text("no problems")]]);
     }
     render(frame, problem_area, problems.iter().take(problem_lines));
+    render(frame, tree_area, tree);
 
     *first_row = (*first_row).min(workers.len() - worker_lines);
     render(
@@ -128,7 +137,7 @@ fn draw(frame: &mut Frame<'_>, [summary, problems, workers, methods]: &Sections,
         help += &format!("   ↑↓ scroll ({} more workers)", workers.len() - worker_lines);
     }
     if !problems.is_empty() {
-        help += &format!("   problems: {}; `rpcnet why WORKER` prints the fix", problems.len());
+        help += &format!("   problems: {}; `rpcnet why NAME` prints the fix", problems.len());
     }
     render(frame, help_area, [&vec![Tone::Faint.text(help)]]);
 }

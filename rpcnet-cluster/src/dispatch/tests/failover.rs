@@ -231,16 +231,11 @@ async fn the_error_lists_all_unreachable_workers() {
     let error = client.call("whoami", vec![]).await.expect_err("no worker is running");
     assert_eq!((error.executed(), error.reason()), (Executed::No, Some(Reason::ConnectFailed)));
     let mut labels = tried_labels(&error);
-    let reasons: Vec<_> = labels
-        .iter()
-        .map(|label| {
-            let number = label.trim_start_matches("worker-");
-            format!(
-                "{label}: cannot connect to 10.0.0.{number}:80: no server is listening at 10.0.0.{number}:80"
-            )
-        })
-        .collect();
-    let text = format!("unavailable: no worker could be reached in 2 attempts: {}", reasons.join("; "));
+    let [first, second] = [0, 1].map(|index| labels[index].trim_start_matches("worker-"));
+    let text = format!(
+        "unavailable: worker-{first}: cannot connect to 10.0.0.{first}:80: no server is listening at 10.0.0.{first}:80; \
+         worker-{second} at 10.0.0.{second}:80: the same error; no worker could be reached in 2 attempts"
+    );
     assert_eq!(error.to_string(), text);
     labels.sort();
     assert_eq!(labels, ["worker-1", "worker-2"]);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+pub(super) use self::server::failing_method;
 use super::{CallSummary, ClientView, Member, MemberState, ServerStatus};
 use crate::base::{DRAINING_TAG, NOT_READY_TAG};
 
@@ -82,7 +83,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn error(kind: &'static str, text: impl Into<String>, fix: impl Into<String>) -> Self {
+    pub(super) fn error(kind: &'static str, text: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { severity: Severity::Error, kind, text: text.into(), fix: fix.into() }
     }
 
@@ -229,8 +230,8 @@ fn ejection_problems(evidence: &Evidence) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The maximum number of clients that a problem names.
-const NAMED_CLIENTS_MAX: usize = 3;
+/// The maximum number of nodes that a problem names.
+const NAMED_NODES_MAX: usize = 3;
 
 /// Returns each finding with the names of the clients that report it.
 fn group_clients(
@@ -240,13 +241,16 @@ fn group_clients(
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (name, view) in &evidence.clients {
         for finding in findings(view) {
-            groups.entry(finding).or_default().push(name.as_str());
+            groups.entry(finding).or_default().push(name.clone());
         }
     }
 
-    let list = |names: &[&str]| match names.split_at_checked(NAMED_CLIENTS_MAX) {
+    groups.into_iter().map(|(finding, names)| (finding, list_names(&names))).collect()
+}
+
+pub(super) fn list_names(names: &[String]) -> String {
+    match names.split_at_checked(NAMED_NODES_MAX) {
         Some((first, more)) if !more.is_empty() => format!("{} and {} more", first.join(", "), more.len()),
         _ => names.join(", "),
-    };
-    groups.into_iter().map(|(finding, names)| (finding, list(&names))).collect()
+    }
 }

@@ -7,12 +7,6 @@ use rpcnet::{Identity, metrics::OTHER_METHOD, private::LIMITS_VARIABLE, transpor
 use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients};
 use crate::status::QueueStatus;
 
-/// The share of failed calls from which a method counts as failing. It is the threshold of the alert in `deploy/alerts.yml`.
-const FAILED_SHARE_MIN: f64 = 0.05;
-
-/// The number of failed calls from which a method counts as failing. Single failures are normal.
-const FAILED_CALLS_MIN: u64 = 3;
-
 /// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
 const APP_ERROR_SHARE_MAX: f64 = 0.5;
 
@@ -29,7 +23,10 @@ const SERVICE_FIX: &str = "add its services to its server: `.service(OrdersServe
 pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
     let mut problems = Vec::from_iter(probe_problem(evidence));
     problems.extend(
-        evidence.recent_calls.iter().filter_map(|(method, calls)| failing_method(method, calls, evidence)),
+        evidence
+            .recent_calls
+            .iter()
+            .filter_map(|(method, calls)| failing_method(method, calls, evidence.server.as_ref())),
     );
 
     let announced = evidence
@@ -48,7 +45,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
     if let Some(server) = &evidence.server {
         if problems.is_empty() {
             let queues = server.queues.iter();
-            problems.extend(queues.filter_map(|(method, queue)| long_queue(method, queue, evidence)));
+            problems.extend(queues.filter_map(|(method, queue)| long_queue(method, queue, server)));
         }
         problems.extend(access_problems(server, evidence));
         problems.extend(server.is_store_failing.then(|| {
@@ -130,18 +127,18 @@ fn access_problems(server: &ServerStatus, evidence: &Evidence) -> Vec<Problem> {
 }
 
 /// Reports an overload before its first calls have failed, which takes about one timeout.
-fn long_queue(method: &str, queue: &QueueStatus, evidence: &Evidence) -> Option<Problem> {
+fn long_queue(method: &str, queue: &QueueStatus, server: &ServerStatus) -> Option<Problem> {
     let limit = queue.limit.filter(|limit| queue.queued >= QUEUED_CALLS_MIN.max(limit.saturating_mul(2)))?;
     let text =
         format!("is full: {} calls to {method} wait, of which it runs at most {limit} at once", queue.queued);
-    Some(Problem::warning("long_queue", text, overload_fix(method, limit, evidence)))
+    Some(Problem::warning("long_queue", text, overload_fix(method, limit, server)))
 }
 
-fn overload_fix(method: &str, limit: usize, evidence: &Evidence) -> String {
+fn overload_fix(method: &str, limit: usize, server: &ServerStatus) -> String {
     // The patterns come from another process, and an operator pastes the line into a shell.
     let is_plain = |character: char| character.is_alphanumeric() || "_-.:/*+".contains(character);
 
-    match evidence.server.as_ref().and_then(|server| server.limit_patterns.get(method)) {
+    match server.limit_patterns.get(method) {
         Some(patterns) if patterns.chars().all(is_plain) => format!(
             "{OVERLOAD_FIX}; to change the limit, set or extend `{LIMITS_VARIABLE}='{patterns}={limit}'` with your number or \
              `off`, and restart it"
@@ -150,32 +147,34 @@ fn overload_fix(method: &str, limit: usize, evidence: &Evidence) -> String {
     }
 }
 
-fn failing_method(method: &str, calls: &CallSummary, evidence: &Evidence) -> Option<Problem> {
-    // Clients cancel the slower attempt of each hedged call.
-    let failures = || calls.failures.iter().filter(|(outcome, _)| *outcome != "CANCELLED");
-    let failed = failures().fold(0, |total: u64, (_, count)| total.saturating_add(*count));
-    let share = failed as f64 / calls.calls() as f64;
-    if failed < FAILED_CALLS_MIN || share < FAILED_SHARE_MIN {
-        return None;
-    }
+pub(in crate::status) fn failing_method(
+    method: &str,
+    calls: &CallSummary,
+    server: Option<&ServerStatus>,
+) -> Option<Problem> {
+    let outcome = calls.main_fault().filter(|_| calls.is_failing() == Some(true))?;
+    let share = calls.faults() as f64 / calls.calls() as f64;
 
     if method == OTHER_METHOD {
         let fix = format!("{SERVICE_FIX}, or correct the selector of its clients");
         return Some(Problem::error("unknown_method", "gets calls to methods that it does not have", fix));
     }
 
-    let (outcome, _) = failures().max_by_key(|(_, count)| **count)?;
-    let queue = evidence.server.as_ref().and_then(|server| server.queues.get(method));
+    let queue = server.and_then(|server| server.queues.get(method));
     let limit = queue.filter(|queue| queue.shed > 0).and_then(|queue| queue.limit);
     if let Some(limit) = limit.filter(|_| outcome == "RESOURCE_EXHAUSTED") {
         let text = format!(
             "is overloaded: it fails {:.0} % of the calls to {method}, of which it runs at most {limit} at once",
             share * 100.0
         );
-        return Some(Problem::error("failing_calls", text, overload_fix(method, limit, evidence)));
+        return Some(Problem::error("failing_calls", text, overload_fix(method, limit, server?)));
     }
 
-    let fix = match outcome.as_str() {
+    let fix = match outcome {
+        "UNAVAILABLE" if server.is_some_and(|server| server.is_store_failing) => {
+            "repair its store of keyed calls; its log has the error"
+        }
+        "UNAVAILABLE" => "check with `rpcnet members` that the workers of the method run and are ready",
         "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
             "correct its `allow` rules, or the credentials of its clients"
         }

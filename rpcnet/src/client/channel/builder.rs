@@ -169,3 +169,13 @@ impl ChannelBuilder {
         Ok(channel)
     }
 }
+
+impl Channel {
+    /// Returns a new channel with the address and the transport of this one. For `rpcnet-cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_own_connection(&self) -> Self {
+        let connector = self.inner.connections[0].connector.clone();
+        ChannelBuilder { connector, ..Self::builder(self.address()) }.connect_lazy()
+    }
+}

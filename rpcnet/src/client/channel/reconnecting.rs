@@ -24,7 +24,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct ReconnectingConnection {
-    connector: Connector,
+    pub(super) connector: Connector,
     current: Mutex<Option<Arc<ClientConnection>>>,
     connecting: Mutex<ConnectState>,
 }

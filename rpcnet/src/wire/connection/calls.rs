@@ -103,13 +103,14 @@ impl Connection {
     ///
     /// `items_follow` announces a response stream. Returns true if that stream can be sent.
     #[inline]
+    #[cfg(any(test, fuzzing, feature = "__internals"))]
     pub(crate) fn send_response(
         &mut self,
         id: StreamId,
         result: Result<WireResponse, Status>,
         items_follow: bool,
     ) -> bool {
-        self.send_response_with(id, result, &[], items_follow)
+        self.send_response_with(id, result, &[], None, items_follow)
     }
 
     /// Returns `None` if a response with this number of attachments must be copied.
@@ -117,13 +118,14 @@ impl Connection {
         self.inbound_calls.memory.unread.permit_attachments(count)
     }
 
-    /// Like `send_response`, for a response with attachments.
+    /// Like `send_response`, for a response with attachments, or an error with its source.
     #[inline]
     pub(crate) fn send_response_with(
         &mut self,
         id: StreamId,
         result: Result<WireResponse, Status>,
         attachments: &[Attachment],
+        source: Option<&str>,
         items_follow: bool,
     ) -> bool {
         let ConnectionState::Open(peer) = &self.state else { return false };
@@ -137,7 +139,7 @@ impl Connection {
         if !self.inbound_calls.start_response(id, items_follow.then_some(window)) {
             return false;
         }
-        self.outbox.send_reply(id, head, payload, items_follow);
+        self.outbox.send_reply(id, head, source, payload, items_follow);
         self.is_peer_reading &= payload.len() <= FRAME_PAYLOAD_MAX;
         self.count_unread();
         items_follow
@@ -160,7 +162,7 @@ impl Connection {
     /// Sends a status as the response to a call.
     pub(super) fn send_error(&mut self, id: StreamId, status: Status) {
         let (head, text) = ReplyHead::split_result(Err(status));
-        self.outbox.send_reply(id, head, Payload::from(&text), false);
+        self.outbox.send_reply(id, head, None, Payload::from(&text), false);
         self.count_unread();
     }
 

@@ -191,7 +191,13 @@ impl Connection {
                 if self.outbox.drop_pending_data(id) || !is_last_frame {
                     self.outbox.send_control_frame(FrameKind::Cancel, id);
                 }
-                self.outputs.push_back(ConnectionOutput::ResponseReceived { id, result, items_follow });
+                let source = crate::wire::head::ReplyHead::decode_source(frame.head);
+                self.outputs.push_back(ConnectionOutput::ResponseReceived {
+                    id,
+                    result,
+                    items_follow,
+                    source,
+                });
             }
         }
         Ok(())

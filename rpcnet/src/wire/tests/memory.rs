@@ -170,14 +170,14 @@ fn a_long_message_counts_until_the_last_write_that_refers_to_it_is_complete() {
     let take_write = |outbox: &mut Outbox| outbox.take_next_write(&mut WriteBatch::default());
 
     let mut outbox = Outbox::default();
-    outbox.send_reply(id, reply, (&message).into(), false);
+    outbox.send_reply(id, reply, None, (&message).into(), false);
     while take_write(&mut outbox) {
         assert!(outbox.held_len() >= message.len());
     }
     assert_eq!(outbox.held_len(), 0);
 
     // Cancelled during a write.
-    outbox.send_reply(id, reply, (&message).into(), false);
+    outbox.send_reply(id, reply, None, (&message).into(), false);
     take_write(&mut outbox);
     outbox.drop_pending_data(id);
     assert!(outbox.held_len() >= message.len());
@@ -185,7 +185,7 @@ fn a_long_message_counts_until_the_last_write_that_refers_to_it_is_complete() {
     assert_eq!(outbox.held_len(), 0);
 
     // Cancelled before a write: only a copy of the first frame remains.
-    outbox.send_reply(id, reply, (&message).into(), false);
+    outbox.send_reply(id, reply, None, (&message).into(), false);
     outbox.drop_pending_data(id);
     assert!(outbox.held_len() < 100_000);
     assert!(message.is_unique());

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use crate::base::log_limit::is_warning_due;
 use crate::idempotency::{
     CacheLimits,
     store::{
@@ -137,7 +138,9 @@ impl WhenUnavailable {
                 Ok(ClaimResult::MaybeForgotten)
             }
             Self::RunUnrecorded => {
-                tracing::warn!(%error, "running a keyed call without a record: a repeat can run it again");
+                if is_warning_due("unrecorded call", "") {
+                    tracing::warn!(%error, "running a keyed call without a record: a repeat can run it again");
+                }
                 Ok(ClaimResult::Run {
                     fence: Self::UNRECORDED_FENCE,
                     is_rerun: claim.first_attempt_age().is_some(),

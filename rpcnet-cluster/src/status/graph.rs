@@ -1,0 +1,293 @@
+//! The calls between methods, and the search for the deepest method that explains a failure.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use rpcnet::{
+    metrics::OTHER_METHOD,
+    private::{service_of, text::Printable},
+};
+use serde::Serialize;
+
+use super::{
+    CallCounts, CallSummary, Problem, ServerStatus, Severity,
+    diagnosis::{failing_method, list_names},
+};
+
+/// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
+#[derive(Debug, Default, Serialize)]
+pub struct CallTree {
+    /// Each method is followed by those that it calls, unless it has an earlier row.
+    pub methods: Vec<MethodRow>,
+    /// Errors before warnings, and then the deepest first.
+    #[serde(rename = "problems")]
+    pub causes: Vec<Cause>,
+    /// The deepest method that takes most of the time of the first ones. `None` if none of those is measured.
+    pub slowest: Option<String>,
+    /// Whether further calls are unlikely to change the result.
+    #[serde(skip)]
+    pub(super) is_conclusive: bool,
+}
+
+/// A method in a [`CallTree`].
+#[derive(Debug, Serialize)]
+pub struct MethodRow {
+    /// The full name.
+    pub method: String,
+    /// The number of calling methods above it.
+    pub depth: usize,
+    /// The result of the diagnosis.
+    pub state: MethodState,
+    /// Its calls, in words.
+    pub text: String,
+}
+
+/// The part of a method in a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MethodState {
+    /// It fails or is too slow, and no method that it calls explains this.
+    Cause,
+    /// It fails or is too slow because of a method that it calls.
+    Affected,
+    /// Its calls succeed.
+    Healthy,
+    /// Too few of its calls have ended, or its workers do not report them.
+    NotMeasured,
+}
+
+/// The problem of a method at the end of a chain of calls.
+#[derive(Debug, Serialize)]
+pub struct Cause {
+    /// The full name of the method.
+    pub method: String,
+    /// The workers with the problem. Empty if only clients report it.
+    pub workers: Vec<String>,
+    /// The finding and its fix.
+    #[serde(flatten)]
+    pub problem: Problem,
+}
+
+/// Returns whether `name` is that of the method or of its service.
+pub fn is_in(method: &str, name: &str) -> bool {
+    method == name || service_of(method) == Some(name)
+}
+
+#[derive(Default)]
+pub(super) struct CallGraph<'a>(BTreeMap<String, Method<'a>>);
+
+#[derive(Default)]
+struct Method<'a> {
+    served: Vec<(&'a str, &'a ServerStatus, CallSummary)>,
+    /// The calls as their clients have counted them, by calling method.
+    callers: BTreeMap<&'a str, CallSummary>,
+    callees: BTreeSet<String>,
+}
+
+impl<'a> CallGraph<'a> {
+    /// Adds the calls between two reports of a worker.
+    pub(super) fn add(&mut self, worker: &'a str, earlier: &ServerStatus, status: &'a ServerStatus) {
+        // The counts are those of the process, which can have several servers.
+        let is_own = |name: &str| status.methods.contains_key(name) || ["", OTHER_METHOD].contains(&name);
+
+        for (name, calls) in status.calls.since(&earlier.calls).into_iter().filter(|(name, _)| is_own(name)) {
+            self.0.entry(name).or_default().served.push((worker, status, calls));
+        }
+        for (caller, counts) in status.sent.iter().filter(|(caller, _)| is_own(caller)) {
+            for (name, calls) in counts.since(earlier.sent.get(caller).unwrap_or(&CallCounts::default())) {
+                // A gateway also counts methods that exist under this name.
+                let name = if name == OTHER_METHOD { "other methods".to_owned() } else { name };
+                self.0.entry(name.clone()).or_default().callers.entry(caller).or_default().add(&calls);
+                self.0.entry(caller.clone()).and_modify(|caller| _ = caller.callees.insert(name));
+            }
+        }
+    }
+
+    pub(super) fn tree(&self, target: Option<&str>) -> CallTree {
+        let rows = self.rows(target);
+        let is_measured = |name: &str| self.0[name].calls().is_failing().is_some();
+
+        let failing = rows.iter().filter(|(name, _)| self.0[*name].failure(name).is_some());
+        let mut chains = Vec::from_iter(failing.map(|(name, _)| self.chain(name)));
+        chains.sort_by_key(|(chain, _)| Reverse(chain.len()));
+
+        let mut states = BTreeMap::from_iter(
+            chains.iter().flat_map(|(chain, _)| chain).map(|name| (*name, MethodState::Affected)),
+        );
+        let mut causes = Vec::from_iter(chains.into_iter().filter_map(|(mut chain, failure)| {
+            let end = chain.pop()?;
+            let is_new = states.insert(end, MethodState::Cause) != Some(MethodState::Cause);
+            is_new.then(|| failure.unwrap_or_else(|| self.0[end].slowness(end)))
+        }));
+        causes.sort_by_key(|cause| cause.problem.severity);
+
+        let roots = || rows.iter().filter(|(_, depth)| *depth == 0).map(|(name, _)| *name);
+        let busiest =
+            roots().filter(|name| is_measured(name)).max_by_key(|name| self.0[*name].calls().total_micros());
+        let is_conclusive = match causes.first() {
+            // The calls of a deeper method can still be running.
+            Some(cause) => self.0[&cause.method].callees.iter().all(|name| is_measured(name)),
+            None => roots().all(is_measured),
+        };
+
+        CallTree {
+            methods: rows
+                .iter()
+                .map(|&(name, depth)| self.0[name].row(name, depth, states.get(name)))
+                .collect(),
+            slowest: busiest.and_then(|name| self.chain(name).0.pop()).map(str::to_owned),
+            is_conclusive: is_conclusive && busiest.is_some(),
+            causes,
+        }
+    }
+
+    /// Returns the methods in the order of the tree, with their depths.
+    fn rows(&self, target: Option<&str>) -> Vec<(&str, usize)> {
+        let mut roots = Vec::from_iter(self.0.iter().filter(|(name, method)| match target {
+            Some(target) => is_in(name, target),
+            None => !method.callees.is_empty() || method.failure(name).is_some(),
+        }));
+        roots.sort_by_key(|(_, method)| method.callers.keys().any(|caller| !caller.is_empty()));
+
+        let mut pending = Vec::from_iter(roots.into_iter().rev().map(|(name, _)| (name.as_str(), 0)));
+        let (mut rows, mut listed) = (Vec::new(), BTreeSet::new());
+        while let Some((name, depth)) = pending.pop() {
+            let is_new = listed.insert(name);
+            rows.extend((is_new || depth > 0).then_some((name, depth)));
+            if is_new {
+                pending.extend(self.0[name].callees.iter().rev().map(|callee| (callee.as_str(), depth + 1)));
+            }
+        }
+        rows
+    }
+
+    /// Follows the calls that account for most of the errors of a method. After timeouts, and without errors, it follows the time: the
+    /// calls of a keyed method succeed although its caller has given up. Also returns the failure at the end of the chain.
+    fn chain<'n>(&'n self, mut name: &'n str) -> (Vec<&'n str>, Option<Cause>) {
+        let (mut chain, mut was_slow) = (vec![name], false);
+        loop {
+            let method = &self.0[name];
+            // The normal errors of a method do not explain the timeouts of its caller.
+            let failure = method
+                .failure(name)
+                .filter(|(cause, _)| !was_slow || cause.problem.severity == Severity::Error);
+            let is_slow =
+                failure.as_ref().is_none_or(|(_, calls)| calls.main_fault() == Some("DEADLINE_EXCEEDED"));
+            let weight = if is_slow { CallSummary::total_micros } else { CallSummary::faults };
+            let own = weight(failure.as_ref().map_or(&method.calls(), |(_, calls)| calls));
+
+            let nested = method.callees.iter().map(|callee| (callee.as_str(), &self.0[callee].callers[name]));
+            let suspects = nested.filter(|(callee, calls)| {
+                !chain.contains(callee)
+                    && weight(calls) > own / 2
+                    && (is_slow || calls.is_failing() == Some(true))
+            });
+            let Some((callee, _)) = suspects.max_by_key(|(_, calls)| weight(calls)) else {
+                return (chain, failure.map(|(cause, _)| cause));
+            };
+
+            chain.push(callee);
+            (name, was_slow) = (callee, is_slow);
+        }
+    }
+}
+
+impl Method<'_> {
+    /// Returns the calls that the workers have counted, or else those of the clients.
+    fn calls(&self) -> CallSummary {
+        let served = CallSummary::total(self.served.iter().map(|(.., calls)| calls));
+        if served.calls() > 0 { served } else { CallSummary::total(self.callers.values()) }
+    }
+
+    /// Returns the problem and the calls of the failing workers. Only clients count the calls that reach no worker.
+    fn failure(&self, name: &str) -> Option<(Cause, CallSummary)> {
+        // Workers with few calls can be evidence together.
+        let suspects =
+            self.served.iter().filter(|(.., calls)| calls.is_failing().unwrap_or(calls.faults() > 0));
+        let served = CallSummary::total(suspects.clone().map(|(.., calls)| calls));
+        let status = suspects.clone().next().map(|(_, status, _)| *status);
+        let workers = suspects.map(|(worker, ..)| (*worker).to_owned()).collect();
+
+        let of_clients = self.callers.values().map(|calls| (Vec::new(), calls.clone()));
+        [(workers, served)].into_iter().chain(of_clients).find_map(|(workers, calls)| {
+            let problem = failing_method(name, &calls, status)?;
+            Some((Cause { method: name.to_owned(), workers, problem }, calls))
+        })
+    }
+
+    fn slowness(&self, name: &str) -> Cause {
+        let range = self.calls().quantile_range(0.99);
+        let slowest = self.served.iter().filter(|(.., calls)| calls.quantile_range(0.99) == range);
+        let workers = slowest.map(|(worker, ..)| (*worker).to_owned()).collect();
+
+        let text =
+            format!("takes {} for calls to {name}, so its callers time out", range.unwrap_or_default());
+        let fix =
+            "find out what its handler waits for, call it less often, or raise the timeout of the first call";
+        Cause { method: name.to_owned(), workers, problem: Problem::error("slow_calls", text, fix) }
+    }
+
+    fn row(&self, name: &str, depth: usize, state: Option<&MethodState>) -> MethodRow {
+        let calls = self.calls();
+        let own_state = calls.is_failing().map_or(MethodState::NotMeasured, |_| MethodState::Healthy);
+
+        let mut text = calls.quantile_range(0.5).map_or("no call has ended".to_owned(), |median| {
+            format!("{} of {} calls failed, median {median}", calls.faults(), calls.calls())
+        });
+        if self.served.is_empty() {
+            text += "; no worker reports on it in `rpcnet/status`, so its own calls are unknown";
+        }
+        MethodRow { method: name.to_owned(), depth, state: *state.unwrap_or(&own_state), text }
+    }
+}
+
+impl Cause {
+    /// Returns the subject for the text of the problem.
+    pub fn subject(&self) -> String {
+        match &self.workers[..] {
+            [] => "The cluster".to_owned(),
+            [worker] => worker.clone(),
+            workers => format!("each of {}", list_names(workers)),
+        }
+    }
+}
+
+impl fmt::Display for MethodRow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mark, state) = match self.state {
+            MethodState::Cause => ('✗', "cause"),
+            MethodState::Affected => ('!', "affected"),
+            MethodState::Healthy => ('✓', "healthy"),
+            MethodState::NotMeasured => ('-', "not measured"),
+        };
+        let branch = self.depth.checked_sub(1).map(|depth| "   ".repeat(depth) + "└▶ ").unwrap_or_default();
+        write!(f, "{mark} {branch}{}  {state}: {}", Printable(&self.method), self.text)
+    }
+}
+
+impl fmt::Display for CallTree {
+    /// The answer of `rpcnet why` for a service.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.methods.iter().try_for_each(|row| writeln!(f, "{row}"))?;
+
+        for cause @ Cause { problem: Problem { severity, text, fix, .. }, .. } in &self.causes {
+            let label = if *severity == Severity::Error { "error" } else { "warning" };
+            writeln!(f, "\n{label}: {} {}", Printable(cause.subject()), Printable(text))?;
+            writeln!(f, "  fix: {}", Printable(fix))?;
+        }
+
+        match &self.slowest {
+            _ if !self.causes.is_empty() => Ok(()),
+            Some(method) => {
+                writeln!(f, "\nNo measured method fails. Most time is spent in {}.", Printable(method))
+            }
+            None => writeln!(
+                f,
+                "\nNot measured: too few calls have ended, or the workers do not return `rpcnet/status`."
+            ),
+        }
+    }
+}
