@@ -158,7 +158,7 @@ impl Verdict {
             ) => Self::FINAL,
             // The worker is itself a client of other workers and has already retried. Retries on every layer would multiply:
             // three attempts in each of five layers are 243 calls.
-            (NO_WORKERS, _) => Self::FINAL,
+            (NO_WORKERS | Reason::StepIncomplete, _) => Self::FINAL,
 
             _ => Self::of_code(status),
         }
@@ -242,6 +242,7 @@ mod tests {
         StoreUnavailable        uy   IfSafe        Budget      Failed          ---  Error
         StoreUnavailable+delay  nuy  Elsewhere     Budget      Failed          ---  Error
         QuotaExceeded           nuy  Never         Budget      Unrelated       ---  -
+        StepIncomplete          nuy  Never         Budget      Failed          ---  -
         NoWorkers               nuy  Never         Budget      Failed          ---  -
         QuorumLost              n    Always        Budget      Failed          ---  -
         QuorumLost              uy   IfSafe        Budget      Failed          ---  Error
@@ -287,6 +288,7 @@ mod tests {
             DedupWindowExceeded,
             StoreUnavailable,
             QuotaExceeded,
+            StepIncomplete,
         ];
         let status = |reason| Status::new(reason, executed, "");
         let with_delay = |reason| status(reason).with_retry_after(Duration::from_millis(100));

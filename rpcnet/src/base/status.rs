@@ -313,6 +313,11 @@ pub enum Reason {
     /// The method did not run. Unlike after `Overloaded`, clients neither retry the call nor avoid the server. Make fewer calls, or
     /// wait for [`Status::retry_after`].
     QuotaExceeded,
+    /// A [step](crate::Context::step) of the method has no response, so the request has no result yet.
+    ///
+    /// Its other steps may have run. Retry with the same request id, never with a new one. With [`Code::FailedPrecondition`], a retry
+    /// alone does not help: read the message.
+    StepIncomplete,
     /// A reason that this crate does not define, with its number on the wire. It comes from another crate, such as
     /// `rpcnet_cluster::reason::QUORUM_LOST`, or from a later version.
     Other(u8),
@@ -320,7 +325,7 @@ pub enum Reason {
 
 impl Reason {
     /// The numbers on the wire. They are part of the protocol: new ones can be added, but existing ones must not change.
-    const WIRE: [(Reason, u8); 24] = [
+    const WIRE: [(Reason, u8); 25] = [
         (Reason::Unspecified, 0),
         (Reason::ConnectFailed, 1),
         (Reason::ConnectionLost, 2),
@@ -345,6 +350,7 @@ impl Reason {
         (Reason::DedupWindowExceeded, 25),
         (Reason::StoreUnavailable, 26),
         (Reason::QuotaExceeded, 28),
+        (Reason::StepIncomplete, 29),
     ];
 
     pub(crate) fn to_wire(self) -> u8 {
@@ -365,6 +371,7 @@ impl Reason {
             Reason::ConnectFailed | Reason::ConnectionLost | Reason::Draining | Reason::StoreUnavailable => {
                 Code::Unavailable
             }
+            Reason::StepIncomplete => Code::Unavailable,
             Reason::DedupWindowExceeded => Code::FailedPrecondition,
             Reason::UnknownMethod | Reason::IncompatibleMethod => Code::Unimplemented,
             Reason::StreamAborted => Code::Cancelled,

@@ -65,9 +65,12 @@ pub enum FailureKind {
 impl Failure {
     #[cold]
     pub(crate) fn not_executed(error: Response) -> Self {
+        Self { kind: FailureKind::NotExecuted(Box::new(error)), status: Self::not_executed_status() }
+    }
+
+    pub(crate) fn not_executed_status() -> Status {
         let message = "the method has returned an error, and marked it as not executed";
-        let status = Status::with_code(Code::Aborted, Reason::Unspecified, Executed::No, message);
-        Self { kind: FailureKind::NotExecuted(Box::new(error)), status }
+        Status::with_code(Code::Aborted, Reason::Unspecified, Executed::No, message)
     }
 
     /// Returns the result of a call that ends with this attempt.

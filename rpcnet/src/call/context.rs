@@ -359,6 +359,9 @@ impl Context {
 
     /// Marks the error of a nested call as [not executed](Self::not_executed) if that call did not run, and returns it.
     ///
+    /// This includes an error that the called method has marked as not executed, unless another nested write has returned an error
+    /// of its own. For several writes, use [`step`](Self::step).
+    ///
     /// With a plain `?`, a keyed method would record an error such as "no worker" as its result, and each retry would get it. Use
     /// this method for a nested call before which the handler has changed nothing:
     ///
@@ -374,7 +377,11 @@ impl Context {
     /// ```
     #[must_use = "return the error, so that the call ends"]
     pub fn not_executed_if_rejected<E>(&self, error: CallError<E>) -> CallError<E> {
-        if error.executed() == Executed::No { self.not_executed(error) } else { error }
+        // The error does not identify its call, so it counts only if no other one can be meant.
+        let nested = self.response_extras().nested_failures;
+        let is_marked = error.status().is_none() && nested.has_rejected_error && !nested.has_executed_error;
+
+        if is_marked || error.executed() == Executed::No { self.not_executed(error) } else { error }
     }
 
     #[inline]

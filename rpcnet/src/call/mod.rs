@@ -12,6 +12,7 @@ mod execution_tracker;
 mod generated_ids;
 mod http_caller;
 mod keyed_execution;
+pub(crate) mod nested_outcome;
 pub(crate) mod nested_time;
 mod options;
 mod peer;

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Context, DeadlineOrigin, peer::origin_of};
+use super::{Context, DeadlineOrigin, nested_outcome::NestedOutcome, peer::origin_of};
 use crate::{
     base::{
         Attachment, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext,
@@ -57,6 +57,7 @@ struct ExtraOptions {
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
+    nested_outcome: Option<Arc<NestedOutcome>>,
     /// The large `Bytes` of the arguments. A new field in `Request` would break the programs that construct one.
     attachments: Option<Arc<[Attachment]>>,
 }
@@ -81,6 +82,7 @@ impl ExtraOptions {
             origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
+            nested_outcome: self.nested_outcome.as_ref().or(base.nested_outcome.as_ref()).cloned(),
             attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
         }
     }
@@ -181,6 +183,15 @@ impl CallOptions {
     #[inline]
     pub(crate) fn get_on_behalf_of(&self) -> Option<&OnBehalfOf> {
         self.extra.as_ref()?.on_behalf_of.as_ref()
+    }
+
+    #[inline]
+    pub(crate) fn nested_outcome(&self) -> Option<&Arc<NestedOutcome>> {
+        self.extra.as_ref()?.nested_outcome.as_ref()
+    }
+
+    pub(super) fn set_nested_outcome(&mut self, outcome: Arc<NestedOutcome>) {
+        self.extra_mut().nested_outcome = Some(outcome);
     }
 
     /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call

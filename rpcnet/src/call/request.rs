@@ -212,6 +212,11 @@ impl Request {
         if let Some(caller) = self.options.get_on_behalf_of() {
             check_on_behalf(caller, server, is_query())?;
         }
+        // Its record would belong to this worker, and another one would run the step again.
+        if !server.accepts_steps && self.step_of().is_some() {
+            let message = "the server runs a release of RpcNet without steps; upgrade it";
+            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        }
         if let Some(mark) = self.options.get_resume_mark().filter(|mark| mark.is_continuation()) {
             self.check_continuation(mark, server)?;
         }
@@ -225,6 +230,12 @@ impl Request {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the outer caller if this is the keyed call of a step.
+    #[inline]
+    fn step_of(&self) -> Option<&OnBehalfOf> {
+        self.request_id.and(self.options.nested_outcome()?.step.as_ref()).map(|step| &step.caller)
     }
 
     /// Returns an error unless the server checks the mark of a continuation. It could otherwise send the stream from its start.
@@ -346,6 +357,7 @@ impl Request {
             handover: self.request_id.and(terms.handover).map(Box::new),
             queue: QueueTerms { wait: terms.wait, ..self.options.queue_terms(self.method_priority()) },
             on_behalf_of: self.options.get_on_behalf_of().cloned(),
+            step_of: self.step_of().cloned(),
         }
     }
 
@@ -419,6 +431,20 @@ impl fmt::Display for MethodName {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::nested_outcome::{NestedOutcome, StepTerms};
+
+    #[test]
+    fn only_the_reads_of_a_step_are_sent_to_an_earlier_release() {
+        let id = Uuid::from_u128(7);
+        let step = Some(StepTerms { request_id: id, caller: OnBehalfOf::new("web"), first_sent_at: None });
+        let mut request = Request::untyped("Bank/pay", "", CallOptions::new());
+        request.options.set_nested_outcome(Arc::new(NestedOutcome { step, ..NestedOutcome::default() }));
+        assert!(request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).is_ok());
+
+        request.request_id = Some(id);
+        let status = request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).unwrap_err();
+        assert_eq!((status.reason(), status.executed()), (Reason::IncompatibleMethod, Executed::No));
+    }
 
     #[test]
     fn only_the_start_of_a_resumable_stream_is_sent_to_an_earlier_release() {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+use super::nested_outcome::NestedFailures;
 use crate::{
     base::{AppError, Attachment, CallError, ResponseKind, ResponseMark},
     codec::{Codec, named_to_json, plain_json::ErrorDetails},
@@ -100,6 +101,7 @@ pub(crate) struct ResponseExtras {
     pub(crate) nested_source: Option<Box<str>>,
     /// The source of the last failed attempt of a nested call. A further attempt can still succeed.
     pub(crate) attempt_source: Option<Box<str>>,
+    pub(crate) nested_failures: NestedFailures,
     /// The large `Bytes` of the response, until the connection takes them.
     pub(crate) attachments: Vec<Attachment>,
 }

@@ -44,15 +44,6 @@ pub(crate) struct HandoverQuery<'a> {
 pub(super) struct MovedRequest {
     /// The reply if there is no record. `None` if the client cannot follow a note.
     pub(super) note: Option<HandoverNote>,
-    /// The setting of the method.
-    pub(super) rerun_on_unknown: bool,
-}
-
-impl MovedRequest {
-    /// Returns whether the request runs without a record here: its method permits this, and its client cannot look for the record.
-    pub(super) fn reruns_without_record(&self) -> bool {
-        self.rerun_on_unknown && self.note.is_none()
-    }
 }
 
 impl CacheState {
@@ -64,7 +55,7 @@ impl CacheState {
         call: &KeyedCall<'_>,
     ) -> Option<MovedRequest> {
         let note = self.notes.find_blocking(now, record, call.turn).filter(|_| !self.has_record(record))?;
-        Some(MovedRequest { note: call.turn.map(|_| note), rerun_on_unknown: call.rerun_on_unknown })
+        Some(MovedRequest { note: call.turn.map(|_| note) })
     }
 
     fn has_alias(&self, now: Instant, record: RecordId) -> bool {

@@ -39,6 +39,8 @@ pub(crate) struct PendingClaim {
     claim: Claim,
     legacy: Option<LegacyLookup>,
     moved: Option<MovedRequest>,
+    /// The setting of the method.
+    may_rerun: bool,
 }
 
 impl IdempotencyCache {
@@ -56,7 +58,8 @@ impl IdempotencyCache {
         let moved = state.find_moved(now, claim.record, call);
         if let Some(moved) = &moved {
             (claim.age_at_arrival, claim.may_have_run_elsewhere) = (Some(Duration::MAX), true);
-            claim.rerun_on_unknown = moved.reruns_without_record();
+            // A client that can follow the note looks for the record instead.
+            claim.rerun_on_unknown &= moved.note.is_none();
         }
 
         match state.running_with_store.entry(claim.record) {
@@ -68,7 +71,9 @@ impl IdempotencyCache {
                 vacant.insert(claim.fingerprints());
                 let store_lease = StoreLease::new(Arc::clone(store));
                 let lease = self.create_lease(claim.record, call, false, Some(store_lease));
-                KeyedCallAction::ClaimFromStore(Box::new(PendingClaim { lease, claim, legacy: None, moved }))
+                let may_rerun = call.rerun_on_unknown;
+                let pending = PendingClaim { lease, claim, legacy: None, moved, may_rerun };
+                KeyedCallAction::ClaimFromStore(Box::new(pending))
             }
         }
     }
@@ -128,7 +133,7 @@ impl PendingClaim {
         self,
         mut before_wait: impl FnMut(),
     ) -> Result<ExecutionLease, SharedResult> {
-        let Self { lease, mut claim, legacy, mut moved } = self;
+        let Self { lease, mut claim, legacy, mut moved, may_rerun } = self;
         let mut expired_at = None;
         claim.defers_takeover = lease.cache.is_shared();
 
@@ -159,10 +164,8 @@ impl PendingClaim {
                     }
                 }
                 Ok(ClaimResult::Run { fence, is_rerun }) => return Ok(lease.granted(fence, is_rerun)),
-                // The request has started here, so no note keeps it from running again.
-                Ok(ClaimResult::OutcomeUnknown)
-                    if moved.take().is_some_and(|moved| moved.rerun_on_unknown) =>
-                {
+                // The request has started here, and has not ended, so also a moved request or a step runs again.
+                Ok(ClaimResult::OutcomeUnknown) if may_rerun && !claim.rerun_on_unknown => {
                     claim.rerun_on_unknown = true;
                 }
                 Ok(ClaimResult::MaybeForgotten)

@@ -17,6 +17,7 @@ use super::{
     cache::{AttachedResult, IdempotencyCache},
     claimed_record::ClaimedRecord,
     key::RecordId,
+    steps::Steps,
     store::{RecordStore, StoreError},
 };
 use crate::call::KeyedExecution;
@@ -32,6 +33,15 @@ pub(crate) struct RunningRequest {
     pub(crate) is_rerun: bool,
     /// The record in the store, if it is there.
     pub(crate) store_record: Option<ClaimedRecord>,
+    /// `Some` if the method can run again.
+    pub(super) steps: Option<Box<Steps>>,
+}
+
+impl RunningRequest {
+    pub(super) fn of_handler(context: &crate::Context) -> Option<&Self> {
+        let request: &dyn Any = context.running_request()?;
+        request.downcast_ref()
+    }
 }
 
 impl ClaimedRecord {
@@ -39,15 +49,18 @@ impl ClaimedRecord {
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`.
+    /// Returns [`StoreError::ForeignContext`] if the call is not keyed, or if its record is not in `store`. Returns
+    /// [`StoreError::Unavailable`] while a [step](crate::Context::step) has no response.
     pub fn from_context(context: &crate::Context, store: &dyn RecordStore) -> Result<Self, StoreError> {
+        let steps = RunningRequest::of_handler(context).and_then(|request| request.steps.as_deref());
+        steps.map_or(Ok(()), Steps::check_complete).map_err(StoreError::unavailable)?;
+
         let record = Self::of_handler(context).filter(|record| record.store_secret == store.secret());
         record.inspect(|record| record.mark_taken()).cloned().ok_or(StoreError::ForeignContext)
     }
 
     pub(super) fn of_handler(context: &crate::Context) -> Option<&Self> {
-        let request: &dyn Any = context.running_request()?;
-        request.downcast_ref::<RunningRequest>()?.store_record.as_ref()
+        RunningRequest::of_handler(context)?.store_record.as_ref()
     }
 }
 

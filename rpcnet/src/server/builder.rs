@@ -453,6 +453,19 @@ impl ServerBuilder {
         self
     }
 
+    /// Lets these clients call keyed methods as [steps](crate::Context::step). `clients` are [identities](crate::Identity) or
+    /// [patterns](crate::transport::IdentityPattern). The access rules still apply to them.
+    ///
+    /// The listed clients share the records of all steps, and name the caller in whose share a record counts. They get no other
+    /// record. Default: only clients without an identity, unless [`allow_on_behalf`](Self::allow_on_behalf) is set.
+    ///
+    /// [`bind`](Self::bind) fails if a pattern is invalid.
+    pub fn allow_steps<'a>(mut self, clients: impl IntoIterator<Item = &'a str>) -> Self {
+        let patterns = self.parse_patterns("allow_steps", clients);
+        self.settings.gateways.steps.get_or_insert_default().extend(patterns);
+        self
+    }
+
     /// Returns the valid patterns, and keeps the errors for `bind`.
     fn parse_patterns<'a>(
         &mut self,

@@ -73,8 +73,11 @@ impl RequestDispatcher {
 
         let cache = IdempotencyCache::new(settings.cache, settings.store.clone(), started_at);
         settings.keyed_gauge.set_cache(&cache);
+
+        let mut methods = router.method_versions().with_on_behalf(true);
+        methods.accepts_steps = true;
         Arc::new(Self {
-            methods: router.method_versions().with_on_behalf(true),
+            methods,
             router,
             cache,
             limits: settings.limits,

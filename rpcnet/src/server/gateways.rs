@@ -1,4 +1,4 @@
-//! Verifies the caller that another node names: that of a call on behalf of it, and the HTTP client of a keyed call.
+//! Verifies the caller that another node names: that of a call on behalf of it, that of a step, and the HTTP client of a keyed call.
 //!
 //! One idempotency key can reach a worker through the HTTP ports of many nodes. Its record must therefore belong to the HTTP
 //! client, and not to the node that has sent the call. A node that can name any client can also read its responses, so the
@@ -15,7 +15,7 @@ use crate::{
     base::{Code, Executed, Metadata, Reason, Sentence::RunsAtPort, Status},
     call::{Context, HttpCaller, KeyRoute, PeerInfo},
     descriptor::Idempotency,
-    idempotency::http_record_owner,
+    idempotency::{http_record_owner, step_record_owner},
     transport::{BoxFuture, Identity, IdentityPattern},
     wire::CallHead,
 };
@@ -36,7 +36,9 @@ pub(crate) struct TrustedGateways {
     pub(super) workers: Option<(Vec<IdentityPattern>, WorkerCheck)>,
     /// The clients that may call all methods on behalf of others, or `None` if the program has not set any.
     pub(super) on_behalf: Option<Vec<IdentityPattern>>,
-    /// Whether clients without an identity count as listed in `on_behalf`.
+    /// The clients that may call steps, or `None` if the program has not set any.
+    pub(super) steps: Option<Vec<IdentityPattern>>,
+    /// Whether clients without an identity count as listed in `on_behalf` and `steps`.
     pub(super) trusts_anonymous: bool,
     /// Whether clients without an identity may name any HTTP client.
     pub(super) trusts_anonymous_workers: bool,
@@ -53,7 +55,7 @@ impl TrustedGateways {
         router: &Router,
     ) -> Result<Option<Arc<PeerInfo>>, Status> {
         // The error for an unknown method sends the node to the next worker.
-        let Some(caller) = head.on_behalf_of.take().filter(|_| router.find(head.method).is_some()) else {
+        let Some(caller) = head.on_behalf_of.clone().filter(|_| router.find(head.method).is_some()) else {
             return self.take_http_caller(head, peer, router);
         };
         self.check_on_behalf(peer.identity.as_ref())?;
@@ -126,7 +128,7 @@ impl TrustedGateways {
 
     /// Returns the caller to which the record of a keyed call belongs, after the layers have run.
     pub(super) fn record_owner(&self, context: &Context) -> Result<Option<Identity>, Status> {
-        let Some(caller) = context.http_caller() else { return Ok(context.request_id_owner().cloned()) };
+        let Some(caller) = context.http_caller() else { return self.rpc_record_owner(context) };
 
         let by_layer = context.layer_identity();
         let is_trusted = self.trusts(context.connection_identity());
@@ -142,6 +144,28 @@ impl TrustedGateways {
         };
 
         Ok(owner.map(http_record_owner))
+    }
+
+    fn rpc_record_owner(&self, context: &Context) -> Result<Option<Identity>, Status> {
+        let client = context.request_id_owner();
+        let Some(caller) = &context.head().step_of else { return Ok(client.cloned()) };
+
+        let is_listed = |name: &Identity| self.steps.iter().flatten().any(|pattern| pattern.matches(name));
+        // `take_caller` has verified a client that calls on behalf of others. It could name a listed one.
+        let is_trusted = context.head().on_behalf_of.is_some()
+            || context.is_in_process()
+            || context.connection_identity().is_some_and(is_listed)
+            || client.map_or(self.trusts_anonymous, is_listed);
+
+        // Anonymous clients share all their records, but must not select a share.
+        if is_trusted || client.is_none() && self.steps.is_none() && self.on_behalf.is_none() {
+            return Ok(Some(step_record_owner(if is_trusted { caller.name() } else { "" })));
+        }
+
+        let client = client.map_or("a client without an identity", Identity::as_str);
+        let message =
+            format!("{client} may not call steps: list all its replicas in `ServerBuilder::allow_steps`");
+        Err(Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message))
     }
 
     fn may_be_worker(&self, node: Option<&Identity>) -> bool {

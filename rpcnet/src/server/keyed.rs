@@ -25,8 +25,8 @@ use crate::{
     codec::{Codecs, original_message},
     descriptor::MethodLayout,
     idempotency::{
-        Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Turn,
-        http_record_owner, store::StoredResponse,
+        Alias, AttachedCall, ExecutionLease, HandoverQuery, KeyedCall, KeyedCallAction, RequestKey, Steps,
+        Turn, http_record_owner, store::StoredResponse,
     },
     wire::Reservation,
 };
@@ -43,6 +43,7 @@ impl RequestDispatcher {
         let owner = self.gateways.record_owner(context)?;
         let key = RequestKey { caller: owner.as_ref(), method: route.id, request_id };
         let alias = self.alias_of(key, context);
+        let steps = route.rerun_on_unknown.then(|| Steps::new(key));
 
         self.has_keyed_calls.get_or_init(|| ());
         if !context.is_in_process() {
@@ -66,7 +67,7 @@ impl RequestDispatcher {
                     // A call that waits for another process must not keep others from running.
                     let claimed = claim.resolve_with(|| request.permits.server = None).await;
                     match claimed {
-                        Ok(lease) => execute(claimed_route, request, admission, lease, alias).await,
+                        Ok(lease) => execute(claimed_route, request, admission, lease, alias, steps).await,
                         Err(recorded) => replay(&recorded?, &request.context, None),
                     }
                 })
@@ -76,7 +77,7 @@ impl RequestDispatcher {
                 self.detach(
                     route,
                     context,
-                    execute(Arc::clone(route), request, Arc::clone(&self.admission), lease, alias),
+                    execute(Arc::clone(route), request, Arc::clone(&self.admission), lease, alias, steps),
                 )
             }
             KeyedCallAction::Wait(response) => Box::pin(await_attached(
@@ -344,9 +345,10 @@ async fn execute(
     admission: Arc<Admission>,
     mut lease: ExecutionLease,
     alias: Option<Box<Alias>>,
+    steps: Option<Box<Steps>>,
 ) -> Result<Response, Status> {
     let mut execution = Execution::new(&route, request);
-    execution.request.context.set_running_request(lease.running_request());
+    execution.request.context.set_running_request(lease.running_request(steps));
     lease.start_renewal();
 
     let mut is_released = false;
@@ -368,6 +370,7 @@ async fn execute(
     let result = run.await;
 
     let result = lease.apply_report(&execution.request.context, result).await;
+    let result = Steps::apply(&execution.request.context, result);
     if execution.request.context.response_extras().is_not_executed {
         lease.mark_not_executed();
     }

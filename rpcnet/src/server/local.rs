@@ -19,7 +19,7 @@ use super::{
     scheduling::requeue,
 };
 use crate::{
-    base::{Executed, Reason, Status, watch},
+    base::{Executed, Reason, ResponseMark, Status, watch},
     call::{Context, PeerInfo, Request, Response},
     codec::Codecs,
     streaming::{StreamSender, Streaming},
@@ -59,8 +59,10 @@ impl LocalCall {
         let lifetime = Lifetime { deadline: deadline.map(Instant::from_std), is_stopped };
         let mut timer = dispatcher.start_timer(head.method, now, deadline);
 
+        let context = Context::new(head, deadline, &peer);
+        let nested = request.options.nested_outcome().map(|outcome| (Arc::clone(outcome), context.clone()));
         let request = ReceivedRequest {
-            context: Context::new(head, deadline, &peer),
+            context,
             payload: request.payload,
             items: request.items,
             response_codecs: Codecs::ALL,
@@ -73,6 +75,10 @@ impl LocalCall {
             run_in_task(dispatcher, request, &runtime, lifetime).await
         };
 
+        if let Some((outcome, context)) = nested {
+            let mark = result.as_ref().ok().and_then(|response| context.response_extras().mark_of(response));
+            outcome.record_attempt(mark == Some(ResponseMark::NotExecuted), result.as_ref().err());
+        }
         timer.finish(result.as_ref());
         origin.explain_result(result)
     }

@@ -63,6 +63,9 @@ const STARTING: u8 = 32;
 /// The flag of an acceptor that accepts the query of a handover without the arguments of its call.
 const SHORT_QUERIES: u8 = 64;
 
+/// The flag of an acceptor that reads the mark of a step.
+const STEPS: u8 = 128;
+
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
 
@@ -122,6 +125,8 @@ pub(crate) struct MethodVersions {
     pub(crate) accepts_on_behalf: bool,
     /// The flag [`SHORT_QUERIES`].
     pub(crate) accepts_short_queries: bool,
+    /// The flag [`STEPS`].
+    pub(crate) accepts_steps: bool,
     /// Present if the keyed methods take part in handovers.
     pub(crate) handover: Option<HandoverTerms>,
 }
@@ -238,6 +243,7 @@ impl Hello {
         let flags = if methods.shares_records { flags | SHARED_RECORDS } else { flags };
         let flags = if methods.accepts_on_behalf { flags | ON_BEHALF } else { flags };
         let flags = if methods.accepts_short_queries { flags | SHORT_QUERIES } else { flags };
+        let flags = if methods.accepts_steps { flags | STEPS } else { flags };
 
         out.put_slice(&MAGIC);
         out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
@@ -287,6 +293,7 @@ impl Hello {
         let methods = methods.with_named(flags & NAMED != 0).with_shared_records(flags & SHARED_RECORDS != 0);
         let methods =
             methods.with_on_behalf(flags & ON_BEHALF != 0).with_short_queries(flags & SHORT_QUERIES != 0);
+        let methods = MethodVersions { accepts_steps: flags & STEPS != 0, ..methods };
         bytes.advance(length);
         let hello = Self {
             versions: (min, max),

@@ -2,3 +2,4 @@
 
 mod retries;
 pub(crate) mod shared_store;
+mod steps;

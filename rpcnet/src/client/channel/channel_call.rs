@@ -20,7 +20,10 @@ use super::{
 };
 use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
-    call::{AttemptTerms, CallOptions, DeadlineOrigin, Failure, PriorAttempt, Reply, Request, Response},
+    call::{
+        AttemptTerms, CallOptions, DeadlineOrigin, Failure, FailureKind, PriorAttempt, Reply, Request,
+        Response,
+    },
     codec::{Codec, Codecs},
     descriptor::MethodLayout,
     streaming::{Streaming, replay::ReplayableBody},
@@ -159,6 +162,11 @@ impl Channel {
                     result => break result,
                 }
             };
+
+            if let Some(outcome) = call.request.options.nested_outcome() {
+                let is_rejected = matches!(result, Err(Failure { kind: FailureKind::NotExecuted(_), .. }));
+                outcome.record_attempt(is_rejected, result.as_ref().err().map(|failure| &failure.status));
+            }
 
             let explain =
                 |Failure { kind, status }| Failure { kind, status: call.handle_failure(now, status) };
