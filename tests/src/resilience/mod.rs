@@ -9,6 +9,7 @@ mod handler;
 mod load;
 mod load_generator;
 pub mod no_harm;
+pub mod orders;
 #[cfg(target_os = "linux")]
 pub mod processes;
 mod report;

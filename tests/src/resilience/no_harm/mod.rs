@@ -69,6 +69,7 @@ pub fn run_seeds(seeds: Range<u64>) -> Report {
     metrics.extend(harm_metrics(&outcomes));
     metrics.extend(compare_with_list(&outcomes, &seeds));
     metrics.push(repeat_metric(&outcomes));
+    metrics.extend(super::orders::run_seeds(seeds).metrics);
 
     Report {
         setup: "1 to 3 tiers of apps; 2 to 5 client processes that repeat each other's request ids".into(),

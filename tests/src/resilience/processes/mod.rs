@@ -6,6 +6,7 @@
 mod black_hole;
 mod deployments;
 mod kill;
+mod orders;
 mod overload;
 mod process_cluster;
 mod restart;
@@ -15,7 +16,7 @@ mod worker;
 use std::pin::Pin;
 
 use self::process_cluster::ProcessCluster;
-pub use self::{deployments::app, worker::main as worker};
+pub use self::{deployments::app, orders::main as shop, worker::main as worker};
 use super::{Report, format_millis};
 
 /// A scenario with real processes, by name.
@@ -36,6 +37,7 @@ pub const PROCESS_SCENARIOS: &[ProcessScenario] = &[
     black_hole::SCENARIO,
     deployments::SCENARIO,
     kill::SCENARIO,
+    orders::SCENARIO,
     overload::SCENARIO,
     restart::SCENARIO,
     rolling::SCENARIO,

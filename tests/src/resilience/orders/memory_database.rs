@@ -1,0 +1,152 @@
+//! A shared store in memory, with the leases, fences and commits of `PostgresStore`.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::{Mutex, MutexGuard};
+use rpcnet::{
+    Context,
+    private::watch,
+    store::{
+        Claim, ClaimResult, ClaimedRecord, Fingerprint, RecordId, RecordStore, RequestOutcome, StoreError,
+        StoreFuture, StoredResponse,
+    },
+};
+use rpcnet_postgres::CommitError;
+use tokio::time::{Instant, sleep};
+
+use super::services::{Database, Row, ShopError};
+
+const LEASE: Duration = Duration::from_secs(3);
+const LATENCY: Duration = Duration::from_millis(2);
+
+/// The connection of one process to a database. The default is a new database.
+#[derive(Debug, Clone, Default)]
+pub struct MemoryDatabase {
+    tables: Arc<Mutex<Tables>>,
+    is_suspended: watch::Sender<bool>,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    records: BTreeMap<RecordId, Record>,
+    rows: Vec<Row>,
+    last_fence: u64,
+    forgotten_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Record {
+    fingerprint: Fingerprint,
+    fence: u64,
+    lease_ends_at: Instant,
+    response: Option<StoredResponse>,
+}
+
+impl MemoryDatabase {
+    /// Removes all records, as the end of their window does.
+    pub fn expire_records(&self) {
+        let mut tables = self.tables.lock();
+        tables.records.clear();
+        tables.forgotten_at = Some(Instant::now());
+    }
+
+    pub(super) fn connect(&self) -> Self {
+        Self { tables: Arc::clone(&self.tables), ..Self::default() }
+    }
+
+    /// The code of a paused or killed app keeps running, but must not reach the database.
+    pub(super) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.send_replace(is_suspended);
+    }
+
+    pub(super) fn rows(&self) -> Vec<Row> {
+        self.tables.lock().rows.clone()
+    }
+
+    async fn reach(&self) -> MutexGuard<'_, Tables> {
+        sleep(LATENCY).await;
+        let _ = self.is_suspended.subscribe().wait_for(|is_suspended| !is_suspended).await;
+        self.tables.lock()
+    }
+}
+
+impl Tables {
+    fn held(&mut self, record: RecordId, fence: u64) -> Result<&mut Record, StoreError> {
+        self.records.get_mut(&record).filter(|record| record.fence == fence).ok_or(StoreError::Fenced)
+    }
+
+    fn claim(&mut self, claim: &Claim) -> ClaimResult {
+        let may_be_forgotten = claim.first_attempt_age().is_some_and(|age| {
+            age >= self.forgotten_at.map_or(Duration::from_secs(3600), |time| time.elapsed())
+        });
+
+        let is_rerun = match self.records.get(&claim.record) {
+            Some(record) if record.fingerprint != claim.fingerprint => return ClaimResult::ArgumentsMismatch,
+            Some(Record { response: Some(response), .. }) => return ClaimResult::Responded(response.clone()),
+            Some(record) if Instant::now() < record.lease_ends_at => {
+                return ClaimResult::InFlight { retry_after: Duration::from_millis(200) };
+            }
+            Some(_) if !claim.rerun_on_unknown => return ClaimResult::OutcomeUnknown,
+            None if may_be_forgotten && !claim.rerun_on_unknown => return ClaimResult::MaybeForgotten,
+            record => record.is_some() || may_be_forgotten,
+        };
+
+        self.last_fence += 1;
+        let (fence, lease_ends_at) = (self.last_fence, Instant::now() + LEASE);
+        self.records.insert(
+            claim.record,
+            Record { fingerprint: claim.fingerprint, fence, lease_ends_at, response: None },
+        );
+        ClaimResult::Run { fence, is_rerun }
+    }
+}
+
+impl RecordStore for MemoryDatabase {
+    fn secret(&self) -> [u8; 16] {
+        [1; 16]
+    }
+
+    fn renew_interval(&self) -> Option<Duration> {
+        Some(LEASE / 3)
+    }
+
+    fn claim<'a>(&'a self, claim: &'a Claim) -> StoreFuture<'a, ClaimResult> {
+        Box::pin(async { Ok(self.reach().await.claim(claim)) })
+    }
+
+    fn renew(&self, record: RecordId, fence: u64) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            let mut tables = self.reach().await;
+            tables.held(record, fence)?.lease_ends_at = Instant::now() + LEASE;
+            Ok(())
+        })
+    }
+
+    fn finish<'a>(&'a self, id: RecordId, fence: u64, outcome: &'a RequestOutcome) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let mut tables = self.reach().await;
+            let record = tables.held(id, fence)?;
+            match outcome {
+                RequestOutcome::Responded(response) => record.response = Some(response.clone()),
+                RequestOutcome::Unknown => record.lease_ends_at = Instant::now(),
+                RequestOutcome::NotExecuted => drop(tables.records.remove(&id)),
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Database for MemoryDatabase {
+    async fn commit(&self, ctx: &Context, row: Row) -> Result<Row, ShopError> {
+        let claimed = ClaimedRecord::from_context(ctx, self).map_err(CommitError::from)?;
+        let response = StoredResponse::from_result::<_, ShopError>(Ok(&row)).map_err(CommitError::from)?;
+        claimed.report(RequestOutcome::Unknown);
+
+        let mut tables = self.reach().await;
+        tables.held(claimed.record, claimed.fence).map_err(CommitError::from)?.response =
+            Some(response.clone());
+        tables.rows.push(row.clone());
+        claimed.report(RequestOutcome::Responded(response));
+        Ok(row)
+    }
+}
