@@ -93,6 +93,18 @@ fn payments() {
     assert!(printed.starts_with(start) && printed.ends_with(end), "{printed}");
 }
 
+/// The README replaces the parts that differ in each run by `…`.
+#[test]
+fn shop() {
+    let output = Command::new(env!("CARGO_BIN_EXE_shop")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let rest =
+        expected_output("shop").split('…').try_fold(&*printed, |rest, part| Some(rest.split_once(part)?.1));
+    assert_eq!(rest, Some(""), "{printed}");
+}
+
 #[cfg(unix)]
 #[test]
 fn payments_with_postgres() {
