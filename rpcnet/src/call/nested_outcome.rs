@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Instant,
 };
@@ -30,7 +30,9 @@ pub(crate) struct NestedOutcome {
     pub(crate) may_have_run: AtomicBool,
     /// Whether the function of a step has made a call.
     pub(crate) has_call: AtomicBool,
-    pub(crate) keyed_calls: AtomicU32,
+    /// Whether it has made a keyed one.
+    pub(crate) is_keyed: AtomicBool,
+    pub(crate) has_keyed_response: AtomicBool,
 }
 
 /// The terms that a step adds to its keyed call.
@@ -61,7 +63,7 @@ impl NestedOutcome {
         outcome.has_call.store(true, Relaxed);
 
         if let Some(step) = outcome.step.as_ref().filter(|_| !request.idempotency.is_idempotent()) {
-            if request.request_id.is_none() || outcome.keyed_calls.fetch_add(1, Relaxed) > 0 {
+            if request.request_id.is_none() || outcome.is_keyed.swap(true, Relaxed) {
                 let message = "a step can call one keyed method, and methods with `read` or `idempotent`";
                 return Err(
                     Status::new(Reason::Unencodable, Executed::No, message).with_context(&request.name)
@@ -89,13 +91,16 @@ impl NestedOutcome {
 
     /// Adds the result of the call to the context of its handler.
     pub(crate) fn report(&self, parent: &Context, method: Idempotency, result: &Result<Response, Status>) {
-        if self.step.is_some() || result.as_ref().is_ok_and(|response| response.kind == ResponseKind::Ok) {
+        let is_ok = result.as_ref().is_ok_and(|response| response.kind == ResponseKind::Ok);
+        let has_response = is_ok || result.is_ok() && !self.was_rejected.load(Relaxed);
+        self.has_keyed_response.fetch_or(has_response && method == Idempotency::Keyed, Relaxed);
+        if is_ok || self.step.is_some() {
             return;
         }
 
         let is_rejected = self.was_rejected.load(Relaxed) && !self.may_have_run.load(Relaxed);
         let failures = &mut parent.response_extras().nested_failures;
-        failures.lacks_response |= result.is_err() || self.was_rejected.load(Relaxed);
+        failures.lacks_response |= !has_response;
         failures.has_rejected_error |= result.is_ok() && is_rejected;
         failures.has_executed_error |= result.is_ok() && !is_rejected && method != Idempotency::Read;
     }

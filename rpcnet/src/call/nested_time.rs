@@ -28,7 +28,7 @@ impl NestedTime {
 /// Counts a nested call as open until it is dropped.
 #[derive(Debug)]
 pub(crate) struct NestedCall {
-    pub(crate) parent: Context,
+    parent: Context,
 }
 
 impl NestedCall {

@@ -79,6 +79,11 @@ pub(super) fn step_incomplete(name: &str, cause: &Status) -> Status {
         (Reason::DedupWindowExceeded | Reason::AlreadyCompleted, _) => "may have run, but its record is gone",
         (Reason::PermissionDenied, _) => "was denied; check `allow_steps` and the access rules of its server",
         (_, Code::FailedPrecondition | Code::InvalidArgument) => "was refused; see the log of the worker",
+        // Its worker may only be paused.
+        (Reason::OutcomeUnknown, _) => {
+            let advice = "if this lasts, check its data, or let its method run again";
+            return request_incomplete(&format!("step {name:?} was interrupted ({advice})"));
+        }
         (_, code) => return request_incomplete(&format!("step {name:?} has no response ({code})")),
     };
     if is_warning_due("failed step", problem) {

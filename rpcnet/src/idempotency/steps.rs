@@ -14,7 +14,9 @@ use uuid::Uuid;
 
 use super::{
     cache::IdempotencyCache,
-    key::{RequestKey, share_owner},
+    claimed_record::ClaimedRecord,
+    key::{RecordId, RequestKey, share_owner},
+    outcome::RequestOutcome,
     pending_claim::now,
     running_request::RunningRequest,
     statuses,
@@ -69,7 +71,10 @@ pub(super) struct StepHistory {
 
 impl Context {
     /// Makes a nested call that takes effect once, however often and on whichever worker this handler runs for its request. The
-    /// method of the handler needs `#[rpc(on_unknown = "rerun")]`.
+    /// method of the handler needs `#[rpc(on_unknown = "rerun")]`, and each run must reach the same steps.
+    ///
+    /// **This holds while the called server has its record.** Afterwards the step fails, or it can run again if the outer caller does
+    /// not [mark its retry](crate::CallOptions::first_sent_at).
     ///
     /// `call` gets the request id of the step, which follows from the caller, method and request id of the handler and from `name`.
     /// It calls one keyed method with a generated client, or methods with `read` or `idempotent`. A server with authenticated clients
@@ -122,11 +127,17 @@ impl Context {
                     return Err(steps.fail(statuses::step_failed(name, problem)).into());
                 }
                 Err(_) if outcome.was_rejected.load(Relaxed) => Failure::not_executed_status(),
+                _ if outcome.is_keyed.load(Relaxed) && !outcome.has_keyed_response.load(Relaxed) => {
+                    Status::new(
+                        Reason::Unspecified,
+                        Executed::Unknown,
+                        "its function has hidden the failure of its keyed call",
+                    )
+                }
                 response => {
-                    // An error can be that of a read before the keyed call.
                     steps.record(
                         &terms,
-                        if outcome.keyed_calls.load(Relaxed) > 0 { Executed::Yes } else { executed },
+                        if outcome.is_keyed.load(Relaxed) { Executed::Yes } else { executed },
                     );
                     steps.state.lock().responded += 1;
                     std::mem::forget(open);
@@ -134,11 +145,11 @@ impl Context {
                 }
             };
 
-            if executed == Executed::No
-                && (outcome.may_have_run.load(Relaxed) || cause.executed() != Executed::No)
-            {
+            let may_have_run = outcome.may_have_run.load(Relaxed) || cause.executed() != Executed::No;
+            if executed == Executed::No && outcome.is_keyed.load(Relaxed) && may_have_run {
                 executed = Executed::Unknown;
             }
+
             // Only the calls of a generated client are known to be safe to repeat.
             let retries = outcome.has_call.load(Relaxed) && is_worth_a_retry(&cause) && !self.is_draining();
             match pauses.next().filter(|_| retries) {
@@ -149,7 +160,7 @@ impl Context {
 
         steps.record(&terms, executed);
         steps.fail(statuses::step_incomplete(name, &cause));
-        Err(cause.with_executed(executed).with_context(format_args!("step {name:?}")).into())
+        Err(cause.with_executed(Executed::Unknown).with_context(format_args!("step {name:?}")).into())
     }
 }
 
@@ -158,7 +169,7 @@ struct OpenStep<'a>(&'a Steps);
 
 impl Drop for OpenStep<'_> {
     fn drop(&mut self) {
-        self.0.fail(statuses::request_incomplete("a step was cancelled"));
+        self.0.fail(statuses::request_incomplete("a step was dropped, as by a timeout or `try_join!`"));
     }
 }
 
@@ -173,7 +184,7 @@ impl Steps {
         Box::new(Self { caller: caller.cloned(), method, request_id, state: Mutex::default() })
     }
 
-    /// Returns the terms of a step, and whether it has run before.
+    /// Returns the terms of a step, and whether this process has run it before.
     fn start(
         &self,
         name: &str,
@@ -184,19 +195,33 @@ impl Steps {
             RequestKey { caller: self.caller.as_ref(), method: self.method, request_id: self.request_id };
         let request_id = key.step_id(name);
 
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
         if !state.started.insert(request_id) {
             state.failure = Some(statuses::step_failed(name, "is used twice; give each step its own name"));
         }
+        let commit = request.store_record.as_ref().and_then(ClaimedRecord::reported_outcome);
+        if let Some(RequestOutcome::Responded(_)) = commit {
+            state.failure = Some(statuses::step_failed(name, "follows the commit, so no retry could run it"));
+        }
+
+        let history = state.history.get_or_insert_with(|| StepHistory {
+            first_run_at: now(),
+            is_complete: !request.is_rerun,
+            executed: HashMap::new(),
+        });
+        if request.is_rerun {
+            history.add_rerun(context, request);
+        }
+
         // A fallback for a step with an unknown outcome could take effect beside it.
         state.failure.clone().map_or(Ok(()), Err)?;
 
-        let history = state.history.get_or_insert_with(|| StepHistory::take(context, request));
         let entry = history.executed.entry(request_id).or_insert(Executed::No);
-        let (executed, first_sent_at) = match *entry {
-            Executed::No if history.is_complete => (Executed::No, None),
-            Executed::Yes => (Executed::Yes, Some(before_all_records(history.first_run_at))),
-            _ => (Executed::Unknown, Some(history.first_run_at)),
+        let executed = *entry;
+        let first_sent_at = match executed {
+            Executed::No if history.is_complete => None,
+            Executed::Yes => Some(before_all_records(history.first_run_at)),
+            _ => Some(history.first_run_at),
         };
         // This stays if the handler drops the step.
         *entry = if executed == Executed::No { Executed::Unknown } else { executed };
@@ -216,12 +241,26 @@ impl Steps {
         self.state.lock().failure.get_or_insert(failure).clone()
     }
 
-    /// Returns an error if the request must not get a result, because a step has no response.
+    /// Takes over the history of the earlier runs in this process.
+    pub(super) fn continue_history(&self, cache: &IdempotencyCache, record: RecordId) {
+        let kept = cache.state.lock().step_histories.iter_mut().find_map(|kept| kept.remove(&record));
+        self.state.lock().history = kept;
+    }
+
+    /// Returns an error if the request must not get a result, because a step has no response in this run.
     pub(super) fn check_complete(&self) -> Result<(), Status> {
         let state = self.state.lock();
-        let is_running = state.responded < state.started.len();
-        let running = || is_running.then(|| statuses::request_incomplete("a step has not ended"));
-        state.failure.clone().or_else(running).map_or(Ok(()), Err)
+        state.failure.clone().map_or(Ok(()), Err)?;
+
+        let mut known = state.history.iter().flat_map(|history| &history.executed);
+        let has_skipped =
+            known.any(|(id, executed)| *executed != Executed::No && !state.started.contains(id));
+        if has_skipped || state.responded < state.started.len() {
+            return Err(statuses::request_incomplete(
+                "the method has not awaited each step that it began in this or an earlier run",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the result of a call, given that of its handler.
@@ -230,10 +269,14 @@ impl Steps {
         else {
             return result;
         };
+        let completeness = steps.check_complete();
         let Some(history) = steps.state.lock().history.take() else { return result };
 
         let result = result.and_then(|response| {
-            steps.check_complete()?;
+            // A rerun can find its success in its own data, before any step.
+            if response.kind != ResponseKind::Ok || !steps.state.lock().started.is_empty() {
+                completeness?;
+            }
 
             // The steps have changed data, so the request can be neither forgotten nor ended by a passing fault.
             let extras = context.response_extras();
@@ -257,30 +300,16 @@ impl Steps {
 }
 
 impl StepHistory {
-    /// Removes the history of a request from its server, and adds the earlier attempts that the caller has reported.
-    fn take(context: &Context, request: &RunningRequest) -> Self {
-        let cache = request.cache.upgrade();
-        let kept = cache.as_ref().and_then(|cache| {
-            cache
-                .state
-                .lock()
-                .step_histories
-                .iter_mut()
-                .find_map(|histories| histories.remove(&request.record))
-        });
-        let new = || Self { first_run_at: now(), is_complete: !request.is_rerun, executed: HashMap::new() };
-        let mut history = kept.unwrap_or_else(new);
+    /// Adds the runs that other processes may have made.
+    fn add_rerun(&mut self, context: &Context, request: &RunningRequest) {
+        self.is_complete &= request.cache.upgrade().is_some_and(|cache| !cache.is_shared());
+        let Some(retry) = context.retry() else { return };
 
-        if let Some(retry) = context.retry().filter(|_| request.is_rerun) {
-            let sent_at = retry.first_attempt_at;
-            let sent_at = if retry.is_older_than_clock { before_all_records(sent_at) } else { sent_at };
-            history.first_run_at = history.first_run_at.min(sent_at);
-            // The retry of a step cannot have run at a server without its record.
-            history.is_complete &= !retry.may_have_run_elsewhere || context.head().step_of.is_some();
-        }
-        history.is_complete &=
-            !(request.is_rerun && cache.as_deref().is_none_or(IdempotencyCache::is_shared));
-        history
+        let sent_at = retry.first_attempt_at;
+        let sent_at = if retry.is_older_than_clock { before_all_records(sent_at) } else { sent_at };
+        self.first_run_at = self.first_run_at.min(sent_at);
+        // The retry of a step cannot have run at a server without its record.
+        self.is_complete &= !retry.may_have_run_elsewhere || context.head().step_of.is_some();
     }
 }
 

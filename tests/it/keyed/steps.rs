@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rpcnet::{
     AnyChannel, CacheLimits, Channel, Code, Executed, Identity, Reason, Server, ServerBuilder, Status,
     prelude::*,
-    store::ClaimedRecord,
+    store::{ClaimedRecord, RequestOutcome, StoredResponse},
     transport::{BoxFuture, memory::MemoryNetwork},
 };
 use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
@@ -294,7 +294,7 @@ async fn a_step_with_other_arguments_does_not_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_whose_record_has_expired_does_not_run_on_any_replica() {
+async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_marked_retry() {
     let (bank, of_shop, of_bank) =
         (Bank::failing(&[2; 4]), MemoryDatabase::default(), MemoryDatabase::default());
     let [first, second] =
@@ -395,6 +395,36 @@ async fn a_step_adds_no_calls_to_an_overload_or_to_an_incomplete_step_of_its_ser
     });
     assert_needs_retry(shop.place(ID).await);
     assert_needs_retry(shop.place(ID).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_that_fails_before_an_earlier_step_has_no_result() {
+    let shop = checkout(in_memory(), Bank::failing(&[2; 4]).local(in_memory()), |ctx, payments| async move {
+        if ctx.is_rerun() { Err("out of stock".into()) } else { two_steps(ctx, payments).await }
+    });
+    for _ in 0..3 {
+        assert_needs_retry(shop.place(ID).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_function_of_a_step_cannot_hide_the_failure_of_its_call() {
+    let shop = checkout(in_memory(), Bank::failing(&[1; 4]).local(in_memory()), |ctx, payments| async move {
+        Ok(ctx.step("goods", |id| payments.charge(id, 1).map(|_| Ok::<_, CallError>(()))).await?)
+    });
+    assert_needs_retry(shop.place(ID).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_after_the_commit_is_refused() {
+    let server = with_store(&MemoryDatabase::default());
+    let shop = checkout(server, Bank::default().local(in_memory()), |ctx, payments| async move {
+        let response = StoredResponse::from_result::<(), ()>(Ok(&()))?;
+        ClaimedRecord::from_context(&ctx, &MemoryDatabase::default())?
+            .report(RequestOutcome::Responded(response));
+        two_steps(ctx, payments).await
+    });
+    assert_incomplete(shop.place(ID).await, Code::FailedPrecondition, "follows the commit");
 }
 
 #[tokio::test(start_paused = true)]
