@@ -34,7 +34,7 @@ pub(crate) async fn place(clients: &[ResilientClient], number: u32) -> Order {
 
         match result.as_ref().err().and_then(CallError::reason) {
             Some(reason) if started_at.elapsed() < PATIENCE => {
-                was_incomplete |= reason == Reason::StepIncomplete
+                was_incomplete |= reason == Reason::StepIncomplete;
             }
             _ => return Order { number, result, retries, was_incomplete },
         }
