@@ -79,7 +79,7 @@ impl App {
     /// | `RPCNET_GOSSIP_ADDRESS` | `127.0.0.1:0` | the address for gossip |
     /// | `RPCNET_RPC_ADDRESS` | the host for gossip, port 0 | the address for calls |
     /// | `RPCNET_HTTP_ADDRESS` | `127.0.0.1:0` | the address for health checks, metrics, the live page and calls with JSON |
-    /// | `RPCNET_REACHABLE_AT` | none | the IP address that other nodes use. Required if gossip binds `0.0.0.0` |
+    /// | `RPCNET_REACHABLE_AT` | the host for gossip; for `0.0.0.0`, the address that reaches the seeds | the IP address or name that other nodes use |
     /// | `RPCNET_LABEL` | `HOSTNAME`, or the name of the program | the name of the node in logs and tables |
     /// | `RPCNET_NODE_ID` | random | a name or UUID that only this node has, such as the name of a StatefulSet's pod. The node then keeps its id at a restart |
     /// | `RPCNET_TAGS` | none | tags for selectors, such as `role=shop,zone=eu-1` |
@@ -257,7 +257,7 @@ impl AppBuilder {
         if self.has_quorum_gate && self.source.is_some() {
             return Err(StartError::QuorumWithoutGossip);
         }
-        self.start_logs()?;
+        self.start_logs();
         let http = self.bind_http().await?;
         let server = self.server_builder().await?;
         let requires_certificates = server.requires_credentials();
@@ -330,7 +330,7 @@ impl AppBuilder {
             return self.connect_lazy();
         }
 
-        let registry = self.start_caller()?.remote_registry()?.connect().await;
+        let registry = self.start_caller().remote_registry()?.connect().await;
         registry.map(ResilientClient::new).map_err(StartError::Connect)
     }
 
@@ -346,7 +346,7 @@ impl AppBuilder {
     ///
     /// Panics outside of a tokio runtime.
     pub fn connect_lazy(self) -> Result<ResilientClient, StartError> {
-        let mut caller = self.start_caller()?;
+        let mut caller = self.start_caller();
 
         Ok(ResilientClient::new(match caller.source.take() {
             Some(source) => source(caller.node_builder().configured_transport(), caller.balancer),
@@ -354,10 +354,10 @@ impl AppBuilder {
         }))
     }
 
-    fn start_caller(self) -> Result<Self, StartError> {
-        self.start_logs()?;
+    fn start_caller(self) -> Self {
+        self.start_logs();
         self.environment.warn_about_unused_limits();
-        Ok(self)
+        self
     }
 
     fn remote_registry(mut self) -> Result<RemoteRegistryBuilder, StartError> {
@@ -377,7 +377,7 @@ impl AppBuilder {
     ///
     /// Returns an error if a port cannot be opened.
     pub async fn join(mut self) -> Result<App, StartError> {
-        self.start_logs()?;
+        self.start_logs();
         self.environment.warn_about_unused_limits();
         let http = self.bind_http().await?;
         let node = self.node_builder().http(&http).join().await?;
@@ -385,10 +385,9 @@ impl AppBuilder {
         self.into_app(None, node, http)
     }
 
-    fn start_logs(&self) -> Result<(), StartError> {
-        process::install_default_subscriber()?;
+    fn start_logs(&self) {
+        process::install_default_subscriber();
         self.environment.warn_about_unknown_names();
-        Ok(())
     }
 
     async fn bind_http(&mut self) -> Result<HttpServer, StartError> {

@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::{Identity, Server, private::service_of, transport::Transport};
+use rpcnet::{Channel, Codec, Identity, Server, private::service_of, transport::Transport};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, Node, Security, WorkerRegistry,
     membership::{DRAINING_TAG, IDENTITY_TAG},
-    status::MEMBERS_METHOD,
+    status::{MEMBERS_METHOD, MemberPage},
 };
 
 /// The value of [`DRAINING_TAG`] until a worker serves.
@@ -23,11 +23,37 @@ pub(crate) type Source = Box<dyn FnOnce(Arc<dyn Transport>, Balancer) -> WorkerR
 
 pub(crate) fn static_source(names: String) -> Source {
     Box::new(|transport, balancer| {
-        WorkerRegistry::static_list([names])
-            .share_request_ids()
-            .transport(transport)
-            .balancing(balancer)
-            .build()
+        let list = WorkerRegistry::static_list([names]).share_request_ids();
+        let registry = list.transport(Arc::clone(&transport)).balancing(balancer).build();
+
+        tokio::spawn(warn_about_unlisted_peers(registry.clone(), transport));
+        registry
+    })
+}
+
+/// Asks one listed worker for its members. A load balancer looks like a single worker, so request ids would reach any of them.
+async fn warn_about_unlisted_peers(registry: WorkerRegistry, transport: Arc<dyn Transport>) -> Option<()> {
+    registry.wait_until_fresh().await;
+    let listed = registry.workers();
+    let channel = Channel::builder(listed.first()?.addr).transport(transport).connect().await.ok()?;
+    let id = channel.server_records().filter(|records| !records.is_shared)?.terms?.node?;
+
+    let page = channel.call(MEMBERS_METHOD, Codec::Json.encode(&()).ok()?).await.ok()?;
+    let MemberPage { members, .. } = Codec::Json.decode(&page).ok()?;
+
+    // In a large cluster, the first page can lack the worker itself.
+    let worker = members.iter().find(|member| member.id == id);
+    let peers = members.iter().filter(|member| member.rpc_addr.is_some() && member.condition() == "alive");
+    let workers =
+        peers.filter(|peer| worker.is_none_or(|worker| worker.services() == peer.services())).count();
+
+    (workers > listed.len()).then(|| {
+        tracing::warn!(
+            listed = listed.len(),
+            workers,
+            "a worker in RPCNET_WORKERS has peers that the list lacks; if the address is a load balancer, a repeated request id \
+             can run again on another worker: list all workers, use RPCNET_SEEDS, or give them a shared RPCNET_STORE"
+        );
     })
 }
 

@@ -1,6 +1,12 @@
 //! The environment variables of an app.
 
-use std::{collections::BTreeMap, ffi::OsString, net::IpAddr, str::FromStr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    net::{IpAddr, ToSocketAddrs},
+    str::FromStr,
+    time::Duration,
+};
 
 use rpcnet::{
     Address,
@@ -77,8 +83,7 @@ impl Environment {
             rpc_address: vars.addresses("RPCNET_RPC_ADDRESS")?.unwrap_or_else(|| format!("{gossip_host}:0")),
             gossip_address,
             http_address: vars.addresses("RPCNET_HTTP_ADDRESS")?.unwrap_or_else(|| ANY_LOCAL_PORT.to_owned()),
-            reachable_at: vars
-                .parse("RPCNET_REACHABLE_AT", "an IP address without a port, such as `10.0.0.5`")?,
+            reachable_at: vars.host("RPCNET_REACHABLE_AT")?,
             label: vars
                 .text("RPCNET_LABEL")?
                 .unwrap_or_else(|| process::default_label(vars.host_name.take())),
@@ -165,6 +170,19 @@ impl Variables {
     fn parse<T: FromStr>(&mut self, name: &'static str, expected: &str) -> Result<Option<T>, StartError> {
         let parse = |text: String| text.parse().map_err(|_| invalid(name, &text, expected));
         self.text(name)?.map(parse).transpose()
+    }
+
+    /// Returns an IP address, or that of a name: preferably one that other hosts can reach, and one that `0.0.0.0` covers.
+    fn host(&mut self, name: &'static str) -> Result<Option<IpAddr>, StartError> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+
+        // The resolver would read `10.0.5` as an address, and send a secret to a DNS server.
+        let is_name = text.contains(char::is_alphabetic) && !text.contains(':') && !may_be_secret(&text);
+        let addrs = is_name.then(|| (&*text, 0).to_socket_addrs().ok()).flatten().into_iter().flatten();
+        let resolved = addrs.map(|addr| addr.ip()).min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
+
+        let expected = "an IP address without a port, such as `10.0.0.5`, or a name that has one";
+        text.parse().ok().or(resolved).map(Some).ok_or_else(|| invalid(name, &text, expected))
     }
 
     fn flag(&mut self, name: &'static str) -> Result<bool, StartError> {

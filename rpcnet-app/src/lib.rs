@@ -93,3 +93,5 @@ pub use error::StartError;
 pub use rpcnet_cluster as cluster;
 /// The crate of [`App::http`].
 pub use rpcnet_http as http;
+#[cfg(feature = "otel")]
+pub use traces::flush_traces;

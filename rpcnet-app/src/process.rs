@@ -5,8 +5,6 @@ use std::io::{self, IsTerminal};
 use tracing::Subscriber;
 use tracing_subscriber::{EnvFilter, Layer, filter::LevelFilter, prelude::*, registry::LookupSpan};
 
-use crate::error::StartError;
-
 /// The maximum length of the label of a node.
 const LABEL_BYTES_MAX: usize = 64;
 
@@ -18,22 +16,25 @@ pub(crate) fn default_label(host_name: Option<String>) -> String {
 }
 
 /// Prints logs to the standard error and exports traces, unless the program has a subscriber.
-pub(crate) fn install_default_subscriber() -> Result<(), StartError> {
+pub(crate) fn install_default_subscriber() {
     if tracing::dispatcher::has_been_set() {
-        return Ok(());
+        return;
     }
 
     let subscriber = tracing_subscriber::registry();
+    // The temporary subscriber prints the warnings about the variables.
     #[cfg(feature = "otel")]
-    if let Some(traces) = crate::traces::start()? {
+    if let Some(traces) = tracing::subscriber::with_default(
+        tracing_subscriber::registry().with(log_filter()).with(logs()),
+        crate::traces::start,
+    ) {
         // This fails only if another thread has just installed a subscriber.
         let _ = subscriber.with(traces).with(logs().with_filter(log_filter())).try_init();
-        return Ok(());
+        return;
     }
 
     // A filter for the whole subscriber costs less than one for a layer.
     let _ = subscriber.with(log_filter()).with(logs()).try_init();
-    Ok(())
 }
 
 /// Prints logs where the test harness captures them, unless the test has a subscriber.

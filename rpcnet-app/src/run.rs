@@ -10,7 +10,7 @@
 use std::{pin::pin, time::Duration};
 
 use rpcnet::{DrainReport, ServerHandle};
-use rpcnet_cluster::{ClusterMembership, ResilientClient, membership::DRAINING_TAG};
+use rpcnet_cluster::{ClusterMembership, ResilientClient};
 use rpcnet_http::HttpServer;
 use tokio::{
     sync::watch,
@@ -96,7 +96,7 @@ impl Parts {
         joined.inspect_err(|cause| tracing::error!("{cause}")).unwrap_or_else(recorder(&failure));
 
         #[cfg(feature = "otel")]
-        crate::traces::flush().await;
+        crate::flush_traces().await;
 
         failure.send_replace(None).map_or(Ok(report), |cause| Err(StartError::Job { cause }))
     }
@@ -162,7 +162,7 @@ impl Parts {
         }
 
         // Makes `/readyz` fail in an app without a drain, so that a load balancer stops sending requests.
-        let _ = self.node.set_tag(DRAINING_TAG, "yes").await;
+        let _ = self.node.announce_shutdown().await;
         sleep_until(notice_end).await;
 
         // An open page of a mounted service would keep its server from ending.

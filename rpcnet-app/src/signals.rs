@@ -11,7 +11,6 @@ use crate::run::leave;
 
 /// The exit status of a process that a signal has ended, as shells report it.
 const INTERRUPTED: i32 = 130;
-#[cfg(unix)]
 const TERMINATED: i32 = 143;
 
 /// A Ctrl-C that follows sooner is the same one: the terminal has sent it, and a parent process has passed it on.
@@ -132,17 +131,26 @@ impl Listener {
 }
 
 #[cfg(windows)]
-struct Listener(tokio::signal::windows::CtrlC);
+struct Listener {
+    interrupt: tokio::signal::windows::CtrlC,
+    close: tokio::signal::windows::CtrlClose,
+    shutdown: tokio::signal::windows::CtrlShutdown,
+}
 
 #[cfg(windows)]
 impl Listener {
     fn new() -> io::Result<Self> {
-        tokio::signal::windows::ctrl_c().map(Self)
+        use tokio::signal::windows::{ctrl_c, ctrl_close, ctrl_shutdown};
+
+        Ok(Self { interrupt: ctrl_c()?, close: ctrl_close()?, shutdown: ctrl_shutdown()? })
     }
 
-    /// Returns the exit status for the next signal.
+    /// Returns the exit status for the next signal. Windows ends the process about 5 s after its console was closed.
     async fn recv(&mut self) -> i32 {
-        self.0.recv().await;
-        INTERRUPTED
+        tokio::select! {
+            _ = self.interrupt.recv() => INTERRUPTED,
+            _ = self.close.recv() => TERMINATED,
+            _ = self.shutdown.recv() => TERMINATED,
+        }
     }
 }

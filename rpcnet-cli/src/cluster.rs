@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, arg};
-use rpcnet::{Address, CallError, CallInvoker, CallOptions, Channel, Codec, ConnectError, Reason};
+use rpcnet::{
+    Address, CallError, CallInvoker, CallOptions, Channel, Codec, ConnectError, Executed, Reason, Status,
+};
 use rpcnet_cluster::{
+    WorkerRegistry,
     membership::IDENTITY_TAG,
-    status::{MEMBERS_METHOD, Member, MemberPage, remove_replaced},
+    status::{MEMBERS_METHOD, Member, MemberPage, RELAY_METADATA, Relayed, remove_replaced},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -62,7 +65,15 @@ pub(crate) async fn read<T: DeserializeOwned>(
 ) -> Result<T, CallError> {
     let argument = Codec::Json.encode(argument).expect("ids can be encoded");
     let options = channel.default_options().or(&CallOptions::new().timeout(READ_TIMEOUT));
-    let response = channel.with(options).call(method, argument).await?;
+    let is_relayed = options.get_metadata().is_some_and(|metadata| metadata.get(RELAY_METADATA).is_some());
+    let mut response = channel.with(options).call(method, argument).await?;
+
+    if is_relayed {
+        // An earlier release returns its own report.
+        let too_old = |_| Status::new(Reason::UnknownMethod, Executed::No, "the worker relays no reports");
+        let relayed: Relayed = Codec::Json.decode(&response).map_err(too_old)?;
+        response = relayed.map_err(|denial| Status::new(Reason::PermissionDenied, Executed::No, denial))?;
+    }
 
     Codec::Json
         .decode(&response)
@@ -84,6 +95,7 @@ pub(crate) fn is_unknown_method(error: &CallError) -> bool {
 /// The members as one node sees them, sorted by name.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
+    node: Uuid,
     /// The name of that node.
     pub(crate) seen_by: String,
     pub(crate) members: Vec<Member>,
@@ -99,10 +111,18 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Returns `None` for a member without an RPC address.
+    /// Returns `None` for a member without an RPC address. The channel of a [relayed](Connector::relay_for) member is only for [`read`].
     pub(crate) fn of_member(member: &Member, connector: &Connector) -> Option<Self> {
         let identity = member.tags.get(IDENTITY_TAG).map(String::as_str);
-        let channel = connector.channel(&member.rpc_addr?.into(), identity);
+        let addr = connector.forwarded.map_or(member.rpc_addr?, |(_, addr)| addr);
+
+        let channel = if connector.relay_for(member.id).is_some() {
+            let mut metadata = connector.options().get_metadata().cloned().unwrap_or_default();
+            metadata.insert(RELAY_METADATA, &member.id.to_string()).ok()?;
+            connector.channel(&addr.into(), None).with(CallOptions::new().metadata(metadata))
+        } else {
+            connector.channel(&addr.into(), identity)
+        };
 
         Some(Self { name: member.name(), member: Some(member.clone()), channel })
     }
@@ -155,7 +175,22 @@ impl Cluster {
         }
 
         let (entry, view) = found.ok_or_else(|| errors.join("\n"))?;
-        Ok(Self { connector, seeds, entry, view, fallback_offset: 0 })
+        let mut cluster = Self { connector, seeds, entry, view, fallback_offset: 0 };
+
+        cluster.update_forwarded().await;
+        if cluster.connector.forwarded.is_some() {
+            output::note(
+                "the workers do not respond at their own addresses, so calls and reads go through the one at the seed",
+            );
+        }
+        Ok(cluster)
+    }
+
+    async fn update_forwarded(&mut self) {
+        let members = self.view.iter().flat_map(|view| &view.members).filter(|member| member.is_visible());
+        let nodes = members.map(Member::to_node).collect();
+        self.connector.forwarded =
+            WorkerRegistry::find_forwarded(&self.entry, nodes, &self.connector.transport()).await;
     }
 
     /// Returns the last view, or the reason why there is none.
@@ -167,7 +202,12 @@ impl Cluster {
     pub(crate) async fn refresh(&mut self) -> Result<(), CallError> {
         let error = match read_view(&self.entry.with(self.connector.options())).await {
             Ok((view, _)) => {
+                // Another worker can have taken over the forwarded port.
+                let is_replaced = self.connector.relay_for(view.node).is_some();
                 self.view = Ok(view);
+                if is_replaced {
+                    self.update_forwarded().await;
+                }
                 return Ok(());
             }
             Err(error) if is_denied(&error) => return Err(error),
@@ -180,14 +220,18 @@ impl Cluster {
         let ((entry, view), _) = futures_util::future::select_ok(attempts).await.map_err(|_| error)?;
 
         (self.entry, self.view) = (entry, Ok(view));
+        self.update_forwarded().await;
         Ok(())
     }
 
-    /// Returns the running workers. If several have the same label, their names include their addresses.
+    /// Returns the running workers that can be called. If several have the same label, their names include their addresses.
     pub(crate) fn workers(&self) -> Vec<Worker> {
         let Ok(view) = &self.view else { return vec![Worker::at(self.entry.clone())] };
 
-        let running = view.members.iter().filter(|member| member.is_visible());
+        let running = view
+            .members
+            .iter()
+            .filter(|member| member.is_visible() && self.connector.relay_for(member.id).is_none());
         let mut workers =
             Vec::from_iter(running.filter_map(|member| Worker::of_member(member, &self.connector)));
 
@@ -206,9 +250,15 @@ impl Cluster {
         let Ok(view) = &self.view else { return Ok(None) };
 
         let address = name.parse().ok();
+        let is_forwarded = |member: &Member| {
+            self.connector
+                .forwarded
+                .is_some_and(|(id, addr)| *id.as_uuid() == member.id && address == Some(addr))
+        };
         let has_name = |member: &&Member| {
-            let has_address =
-                address == Some(member.addr) || (address.is_some() && address == member.rpc_addr);
+            let has_address = address == Some(member.addr)
+                || is_forwarded(member)
+                || (address.is_some() && address == member.rpc_addr);
             member.label == name
                 || has_address
                 || (name.len() >= 4 && member.id.to_string().starts_with(name))
@@ -230,7 +280,7 @@ impl Cluster {
     /// Returns the error for a name that no member has.
     pub(crate) fn unknown_member(&self, name: &str) -> String {
         match &self.view {
-            Ok(View { seen_by, members }) => format!(
+            Ok(View { seen_by, members, .. }) => format!(
                 "{seen_by} knows no node `{name}`; it knows {}\n\
                  If that process runs, it has not joined: compare its seeds, cluster name and gossip key with those of {seen_by}.",
                 units::list(members.iter().filter(|member| member.is_visible()).map(Member::name))
@@ -358,7 +408,7 @@ async fn read_view(channel: &Channel) -> Result<(View, bool), CallError> {
 
         remove_replaced(&mut members);
         members.sort_by_cached_key(|member| (sort_key(&member.name()), member.addr));
-        return Ok((View { seen_by, members }, page.is_joined));
+        return Ok((View { node: page.node, seen_by, members }, page.is_joined));
     }
     Err(invalid_report(format_args!("the list of members from {} does not end", channel.address())))
 }

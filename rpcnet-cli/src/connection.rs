@@ -1,6 +1,6 @@
 //! The arguments of commands that call a server, and the channels that they configure.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use clap::{Arg, ArgMatches, arg, parser::ValueSource};
 use rpcnet::{
@@ -8,7 +8,7 @@ use rpcnet::{
     private::text,
     transport::{Tcp, Transport, tls::Tls},
 };
-use rpcnet_cluster::{ClusterMembership, Keyring, Security};
+use rpcnet_cluster::{ClusterMembership, Keyring, NodeId, Security};
 
 /// Returns the arguments with the credentials of the command.
 pub(crate) fn arguments() -> [Arg; 6] {
@@ -46,6 +46,8 @@ pub(crate) struct Connector {
     cluster_name: String,
     options: CallOptions,
     token_file: Option<String>,
+    /// The only worker that the command reaches, and its address here.
+    pub(crate) forwarded: Option<(NodeId, SocketAddr)>,
 }
 
 impl Connector {
@@ -61,7 +63,13 @@ impl Connector {
             cluster_name: value(arguments, "cluster").unwrap_or("rpcnet").to_owned(),
             options: value(arguments, "token-file").map(token_options).transpose()?.unwrap_or_default(),
             token_file: value(arguments, "token-file").map(str::to_owned),
+            forwarded: None,
         })
+    }
+
+    /// Returns the address of the worker through which a member must be read, if it cannot be reached itself.
+    pub(crate) fn relay_for(&self, member: uuid::Uuid) -> Option<SocketAddr> {
+        self.forwarded.filter(|(id, _)| *id.as_uuid() != member).map(|(_, addr)| addr)
     }
 
     pub(crate) fn has_tls(&self) -> bool {

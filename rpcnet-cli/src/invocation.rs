@@ -148,7 +148,13 @@ impl Invocation {
 }
 
 fn balanced_client(workers: &[Worker], cluster: &Cluster) -> ResilientClient {
-    let nodes = workers.iter().filter_map(|worker| Some(worker.member.as_ref()?.to_node())).collect();
+    let node_of = |worker: &Worker| {
+        let mut node = worker.member.as_ref()?.to_node();
+        node.rpc_addr = worker.channel.address().socket_addr();
+        Some(node)
+    };
+
+    let nodes = workers.iter().filter_map(node_of).collect();
     ResilientClient::new(WorkerRegistry::of_nodes(nodes, cluster.connector.transport()))
 }
 
@@ -358,6 +364,9 @@ fn find_worker(cluster: &Cluster, name: &str) -> Result<Worker, String> {
     let address = Address::from(name);
 
     match cluster.find_member(name)? {
+        Some(member) if cluster.connector.relay_for(member.id).is_some() => {
+            Err(format!("{name} cannot be reached from here; forward its own port"))
+        }
         Some(member) => Worker::of_member(member, &cluster.connector)
             .ok_or_else(|| format!("{name} advertises no RPC address")),
         None if address.check_connectable().is_ok() => {

@@ -186,7 +186,7 @@ impl HttpServerBuilder {
     /// [`queue_timeout`](Self::queue_timeout), and idle connections are closed to make room.
     ///
     /// Up to 128 more connections are open for waiting requests, health checks and `/metrics`. Default: half of the process's
-    /// limit of open files on Linux, but at most 2048; 512 on other systems.
+    /// limit of open files, but at most 2048; 512 on Windows.
     pub fn connections_max(mut self, connections: usize) -> Self {
         self.limits.connections_max = HttpLimits::clamp_count(connections);
         self

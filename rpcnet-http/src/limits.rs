@@ -1,7 +1,9 @@
 //! The limits of an HTTP server, with their defaults.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
+#[cfg(unix)]
+use nix::sys::resource::{Resource, getrlimit};
 use tokio::sync::Semaphore;
 
 /// The common limit of open files. It is assumed where the actual one cannot be read.
@@ -66,9 +68,10 @@ impl HttpLimits {
     }
 }
 
-/// Returns the soft limit of open files on Linux.
+/// Returns the soft limit of open files. Windows has none.
 fn open_files_max() -> Option<usize> {
-    let limits = fs::read_to_string("/proc/self/limits").ok()?;
-    let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    values.split_whitespace().next()?.parse().ok()
+    #[cfg(unix)]
+    return getrlimit(Resource::RLIMIT_NOFILE).ok()?.0.try_into().ok();
+    #[cfg(not(unix))]
+    None
 }

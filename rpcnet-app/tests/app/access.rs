@@ -137,3 +137,49 @@ async fn a_monitoring_token_and_a_layer_leave_anonymous_callers_unrestricted_on_
     assert_eq!(rpc_rejection(&worker, None).await, None);
     assert!(http_with(&worker.http, COUNT, &token_header("monitoring")).await.starts_with("403"));
 }
+
+#[tokio::test]
+async fn a_relayed_report_follows_the_rules_of_its_own_worker() {
+    use rpcnet_cluster::status::{RELAY_METADATA, Relayed, STATUS_METHOD};
+
+    let secrets = Secrets::new();
+    let start = async |group: &str, seed: &str, readers: &str| {
+        // With this setting, clients leave the check of `on_behalf_of` to the server.
+        let is_relay = seed.is_empty();
+        let configure = move |server: rpcnet::ServerBuilder| {
+            if is_relay { server.allow_on_behalf(["gateway"]) } else { server }
+        };
+        let worker = app(&[("RPCNET_SECURITY", &secrets.file(group)), ("RPCNET_SEEDS", seed)])
+            .with_server(configure)
+            .bind()
+            .await
+            .unwrap();
+        worker.node().joined().await;
+
+        let id = worker.node().local_node_id().to_string();
+        (RunningApp::start(worker.service(InventoryServer::new(Stock(1))).allow("*", [readers])).await, id)
+    };
+    let (relay, _) = start("workers", "", CLIENTS[0]).await;
+    let channel = Channel::builder(&relay.rpc).transport(secrets.security("clients").tls()).connect_lazy();
+
+    for (group, readers, expected) in [
+        ("workers", CLIENTS[0], "Inventory/count"),
+        ("workers", "spiffe://test/workers/*", "spiffe://test/clients/1 may not call rpcnet/status"),
+        ("workers/other", CLIENTS[0], "may not call on behalf of others"),
+    ] {
+        let (_worker, id) = start(group, &relay.seed, readers).await;
+        let mut metadata = rpcnet::Metadata::new();
+        metadata.insert(RELAY_METADATA, &id).unwrap();
+
+        let channel = channel.with(CallOptions::new().metadata(metadata));
+        let response = channel.call(STATUS_METHOD, rpcnet::Codec::Json.encode(&()).unwrap()).await.unwrap();
+        let relayed: Relayed = rpcnet::Codec::Json.decode(&response).unwrap();
+        assert_contains(format!("{relayed:?}"), &[expected]);
+    }
+
+    // The trust between replicas covers only the reports.
+    let replica = Channel::builder(&relay.rpc).transport(secrets.security("workers").tls()).connect_lazy();
+    let for_client = CallOptions::new().on_behalf_of(&rpcnet::Identity::new("spiffe://test/clients/1"));
+    let error = InventoryClient::new(replica).with(for_client).count().await.unwrap_err();
+    assert_contains(error, &["may not call on behalf of others"]);
+}

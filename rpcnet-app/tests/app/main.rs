@@ -11,6 +11,7 @@ mod keys;
 mod method_limits;
 mod mistakes;
 mod partitions;
+mod platforms;
 mod readiness;
 mod resume;
 mod separate_builders;

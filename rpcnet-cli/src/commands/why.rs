@@ -59,6 +59,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         }
         (seeds, _) => Some(Cluster::connect_to(seeds, connector.clone()).await?),
     };
+    let connector = cluster.as_ref().map_or(connector, |cluster| cluster.connector.clone());
     let member = cluster.as_ref().map(|cluster| cluster.find_member(name)).transpose()?.flatten();
 
     let worker = match (member, &address, &cluster) {

@@ -1,6 +1,8 @@
 //! `rpcnet secrets`. All other tests use the files that it creates.
 
-use std::{fs, path::Path, process::Command};
+#[cfg(unix)]
+use std::process::Command;
+use std::{fs, path::Path};
 
 use rpcnet_app::App;
 use rpcnet_cluster::Security;

@@ -172,6 +172,7 @@ impl TestCluster {
     }
 
     /// Starts the successor of a node, makes it the seed, and kills the node.
+    #[cfg(unix)]
     pub(crate) fn restart(&mut self, node: TestNode, label: &str, kind: &str) -> TestNode {
         let successor = self.start(label, kind);
         self.seed = Some(successor.gossip.clone());

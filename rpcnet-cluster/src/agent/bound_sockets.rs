@@ -1,14 +1,16 @@
 //! Binds the UDP and the TCP socket of a node to the same port number.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use rpcnet::{BindError, Server};
 use tokio::sync::mpsc;
 
 use super::JoinError;
 use super::gossip_transport::GossipTransport;
+use super::resolver::{BoundedResolver, SystemResolver};
 use super::socket::{DatagramSocket, Network};
 use super::streams::{self, StreamRequest};
 
@@ -32,7 +34,7 @@ impl BoundSockets {
         let attempts = if addr.port() == 0 { BIND_ATTEMPTS_MAX } else { 1 };
         let mut result = Self::try_bind(network, gossip_transport, addr).await;
         for _ in 1..attempts {
-            if !matches!(result, Err(JoinError::AddrInUse { .. })) {
+            if !result.as_ref().is_err_and(is_port_taken) {
                 break;
             }
             result = Self::try_bind(network, gossip_transport, addr).await;
@@ -59,6 +61,14 @@ impl BoundSockets {
     }
 }
 
+/// Windows reserves different ranges of ports for UDP and TCP, and denies access to them.
+fn is_port_taken(error: &JoinError) -> bool {
+    match error {
+        JoinError::Bind { cause, .. } => cause.kind() == io::ErrorKind::PermissionDenied,
+        error => matches!(error, JoinError::AddrInUse { .. }),
+    }
+}
+
 /// Replaces the port, and keeps the interface of a link-local address.
 fn with_port(mut addr: SocketAddr, port: u16) -> SocketAddr {
     addr.set_port(port);
@@ -74,8 +84,29 @@ fn bind_error(addr: SocketAddr, cause: io::Error) -> JoinError {
 
 /// Returns the first address that belongs to this host, or the first one if none does.
 pub(super) fn select_local_addr(addrs: &[SocketAddr]) -> Option<SocketAddr> {
-    let is_local = |addr: &&SocketAddr| std::net::UdpSocket::bind(with_port(**addr, 0)).is_ok();
+    let is_local = |addr: &&SocketAddr| UdpSocket::bind(with_port(**addr, 0)).is_ok();
     addrs.iter().find(is_local).or(addrs.first()).copied()
+}
+
+/// Returns the address from which a socket at `wildcard` reaches the seeds, preferably those on other hosts. Sends them nothing.
+pub(super) async fn source_ip(wildcard: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
+    let resolver = BoundedResolver::new(Arc::new(SystemResolver));
+    let lookups = join_all(seeds.iter().map(|seed| resolver.clone().resolve(seed.clone()))).await;
+
+    let has_unresolved = lookups.iter().any(|(_, result)| result.is_err());
+    let mut targets = Vec::from_iter(lookups.into_iter().flat_map(|(_, result)| result.unwrap_or_default()));
+    if has_unresolved {
+        // A platform may publish a name only after its first process has started. Addresses for documentation take the default route.
+        let elsewhere = [IpAddr::from([192, 0, 2, 1]), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
+        targets.extend(elsewhere.map(|ip| SocketAddr::new(ip, wildcard.port())));
+    }
+
+    let sources = targets.into_iter().filter_map(|target| {
+        let socket = UdpSocket::bind(with_port(wildcard, 0)).ok()?;
+        socket.connect(target).ok()?;
+        Some(socket.local_addr().ok()?.ip().to_canonical())
+    });
+    sources.min_by_key(IpAddr::is_loopback)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use rpcnet::transport::{
 
 use super::{
     ClusterMembership, JoinError,
-    bound_sockets::{BoundSockets, select_local_addr},
+    bound_sockets::{BoundSockets, select_local_addr, source_ip},
     counters::AtomicCounters,
     driver::{Driver, DriverParts},
     gossip_encryption::GossipEncryption,
@@ -121,8 +121,8 @@ impl ClusterMembershipBuilder {
         self
     }
 
-    /// Sets the IP address that other nodes use to reach this node. Required if the node binds a wildcard address such as
-    /// `0.0.0.0`.
+    /// Sets the IP address that other nodes use to reach this node. Default: the bound address. For a wildcard such as
+    /// `0.0.0.0`, it is the address from which this host reaches the seeds, so a node without seeds needs this setting.
     pub fn reachable_at(mut self, ip: IpAddr) -> Self {
         self.reachable_at = Some(ip);
         self
@@ -371,7 +371,7 @@ impl ClusterMembershipBuilder {
         let gossip_transport = encryption
             .wrap_transport(network.stream_transport(is_encrypted), count_stream_decode_errors(&counters));
         let bound = BoundSockets::bind(network.as_ref(), &gossip_transport, bind).await?;
-        let addr = self.advertised_addr(bound.addr)?;
+        let addr = self.advertised_addr(bound.addr).await?;
         let rpc_addr = rpc_addr.map(|rpc_addr| advertised_rpc_addr(rpc_addr, addr)).transpose()?;
         // The state file is updated only after the port is bound. Otherwise a second process with the same settings would
         // increase the generation of the running node before it fails.
@@ -387,6 +387,7 @@ impl ClusterMembershipBuilder {
         self_check::warn_about_certificate(call_transport.as_ref());
         // Addresses in memory are unrelated to the ports of this process.
         if self.memory_host.is_none() {
+            self_check::warn_about_cluster_name(&cluster_name, addr);
             self_check::warn_about_server(&membership.local_node(), call_transport.as_ref());
         }
         let parts = DriverParts {
@@ -436,10 +437,10 @@ impl ClusterMembershipBuilder {
     }
 
     /// Returns the gossip address that other nodes use.
-    fn advertised_addr(&self, bound: SocketAddr) -> Result<SocketAddr, JoinError> {
-        let ip = self.reachable_at.unwrap_or(bound.ip());
+    async fn advertised_addr(&self, bound: SocketAddr) -> Result<SocketAddr, JoinError> {
+        let mut ip = self.reachable_at.unwrap_or(bound.ip());
         if ip.is_unspecified() {
-            return Err(JoinError::WildcardAddr { addr: bound });
+            ip = source_ip(bound, &self.seeds).await.ok_or(JoinError::WildcardAddr { addr: bound })?;
         }
         Ok(SocketAddr::new(ip, bound.port()))
     }

@@ -5,7 +5,10 @@ use std::time::Duration;
 use rpcnet::{DrainReport, ServerHandle};
 
 use super::ClusterMembership;
-use crate::base::DRAINING_TAG;
+use crate::{
+    base::{DRAINING_TAG, LEAVING_TAG},
+    membership::TagError,
+};
 
 pub(super) const DRAINING_VALUE: &str = "yes";
 
@@ -31,7 +34,8 @@ impl ClusterMembership {
     /// 4. The node leaves the cluster.
     ///
     /// The steps take 2 s, plus the time of the longest running call (at most `grace`), plus at most about 3 s to leave.
-    /// Configure your process manager to wait for `grace` plus 10 s before it kills the process.
+    /// Configure your process manager to wait for `grace` plus 10 s before it kills the process. If it kills it earlier, the other
+    /// nodes still count it as left, unless a node that was not shutting down is missing too.
     ///
     /// Dropping the future stops the shutdown at the current step. The other nodes send no calls to the worker until it has
     /// left.
@@ -60,7 +64,7 @@ impl ClusterMembership {
             self.has_gossip() && self.visible_nodes().iter().all(|node| node.id == self.local_node_id());
         let skips_notice = is_alone && grace.is_zero() && server.load().connections() == 0;
 
-        match self.set_tag(DRAINING_TAG, DRAINING_VALUE).await {
+        match self.announce_shutdown().await {
             Ok(()) if skips_notice => {}
             Ok(()) => tokio::time::sleep(Self::DRAIN_NOTICE).await,
             // The other nodes do not get the announcement, so there is no reason to wait.
@@ -71,5 +75,16 @@ impl ClusterMembership {
         tracing::debug!(?report, "server drained");
         self.leave().await;
         report
+    }
+
+    /// Makes the announcement of [`drain`](Self::drain). For `rpcnet-app`.
+    #[doc(hidden)]
+    pub async fn announce_shutdown(&self) -> Result<(), TagError> {
+        self.set_tag(DRAINING_TAG, DRAINING_VALUE).await?;
+
+        if let Err(error) = self.set_tag(LEAVING_TAG, "").await {
+            tracing::info!(%error, "a kill during this shutdown would count as a crash");
+        }
+        Ok(())
     }
 }

@@ -175,9 +175,8 @@ impl Driver {
         };
 
         // The view must contain this node before the caller gets the handle.
-        driver.membership.join(now(), &driver.seeds.addrs());
         driver.seeds.mark_own(interface.remove_from(addr));
-        driver.mark_joined_if_only_seed();
+        driver.update_seeds();
         driver.process_outputs();
         tokio::spawn(driver.run());
 
@@ -273,8 +272,7 @@ impl Driver {
             }
             TaskResult::SeedResolved(result) => {
                 self.seeds.handle_resolved(result);
-                self.membership.join(now(), &self.seeds.addrs());
-                self.mark_joined_if_only_seed();
+                self.update_seeds();
             }
             TaskResult::StateWritten(result) => {
                 if let Some(persister) = &mut self.state_persister {
@@ -323,6 +321,12 @@ impl Driver {
                 self.membership.leave(now());
             }
         }
+    }
+
+    fn update_seeds(&mut self) {
+        self.membership.set_unresolved_seeds(self.seeds.has_unresolved());
+        self.membership.join(now(), &self.seeds.addrs());
+        self.mark_joined_if_only_seed();
     }
 
     fn resolve_due_seeds(&mut self) {

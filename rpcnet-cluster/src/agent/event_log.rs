@@ -88,7 +88,8 @@ pub(super) struct SeedFailure<'a> {
 /// schedule, so that a new cause is logged at once.
 pub(super) fn log_seed_failure(local: &Node, failed: &SeedFailure<'_>, rejections: &RejectionLog) {
     let &SeedFailure { name: seed, addr: seed_addr, failure, attempts, retry_in } = failed;
-    let is_due = attempts.is_power_of_two();
+    // Lists of seeds differ for a moment in each deployment.
+    let is_due = attempts.is_power_of_two() && (attempts > 1 || failure != StreamFailure::OtherSeeds);
 
     if is_due && let StreamFailure::IdInUse { addr, confirmed: true } = failure {
         tracing::error!(

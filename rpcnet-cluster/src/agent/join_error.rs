@@ -61,10 +61,10 @@ pub enum JoinError {
     /// The security file is that of a process that only calls.
     #[error("cannot join the cluster: the security file has no section `[gossip]` with a key")]
     NoGossipKey,
-    /// The node binds a wildcard address, and the address that other nodes can use is not configured.
+    /// The node binds a wildcard address, and the address that other nodes can use is not configured and does not follow from a seed.
     #[error(
         "cannot advertise {addr}: other nodes cannot send to a wildcard address; set the IP address of this host with \
-         `reachable_at(ip)`"
+         `reachable_at(ip)`, or a seed to which this host has a route"
     )]
     WildcardAddr {
         /// The wildcard address.

@@ -33,6 +33,7 @@ mod quorum;
 mod readiness;
 mod reconciler;
 mod rejection_log;
+mod relay;
 pub(crate) mod resolver;
 mod seal;
 #[cfg(feature = "tls")]

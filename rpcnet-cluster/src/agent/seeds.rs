@@ -35,6 +35,8 @@ pub(crate) struct Seeds {
     own_addrs: BTreeSet<SocketAddr>,
     /// The interface that is removed from the addresses.
     interface: Interface,
+    /// The interval of lookups while nothing fails.
+    pub(crate) resolve_interval: Duration,
 }
 
 /// The addresses of a host name, and the schedule of its lookups.
@@ -66,7 +68,13 @@ impl Seeds {
             }
         }
 
-        Self { literal_addrs, host_names, own_addrs: BTreeSet::new(), interface: Interface::default() }
+        Self {
+            literal_addrs,
+            host_names,
+            own_addrs: BTreeSet::new(),
+            interface: Interface::default(),
+            resolve_interval: RESOLVE_INTERVAL,
+        }
     }
 
     /// Removes the node's interface from the addresses, so that they equal those of the members.
@@ -142,12 +150,15 @@ impl Seeds {
         self.own_addrs.insert(addr);
     }
 
+    /// Returns whether a name has never had an address.
+    pub(crate) fn has_unresolved(&self) -> bool {
+        self.host_names.values().any(|host| host.addrs.is_empty())
+    }
+
     /// Returns whether all seeds are resolved and belong to this node.
     pub(crate) fn are_all_own(&self) -> bool {
         let addrs = self.addrs();
-        self.host_names.values().all(|host| !host.addrs.is_empty())
-            && !addrs.is_empty()
-            && addrs.iter().all(|addr| self.own_addrs.contains(addr))
+        !self.has_unresolved() && !addrs.is_empty() && addrs.iter().all(|addr| self.own_addrs.contains(addr))
     }
 
     /// Handles the result of a lookup. If it failed, the name keeps its last known addresses.
@@ -173,7 +184,7 @@ impl Seeds {
             }
         }
 
-        host.schedule_lookup(Instant::now());
+        host.schedule_lookup(Instant::now(), self.resolve_interval);
     }
 }
 
@@ -197,13 +208,13 @@ impl HostName {
         self.watched_until = Some(now + WATCH_DURATION);
     }
 
-    fn schedule_lookup(&mut self, now: Instant) {
+    fn schedule_lookup(&mut self, now: Instant, interval: Duration) {
         self.resolved_at = now;
         self.watched_until.take_if(|until| *until <= now);
 
         let delay = match self.failures {
             _ if self.watched_until.is_some() => WATCH_INTERVAL,
-            0 => RESOLVE_INTERVAL,
+            0 => interval,
             failures => {
                 RETRY_DELAY_MIN.saturating_mul(2_u32.saturating_pow(failures - 1)).min(RETRY_DELAY_MAX)
             }

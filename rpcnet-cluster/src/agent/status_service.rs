@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use rpcnet::{
-    Address, AppError, BindError, Channel, ChannelBuilder, Codec, Server,
+    Address, AppError, BindError, Channel, ChannelBuilder, Codec, Context, Server,
     transport::{Tcp, Transport},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -18,7 +18,10 @@ use uuid::Uuid;
 use super::{ClusterMembership, Keyring, gossip_encryption::GossipEncryption};
 use crate::{
     base::NodeId,
-    status::{CLIENT_METHOD, ClientView, MEMBERS_METHOD, Member, MemberPage, STATUS_METHOD, ServerStatus},
+    status::{
+        CLIENT_METHOD, ClientView, MEMBERS_METHOD, Member, MemberPage, RELAY_METADATA, STATUS_METHOD,
+        ServerStatus,
+    },
 };
 
 /// The number of members per response. They fit into a message of the gossip port, even if JSON escapes each byte of their tags.
@@ -63,16 +66,16 @@ impl ClusterMembership {
         );
 
         let handle = server.handle();
-        self.register(server, STATUS_METHOD, move |_, ()| std::future::ready(ServerStatus::of(&handle)))?;
+        self.register(server, STATUS_METHOD, true, move |_, ()| {
+            std::future::ready(ServerStatus::of(&handle))
+        })?;
         // The command would take a node without gossip for a whole cluster, and call it at an address that it does not know.
         if self.has_gossip() {
-            self.register(server, MEMBERS_METHOD, Self::member_page)?;
+            self.register(server, MEMBERS_METHOD, false, Self::member_page)?;
         }
-        self.register(
-            server,
-            CLIENT_METHOD,
-            |node, worker| async move { node.client_view(NodeId::new(worker)) },
-        )
+        self.register(server, CLIENT_METHOD, true, |node, worker| async move {
+            node.client_view(NodeId::new(worker))
+        })
     }
 
     /// Adds the members and the view of the clients to the gossip port. A process with the gossip key could also read the members
@@ -84,9 +87,10 @@ impl ClusterMembership {
             view
         };
 
-        self.register(server, MEMBERS_METHOD, Self::member_page)
+        self.register(server, MEMBERS_METHOD, false, Self::member_page)
             .expect("the gossip port has one other method");
-        self.register(server, CLIENT_METHOD, client_view).expect("the gossip port has two other methods");
+        self.register(server, CLIENT_METHOD, false, client_view)
+            .expect("the gossip port has two other methods");
     }
 
     /// Returns a channel to the gossip port of a node. `plaintext` is the transport without a keyring. For the command `rpcnet`.
@@ -150,11 +154,12 @@ impl ClusterMembership {
         }
     }
 
-    /// Adds a method with JSON in both directions. It holds the node only during a call.
+    /// Adds a method with JSON in both directions. It holds the node only during a call. With `relays`, it also reads other workers.
     fn register<A, T, Fut>(
         &self,
         server: &mut Server,
-        name: &str,
+        name: &'static str,
+        relays: bool,
         respond: impl Fn(Self, A) -> Fut + Send + Sync + 'static,
     ) -> Result<(), BindError>
     where
@@ -163,14 +168,21 @@ impl ClusterMembership {
         Fut: Future<Output = T> + Send + 'static,
     {
         let node = Arc::downgrade(&self.inner);
-        let start = move |bytes: Bytes| -> Result<Fut, AppError> {
-            let inner = node.upgrade().ok_or_else(|| AppError::msg("this node has stopped"))?;
-            Ok(respond(Self { inner }, Codec::Json.decode(&bytes)?))
-        };
+        let respond = Arc::new(respond);
 
-        server.register(name, move |bytes| {
-            let started = start(bytes);
-            async move { Ok(Codec::Json.encode(&started?.await)?) }
+        server.register(name, move |bytes: Bytes| {
+            let (node, respond) = (node.upgrade(), Arc::clone(&respond));
+            async move {
+                let node = Self { inner: node.ok_or_else(|| AppError::msg("this node has stopped"))? };
+                if let Some(call) = Context::current().filter(|_| relays)
+                    && let Some(to) = call.metadata().get(RELAY_METADATA)
+                {
+                    return Ok(Codec::Json.encode(&Box::pin(node.relay(&call, to, name, bytes)).await?)?);
+                }
+
+                let report = respond(node, Codec::Json.decode(&bytes)?);
+                Ok(Codec::Json.encode(&report.await)?)
+            }
         })
     }
 }

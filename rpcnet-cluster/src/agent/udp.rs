@@ -93,17 +93,15 @@ impl DatagramSocket for Udp {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use tokio::time::timeout;
-
     use super::*;
-
-    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn reports_unreachable_ports_without_losing_other_datagrams() {
+        use tokio::time::{Duration, timeout};
+
+        const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+
         for loopback in ["127.0.0.1:0", "[::1]:0"] {
             let addr: SocketAddr = loopback.parse().unwrap();
             let Ok(closed) = UdpSocket::bind(addr).await else {

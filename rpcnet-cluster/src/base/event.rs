@@ -104,3 +104,18 @@ pub enum ClusterEvent {
         dropped: u64,
     },
 }
+
+impl ClusterEvent {
+    /// Replaces the RPC address of the node in this event by the one at which this process reaches it.
+    pub(crate) fn map_rpc_addr(&mut self, addr_of: impl FnOnce(&Node) -> Option<std::net::SocketAddr>) {
+        if let Self::NodeJoined(node)
+        | Self::NodeLeft(node)
+        | Self::NodeSuspected { node, .. }
+        | Self::NodeFailed(node)
+        | Self::NodeRecovered(node)
+        | Self::TagsChanged(node) = self
+        {
+            node.rpc_addr = addr_of(node);
+        }
+    }
+}

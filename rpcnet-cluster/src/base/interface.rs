@@ -2,8 +2,6 @@
 
 use std::net::SocketAddr;
 
-use super::ClusterEvent;
-
 /// The number of the interface in an address such as `[fe80::11%3]:7946`, which RFC 4007 calls its zone. 0 stands for none.
 ///
 /// The number differs from host to host, so addresses in messages do not have it. A process removes its own number from the addresses
@@ -31,19 +29,6 @@ impl Interface {
                 scoped.into()
             }
             _ => addr,
-        }
-    }
-
-    /// Adds the interface to the RPC address of the node in `event`.
-    pub(crate) fn add_to_event(self, event: &mut ClusterEvent) {
-        if let ClusterEvent::NodeJoined(node)
-        | ClusterEvent::NodeLeft(node)
-        | ClusterEvent::NodeSuspected { node, .. }
-        | ClusterEvent::NodeFailed(node)
-        | ClusterEvent::NodeRecovered(node)
-        | ClusterEvent::TagsChanged(node) = event
-        {
-            node.rpc_addr = node.rpc_addr.map(|addr| self.add_to(addr));
         }
     }
 

@@ -22,6 +22,10 @@ pub const DRAINING_TAG: &str = "rpcnet.draining";
 /// The value of [`DRAINING_TAG`] for an `App` that does not serve yet.
 pub(crate) const STARTING_VALUE: &str = "starting";
 
+/// The tag of a node whose shutdown has begun, and which follows the rules in `partition/shutdown.rs`. [`DRAINING_TAG`] promises
+/// neither: operators and earlier releases set it too.
+pub(crate) const LEAVING_TAG: &str = "rpcnet.leaving";
+
 /// The tag of a worker that reports itself as not ready. Its value is the reason.
 pub(crate) const NOT_READY_TAG: &str = "rpcnet.not_ready";
 

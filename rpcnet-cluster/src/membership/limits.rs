@@ -56,6 +56,13 @@ pub(crate) const SUSPICION_REPORTS_MAX: usize = 4;
 pub(crate) const ROUND_TRIP_SAMPLES_MAX: usize = 100;
 /// The maximum number of seeds.
 pub(crate) const SEEDS_MAX: usize = 32;
+
+/// The maximum number of addresses in a join request: the seeds, and members that have stopped. They take at most 5 KB.
+pub(crate) const KNOWN_ADDRS_MAX: usize = 256;
+
+/// The number of attempts during which a seed may be an outdated entry of a DNS cache. They take 38 to 76 s, and the DNS of
+/// Kubernetes caches for 30 s.
+pub(crate) const STALE_SEED_ATTEMPTS: u32 = 10;
 /// The capacity that the output queue keeps when it is empty. No datagram causes more outputs.
 pub(crate) const OUTPUTS_CAPACITY_MAX: usize = 256;
 /// The maximum number of pending stream requests. Normal operation stays far below it, since each request has a timeout.

@@ -111,13 +111,18 @@ pub enum StreamFailure {
     /// Another service responds at the address, for example an RPC server.
     #[error("the port responds, but is not a gossip port")]
     NotGossip,
+    /// The peer has the same cluster name, but other seeds, and has never met this node.
+    #[error(
+        "the node at this address has other seeds, so it seems to belong to another cluster; give each cluster its own name, and all its nodes the same seeds"
+    )]
+    OtherSeeds,
 }
 
 impl StreamFailure {
-    /// Returns whether a running process has responded, and this node cannot join it.
+    /// Returns whether a process that may belong to this cluster has responded, and this node cannot join it.
     pub(crate) fn is_rejection(self) -> bool {
         match self {
-            Self::Refused | Self::Unreachable | Self::TimedOut => false,
+            Self::Refused | Self::Unreachable | Self::TimedOut | Self::OtherSeeds => false,
             Self::Undecodable(_)
             | Self::IdInUse { .. }
             | Self::LoopbackAddr

@@ -11,7 +11,7 @@ use super::detection::{FailureDetector, Prober};
 use super::lifecycle::{Lifecycle, exclusion};
 use super::message::{Envelope, hash};
 use super::table::{MemberRecord, MemberTable, Observation, Transition};
-use crate::base::{NodeId, NodeState};
+use crate::base::{LEAVING_TAG, NodeId, NodeState};
 use crate::partition::{MemberChange, PartitionDetector, PeerReport, QuorumRule, ViewSnapshot};
 
 /// A node with a worse local health score does not decide whether a loss is a partition, because its own observations
@@ -26,27 +26,34 @@ pub(super) fn new_detector(config: &MembershipConfig, local_id: NodeId) -> Parti
     PartitionDetector::new(settings, local_id, node_hash(local_id))
 }
 
-/// Reports a member whose state has changed. If it has failed while this node holds the quorum, it is excluded.
+/// Reports a changed member. If it has failed while this node holds the quorum, it is excluded.
 pub(super) fn report_transition(
     partitions: &mut PartitionDetector,
     now: Instant,
     rule: &QuorumRule,
+    table: &MemberTable,
     transition: &Transition,
 ) -> Option<Observation> {
-    if !transition.changes_state() {
-        return None;
-    }
-
     let record = &transition.current.record;
     let change = MemberChange {
         id: record.id,
         previous: transition.previous_state(),
         current: transition.current.state,
         crashed: record.status.suspicion_reports.confirmed_dead_count() > 0,
+        is_leaving: is_leaving(record),
         restarted: transition.change.generation,
         counts_for_quorum: counts_for_quorum(rule, record),
         addr: record.profile.addr,
     };
+
+    if change.is_leaving && change.id == table.local_id() {
+        let staying = table.visible_records().filter(|record| !is_leaving(record));
+        partitions.handle_shutdown(staying.map(|record| record.id));
+    }
+    partitions.update_witnesses(&change);
+    if !transition.changes_state() {
+        return None;
+    }
     partitions.handle_member_change(now, &change, node_hash(record.id));
 
     let is_excluded = change.current == NodeState::Failed && partitions.is_on_quorum_side();
@@ -137,6 +144,10 @@ fn counts_for_quorum(rule: &QuorumRule, record: &MemberRecord) -> bool {
         QuorumRule::Tagged { key, value } => record.tags.map.get(key) == Some(value),
         _ => true,
     }
+}
+
+fn is_leaving(record: &MemberRecord) -> bool {
+    record.tags.map.contains_key(LEAVING_TAG)
 }
 
 fn node_hash(id: NodeId) -> u16 {

@@ -23,6 +23,8 @@ pub(crate) struct MemberChange {
     pub(crate) current: NodeState,
     /// A node has positive evidence that the process has ended, such as a refused connection.
     pub(crate) crashed: bool,
+    /// The member has announced its shutdown.
+    pub(crate) is_leaving: bool,
     /// The member is a new process.
     pub(crate) restarted: bool,
     /// The member counts for the quorum; `false` only for a member without the tag of [`QuorumRule::Tagged`].
@@ -40,6 +42,7 @@ pub(crate) struct LostMember {
     pub(crate) failed_at: Instant,
     /// The member failed in the first seconds after this node had met it.
     pub(crate) had_just_joined: bool,
+    pub(crate) is_leaving: bool,
     pub(crate) crashed: bool,
     pub(crate) counts_for_quorum: bool,
     pub(crate) addr: SocketAddr,
@@ -104,11 +107,12 @@ impl Baseline {
                 let is_newcomer = self.newcomers.remove(&id);
                 self.returned.remove(&id);
                 if current == NodeState::Failed {
-                    let MemberChange { crashed, counts_for_quorum, addr, .. } = *change;
+                    let MemberChange { is_leaving, crashed, counts_for_quorum, addr, .. } = *change;
                     let member = LostMember {
                         silent_since,
                         failed_at: now,
                         had_just_joined: self.joined_at.contains_key(&id),
+                        is_leaving,
                         crashed,
                         counts_for_quorum,
                         addr,

@@ -53,6 +53,9 @@ impl PartitionDetector {
     /// which they count, so they could be a second majority.
     fn count_quorum(&self, view: &ViewSnapshot<'_>) -> QuorumCount {
         let (count, baseline) = (self.count_baseline(view), &self.baseline);
+        if self.lacks_witness() {
+            return QuorumCount { reachable: 0, ..count };
+        }
         if !self.quorum_rule.is_satisfied_by(count) || !baseline.has_unreachable_newcomers() {
             return count;
         }

@@ -84,6 +84,7 @@ mod tests {
         let start = Instant::now();
         let lost_after = |secs: u64| LostMember {
             had_just_joined: false,
+            is_leaving: false,
             silent_since: start + Duration::from_secs(secs),
             failed_at: start,
             crashed: false,

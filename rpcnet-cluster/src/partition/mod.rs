@@ -28,6 +28,7 @@ mod exclusion;
 mod loss;
 mod peer_reports;
 mod quorum;
+mod shutdown;
 mod split;
 #[cfg(test)]
 mod tests;
@@ -90,6 +91,8 @@ pub(crate) struct PartitionDetector {
     /// When this node resumed after a pause, until it has contacted a majority again.
     contact_needed_since: Option<Instant>,
     late_news: LateNews,
+    /// The witnesses of this node, once it has announced its shutdown; see `shutdown`.
+    witnesses: Option<BTreeSet<NodeId>>,
     started_at: Option<Instant>,
     formed_at: Option<Instant>,
     is_established: bool,
@@ -149,7 +152,7 @@ impl PartitionDetector {
         let is_minority_of_split = self.split.as_ref().is_some_and(Split::must_reconcile);
         let misses_quorum =
             self.baseline.is_formed && self.baseline.has_losses() && !self.quorum.current.held;
-        (self.baseline.view_hash, is_minority_of_split || misses_quorum)
+        (self.baseline.view_hash, is_minority_of_split || misses_quorum || self.lacks_witness())
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
@@ -217,6 +220,7 @@ impl PartitionDetector {
             self.baseline.last_change = Some(now);
         }
         self.merge_after_late_news(now, view);
+        self.complete_shutdowns(now, view);
         match self.split.take() {
             Some(split) => self.update_split(now, split, view, rng),
             None if !self.baseline.is_formed => self.form_baseline(now, started, view),

@@ -33,4 +33,6 @@ pub(crate) enum PartitionOutput {
     ContactPeers(Vec<SocketAddr>),
     /// Make this node younger than all other members, so that it does not replace a working leader.
     BecomeYoungest,
+    /// Mark this failed member as left.
+    MarkLeft(NodeId),
 }

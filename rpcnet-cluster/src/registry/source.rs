@@ -108,7 +108,8 @@ impl EventSource for MembershipSource {
     async fn recv(&mut self) -> Option<SourceEvent> {
         let mut event = self.events.recv().await;
         if let Some(SourceEvent::Cluster(event)) = &mut event {
-            Interface::of(self.cluster.local_addr()).add_to_event(event);
+            let interface = Interface::of(self.cluster.local_addr());
+            event.map_rpc_addr(|node| Some(interface.add_to(node.rpc_addr?)));
         }
         event
     }

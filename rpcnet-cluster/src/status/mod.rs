@@ -37,6 +37,12 @@ pub const CLIENT_METHOD: &str = "rpcnet/client";
 /// The method that returns a [`ServerStatus`].
 pub const STATUS_METHOD: &str = "rpcnet/status";
 
+/// The metadata with the id of another worker, whose report the server then returns as [`Relayed`].
+pub const RELAY_METADATA: &str = "relay-to";
+
+/// The report of another worker, or the reason why it denies access.
+pub type Relayed = Result<bytes::Bytes, String>;
+
 /// A part of the members of a node, ordered by id.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MemberPage {

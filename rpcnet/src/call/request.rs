@@ -210,7 +210,7 @@ impl Request {
             return Err(Status::new(Reason::Unspecified, Executed::No, message));
         }
         if let Some(caller) = self.options.get_on_behalf_of() {
-            check_on_behalf(caller, server, is_query())?;
+            check_on_behalf(caller, &self.name, server, is_query())?;
         }
         // Its record would belong to this worker, and another one would run the step again.
         if !server.accepts_steps && self.step_of().is_some() {
@@ -381,14 +381,20 @@ impl Request {
 }
 
 /// A server that does not read the name would run the call with the permissions and the data of this client.
-fn check_on_behalf(caller: &OnBehalfOf, server: &MethodVersions, is_query: bool) -> Result<(), Status> {
+fn check_on_behalf(
+    caller: &OnBehalfOf,
+    method: &MethodName,
+    server: &MethodVersions,
+    is_query: bool,
+) -> Result<(), Status> {
     if !caller.is_valid() {
         let max = OnBehalfOf::BYTES_MAX;
         let message =
             format!("the name in `on_behalf_of` must have 1 to {max} bytes, and no control characters");
         return Err(Status::new(Reason::Unencodable, Executed::No, message));
     }
-    if !server.accepts_on_behalf {
+    // Relayed reports came with the same release as short queries.
+    if !(server.accepts_on_behalf || method.is_report() && server.accepts_short_queries) {
         let message =
             "the server accepts no calls on behalf of others; set its `ServerBuilder::allow_on_behalf`";
 
@@ -409,6 +415,13 @@ pub enum MethodName {
     Static(&'static str),
     /// A name that was created at run time.
     Owned(Arc<str>),
+}
+
+impl MethodName {
+    /// Returns whether workers relay this method for `rpcnet top` and `rpcnet why`, on behalf of the command.
+    pub(crate) fn is_report(&self) -> bool {
+        matches!(&**self, "rpcnet/status" | "rpcnet/client")
+    }
 }
 
 impl Deref for MethodName {

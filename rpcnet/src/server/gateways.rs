@@ -58,7 +58,10 @@ impl TrustedGateways {
         let Some(caller) = head.on_behalf_of.clone().filter(|_| router.find(head.method).is_some()) else {
             return self.take_http_caller(head, peer, router);
         };
-        self.check_on_behalf(peer.identity.as_ref())?;
+        let is_report = router.find(head.method).is_some_and(|route| route.name.is_report());
+        if !(is_report && self.trusts(peer.identity.as_ref())) {
+            self.check_on_behalf(peer.identity.as_ref())?;
+        }
 
         let peer = PeerInfo { identity: Some(Identity::new(caller.name())), subject: None, ..peer.clone() };
         Ok(Some(self.take_http_caller(head, &peer, router)?.unwrap_or_else(|| Arc::new(peer))))

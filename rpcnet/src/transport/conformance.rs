@@ -331,7 +331,8 @@ async fn connecting_fails_if_no_server_is_listening(test: &TestTransport) {
 
 async fn a_listener_accepts_many_waiting_connections(test: &TestTransport) {
     // More than 128, the queue of a listener if none is configured.
-    const CLIENTS: usize = 150;
+    // macOS allows only 128, and 256 open files.
+    const CLIENTS: usize = if cfg!(target_os = "linux") { 150 } else { 20 };
     let mut listener = test.listen().await;
     let address = listener.address();
     let mut clients = Vec::new();

@@ -35,6 +35,8 @@ impl<C: ProtocolCore> Simulation<C> {
             ScriptAction::Exit(nodes) => self
                 .for_each_node(nodes, |simulation, node| simulation.stop_process(node, ProcessState::Exited)),
             ScriptAction::Leave(nodes) => self.for_each_node(nodes, Self::leave),
+            ScriptAction::AnnounceShutdown(nodes) => self.for_each_node(nodes, Self::announce_shutdown),
+            ScriptAction::SwapAddresses(nodes) => self.swap_addresses(*nodes),
             ScriptAction::Stall(nodes) => self.for_each_node(nodes, Self::stall),
             ScriptAction::Suspend(nodes) => self.for_each_node(nodes, Self::suspend),
             ScriptAction::Resume(nodes) => self.for_each_node(nodes, Self::resume),
@@ -132,6 +134,19 @@ impl<C: ProtocolCore> Simulation<C> {
             self.view_tracker.record_end(node);
             self.handle_input(node, |core, now| core.leave(now));
         }
+    }
+
+    fn announce_shutdown(&mut self, node: u32) {
+        if self.hosts[node as usize].as_ref().is_some_and(|host| host.state == ProcessState::Running) {
+            self.handle_input(node, |core, now| core.announce_shutdown(now));
+        }
+    }
+
+    fn swap_addresses(&mut self, [one, other]: [u32; 2]) {
+        self.counts.restarts += 2;
+        let addrs = [one, other].map(|node| self.addr_of(node));
+        self.start_process(one, addrs[1]);
+        self.start_process(other, addrs[0]);
     }
 
     fn stall(&mut self, node: u32) {

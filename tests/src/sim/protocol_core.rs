@@ -53,6 +53,8 @@ pub trait ProtocolCore: Sized {
     fn handle_stream_reply(&mut self, now: Instant, id: u64, result: Result<Vec<u8>, RequestFailure>);
     /// Fires expired timers.
     fn handle_timeout(&mut self, now: Instant);
+    /// Announces that the process will leave after its calls.
+    fn announce_shutdown(&mut self, _now: Instant) {}
     /// Starts to leave the cluster gracefully.
     fn leave(&mut self, now: Instant);
     /// Returns the next action, or `None` if there is none.

@@ -77,6 +77,10 @@ impl ProtocolCore for Rpcnet {
         self.membership.handle_timeout(now);
     }
 
+    fn announce_shutdown(&mut self, now: Instant) {
+        self.membership.set_tag(now, "rpcnet.leaving", "").expect("the node has no other tags");
+    }
+
     fn leave(&mut self, now: Instant) {
         self.membership.leave(now);
     }

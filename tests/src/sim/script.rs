@@ -9,8 +9,10 @@ pub struct Script {
     pub node_count: usize,
     /// The addresses through which all nodes join.
     pub seeds: Vec<u32>,
-    /// Whether nodes with odd numbers form a second cluster. The nodes of both clusters have the same seeds.
+    /// Whether nodes with odd numbers form a second cluster, by default with another name and the same seeds.
     pub two_clusters: bool,
+    /// The seeds of the second cluster, if it has other seeds instead of another name.
+    pub second_seeds: Option<Vec<u32>>,
     /// By how many milliseconds the wall clock of each node is ahead. Empty if all clocks are right.
     pub clock_offsets: Vec<u64>,
     /// Two nodes whose processes both use the id of the first one. Each side of a split then counts this id, so both sides may
@@ -42,6 +44,10 @@ pub enum ScriptAction {
     Exit(Vec<u32>),
     /// Lets processes leave the cluster gracefully.
     Leave(Vec<u32>),
+    /// Lets processes announce their shutdown. They keep running, as during a drain.
+    AnnounceShutdown(Vec<u32>),
+    /// Restarts two processes, each at the address of the other one.
+    SwapAddresses([u32; 2]),
     /// Pauses processes.
     Stall(Vec<u32>),
     /// Suspends hosts. Packets to them are lost, and their clocks stop, as when a virtual machine is paused.

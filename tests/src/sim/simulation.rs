@@ -87,7 +87,8 @@ impl<C: ProtocolCore> Simulation<C> {
     /// Starts the process of a node at an address. Replaces the previous process of the node.
     pub(crate) fn start_process(&mut self, node: u32, addr: u32) {
         let start_number = self.hosts[node as usize].as_ref().map_or(1, |host| host.start_number + 1);
-        let cluster = u32::from(self.script.two_clusters && node % 2 == 1);
+        let is_second = self.script.two_clusters && node % 2 == 1;
+        let cluster = u32::from(is_second && self.script.second_seeds.is_none());
         let seed = self.rng.u64(..);
         let node_count = self.script.node_count;
         let started_at_millis = self.next_start_time(node);
@@ -116,7 +117,8 @@ impl<C: ProtocolCore> Simulation<C> {
         self.view_tracker.record_start(node);
         self.partitions.forget_observer(node);
         self.exclusions.forget(node);
-        let seeds: Vec<_> = self.script.seeds.iter().copied().filter(|&seed| seed != addr).collect();
+        let seeds = self.script.second_seeds.as_ref().filter(|_| is_second).unwrap_or(&self.script.seeds);
+        let seeds: Vec<_> = seeds.iter().copied().filter(|&seed| seed != addr).collect();
         self.handle_input(node, |core, now| core.join(now, &seeds));
     }
 
@@ -202,7 +204,7 @@ impl<C: ProtocolCore> Simulation<C> {
         self.hosts[node as usize].as_ref().map(|host| (node, host.start_number, host.state))
     }
 
-    fn addr_of(&self, node: u32) -> u32 {
+    pub(crate) fn addr_of(&self, node: u32) -> u32 {
         self.hosts[node as usize].as_ref().map_or(node, |host| host.addr)
     }
 

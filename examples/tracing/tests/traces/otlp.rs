@@ -7,9 +7,18 @@ use opentelemetry_proto::tonic::{
     collector::trace::v1::ExportTraceServiceRequest, trace::v1::span::SpanKind,
 };
 use prost::Message;
-use rpcnet::prelude::*;
+use rpcnet::{
+    prelude::*,
+    transport::{
+        Transport,
+        tls::{Tls, development::CertificateAuthority},
+    },
+};
 use rpcnet_app::App;
-use tokio::{net::TcpListener, process::Command};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    process::Command,
+};
 
 use crate::{Value, attribute, text, tree};
 
@@ -31,7 +40,13 @@ async fn a_call_over_three_hops_arrives_as_one_trace() {
 
     // The environment of the test could select a proxy or a sampler.
     let mut program = Command::new(env!("CARGO_BIN_EXE_traced-shop"));
-    let output = program.env_clear().env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint).output().await.unwrap();
+    let output = program
+        .env_clear()
+        .envs(system_root())
+        .env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
+        .output()
+        .await
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
 
     let resources = batches.try_iter().flat_map(|batch| batch.resource_spans);
@@ -84,7 +99,10 @@ async fn an_app_follows_the_standard_variables() {
     let (endpoint, batches) = start_receiver().await;
     let run = async |name: &str, value: &str| {
         let mut program = Command::new(std::env::current_exe().unwrap());
-        program.args(["otlp::app_program", "--exact", "--ignored", "--nocapture"]).env_clear();
+        program
+            .args(["otlp::app_program", "--exact", "--ignored", "--nocapture"])
+            .env_clear()
+            .envs(system_root());
         program.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).env(name, value).output().await.unwrap()
     };
 
@@ -111,9 +129,71 @@ async fn an_app_follows_the_standard_variables() {
         assert_eq!(batches.try_iter().count(), 0, "{name}");
     }
 
-    let output = run("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc").await;
-    assert!(String::from_utf8_lossy(&output.stderr).contains("only `http/protobuf`"), "{output:?}");
+    for (name, value, warning, exports) in [
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc", "only `http/protobuf`", true),
+        ("OTEL_TRACES_EXPORTER", "zipkin", "only `otlp`", true),
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", "127.0.0.1", "no traces are exported", false),
+    ] {
+        let output = run(name, value).await;
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning),
+            "{output:?}"
+        );
+        assert_eq!(batches.try_iter().count() > 0, exports, "{name}");
+    }
+}
 
-    let output = run("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint.replace("http", "https")).await;
-    assert!(String::from_utf8_lossy(&output.stderr).contains("only a URL with `http://`"), "{output:?}");
+/// A caller that ends after one span.
+#[tokio::test]
+#[ignore = "another test starts it as a process"]
+async fn caller_program() -> rpcnet::Result<()> {
+    let server = Server::builder().service(StockServer::new(())).bind("127.0.0.1:0").await?;
+    let settings = App::from_vars([("RPCNET_WORKERS", server.local_addr().to_string())])?;
+    tokio::spawn(server.serve());
+
+    StockClient::new(settings.connect().await?).count().await?;
+    rpcnet_app::flush_traces().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_caller_flushes_its_spans_to_a_trusted_https_endpoint() -> rpcnet::Result<()> {
+    let (plain_endpoint, batches) = start_receiver().await;
+    let authority = CertificateAuthority::new()?;
+    let issued = authority.issue(["localhost"])?;
+    let tls = Tls::builder().certificate(issued.chain, issued.key).build()?.for_https()?;
+
+    let mut listener = tls.listen(&"127.0.0.1:0".into()).await?;
+    let endpoint = format!("https://{}", listener.address()).replace("127.0.0.1", "localhost");
+    tokio::spawn(async move {
+        while let Ok(mut accepted) = std::future::poll_fn(|cx| listener.poll_accept(cx)).await {
+            let mut receiver =
+                TcpStream::connect(plain_endpoint.trim_start_matches("http://")).await.unwrap();
+            let _ = tokio::io::copy_bidirectional(&mut accepted.stream, &mut receiver).await;
+        }
+    });
+
+    let roots = tempfile::NamedTempFile::new()?;
+    for (trusted, exports) in [(authority, true), (CertificateAuthority::new()?, false)] {
+        std::fs::write(&roots, trusted.roots().to_vec()?)?;
+
+        let mut program = Command::new(std::env::current_exe()?);
+        program
+            .args(["otlp::caller_program", "--exact", "--ignored", "--nocapture"])
+            .env_clear()
+            .envs(system_root());
+        program
+            .env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)
+            .env("OTEL_EXPORTER_OTLP_CERTIFICATE", roots.path());
+
+        let output = program.output().await?;
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(batches.try_iter().count() > 0, exports, "{output:?}");
+    }
+    Ok(())
+}
+
+/// Returns the variable without which a process on Windows cannot open sockets.
+fn system_root() -> Option<(&'static str, std::ffi::OsString)> {
+    Some(("SystemRoot", std::env::var_os("SystemRoot")?))
 }

@@ -7,6 +7,10 @@
 //! A seed that responds but cannot be joined may belong to a cluster that holds the quorum, for example with another key. A
 //! starting node therefore does not found a cluster while it has such a seed. The response is not authenticated, so it has no
 //! effect on a node that belongs to a cluster or has found one.
+//!
+//! Platforms give the address of an ended process to another one, which can belong to another cluster with the same name. A request to
+//! such an address lists the seeds and the stopped members of its sender. The receiver accepts an unknown sender only if most of its
+//! own working seeds are in that list. This holds for a restarted seed, which has the same seeds as before, or none.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -16,7 +20,8 @@ use tracing::debug;
 
 use crate::base::NodeId;
 use crate::membership::limits::{
-    SEED_BACKOFF_MAX, SEED_BACKOFF_MIN, SEED_RECHECK_INTERVAL, SEED_REJECTION_TTL, SEEDS_MAX,
+    KNOWN_ADDRS_MAX, SEED_BACKOFF_MAX, SEED_BACKOFF_MIN, SEED_RECHECK_INTERVAL, SEED_REJECTION_TTL,
+    SEEDS_MAX, STALE_SEED_ATTEMPTS,
 };
 use crate::membership::message::{Envelope, PeerRequest, Request, RequestPurpose};
 use crate::membership::table::{MemberTable, MemberUpdate};
@@ -26,6 +31,8 @@ use crate::membership::{MembershipOutput, StreamFailure};
 #[derive(Debug, Default)]
 pub(crate) struct Seeds {
     seeds: Vec<Seed>,
+    /// A configured name has no address yet. It counts as a seed that does not respond.
+    pub(super) has_unresolved: bool,
     has_joined: bool,
     /// A message has arrived from an established node on the side with the quorum.
     has_found_cluster: bool,
@@ -38,19 +45,70 @@ struct Seed {
     failed_attempts: u32,
     next_attempt_at: Instant,
     in_flight: bool,
+    /// A member has had this address.
+    was_member: bool,
     /// When the seed last responded without accepting this node. `None` if it has accepted the node or has ended since.
     rejected_at: Option<Instant>,
 }
 
-/// Returns the request with which this node joins the cluster of the node at `seed`.
-pub(crate) fn join_request(table: &MemberTable, seed: SocketAddr) -> Request {
-    debug!(node = ?table.local_id(), %seed, "sending join request");
-
-    let record = Box::new(MemberUpdate::Full(table.local_record().clone()));
-    Request { to: seed, message: PeerRequest::Join { record }, purpose: RequestPurpose::Join }
-}
-
 impl Seeds {
+    /// Returns the request with which this node joins the cluster of the node at `to`: a seed, or the address of a member.
+    pub(crate) fn join_request(&self, table: &MemberTable, to: SocketAddr) -> Request {
+        debug!(node = ?table.local_id(), seed = %to, "sending join request");
+
+        let mut known_addrs = Vec::new();
+        if self.may_be_reused(table, to) {
+            // A receiver whose seed is another running member joins through that one.
+            let members = table.iter().filter(|&(id, _)| id == table.local_id() || !table.is_alive(id));
+            known_addrs
+                .extend(self.addrs().chain(members.map(|(_, member)| member.addr())).take(KNOWN_ADDRS_MAX));
+        }
+
+        let record = Box::new(MemberUpdate::Full(table.local_record().clone()));
+        Request { to, message: PeerRequest::Join { record, known_addrs }, purpose: RequestPurpose::Join }
+    }
+
+    /// Returns whether an address may have passed from this cluster to another one.
+    fn may_be_reused(&self, table: &MemberTable, addr: SocketAddr) -> bool {
+        let Some(seed) = self.seeds.iter().find(|seed| seed.addr == addr) else { return true };
+
+        // A node without a better seed takes any cluster. One with a fixed id is rejected until its predecessor is known to be gone.
+        let has_better_seed = table.live_count() > 1
+            || self.seeds.iter().any(|other| other.addr != addr && other.rejected_at.is_some());
+        let attempts = if has_better_seed { STALE_SEED_ATTEMPTS } else { 1 };
+        seed.was_member || self.others(table).count() > 1 && seed.failed_attempts < attempts
+    }
+
+    /// Returns whether the sender of a join request seems to belong to another cluster.
+    pub(crate) fn is_stranger(
+        &self,
+        table: &MemberTable,
+        sender: NodeId,
+        known_addrs: &[SocketAddr],
+    ) -> bool {
+        if known_addrs.is_empty() || table.has_met(sender) {
+            return false;
+        }
+        if self.seeds.is_empty() {
+            return self.has_unresolved;
+        }
+
+        let has_ended =
+            |seed: &Seed| seed.was_member && !is_member_addr(table, seed.addr, |id| table.is_visible(id));
+        let working = self
+            .others(table)
+            .filter(|seed| seed.rejected_at.is_some() || seed.failed_attempts == 0 && !has_ended(seed));
+        let (known, unknown): (Vec<&Seed>, Vec<_>) =
+            working.partition(|seed| known_addrs.contains(&seed.addr));
+        !unknown.is_empty() && unknown.len() >= known.len()
+    }
+
+    /// Returns the seeds except this node.
+    fn others(&self, table: &MemberTable) -> impl Iterator<Item = &Seed> {
+        let local_addr = table.local_record().profile.addr;
+        self.seeds.iter().filter(move |seed| seed.addr != local_addr)
+    }
+
     pub(crate) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.seeds.iter().map(|seed| seed.addr)
     }
@@ -61,12 +119,9 @@ impl Seeds {
         table: &MemberTable,
         is_responsive: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let local_addr = table.local_record().profile.addr;
-        let mut others = self.addrs().filter(|&addr| addr != local_addr).peekable();
-
         !self.has_joined
-            && others.peek().is_some()
-            && !others.any(|addr| is_member_addr(table, addr, &is_responsive))
+            && (self.has_unresolved || self.others(table).next().is_some())
+            && !self.others(table).any(|seed| is_member_addr(table, seed.addr, &is_responsive))
     }
 
     /// Returns whether a join request is pending, and none has been accepted yet.
@@ -89,6 +144,7 @@ impl Seeds {
                     failed_attempts: 0,
                     next_attempt_at: now,
                     in_flight: false,
+                    was_member: false,
                     rejected_at: None,
                 };
                 list.push(self.find(addr).map_or(new, |known| *known));
@@ -122,6 +178,7 @@ impl Seeds {
             if !is_member_addr(table, seed.addr, &is_responsive) {
                 return Some(seed.addr);
             }
+            seed.was_member = true;
             seed.record_success();
         }
         None

@@ -37,7 +37,6 @@ use join::Seeds;
 use leave::Leave;
 use refutation::{Claim, Reaction, Refuter};
 
-pub(super) use join::join_request;
 pub(super) use refutation::{must_announce_health, next_version};
 
 /// A decision about the lifecycle. Decisions must be carried out in order, before the next input.
@@ -159,11 +158,15 @@ impl Lifecycle {
         self.seeds.replace(now, addrs);
     }
 
+    pub(super) fn set_unresolved_seeds(&mut self, has_unresolved: bool) {
+        self.seeds.has_unresolved = has_unresolved;
+    }
+
     pub(super) fn retry_seeds(&mut self, now: Instant) {
         self.seeds.retry_now(now);
     }
 
-    /// Returns the next seed that needs a [`join_request`]. Call [`record_join_request`](Self::record_join_request) if it is
+    /// Returns the next seed that needs a [`join_request`](Seeds::join_request). Call [`record_join_request`](Self::record_join_request) if it is
     /// sent.
     pub(super) fn poll_due_seed(
         &mut self,
@@ -223,6 +226,7 @@ impl Lifecycle {
         let mut decisions = Vec::new();
         let failure = match rejection {
             JoinRejection::LoopbackAddr => StreamFailure::LoopbackAddr,
+            JoinRejection::OtherSeeds => StreamFailure::OtherSeeds,
             JoinRejection::IdInUse { addr, generation, confirmed } => {
                 let local_generation = table.local_record().generation;
                 if table.live_count() == 1 && generation >= local_generation {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::super::Generation;
-use super::super::limits::{STREAM_BYTES_MAX, STREAM_UPDATES_MAX};
+use super::super::limits::{KNOWN_ADDRS_MAX, STREAM_BYTES_MAX, STREAM_UPDATES_MAX};
 use super::super::table::MemberUpdate;
 use super::update::{RecordLookup, decode_update, encode_update};
 use super::{Envelope, FieldReader, FieldWriter, MessageError};
@@ -15,7 +15,10 @@ pub(crate) const BUCKET_COUNT: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PeerRequest {
     /// Joins the cluster with the sender's own record. The response is a page with all records, or a rejection.
-    Join { record: Box<MemberUpdate> },
+    ///
+    /// With `known_addrs`, the receiver first checks that it belongs to the sender's cluster: see `lifecycle/join.rs`. Releases up to
+    /// 0.2.2 neither send nor read them.
+    Join { record: Box<MemberUpdate>, known_addrs: Vec<SocketAddr> },
     /// Requests the records that differ, by the hashes of the sender's buckets. The response is a page.
     Sync { bucket_hashes: Box<[u64; BUCKET_COUNT]> },
     /// Sends records that the receiver lacks. The response is `Done`.
@@ -46,6 +49,8 @@ pub(crate) enum JoinRejection {
     },
     /// The node announces a loopback address, which leads other hosts to themselves.
     LoopbackAddr,
+    /// The receiver has seeds that the known addresses of the request lack.
+    OtherSeeds,
 }
 
 /// The records of complete buckets, as many as fit into a message. Further syncs transfer the rest.
@@ -77,8 +82,9 @@ const JOIN_REJECTED: u8 = 34;
 pub(crate) fn encode_request(envelope: &Envelope, request: &PeerRequest) -> Vec<u8> {
     let mut body = FieldWriter::default();
     let kind = match request {
-        PeerRequest::Join { record } => {
+        PeerRequest::Join { record, known_addrs } => {
             body.bytes(&encode_update(record));
+            known_addrs.iter().for_each(|&addr| body.addr(Some(addr)));
             JOIN
         }
         PeerRequest::Sync { bucket_hashes } => {
@@ -123,7 +129,8 @@ pub(crate) fn decode_request(
             if record.id() != envelope.from || !matches!(record, MemberUpdate::Full(_)) {
                 return Err(MessageError::InvalidField("joiner"));
             }
-            PeerRequest::Join { record: Box::new(record) }
+            let addrs = std::iter::from_fn(|| body.addr().ok().flatten());
+            PeerRequest::Join { record: Box::new(record), known_addrs: addrs.take(KNOWN_ADDRS_MAX).collect() }
         }
         SYNC => PeerRequest::Sync { bucket_hashes: decode_buckets(&mut body)? },
         PUSH => PeerRequest::Push { updates: decode_updates(&mut body, lookup)? },
@@ -169,7 +176,7 @@ fn decode_message(cluster: u64, bytes: &[u8]) -> Result<(Envelope, u8, FieldRead
     Ok((envelope, kind, FieldReader::new(body)))
 }
 
-/// Encodes the address of the member with the same id, or none if the reason is a loopback address.
+/// Encodes the address of the member with the same id, or none for another reason. Its number follows, except for a loopback address.
 fn encode_rejection(rejection: JoinRejection, out: &mut FieldWriter) {
     match rejection {
         JoinRejection::IdInUse { addr, generation, confirmed } => {
@@ -178,11 +185,17 @@ fn encode_rejection(rejection: JoinRejection, out: &mut FieldWriter) {
             out.u8(u8::from(confirmed));
         }
         JoinRejection::LoopbackAddr => out.addr(None),
+        JoinRejection::OtherSeeds => {
+            out.addr(None);
+            out.u8(1);
+        }
     }
 }
 
 fn decode_rejection(input: &mut FieldReader<'_>) -> Result<JoinRejection, MessageError> {
-    let Some(addr) = input.addr()? else { return Ok(JoinRejection::LoopbackAddr) };
+    let Some(addr) = input.addr()? else {
+        return Ok(if input.u8() == Ok(1) { JoinRejection::OtherSeeds } else { JoinRejection::LoopbackAddr });
+    };
     Ok(JoinRejection::IdInUse { addr, generation: input.generation()?, confirmed: input.u8()? != 0 })
 }
 

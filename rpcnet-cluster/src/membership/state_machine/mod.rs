@@ -135,6 +135,11 @@ impl Membership {
         self.finish_input(now);
     }
 
+    /// Sets whether the node has further seeds, whose names have no address yet. Call it before [`join`](Self::join).
+    pub(crate) fn set_unresolved_seeds(&mut self, has_unresolved: bool) {
+        self.lifecycle.set_unresolved_seeds(has_unresolved);
+    }
+
     /// Leaves the cluster.
     ///
     /// Notifies this node's observers and three other members, and repeats the notice until half of them have

@@ -6,13 +6,13 @@ use std::time::Instant;
 use tracing::{debug, trace};
 
 use super::Membership;
-use crate::base::{Generation, NodeId};
+use crate::base::{Generation, NodeId, NodeState};
 use crate::membership::dissemination::{self, Notice, PageSummary, PendingRequest};
 use crate::membership::lifecycle::{Admission, exclusion, leader};
 use crate::membership::limits::SWEEP_INTERVAL;
 use crate::membership::message::{
-    BUCKET_COUNT, Datagram, DatagramBody, Envelope, PeerRequest, PeerResponse, RecordPage, Request,
-    RequestPurpose, Transmit,
+    BUCKET_COUNT, Datagram, DatagramBody, Envelope, JoinRejection, PeerRequest, PeerResponse, RecordPage,
+    Request, RequestPurpose, Transmit,
 };
 use crate::membership::table::{
     MemberRecord, MemberUpdate, Observation, Recipient, Transition, UpdateSource, events_of,
@@ -102,7 +102,7 @@ impl Membership {
         loop {
             let is_responsive = self.detector.responsive(&self.table);
             let Some(seed) = self.lifecycle.poll_due_seed(now, &self.table, is_responsive) else { return };
-            if self.request(now, &lifecycle::join_request(&self.table, seed)).is_some() {
+            if self.request(now, &self.lifecycle.seeds().join_request(&self.table, seed)).is_some() {
                 self.lifecycle.record_join_request(seed);
             }
         }
@@ -167,8 +167,19 @@ impl Membership {
         // A notice never triggers another notice, or two nodes could send them to each other forever.
         let may_notify = !matches!(body, DatagramBody::SuspectNotice(_));
         self.route_envelope(now, &envelope, may_notify.then_some(from));
-        self.merge_all(now, updates, UpdateSource::Gossip);
+        if self.is_own_gossip(&envelope, &updates) {
+            self.merge_all(now, updates, UpdateSource::Gossip);
+        }
         self.route_body(now, from, id, body);
+    }
+
+    /// Returns `false` for updates that another cluster may have sent to a former owner of this node's address. If they are from a
+    /// new member of this cluster, its seed spreads them too.
+    fn is_own_gossip(&self, sender: &Envelope, updates: &[MemberUpdate]) -> bool {
+        let is_from_newcomer = self.partitions.is_established() && !sender.is_established;
+        is_from_newcomer
+            || self.table.has_met(sender.from)
+            || updates.iter().any(|update| self.table.has_met(update.id()))
     }
 
     fn route_body(&mut self, now: Instant, from: SocketAddr, id: NodeId, body: DatagramBody) {
@@ -243,7 +254,7 @@ impl Membership {
     ) -> PeerResponse {
         self.route_envelope(now, sender, None);
         match request {
-            PeerRequest::Join { record } => self.admit(now, sender, *record),
+            PeerRequest::Join { record, known_addrs } => self.admit(now, sender, *record, &known_addrs),
             PeerRequest::Sync { bucket_hashes } => {
                 PeerResponse::Page(dissemination::build_page(&self.table, &bucket_hashes, &mut self.rng))
             }
@@ -260,7 +271,16 @@ impl Membership {
     }
 
     /// Answers the join request of another node.
-    fn admit(&mut self, now: Instant, sender: &Envelope, record: MemberUpdate) -> PeerResponse {
+    fn admit(
+        &mut self,
+        now: Instant,
+        sender: &Envelope,
+        record: MemberUpdate,
+        known_addrs: &[SocketAddr],
+    ) -> PeerResponse {
+        if self.lifecycle.seeds().is_stranger(&self.table, sender.from, known_addrs) {
+            return PeerResponse::JoinRejected(JoinRejection::OtherSeeds);
+        }
         if let Some((rejection, check)) = self.lifecycle.screen_join(now, &self.table, &record) {
             self.apply_lifecycle(now, check);
             return PeerResponse::JoinRejected(rejection);
@@ -297,7 +317,9 @@ impl Membership {
                 );
                 self.apply_lifecycle(now, decisions);
             }
-            (RequestPurpose::Sync { .. }, PeerResponse::Page(page)) => {
+            (RequestPurpose::Sync { peer }, PeerResponse::Page(page))
+                if sender.from == peer || self.table.has_met(sender.from) =>
+            {
                 self.finish_sync(now, request.to, sender, page);
             }
             (RequestPurpose::Probe { target }, PeerResponse::Done) if is_from_other => {
@@ -316,7 +338,7 @@ impl Membership {
                 self.apply_lifecycle(now, decisions);
             }
             (RequestPurpose::Push, _) => {}
-            // The response does not match the request, or comes from this node itself.
+            // The response does not match the request, or comes from this node itself or from a stranger.
             _ => self.route_failure(now, request, StreamFailure::Unreachable),
         }
 
@@ -452,8 +474,13 @@ impl Membership {
 
         let refutation =
             detection::learn_from_refutation(transition, self.local_id(), self.partitions.is_split());
-        let exclusion =
-            partition_glue::report_transition(&mut self.partitions, now, &self.quorum_rule, transition);
+        let exclusion = partition_glue::report_transition(
+            &mut self.partitions,
+            now,
+            &self.quorum_rule,
+            &self.table,
+            transition,
+        );
         for observation in refutation.into_iter().chain(exclusion) {
             self.table.observe(now, id, observation);
         }
@@ -495,7 +522,7 @@ impl Membership {
                     }
                 }
                 Decision::Contact(addr) => {
-                    self.request(now, &lifecycle::join_request(&self.table, addr));
+                    self.request(now, &self.lifecycle.seeds().join_request(&self.table, addr));
                 }
             }
         }
@@ -546,6 +573,14 @@ impl Membership {
                 PartitionOutput::BecomeYoungest => {
                     if let Some(record) = leader::as_youngest(&self.table) {
                         self.update_local_record(now, record);
+                    }
+                }
+                PartitionOutput::MarkLeft(id) => {
+                    if let Some(mut update) =
+                        self.table.get(id).map(|member| member.record.to_status_update())
+                    {
+                        update.set_state(NodeState::Left);
+                        self.merge(now, update, UpdateSource::Local);
                     }
                 }
                 PartitionOutput::ContactPeers(missing) => {

@@ -177,6 +177,11 @@ impl MemberTable {
         self.tombstones.version(id)
     }
 
+    /// Returns whether a node is a member in any state, or was one.
+    pub(crate) fn has_met(&self, id: NodeId) -> bool {
+        self.get(id).is_some() || self.tombstone_version(id).is_some()
+    }
+
     /// Returns the number of visible members, including this node.
     pub(crate) fn live_count(&self) -> usize {
         self.live_peers.len() + 1

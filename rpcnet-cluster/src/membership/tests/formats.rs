@@ -183,7 +183,13 @@ fn records_and_updates_have_fixed_bytes() {
 fn stream_requests_have_fixed_bytes() {
     let bucket_hashes = Box::new(std::array::from_fn(|bucket| bucket as u64 + 1));
     let requests = [
-        ("request.join", PeerRequest::Join { record: Box::new(MemberUpdate::Full(full_record())) }),
+        (
+            "request.join",
+            PeerRequest::Join {
+                record: Box::new(MemberUpdate::Full(full_record())),
+                known_addrs: Vec::new(),
+            },
+        ),
         ("request.sync", PeerRequest::Sync { bucket_hashes }),
         ("request.push", PeerRequest::Push { updates: updates() }),
         ("request.ping", PeerRequest::Ping),

@@ -142,7 +142,16 @@ fn member_change(
 ) -> MemberChange {
     let addr = SocketAddr::from(([10, 0, 0, 1], node as u16));
     let (id, restarted) = (node_id(node), previous.is_none());
-    MemberChange { id, previous, current, crashed, restarted, counts_for_quorum: true, addr }
+    MemberChange {
+        id,
+        previous,
+        current,
+        is_leaving: false,
+        crashed,
+        restarted,
+        counts_for_quorum: true,
+        addr,
+    }
 }
 
 #[test]

@@ -48,11 +48,8 @@ pub(super) struct FeedAccess {
 }
 
 impl FeedAccess {
-    /// Opens the feed of a node. The connection lasts as long as the returned client.
-    pub(super) async fn open(
-        &self,
-        node: &Candidate,
-    ) -> Result<(RegistryFeedClient<Channel>, Streaming<Bytes>), Status> {
+    /// Opens the feed of a node. The connection lasts as long as the returned channel.
+    pub(super) async fn open(&self, node: &Candidate) -> Result<(Channel, Streaming<Bytes>), Status> {
         let identity = node.worker.as_ref().and_then(|worker| worker.tag(IDENTITY_TAG)).map(Identity::new);
         let restricted = identity.and_then(|identity| self.transport.with_expected_server(identity));
         let transport = restricted.unwrap_or_else(|| Arc::clone(&self.transport));
@@ -67,13 +64,13 @@ impl FeedAccess {
 
         // With the mark, the channel leaves a silent node early. A deployment can replace all known workers before the keepalive ends.
         let options = CallOptions::new().metadata(metadata).resume_mark(ResumeMark::start());
-        let feed = RegistryFeedClient::new(channel).with(options);
+        let feed = RegistryFeedClient::new(channel.clone()).with(options);
         let stream = feed.follow().await.map_err(|error| {
             let message =
                 error.status().map_or_else(|| error.to_string(), |status| status.message().to_owned());
             Status::new(error.reason().unwrap_or(Reason::ConnectFailed), Executed::No, message)
         })?;
-        Ok((feed, stream))
+        Ok((channel, stream))
     }
 
     /// Returns the IP addresses of configured addresses, in random order.
@@ -119,7 +116,7 @@ impl FeedAccess {
         let mut list = DeltaApplier::default();
         node.worker.iter().for_each(|worker| list.expect_node(worker.id));
 
-        let (_feed, mut stream) = self.open(node).await?;
+        let (_channel, mut stream) = self.open(node).await?;
         while !list.has_snapshot() {
             let update = decode_item(stream.next().await)?;
             list.handle_update(Instant::now().into_std(), update).map_err(feed_error)?;

@@ -2,11 +2,13 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    convert::Infallible,
+    net::SocketAddr,
     time::Duration,
 };
 
 use bytes::Bytes;
-use rpcnet::{Address, Status, Streaming};
+use rpcnet::{Address, Channel, Status, Streaming};
 use tokio::{
     sync::mpsc,
     task::JoinSet,
@@ -14,7 +16,10 @@ use tokio::{
 };
 
 use super::{
-    super::source::{EventSource, SourceEvent},
+    super::{
+        WorkerRegistry,
+        source::{EventSource, SourceEvent},
+    },
     access::{Candidate, FeedAccess, SNAPSHOT_TIMEOUT, decode_item, feed_error},
     delta_applier::DeltaApplier,
 };
@@ -32,7 +37,7 @@ const RECONNECT_BACKOFF: Backoff = Backoff { base: Duration::from_millis(50), ca
 
 /// The number of known workers that are tried before the configured addresses. Each can take [`SNAPSHOT_TIMEOUT`], and only
 /// the addresses lead to a cluster whose workers were all replaced.
-const WORKERS_PER_ROUND: usize = 3;
+pub(super) const WORKERS_PER_ROUND: usize = 3;
 
 /// The number of failed workers that are remembered.
 const FAILED_WORKERS_MAX: usize = 8;
@@ -79,6 +84,7 @@ impl RemoteSource {
             events: sender,
             is_fresh: false,
             interface: Interface::default(),
+            forwarded: None,
         };
         tokio::spawn(follower.run());
 
@@ -125,6 +131,8 @@ struct Follower {
     is_fresh: bool,
     /// The interface on which the followed node is reached, and therefore its link-local workers.
     interface: Interface,
+    /// The only worker that this process reaches, and its address here. The others then count as nodes without a server.
+    forwarded: Option<(NodeId, SocketAddr)>,
 }
 
 impl Follower {
@@ -155,7 +163,7 @@ impl Follower {
             });
 
             let started_at = Instant::now();
-            let reason = self.follow_node(&node).await;
+            let Err(reason) = self.follow_node(&node).await;
             let Candidate { address, worker } = node;
             tracing::info!(%address, %reason, "registry feed ended, trying the next node");
 
@@ -172,7 +180,7 @@ impl Follower {
                 }
             }
 
-            if self.is_fresh || (worker.is_none() && index == 0) {
+            if self.forwarded.is_none() && (self.is_fresh || (worker.is_none() && index == 0)) {
                 untried_workers = self.pick_workers(&address);
             }
             if std::mem::take(&mut self.is_fresh) {
@@ -199,17 +207,13 @@ impl Follower {
     /// these can be the only ones that run.
     fn pick_workers(&self, ended: &Address) -> Vec<Candidate> {
         let pick = |nodes: Vec<&Node>, count| {
-            let workers =
-                nodes.into_iter().filter_map(|node| Some((self.interface.add_to(node.rpc_addr?), node)));
-            let mut workers = Vec::from_iter(workers.filter(|(addr, _)| Some(*addr) != ended.socket_addr()));
+            let workers = nodes.into_iter().filter_map(|node| self.candidate(node));
+            let mut workers =
+                Vec::from_iter(workers.filter(|worker| worker.address.socket_addr() != ended.socket_addr()));
 
             fastrand::shuffle(&mut workers);
             workers.truncate(count);
-            Vec::from_iter(
-                workers
-                    .into_iter()
-                    .map(|(addr, node)| Candidate { worker: Some(node.clone()), ..addr.into() }),
-            )
+            workers
         };
 
         let running = pick(self.applier.running_nodes().collect(), self.workers_per_round);
@@ -224,7 +228,7 @@ impl Follower {
     }
 
     /// Follows one node until the stream ends. Returns the reason.
-    async fn follow_node(&mut self, node: &Candidate) -> Status {
+    async fn follow_node(&mut self, node: &Candidate) -> Result<Infallible, Status> {
         self.search = SideSearch::default();
         self.applier.handle_reconnected();
         match &node.worker {
@@ -233,34 +237,62 @@ impl Follower {
         }
 
         let receive_snapshot = async {
-            let (feed, mut stream) = self.access.open(node).await?;
+            let (channel, mut stream) = self.access.open(node).await?;
+            let mut events = Vec::new();
             while !self.applier.has_snapshot() {
-                self.receive_update(&mut stream).await?;
+                events.extend(self.receive_update(&mut stream).await?);
             }
-            Ok((feed, stream))
+            Ok::<_, Status>((channel, stream, events))
         };
-        let (_feed, mut stream) = match timeout(SNAPSHOT_TIMEOUT, receive_snapshot).await {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(reason)) => return reason,
-            Err(_) => return feed_error(format_args!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}")),
-        };
-        if let Err(reason) = self.send(SourceEvent::Complete).await {
-            return reason;
-        }
+        let too_slow = |_| feed_error(format_args!("no complete snapshot within {SNAPSHOT_TIMEOUT:?}"));
+        let (channel, mut stream, mut events) =
+            timeout(SNAPSHOT_TIMEOUT, receive_snapshot).await.map_err(too_slow)??;
+
+        events.extend(self.update_forwarded(&channel).await);
+        self.publish(events).await?;
+        self.send(SourceEvent::Complete).await?;
         self.is_fresh = true;
         self.search.schedule(0);
 
         loop {
-            if let Err(reason) = self.receive_update(&mut stream).await {
-                return reason;
-            }
+            let events = self.receive_update(&mut stream).await?;
+            self.publish(events).await?;
         }
     }
 
+    /// Checks whether the announced addresses work. Returns the events for the workers whose addresses change by this.
+    async fn update_forwarded(&mut self, channel: &Channel) -> Vec<ClusterEvent> {
+        let workers =
+            self.applier.workers().map(|node| Node { rpc_addr: self.announced_addr(node), ..node.clone() });
+        let forwarded =
+            WorkerRegistry::find_forwarded(channel, workers.collect(), &self.access.transport).await;
+        if std::mem::replace(&mut self.forwarded, forwarded) == forwarded {
+            return Vec::new();
+        }
+
+        if forwarded.is_some() && self.applier.workers().count() > 1 {
+            tracing::warn!(
+                address = %channel.address(),
+                "this caller reaches only one worker, probably through a port-forward, NAT or a load balancer. Without a shared \
+                 store, a request id can run again on another worker; run the caller in the network of the workers"
+            );
+        }
+        self.applier.workers().cloned().map(ClusterEvent::TagsChanged).collect()
+    }
+
+    fn announced_addr(&self, worker: &Node) -> Option<SocketAddr> {
+        Some(self.interface.add_to(worker.rpc_addr?))
+    }
+
+    fn candidate(&self, worker: &Node) -> Option<Candidate> {
+        Some(Candidate { worker: Some(worker.clone()), ..self.announced_addr(worker)?.into() })
+    }
+
     /// Applies the next message, removes the nodes that the followed node has not confirmed in time, or continues the search.
-    async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<(), Status> {
+    async fn receive_update(&mut self, stream: &mut Streaming<Bytes>) -> Result<Vec<ClusterEvent>, Status> {
         let expires_at = self.applier.next_timeout().map(Instant::from_std);
-        let searches = self.workers_per_round > 0 && self.search.running.is_empty();
+        let searches =
+            (self.workers_per_round > 0 || self.forwarded.is_some()) && self.search.running.is_empty();
         let search_at = self.search.next.filter(|_| searches).map(|(at, _)| at);
 
         let events = tokio::select! {
@@ -278,12 +310,15 @@ impl Follower {
             Some(found) = self.search.running.join_next() => {
                 self.found = found.ok().flatten();
                 if self.found.is_some() {
-                    return Err(feed_error("the node is cut off from the larger part of its cluster"));
+                    return Err(feed_error("another node leads to more workers"));
                 }
                 Vec::new()
             }
         };
+        Ok(events)
+    }
 
+    async fn publish(&mut self, events: Vec<ClusterEvent>) -> Result<(), Status> {
         for mut event in events {
             if let ClusterEvent::NodeFailed(node) = &event
                 && node.rpc_addr.is_some()
@@ -293,7 +328,10 @@ impl Follower {
                 self.search.schedule(0);
             }
 
-            self.interface.add_to_event(&mut event);
+            event.map_rpc_addr(|node| match self.forwarded {
+                Some((id, addr)) => (id == node.id).then_some(addr),
+                None => self.announced_addr(node),
+            });
             self.send(SourceEvent::Cluster(event)).await?;
         }
         Ok(())
@@ -306,13 +344,23 @@ impl Follower {
         let round = self.search.next.map_or(0, |(_, round)| round);
         self.search.schedule(round + 1);
 
-        let addr_of = |worker: &Node| Some(self.interface.add_to(worker.rpc_addr?));
+        // The announced addresses can have failed only for a while, so this search never ends.
+        if self.forwarded.is_some() {
+            self.search.schedule((round + 1).min(SEARCH_DELAYS.len() - 1));
+
+            let workers = self.applier.workers().filter_map(|worker| self.candidate(worker));
+            let nodes = fastrand::choose_multiple(workers, WORKERS_PER_ROUND);
+            let access = self.access.clone();
+            self.search.running.spawn(async move { access.find(nodes, &BTreeSet::new(), 0).await });
+            return;
+        }
+
         let known = BTreeSet::from_iter(self.applier.workers().map(|worker| worker.id));
-        let known_addrs = BTreeSet::from_iter(self.applier.workers().filter_map(addr_of));
+        let known_addrs =
+            BTreeSet::from_iter(self.applier.workers().filter_map(|worker| self.announced_addr(worker)));
 
         let failed = self.failed_workers.iter().filter(|worker| !known.contains(&worker.id));
-        let failed = failed
-            .filter_map(|worker| Some(Candidate { worker: Some(worker.clone()), ..addr_of(worker)?.into() }));
+        let failed = failed.filter_map(|worker| self.candidate(worker));
         let mut nodes = Vec::from_iter(failed.take(WORKERS_PER_ROUND));
 
         let (access, addresses) = (self.access.clone(), self.addresses.clone());

@@ -15,6 +15,7 @@ mod delta_applier;
 mod feed;
 #[cfg(test)]
 mod format_tests;
+mod forwarded;
 mod protocol;
 mod service;
 #[cfg(all(test, feature = "testkit"))]

@@ -1,6 +1,6 @@
 //! The event source of a static list: its addresses, and those of its DNS names.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot},
@@ -20,6 +20,9 @@ use crate::{
     },
     base::{Node, NodeId},
 };
+
+/// The interval of lookups. Only they show the workers that an autoscaler has added.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct StaticSource {
     seeds: Seeds,
@@ -57,6 +60,7 @@ impl StaticSource {
             received_requests,
             waiting_requests: Vec::new(),
         };
+        source.seeds.resolve_interval = RESOLVE_INTERVAL;
         source.update_workers();
         source
     }

@@ -115,6 +115,18 @@ async fn workers_follow_the_addresses_of_their_dns_name() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn workers_that_a_name_gains_are_listed_within_five_seconds() {
+    let resolver = TestResolver::default();
+    resolver.set_hosts(&[1]);
+    let registry = start_registry(&MemoryNetwork::new(7), &[NAME], &resolver);
+    tokio::time::sleep(Duration::from_millis(10)).await;
+
+    resolver.set_hosts(&[1, 2, 3]);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(registry.worker_count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_addresses_stay_valid_while_resolving_fails() {
     let (network, resolver) = (MemoryNetwork::new(7), TestResolver::default());
     start_worker(&network, 1).await;

@@ -44,6 +44,10 @@ pub(super) fn chaos(nodes: usize, loss: Option<f64>, rng: &mut Rng, splits: Spli
             && !absent.contains(&victim)
         {
             absent.push(victim);
+            // Every second node first announces its end, as in a drain.
+            if victim.is_multiple_of(2) {
+                script = script.at_once(ScriptAction::AnnounceShutdown(vec![victim]));
+            }
         }
         script = script.then(ms(rng.u64(100..3_000)), fault);
         if !absent.is_empty() && rng.u8(..3) > 0 {

@@ -5,6 +5,7 @@ mod chaos;
 mod churn;
 mod duplicate_id;
 mod failures;
+mod platforms;
 mod splits;
 mod unhealthy_nodes;
 
@@ -17,7 +18,7 @@ use super::script::{Script, ScriptAction};
 pub struct SimulationConfig {
     /// The name of the scenario, one of [`SCENARIOS`].
     pub scenario: String,
-    /// The number of nodes. Required, except for `chaos` and `chaos-groups`, which derive 3 to 15 nodes from the seed.
+    /// The number of nodes. Required, except for `chaos`, `chaos-groups` and `killed-drains`, which derive 3 to 15 nodes from the seed.
     pub node_count: Option<usize>,
     /// The seed for all random choices.
     pub seed: u64,
@@ -28,7 +29,7 @@ pub struct SimulationConfig {
 }
 
 /// The names and descriptions of all scenarios.
-pub const SCENARIOS: [(&str, &str); 32] = [
+pub const SCENARIOS: [(&str, &str); 34] = [
     ("steady", "no faults for a minute"),
     ("quiet", "no faults for an hour"),
     ("bootstrap", "all nodes start at once with one seed node"),
@@ -59,6 +60,8 @@ pub const SCENARIOS: [(&str, &str); 32] = [
     ("rolling-restart", "one process after the other leaves and restarts"),
     ("mass-restart", "all processes end at once and restart within five seconds"),
     ("duplicate-id", "two processes with one id start one after the other, at once, and during a split"),
+    ("killed-drains", "random nodes announce their shutdown, may be separated, and are killed"),
+    ("reused-addresses", "processes of two clusters with one name restart at each other's addresses"),
     ("chaos", "a minute of random faults of all kinds, then a recovery"),
     ("chaos-groups", "like chaos, but each split separates a group instead of one node"),
 ];
@@ -72,7 +75,7 @@ pub const SCENARIOS: [(&str, &str); 32] = [
 pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
     let nodes = match (config.node_count, config.scenario.as_str()) {
         (Some(nodes), _) => nodes,
-        (None, "chaos" | "chaos-groups") => 3 + (config.seed % 13) as usize,
+        (None, "chaos" | "chaos-groups" | "killed-drains") => 3 + (config.seed % 13) as usize,
         (None, _) => return Err("the number of nodes is missing: set --nodes".into()),
     };
     if !(2..=1 << 20).contains(&nodes) {
@@ -116,6 +119,8 @@ pub fn build_script(config: &SimulationConfig) -> Result<Script, String> {
             return Err(format!("cannot simulate `duplicate-id` with {nodes} nodes: choose at least 4"));
         }
         "duplicate-id" => duplicate_id::duplicate_id(nodes, loss, &mut rng),
+        "killed-drains" => platforms::killed_drains(nodes, loss, &mut rng),
+        "reused-addresses" => platforms::reused_addresses(nodes, loss, &mut rng),
         "chaos" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfOneNode),
         "chaos-groups" => chaos::chaos(nodes, loss, &mut rng, chaos::Splits::OfGroups),
         other => return Err(format!("unknown scenario `{other}`")),

@@ -1,0 +1,62 @@
+//! Nodes that go silent after they have announced their shutdown, usually because a platform has killed them.
+//!
+//! They could also run on the other side of a partition, and be its majority. Two rules keep the quorum on one side:
+//!
+//! * A staying node declares that the missing members have left only if **all** of them were leaving.
+//! * A leaving node that misses a member holds the quorum only while it reaches a *witness*: a staying process that it knew before
+//!   its announcement. The other side then misses that witness, so the first rule does not apply there.
+//!
+//! Nodes of earlier releases make no such announcement, so they always count as staying.
+
+use std::time::Instant;
+
+use super::{MemberChange, PartitionDetector, PartitionOutput, STABLE_AFTER, ViewSnapshot, elapsed_since};
+use crate::base::NodeId;
+
+impl PartitionDetector {
+    /// Must be called when this node announces its shutdown, with the visible members that have not.
+    pub(crate) fn handle_shutdown(&mut self, staying: impl Iterator<Item = NodeId>) {
+        // The other side of a partition may never have seen a newcomer.
+        let known = staying.filter(|id| !self.baseline.newcomers.contains(id));
+        self.witnesses.get_or_insert_with(|| known.collect());
+    }
+
+    /// Must be called for each change of a record, also within a state.
+    pub(crate) fn update_witnesses(&mut self, change: &MemberChange) {
+        if let Some(witnesses) = &mut self.witnesses
+            && (change.is_leaving || change.restarted || !change.current.is_visible())
+        {
+            witnesses.remove(&change.id);
+            self.dirty = true;
+        }
+    }
+
+    /// Returns whether another side may declare that this node has left.
+    pub(super) fn lacks_witness(&self) -> bool {
+        let Some(witnesses) = &self.witnesses else { return false };
+
+        let misses_members = self.baseline.has_losses() || self.baseline.has_unresponsive();
+        misses_members && !witnesses.iter().any(|&id| self.baseline.is_responsive(id))
+    }
+
+    /// Declares that the missing members have left, if all of them were leaving. Gossip then removes them from all baselines, also
+    /// from those of earlier releases.
+    pub(super) fn complete_shutdowns(&mut self, now: Instant, view: &ViewSnapshot<'_>) {
+        let baseline = &mut self.baseline;
+        let may_decide = baseline.is_formed
+            && self.witnesses.is_none()
+            && !self.split.as_ref().is_some_and(|split| split.has_outdated_baseline);
+        let knows_all_losses = baseline.last_change.is_none_or(|at| elapsed_since(now, at) >= STABLE_AFTER)
+            && baseline.suspect_count() == 0
+            && !baseline.has_unresponsive()
+            && self.peer_reports.are_fresh(now, view.observed);
+        let were_all_leaving = baseline.lost.values().all(|member| member.is_leaving)
+            && baseline.lost_newcomers.values().all(|member| member.is_leaving || member.had_just_joined);
+
+        if may_decide && knows_all_losses && were_all_leaving {
+            let newcomers = baseline.lost_newcomers.extract_if(.., |_, member| member.is_leaving);
+            let left = std::mem::take(&mut baseline.lost).into_iter().chain(newcomers);
+            self.outputs.extend(left.map(|(id, _)| PartitionOutput::MarkLeft(id)));
+        }
+    }
+}
