@@ -1,11 +1,13 @@
-# Six workers, for Kubernetes 1.30 or later. The page "Deploy" of the book explains the values, and how to create the secret.
+# Workers, for Kubernetes 1.30 or later. The page "Deploy" of the book explains the values, and how to create the secret.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: compute
 spec:
-  replicas: 6
-  # Gives a new pod time to join the cluster before an old one stops.
+  # No `replicas`: each `apply` would reset the number of an autoscaler. If you have applied a version that had it, first run
+  # `kubectl apply edit-last-applied deployment/compute` and remove it there. Otherwise only one pod remains.
+  # Gives a new pod time to join the cluster before an old one stops. For callers with RPCNET_WORKERS, add the time for which
+  # DNS is cached: usually 30 s.
   minReadySeconds: 5
   strategy:
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
@@ -40,9 +42,11 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: RPCNET_MONITORING_TOKEN
               valueFrom: { secretKeyRef: { name: compute, key: monitoring.token } }
-            - { name: RPCNET_RPC_ADDRESS, value: "[$(POD_IP)]:7001" } # the brackets work for IPv4 and IPv6
-            - { name: RPCNET_GOSSIP_ADDRESS, value: "[$(POD_IP)]:7946" }
-            - { name: RPCNET_HTTP_ADDRESS, value: "[::]:9090" } # `kubectl port-forward` needs the loopback interface
+            - name: RPCNET_CLUSTER # optional, because a running cluster must keep its name
+              valueFrom: { configMapKeyRef: { name: compute-cluster, key: name, optional: true } }
+            - { name: RPCNET_GOSSIP_ADDRESS, value: "[$(POD_IP)]:7946" } # the brackets work for IPv4 and IPv6
+            - { name: RPCNET_RPC_ADDRESS, value: "[::]:7001" } # `kubectl port-forward` needs the loopback interface
+            - { name: RPCNET_HTTP_ADDRESS, value: "[::]:9090" }
             - { name: RPCNET_SEEDS, value: "compute-nodes:7946" }
             - { name: RPCNET_SECURITY, value: /run/secrets/compute/security.toml }
             - { name: RPCNET_DRAIN_SECONDS, value: "20" }
@@ -108,5 +112,24 @@ metadata:
   name: compute
 spec:
   maxUnavailable: 1
+  # Otherwise pods that never become ready would block the maintenance of their hosts.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app: compute }
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: compute
+spec:
+  podSelector:
+    matchLabels: { app: compute }
+  policyTypes: [Ingress]
+  ingress:
+    # Only members in this namespace can gossip. Each program that joins needs the label.
+    - from:
+        - podSelector:
+            matchLabels: { rpcnet-cluster: compute }
+      ports: [{ port: 7946 }, { port: 7946, protocol: UDP }]
+    # These ports check certificates and tokens. Add `from` to restrict them further.
+    - ports: [{ port: 7001 }, { port: 9090 }]

@@ -41,7 +41,7 @@ def start_stores() -> list[subprocess.Popen[bytes]]:
 def create_image(root: pathlib.Path) -> None:
     bundle = RUN / BUNDLE.name
     bundle.write_bytes(BUNDLE.read_bytes() + (SECRETS / "ca.crt").read_bytes())
-    first_stage = {"/compute": PROGRAM, str(BUNDLE): bundle}
+    first_stage = {"/compute": PROGRAM, "/rpcnet": PROGRAM.with_name("rpcnet"), str(BUNDLE): bundle}
 
     for library in re.findall(r"/\S+", run("ldd", PROGRAM)):
         run("install", "-D", library, f"{root}{library}")

@@ -19,7 +19,7 @@ import yaml
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
 PROGRAM = pathlib.Path(os.environ.get("RPCNET_BIN_DIR", ROOT / "target/debug")) / "compute"
-DEPLOYMENT, SEED_SERVICE, HTTP_SERVICE, DISRUPTION_BUDGET = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+DEPLOYMENT, SEED_SERVICE, HTTP_SERVICE, DISRUPTION_BUDGET, NETWORK_POLICY = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
 POD = DEPLOYMENT["spec"]["template"]["spec"]
 [CONTAINER] = POD["containers"]
 PORTS = {port["name"]: port["containerPort"] for port in CONTAINER["ports"]}
@@ -78,6 +78,7 @@ class TestCluster:
 
     def __init__(self, has_stores: bool = False, network: Network = IPV4) -> None:
         self.has_stores, self.network = has_stores, network
+        self.seed_name = SEED_SERVICE["metadata"]["name"]
         assert os.environ.get("RPCNET_ISOLATED"), "this test changes network and mounts; start it with tests/operations/run"
         shell(f"""mount -t tmpfs tmpfs /run
             ip link add pods address 02:00:00:00:00:01 type bridge
@@ -99,8 +100,8 @@ class TestCluster:
         self.client_tls.load_cert_chain(SECRETS / "client/tls.crt", SECRETS / "client/tls.key")
         self.client_tls.check_hostname = False
 
-    def start_pod(self, role="worker"):
-        pod = Pod(next(self.numbers), role, self.client_tls, self.has_stores, self.network)
+    def start_pod(self, role: str = "worker", variables: dict[str, str] | None = None) -> "Pod":
+        pod = Pod(next(self.numbers), role, self.client_tls, self.has_stores, self.network, variables)
         self.pods.append(pod)
         self.update_dns()
         return pod
@@ -130,16 +131,18 @@ class TestCluster:
 
     def update_dns(self):
         with self.lock:
-            name = f"{SEED_SERVICE['metadata']['name']}.{DOMAIN}"
+            name = f"{self.seed_name}.{DOMAIN}"
             (RUN / "hosts.new").write_text("".join(f"{pod.ip} {name}\n" for pod in list(self.pods)))
             (RUN / "hosts.new").replace(RUN / "hosts")
             self.dns.send_signal(signal.SIGHUP)
 
 
 class Pod:
-    """A worker, or the load generator if `role` is "client"."""
+    """A worker, or the load generator if `role` is "client". `variables` replace those of the manifest."""
 
-    def __init__(self, number: int, role: str, client_tls: ssl.SSLContext, has_store: bool, network: Network) -> None:
+    def __init__(
+        self, number: int, role: str, client_tls: ssl.SSLContext, has_store: bool, network: Network, variables: dict[str, str] | None
+    ) -> None:
         self.name, self.ip, self.role, self.client_tls = f"{role}-{number}", f"{network.prefix}{number}", role, client_tls
         self.is_ready, self.deleted_at, self.liveness = False, float("inf"), []
         shell(f"""ip netns add {self.name}
@@ -147,12 +150,14 @@ class Pod:
             ip link set {self.name} master pods up
             ip -n {self.name} address add {self.ip}{network.suffix} dev eth0 {network.flags}
             ip -n {self.name} link set eth0 up
+            ip -n {self.name} route add default via {network.prefix}1
             ip -n {self.name} link set lo up""")
         mount = CONTAINER["volumeMounts"][0]["mountPath"]
         script = f'mkdir -p {mount} && mount --bind {SECRETS / role} {mount} && exec "$0" "$@"'
         command = [shutil.which("ip"), "netns", "exec", self.name, "sh", "-c", script, PROGRAM]
         store = {"RPCNET_STORE": f"redb:{RUN / self.name}.redb"} if has_store else {}
-        self.process = start(self.name, *command, *([role] if role == "client" else []), env=self.environment() | store)
+        self.variables = (variables or self.environment()) | store | {"HOSTNAME": self.name}
+        self.process = start(self.name, *command, *([role] if role == "client" else []), env=self.variables)
         for probe in [("readinessProbe", self.set_ready), ("livenessProbe", self.liveness.append)]:
             threading.Thread(target=self.run_probe, args=probe, daemon=True).start()
 
@@ -164,6 +169,8 @@ class Pod:
                     value = re.sub(r"\$\((\w+)\)", lambda reference: values[reference[1]], text)
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
                     value = {"status.podIP": self.ip, "metadata.name": self.name}[path]
+                case {"valueFrom": {"configMapKeyRef": _}}:
+                    value = "default"
                 case _:
                     value = (SECRETS / self.role / variable["valueFrom"]["secretKeyRef"]["key"]).read_text()
             values[variable["name"]] = value

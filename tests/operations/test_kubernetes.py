@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import kubernetes_validate
 
-from pods import CONTAINER, DEPLOY, DEPLOYMENT, DISRUPTION_BUDGET, HTTP_SERVICE, POD, ROOT, SEED_SERVICE, TestCluster, wait_for
+from pods import CONTAINER, DEPLOY, DEPLOYMENT, DISRUPTION_BUDGET, HTTP_SERVICE, NETWORK_POLICY, POD, ROOT, SEED_SERVICE, TestCluster, wait_for
 
 # A deleted pod gets new connections for this long. It exceeds the 2 s in which a draining worker accepts calls, so `preStop` is needed.
 ENDPOINT_DELAY_SECONDS = 3
@@ -20,7 +20,7 @@ ENDPOINT_DELAY_SECONDS = 3
 class Manifest(unittest.TestCase):
     def test_matches_the_schemas_of_kubernetes(self):
         for version in ["1.30", "1.37"]:
-            for resource in [DEPLOYMENT, SEED_SERVICE, HTTP_SERVICE, DISRUPTION_BUDGET]:
+            for resource in [DEPLOYMENT, SEED_SERVICE, HTTP_SERVICE, DISRUPTION_BUDGET, NETWORK_POLICY]:
                 kubernetes_validate.validate(resource, version, strict=True)
             with self.assertRaises(kubernetes_validate.ValidationError):
                 kubernetes_validate.validate(SEED_SERVICE | {"spec": {"clusterIp": "None"}}, version, strict=True)
@@ -30,6 +30,10 @@ class Manifest(unittest.TestCase):
         for resource in [DEPLOYMENT, SEED_SERVICE, HTTP_SERVICE, DISRUPTION_BUDGET]:
             selector = resource["spec"]["selector"]
             self.assertLessEqual(selector.get("matchLabels", selector).items(), labels.items())
+
+    def test_the_network_policy_opens_all_ports_of_the_pods(self) -> None:
+        opened = {(port["port"], port.get("protocol")) for rule in NETWORK_POLICY["spec"]["ingress"] for port in rule["ports"]}
+        self.assertEqual(opened, {(port["containerPort"], port.get("protocol")) for port in CONTAINER["ports"]})
 
     def test_the_grace_period_covers_the_longest_shutdown(self):
         [drain] = [int(variable["value"]) for variable in CONTAINER["env"] if variable["name"] == "RPCNET_DRAIN_SECONDS"]
@@ -75,7 +79,7 @@ class RollingRestart(unittest.TestCase):
     def test_fails_no_call(self):
         cluster, spec = self.cluster, DEPLOYMENT["spec"]
         self.assertEqual(spec["strategy"]["rollingUpdate"], {"maxSurge": 1, "maxUnavailable": 0})
-        old, new, deletions = cluster.start_workers(spec["replicas"]), [], []
+        old, new, deletions = cluster.start_workers(6), [], []
         client = cluster.start_pod("client")
         wait_for("the first call", client.output)
         threads = self.enterContext(ThreadPoolExecutor(32))

@@ -12,6 +12,9 @@ use crate::service::{ComputeServer, ComputeService};
 /// The identities that may call methods, if there are certificates.
 const CALLERS: [&str; 1] = ["spiffe://prod/clients/*"];
 
+/// The command `rpcnet` has this identity when it runs in the container of a worker.
+const WORKERS: &str = "spiffe://prod/workers/*";
+
 /// A quarter of the memory limit in `deploy/kubernetes.yaml`.
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
@@ -45,7 +48,7 @@ async fn run_worker(settings: AppBuilder) -> rpcnet::Result<()> {
 
     let mut app = settings.tag("role", "compute").bind().await?.service(ComputeServer::new(ComputeService));
     if is_secured {
-        app = app.allow("*", CALLERS);
+        app = app.allow("*", CALLERS).allow("rpcnet/*", CALLERS.into_iter().chain([WORKERS]));
     }
 
     let rpc = app.server().expect("`bind` starts a server").local_addr();
