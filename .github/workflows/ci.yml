@@ -46,13 +46,13 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: bash .ci/run advisories
 
-  compile:
+  test:
     strategy:
       fail-fast: false
       matrix:
         os: [macos-latest, windows-latest]
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 30
+    timeout-minutes: 90
     defaults:
       run:
         shell: bash
@@ -60,3 +60,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo build --locked --workspace --all-targets
+      # Without `CI`, the tests skip the servers that are not installed.
+      - run: |
+          if [[ $RUNNER_OS == macOS ]]; then ulimit -n 4096; fi
+          env -u CI cargo test --locked --workspace --no-fail-fast

@@ -74,7 +74,12 @@ impl Worker {
     }
 
     async fn start_command(command: &mut Command, vars: &[(&str, &str)], ready_text: &str) -> Self {
-        command.env_clear().envs(vars.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
+        command
+            .env_clear()
+            .envs(system_root())
+            .envs(vars.iter().copied())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped());
 
         let mut process = command.kill_on_drop(true).spawn().unwrap();
         let ready_line = find_line(process.stderr.take().unwrap(), ready_text).await;
@@ -292,7 +297,10 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
     }
 
     let mut billing = tenants("billing");
-    billing.env_clear().envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_SEEDS", worker.address("rpc"))]);
+    billing
+        .env_clear()
+        .envs(system_root())
+        .envs([("RPCNET_SECURITY", &*billing_file), ("RPCNET_SEEDS", worker.address("rpc"))]);
     let billed = async {
         // The job writes the ledger in the background.
         while billing.output().await.unwrap().stdout != b"{\"tenants/acme\": 1, \"tenants/globex\": 1}\n" {}
@@ -301,4 +309,9 @@ async fn no_tenant_acts_as_another_one_at_any_port() {
 
     tokio::join!(gateway.terminate(), worker.terminate());
     assert_eq!(fs::read_to_string(ledger).unwrap(), "tenants/globex\ntenants/acme\n");
+}
+
+/// Returns the variable without which a process on Windows cannot open sockets.
+fn system_root() -> Option<(&'static str, std::ffi::OsString)> {
+    Some(("SystemRoot", std::env::var_os("SystemRoot")?))
 }

@@ -88,6 +88,7 @@ trait Shop {
     async fn order(&self, ctx: Context, request_id: Uuid, cents: u64) -> rpcnet::Result<()>;
 }
 
+#[cfg_attr(not(unix), expect(dead_code, reason = "its test needs a Unix socket"))]
 struct ShopService {
     payments: PaymentsClient,
 }

@@ -65,6 +65,11 @@ fn crate_dir() -> &'static Path {
 fn assert_output(shown: &str, output: &Output, address: &str) {
     let printed = [&output.stdout[..], &output.stderr[..]].concat();
     let printed = String::from_utf8_lossy(&printed).replace(address, "127.0.0.1:7001");
+
+    // The book shows the error of Linux.
+    let mut errors = [111, 61, 10061].into_iter().map(std::io::Error::from_raw_os_error);
+    let refused = errors.find(|error| error.kind() == std::io::ErrorKind::ConnectionRefused).unwrap();
+    let printed = printed.replace(&refused.to_string(), "Connection refused (os error 111)");
     assert_eq!(read_file(crate_dir().join("output").join(shown)), printed, "{output:?}");
 }
 
@@ -84,7 +89,7 @@ fn the_first_programs_print_what_the_book_shows() {
 fn calls_go_on_when_a_worker_is_killed() {
     let node = |program: &str, label: &str, seed: &str| {
         let vars = [("RPCNET_LABEL", label), ("RPCNET_SEEDS", seed), ("RUST_LOG", "off")];
-        RunningProgram::start(Command::new(program).env_clear().envs(vars))
+        RunningProgram::start(Command::new(program).env_clear().envs(system_root()).envs(vars))
     };
     let mut ann = node(env!("CARGO_BIN_EXE_worker"), "ann", "");
     let seed = last_word(&ann.next_line());
@@ -115,4 +120,9 @@ fn the_manifest_in_the_book_has_the_dependencies_of_the_programs() {
     for section in ["dependencies", "dev-dependencies"] {
         assert_eq!(names("manifest.toml", section), names("Cargo.toml", section));
     }
+}
+
+/// Returns the variable without which a process on Windows cannot open sockets.
+fn system_root() -> Option<(&'static str, std::ffi::OsString)> {
+    Some(("SystemRoot", std::env::var_os("SystemRoot")?))
 }

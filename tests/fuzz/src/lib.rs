@@ -1,6 +1,6 @@
 //! Utilities of the fuzz targets.
 //!
-//! Run a target from the root of the repository. This needs `cargo install cargo-fuzz` and works with a stable toolchain:
+//! Run a target from the root of the repository. This needs `cargo install --locked cargo-fuzz` and works with a stable toolchain:
 //!
 //! ```text
 //! cargo fuzz run --fuzz-dir tests/fuzz --target-dir target/fuzz --sanitizer none frames

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+#[cfg(unix)]
 use rpcnet::transport::tls::TlsError;
 
 use super::*;

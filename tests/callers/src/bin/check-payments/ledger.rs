@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fs};
 
 use anyhow::{Context, Result, bail, ensure};
+#[cfg(unix)]
 use rpcnet_postgres::test_server::TestPostgres;
 use tempfile::NamedTempFile;
 
@@ -12,6 +13,7 @@ const UNKNOWN_MAX: usize = 3 * crate::CONCURRENT_ORDERS as usize;
 /// The payments that were made. It is outside of the workers, and accepts an order any number of times.
 pub(crate) enum Ledger {
     File(NamedTempFile),
+    #[cfg(unix)]
     Postgres(TestPostgres),
 }
 
@@ -38,6 +40,7 @@ impl Ledger {
     }
 
     /// Returns `None` if PostgreSQL is not installed, and the variable `CI` is not set.
+    #[cfg(unix)]
     pub(crate) fn in_postgres() -> Option<Self> {
         let postgres = TestPostgres::start()?;
         postgres.sql("CREATE TABLE ledger (order_number bigint, receipt text)");
@@ -47,6 +50,7 @@ impl Ledger {
     pub(crate) fn worker_argument(&self) -> String {
         match self {
             Self::File(file) => format!("--file={}", file.path().display()),
+            #[cfg(unix)]
             Self::Postgres(postgres) => format!("--postgres={}", postgres.url()),
         }
     }
@@ -70,6 +74,7 @@ impl Ledger {
         let (store, expected_unknown) = match self {
             // The records of the stalled calls are lost with their worker.
             Self::File(_) => ("memory", 2..=UNKNOWN_MAX),
+            #[cfg(unix)]
             Self::Postgres(_) => ("PostgreSQL", 0..=0),
         };
         ensure!(
@@ -91,6 +96,7 @@ impl Ledger {
     fn receipts(&self) -> Result<BTreeMap<u32, String>> {
         let text = match self {
             Self::File(file) => fs::read_to_string(file)?,
+            #[cfg(unix)]
             Self::Postgres(postgres) => postgres.sql("SELECT order_number || ' ' || receipt FROM ledger"),
         };
 

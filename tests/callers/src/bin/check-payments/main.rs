@@ -38,6 +38,7 @@ enum Arguments {
         client: Vec<String>,
     },
     /// Keeps the records and the ledger in PostgreSQL.
+    #[cfg(unix)]
     Postgres {
         #[arg(last = true)]
         client: Vec<String>,
@@ -49,6 +50,7 @@ async fn main() -> Result<()> {
     let (ledger, client) = match Arguments::parse() {
         Arguments::Schema { file } => return Ok(fs::write(file, Schema::of::<PaymentsClient>().to_json())?),
         Arguments::Memory { client } => (Some(Ledger::in_file()?), client),
+        #[cfg(unix)]
         Arguments::Postgres { client } => (Ledger::in_postgres(), client),
     };
     let Some(ledger) = ledger else { return Ok(()) };
