@@ -172,16 +172,17 @@ impl Variables {
         self.text(name)?.map(parse).transpose()
     }
 
-    /// Returns an IP address, or that of a name: preferably one that other hosts can reach, and one that `0.0.0.0` covers.
+    /// Returns an IP address, or that of a name: one that other hosts can reach, and preferably one that `0.0.0.0` covers.
     fn host(&mut self, name: &'static str) -> Result<Option<IpAddr>, StartError> {
         let Some(text) = self.text(name)? else { return Ok(None) };
 
         // The resolver would read `10.0.5` as an address, and send a secret to a DNS server.
         let is_name = text.contains(char::is_alphabetic) && !text.contains(':') && !may_be_secret(&text);
         let addrs = is_name.then(|| (&*text, 0).to_socket_addrs().ok()).flatten().into_iter().flatten();
-        let resolved = addrs.map(|addr| addr.ip()).min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
+        let resolved = addrs.map(|addr| addr.ip()).filter(|ip| !ip.is_loopback()).min_by_key(IpAddr::is_ipv6);
 
-        let expected = "an IP address without a port, such as `10.0.0.5`, or a name that has one";
+        let expected =
+            "an IP address without a port, such as `10.0.0.5`, or a name that has one besides loopback";
         text.parse().ok().or(resolved).map(Some).ok_or_else(|| invalid(name, &text, expected))
     }
 

@@ -142,8 +142,11 @@ async fn a_pod_of_another_cluster_at_a_former_seed_address_merges_nothing() {
         sleep(delay * SECOND).await;
         staging.push(Pod::start(&network, 3, &[3, 11, 12]).await);
 
-        // The replacement gets an outdated list from a DNS cache.
+        // The replacement gets an outdated list from a DNS cache, and reaches the stranger first.
+        network.0.partition(&[TestNetwork::ip(4)], &[1, 2].map(TestNetwork::ip));
         prod.push(Pod::start(&network, 4, &[1, 2, 3]).await);
+        sleep(SECOND).await;
+        network.0.heal();
         sleep(30 * SECOND).await;
         assert_is_cluster(&prod, &case);
         assert_is_cluster(&staging, &case);
@@ -178,6 +181,19 @@ async fn a_worker_with_lasting_seeds_in_two_groups_joins_them() {
     pods.push(Pod::start(&network, 5, &[1, 3]).await);
 
     sleep(80 * SECOND).await;
+    assert_is_cluster(&pods, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_group_with_one_seed_of_a_running_cluster_joins_before_it_writes() {
+    let network = TestNetwork::new();
+    let mut pods = start_cluster(&network, &[1, 2, 3]).await;
+    for host in [4, 5] {
+        pods.push(Pod::start(&network, host, &[1, 4, 5]).await);
+    }
+
+    sleep(3 * SECOND).await;
+    assert!(!pods[3..].iter().any(Pod::may_write));
     assert_is_cluster(&pods, "");
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use rpcnet::{BindError, Server};
+use rpcnet::{Address, BindError, Server};
 use tokio::sync::mpsc;
 
 use super::JoinError;
@@ -88,25 +88,25 @@ pub(super) fn select_local_addr(addrs: &[SocketAddr]) -> Option<SocketAddr> {
     addrs.iter().find(is_local).or(addrs.first()).copied()
 }
 
-/// Returns the address from which a socket at `wildcard` reaches the seeds, preferably those on other hosts. Sends them nothing.
+/// Returns the address from which a socket at `wildcard` reaches the seeds, but never a loopback address. Sends them nothing.
 pub(super) async fn source_ip(wildcard: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
     let resolver = BoundedResolver::new(Arc::new(SystemResolver));
     let lookups = join_all(seeds.iter().map(|seed| resolver.clone().resolve(seed.clone()))).await;
 
-    let has_unresolved = lookups.iter().any(|(_, result)| result.is_err());
     let mut targets = Vec::from_iter(lookups.into_iter().flat_map(|(_, result)| result.unwrap_or_default()));
-    if has_unresolved {
-        // A platform may publish a name only after its first process has started. Addresses for documentation take the default route.
+    if seeds.iter().any(|seed| Address::from(seed).host().is_some()) {
+        // A platform may publish a name only after its first process has started, and a host can resolve its own name to
+        // loopback. Addresses for documentation take the default route.
         let elsewhere = [IpAddr::from([192, 0, 2, 1]), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
         targets.extend(elsewhere.map(|ip| SocketAddr::new(ip, wildcard.port())));
     }
 
-    let sources = targets.into_iter().filter_map(|target| {
+    let mut sources = targets.into_iter().filter_map(|target| {
         let socket = UdpSocket::bind(with_port(wildcard, 0)).ok()?;
         socket.connect(target).ok()?;
         Some(socket.local_addr().ok()?.ip().to_canonical())
     });
-    sources.min_by_key(IpAddr::is_loopback)
+    sources.find(|ip| !ip.is_loopback())
 }
 
 #[cfg(test)]

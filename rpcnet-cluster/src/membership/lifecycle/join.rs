@@ -47,6 +47,8 @@ struct Seed {
     in_flight: bool,
     /// A member has had this address.
     was_member: bool,
+    /// Its last response was [`StreamFailure::OtherSeeds`].
+    has_other_seeds: bool,
     /// When the seed last responded without accepting this node. `None` if it has accepted the node or has ended since.
     rejected_at: Option<Instant>,
 }
@@ -72,11 +74,14 @@ impl Seeds {
     fn may_be_reused(&self, table: &MemberTable, addr: SocketAddr) -> bool {
         let Some(seed) = self.seeds.iter().find(|seed| seed.addr == addr) else { return true };
 
-        // A node without a better seed takes any cluster. One with a fixed id is rejected until its predecessor is known to be gone.
-        let has_better_seed = table.live_count() > 1
-            || self.seeds.iter().any(|other| other.addr != addr && other.rejected_at.is_some());
-        let attempts = if has_better_seed { STALE_SEED_ATTEMPTS } else { 1 };
-        seed.was_member || self.others(table).count() > 1 && seed.failed_attempts < attempts
+        // A node with a fixed id is rejected until its predecessor is known to be gone.
+        let may_accept =
+            |other: &Seed| other.rejected_at.is_some() || other.in_flight && other.failed_attempts == 0;
+        let has_better_seed =
+            self.has_found_cluster || self.seeds.iter().any(|other| other.addr != addr && may_accept(other));
+
+        let may_be_stale = self.others(table).count() > 1 && seed.failed_attempts < STALE_SEED_ATTEMPTS;
+        seed.was_member || may_be_stale && (has_better_seed || !seed.has_other_seeds)
     }
 
     /// Returns whether the sender of a join request seems to belong to another cluster.
@@ -131,7 +136,8 @@ impl Seeds {
 
     /// Returns whether this node must not found a cluster, because a seed responds but cannot be joined.
     pub(crate) fn is_founding_blocked(&self, has_baseline: bool) -> bool {
-        self.is_without_cluster(has_baseline) && self.seeds.iter().any(|seed| seed.rejected_at.is_some())
+        let blocks = |seed: &Seed| seed.rejected_at.is_some() || seed.has_other_seeds && !seed.was_member;
+        self.is_without_cluster(has_baseline) && self.seeds.iter().any(blocks)
     }
 
     /// Replaces the list of seeds. Seeds that are in both lists keep their retry state.
@@ -145,6 +151,7 @@ impl Seeds {
                     next_attempt_at: now,
                     in_flight: false,
                     was_member: false,
+                    has_other_seeds: false,
                     rejected_at: None,
                 };
                 list.push(self.find(addr).map_or(new, |known| *known));
@@ -255,11 +262,13 @@ impl Seeds {
 impl Seed {
     fn record_success(&mut self) {
         self.failed_attempts = 0;
+        self.has_other_seeds = false;
         self.rejected_at = None;
     }
 
     fn record_failure(&mut self, now: Instant, failure: StreamFailure) {
         self.failed_attempts = self.failed_attempts.saturating_add(1);
+        self.has_other_seeds = failure == StreamFailure::OtherSeeds;
         self.rejected_at = match failure {
             StreamFailure::Refused => None,
             _ if failure.is_rejection() => Some(now),
