@@ -105,7 +105,10 @@ class Platforms(unittest.TestCase):
 
     def test_the_recipe_for_one_port_serves_http_calls(self) -> None:
         [recipe] = re.findall(r"(.*) exec /compute", (ROOT / "book/src/operations/platforms.md").read_text())
-        [pod] = self.start_ready_pods(1, dict(pair.split("=") for pair in recipe.replace("$PORT", "8080").split()))
+        variables = dict(pair.split("=") for pair in recipe.replace("$PORT", "8080").split())
+        token = (SECRETS / "monitoring.token").read_text().strip()
+        [pod] = self.start_ready_pods(1, variables | {"RPCNET_MONITORING_TOKEN": token})
 
-        url = f"http://{pod.ip}:8080/api/Compute/square"
-        self.assertEqual(run("curl", "--silent", "--header", "Host: compute.example", "--json", '{"n": 3}', url).strip(), "9")
+        curl = ["curl", "--silent", "--header", "Host: compute.example", "--json", '{"n": 3}', f"http://{pod.ip}:8080/api/Compute/square"]
+        self.assertEqual(run(*curl, "--oauth2-bearer", token).strip(), "9")
+        self.assertIn("unauthenticated", run(*curl))

@@ -114,6 +114,10 @@ impl Seeds {
         self.seeds.iter().filter(move |seed| seed.addr != local_addr)
     }
 
+    pub(crate) fn has_found_cluster(&self) -> bool {
+        self.has_found_cluster
+    }
+
     pub(crate) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.seeds.iter().map(|seed| seed.addr)
     }

@@ -176,7 +176,11 @@ impl Membership {
     /// Returns `false` for updates that another cluster may have sent to a former owner of this node's address. If they are from a
     /// new member of this cluster, its seed spreads them too.
     fn is_own_gossip(&self, sender: &Envelope, updates: &[MemberUpdate]) -> bool {
-        let is_from_newcomer = self.partitions.is_established() && !sender.is_established;
+        // Senders notice the end of a former owner within seconds. Nodes that found a cluster together are all unknown at first.
+        let is_new_in_running_cluster =
+            self.lifecycle.seeds().has_found_cluster() && !self.partitions.is_established();
+        let is_from_newcomer = !sender.is_established && !is_new_in_running_cluster;
+
         is_from_newcomer
             || self.table.has_met(sender.from)
             || updates.iter().any(|update| self.table.has_met(update.id()))

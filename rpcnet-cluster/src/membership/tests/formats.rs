@@ -225,6 +225,7 @@ fn stream_responses_have_fixed_bytes() {
             PeerResponse::Done => "response.done",
             PeerResponse::JoinRejected(JoinRejection::IdInUse { .. }) => "response.id_in_use",
             PeerResponse::JoinRejected(JoinRejection::LoopbackAddr) => "response.loopback_addr",
+            PeerResponse::JoinRejected(JoinRejection::OtherSeeds) => "response.other_seeds",
         };
         let bytes = encode_response(&envelope(), &response);
         FIXTURE.assert_bytes(name, &bytes);
