@@ -224,14 +224,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the running workers that can be called. If several have the same label, their names include their addresses.
+    /// Returns the running workers that can be called.
     pub(crate) fn workers(&self) -> Vec<Worker> {
+        let mut workers = self.readable_workers();
+        workers.retain(|worker| {
+            worker.member.iter().all(|member| self.connector.relay_for(member.id).is_none())
+        });
+        workers
+    }
+
+    /// Returns all running workers, for [`read`]. If several have the same label, their names include their addresses.
+    pub(crate) fn readable_workers(&self) -> Vec<Worker> {
         let Ok(view) = &self.view else { return vec![Worker::at(self.entry.clone())] };
 
-        let running = view
-            .members
-            .iter()
-            .filter(|member| member.is_visible() && self.connector.relay_for(member.id).is_none());
+        let running = view.members.iter().filter(|member| member.is_visible());
         let mut workers =
             Vec::from_iter(running.filter_map(|member| Worker::of_member(member, &self.connector)));
 

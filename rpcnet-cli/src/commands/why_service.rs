@@ -15,7 +15,7 @@ use crate::{
 
 /// Returns an error if the cluster has no service or method with this name.
 pub(super) async fn run(cluster: &Cluster, name: &str, is_json: bool) -> rpcnet::Result<ExitCode> {
-    let mut workers = cluster.workers();
+    let mut workers = cluster.readable_workers();
     let readings = read_workers(&workers).await;
 
     let service = service_of(name).unwrap_or(name);
