@@ -59,7 +59,7 @@ impl TrustedGateways {
             return self.take_http_caller(head, peer, router);
         };
         let is_report = router.find(head.method).is_some_and(|route| route.name.is_report());
-        if !(is_report && self.trusts(peer.identity.as_ref())) {
+        if !(is_report && head.request_id.is_none() && self.trusts(peer.identity.as_ref())) {
             self.check_on_behalf(peer.identity.as_ref())?;
         }
 
