@@ -68,7 +68,8 @@ fn assert_output(shown: &str, output: &Output, address: &str) {
 
     // The book shows the error of Linux.
     let mut errors = [111, 61, 10061].into_iter().map(std::io::Error::from_raw_os_error);
-    let refused = errors.find(|error| error.kind() == std::io::ErrorKind::ConnectionRefused).unwrap();
+    let refused =
+        errors.find(|error| error.kind() == std::io::ErrorKind::ConnectionRefused).expect("a known system");
     let printed = printed.replace(&refused.to_string(), "Connection refused (os error 111)");
     assert_eq!(read_file(crate_dir().join("output").join(shown)), printed, "{output:?}");
 }
