@@ -124,7 +124,7 @@ async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
     // The note does not change the rules for an unknown outcome.
     assert_eq!(replay(&cache, &call_in_turn(2, 6)).await, OUTCOME_UNKNOWN);
     let rerun = begin_execution(&cache, &KeyedCall { rerun_on_unknown: true, ..call_in_turn(2, 6) }).await;
-    assert!(rerun.running_request().is_rerun);
+    assert!(rerun.running_request(None).is_rerun);
 
     // A server that was missed returns its records, and runs a new request only after a search.
     cache.handle_missed(now(), None);

@@ -181,7 +181,7 @@ const BALANCES: TableDefinition<'_, &str, u64> = TableDefinition::new("balances"
 /// Returns the context of the handler that runs with this lease.
 fn handler_context(lease: &ExecutionLease) -> Context {
     let context = Context::new(CallHead::plain("Bank/pay"), None, &Default::default());
-    context.set_running_request(lease.running_request());
+    context.set_running_request(lease.running_request(None));
     context
 }
 
