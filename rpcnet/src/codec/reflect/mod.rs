@@ -13,6 +13,7 @@ mod examples;
 mod formats;
 mod graph;
 pub(crate) mod guess;
+pub(crate) mod recorded;
 mod sampler;
 mod written;
 
@@ -29,8 +30,9 @@ pub(super) use self::ambiguity::{Ambiguity, PartId};
 pub(crate) use self::examples::{Rejection, format_examples};
 pub(crate) use self::graph::{Graph, Member, Node, SlotId};
 use self::{
+    recorded::Recorded,
     sampler::{Guesses, Probe, Run, Sampler},
-    written::{Mismatch, Written},
+    written::Mismatch,
 };
 pub(crate) use super::model::failures::FieldError;
 use super::{
@@ -368,7 +370,7 @@ impl Trace {
 
     /// Checks that the type writes what it reads, and that the sample passes through bincode unchanged.
     fn check_sample(&mut self, sample: &dyn Sample, run: &Run) -> Result<(), CodecError> {
-        let written = Written::record(sample, self.is_human_readable)?;
+        let written = Recorded::record(sample, self.is_human_readable)?;
         self.has_unordered_parts |= written.has_unordered_parts();
 
         let (mismatches, hides_values) = written.compare(&mut self.graph, &run.path);

@@ -1,37 +1,13 @@
 //! Compares what the `Serialize` of a sample writes with what its `Deserialize` reads.
 
-use super::graph::{Graph, Node, SlotId};
+use super::{
+    graph::{Graph, Node, SlotId},
+    recorded::{Kind, Recorded, Recorder},
+};
 use crate::codec::{
     CodecError,
-    model::erased::{ErasedSerialize, Event, Hint, Order, Scalar, Sink},
+    model::erased::{ErasedSerialize, Hint, Scalar},
 };
-
-/// The structure of a serialized value.
-pub(super) struct Written {
-    kind: Kind,
-    /// The name of the value, if it is a field.
-    field: &'static str,
-    /// Whether the value is a scalar that equals its `Default`.
-    is_default: bool,
-    /// Whether the value is a scalar other than the first sample value of its type.
-    is_other_scalar: bool,
-    /// Whether the value is a map or a set.
-    is_unordered: bool,
-    children: Vec<Written>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Kind {
-    Scalar(Scalar),
-    Option,
-    List,
-    Tuple,
-    Map,
-    Struct,
-    Variant(u32, &'static str),
-    /// A field that `skip_serializing_if` has left out. The bincode encoder rejects such a sample.
-    Skipped,
-}
 
 /// A difference between writing and reading, with its description.
 pub(super) enum Mismatch {
@@ -43,10 +19,9 @@ pub(super) enum Mismatch {
     TupleElement,
 }
 
-impl Written {
+impl Recorded {
     pub(super) fn record(value: &dyn ErasedSerialize, is_human_readable: bool) -> Result<Self, CodecError> {
-        let mut recorder =
-            Recorder { open: Vec::new(), field: "", is_set: false, result: None, is_human_readable };
+        let mut recorder = Recorder::new(is_human_readable);
         value.write_to(&mut recorder)?;
         recorder.result.ok_or_else(|| CodecError::new("its `Serialize` writes an incomplete value"))
     }
@@ -58,10 +33,6 @@ impl Written {
             Comparison { graph, mismatches: Vec::new(), hides_values: false, is_in_tuple: false };
         comparison.compare(self, Graph::ROOT, path);
         (comparison.mismatches, comparison.hides_values)
-    }
-
-    pub(super) fn has_unordered_parts(&self) -> bool {
-        self.is_unordered || self.children.iter().any(Self::has_unordered_parts)
     }
 }
 
@@ -75,7 +46,7 @@ struct Comparison<'g> {
 
 impl Comparison<'_> {
     /// `path` is the rest of the path to the target. It contains `slot` if the value is on that path.
-    fn compare(&mut self, written: &Written, slot: SlotId, path: &[SlotId]) {
+    fn compare(&mut self, written: &Recorded, slot: SlotId, path: &[SlotId]) {
         const BYTE: Scalar = Scalar::Unsigned { bits: 8 };
         let Some(node) = self.graph.inner_node(slot).cloned() else { return };
         let path = path.iter().position(|step| *step == slot).map_or(&[][..], |index| &path[index + 1..]);
@@ -99,7 +70,7 @@ impl Comparison<'_> {
                 written.children.iter().all(|element| element.kind == Kind::Scalar(BYTE))
             }
             (Kind::Tuple, Hint::Tuple(_, len)) => written.children.len() == len,
-            (Kind::Option, Hint::Option) | (Kind::List, Hint::List) | (Kind::Map, Hint::Map) => {
+            (Kind::Option, Hint::Option) | (Kind::List, Hint::List) | (Kind::Map { .. }, Hint::Map) => {
                 // If the `Deserialize` has discarded the content of the sample, it is not known how content is written.
                 !written.children.is_empty() || !path.iter().any(|step| node.children.contains(step))
             }
@@ -125,7 +96,7 @@ impl Comparison<'_> {
         self.is_in_tuple = was_in_tuple;
     }
 
-    fn compare_struct(&mut self, written: &Written, node: &Node, name: &str, path: &[SlotId]) {
+    fn compare_struct(&mut self, written: &Recorded, node: &Node, name: &str, path: &[SlotId]) {
         let fields = self.graph.members(node);
         let mut omitted = None;
         for field in &fields {
@@ -158,7 +129,7 @@ impl Comparison<'_> {
 
     fn compare_variant(
         &mut self,
-        written: &Written,
+        written: &Recorded,
         node: &Node,
         (index, name): (u32, &'static str),
         path: &[SlotId],
@@ -175,109 +146,5 @@ impl Comparison<'_> {
         for content in &written.children {
             self.compare(content, on_path.unwrap_or(node.children.start + position), path);
         }
-    }
-}
-
-/// Builds a [`Written`].
-struct Recorder {
-    open: Vec<Written>,
-    /// The name of the next value.
-    field: &'static str,
-    /// Whether the next list is a set.
-    is_set: bool,
-    result: Option<Written>,
-    is_human_readable: bool,
-}
-
-impl Recorder {
-    fn open(&mut self, kind: Kind) {
-        self.open.push(Written {
-            kind,
-            field: std::mem::take(&mut self.field),
-            is_default: false,
-            is_other_scalar: false,
-            is_unordered: std::mem::take(&mut self.is_set) || kind == Kind::Map,
-            children: Vec::new(),
-        });
-    }
-
-    fn close(&mut self) {
-        let value = self.open.pop();
-        match self.open.last_mut() {
-            Some(outer) => outer.children.extend(value),
-            None => self.result = value,
-        }
-    }
-
-    fn add_scalar(&mut self, event: Event<'_>) {
-        let kind = Kind::Scalar(event.scalar().expect("`write` handles all other events"));
-        let is_default = matches!(
-            event,
-            Event::Bool(false)
-                | Event::Unsigned { value: 0, .. }
-                | Event::Signed { value: 0, .. }
-                | Event::F32(0.0)
-                | Event::F64(0.0)
-                | Event::Char('\0')
-                | Event::String("")
-                | Event::Bytes([])
-        );
-        let is_first_sample = matches!(
-            event,
-            Event::Unit
-                | Event::Bool(true)
-                | Event::Unsigned { value: 1, .. }
-                | Event::Signed { value: 1, .. }
-                | Event::F32(1.0)
-                | Event::F64(1.0)
-                | Event::Char('a')
-                | Event::String("1")
-                | Event::Bytes([1, ..])
-        );
-        self.open.push(Written {
-            kind,
-            field: std::mem::take(&mut self.field),
-            is_default,
-            is_other_scalar: !is_first_sample,
-            is_unordered: false,
-            children: Vec::new(),
-        });
-        self.close();
-    }
-
-    fn add(&mut self, kind: Kind) {
-        self.open(kind);
-        self.close();
-    }
-}
-
-impl Sink for Recorder {
-    fn write(&mut self, event: Event<'_>) {
-        match event {
-            Event::TypeName(_) => {}
-            Event::None => self.add(Kind::Option),
-            Event::UnitVariant(index, name) => self.add(Kind::Variant(index, name)),
-            Event::Field(name) => self.field = name,
-            Event::SkippedField(name) => {
-                self.field = name;
-                self.add(Kind::Skipped);
-            }
-            Event::Some => self.open(Kind::Option),
-            Event::List => self.open(Kind::List),
-            Event::Tuple => self.open(Kind::Tuple),
-            Event::Map { .. } => self.open(Kind::Map),
-            Event::Struct => self.open(Kind::Struct),
-            Event::Variant(index, name) => self.open(Kind::Variant(index, name)),
-            Event::End => self.close(),
-            _ => self.add_scalar(event),
-        }
-    }
-
-    fn start_collection(&mut self, iterator: &'static str) {
-        self.is_set = Order::of_iterator(iterator) == Some(Order::Arbitrary);
-    }
-
-    fn is_human_readable(&self) -> bool {
-        self.is_human_readable
     }
 }

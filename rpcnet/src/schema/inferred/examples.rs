@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value};
 
-use super::written::{Kind, Recorder, Step, Written};
+use super::written::{Kind, Step, Written};
 use crate::codec::{
     erased::Hint,
-    reflect::{FieldError, Graph, SlotId, Trace, guess},
+    reflect::{FieldError, Graph, SlotId, Trace, guess, recorded::Recorder},
 };
 
 /// The maximum number of samples for one slot.
@@ -85,11 +85,12 @@ impl Examples {
         let Some(samples_left) = self.samples_left.checked_sub(1) else { return (None, Vec::new()) };
         self.samples_left = samples_left;
 
-        let mut recorder = Recorder::default();
+        let mut recorder = Recorder::new(true);
         let errors =
             self.trace.write_guess(self.slot, format!("{}{sent}{}", hole.before, hole.after), &mut recorder);
         let written = recorder
-            .root
+            .result
+            .map(Written::from)
             .and_then(|root| self.steps.iter().chain(&hole.steps).try_fold(root, Written::into_child));
         (written, errors)
     }

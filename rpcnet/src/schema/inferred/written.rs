@@ -1,8 +1,11 @@
-//! The structure of a sample, as its `Serialize` writes it.
+//! The structure of a sample, as it appears in JSON.
 
 use std::{any::TypeId, mem::take};
 
-use crate::codec::erased::{Event, Scalar, Sink};
+use crate::codec::{
+    erased::Scalar,
+    reflect::recorded::{self, Recorded},
+};
 
 /// A value without its content. `Some` and newtypes are not shown.
 #[derive(Clone, Default)]
@@ -69,92 +72,50 @@ impl Written {
     }
 }
 
-/// Builds a [`Written`].
-#[derive(Default)]
-pub(super) struct Recorder {
-    pub(super) root: Option<Written>,
-    /// `None` stands for a `Some`.
-    open: Vec<Option<Written>>,
-    next: Written,
-}
-
-impl Recorder {
-    fn container(&mut self) -> Option<&mut Written> {
-        self.open.iter_mut().rev().flatten().next()
-    }
-
-    fn open(&mut self, kind: Kind) {
-        self.open.push(Some(Written { kind, ..take(&mut self.next) }));
-    }
-
-    fn add(&mut self, kind: Kind) {
-        self.open(kind);
-        self.close();
-    }
-
-    fn close(&mut self) {
-        let Some(value) = self.open.pop().flatten() else { return };
-        match self.container() {
-            Some(container) => container.children.push(value),
-            None => self.root = Some(value),
-        }
-    }
-
-    /// serde writes tags, and the names of flattened fields, as `str`. No field has this type.
-    fn add_str(&mut self, text: &str) {
-        if !self.next.name.is_empty() {
-            return self.add(Kind::Tag(text.to_owned()));
-        }
-
-        self.next = Written { name: text.to_owned(), ..Written::default() };
-        if let Some(container) = self.container() {
-            container.kind = Kind::Object;
-        }
-    }
-
-    /// An enum with `tag` and `content` is a struct whose first field is an enum of the same name.
-    fn add_unit_variant(&mut self, name: &'static str) {
-        let type_name = self.next.type_name;
-        let is_tag = |outer: &mut Written| {
-            outer.kind == Kind::Object && outer.type_name == type_name && outer.children.is_empty()
+impl From<Recorded> for Written {
+    fn from(Recorded { kind, field, rust_type, type_name, mut children, .. }: Recorded) -> Self {
+        let is_map = matches!(kind, recorded::Kind::Map { .. });
+        let (kind, first_name) = match kind {
+            recorded::Kind::Option if let Some(content) = children.pop() => {
+                let content = Self::from(content);
+                let type_name = if content.type_name.is_empty() { type_name } else { content.type_name };
+                return Self {
+                    name: field.to_owned(),
+                    rust_type: rust_type.or(content.rust_type),
+                    type_name,
+                    ..content
+                };
+            }
+            recorded::Kind::Option => (Kind::None, ""),
+            recorded::Kind::Skipped => (Kind::Skipped, ""),
+            recorded::Kind::Scalar(scalar) => (Kind::Scalar(scalar), ""),
+            recorded::Kind::Variant(_, name) if children.is_empty() => (Kind::UnitVariant(name), ""),
+            recorded::Kind::Variant(_, name) => (Kind::Variant, name),
+            recorded::Kind::List => (Kind::List, ""),
+            recorded::Kind::Tuple => (Kind::Tuple, ""),
+            recorded::Kind::Map { has_len: true } => (Kind::Map, ""),
+            recorded::Kind::Map { has_len: false } | recorded::Kind::Struct => (Kind::Object, ""),
         };
 
-        let is_tag = self.container().is_some_and(is_tag);
-        self.add(if is_tag { Kind::Tag(name.to_owned()) } else { Kind::UnitVariant(name) });
-    }
-}
+        let mut value =
+            Self { kind, name: field.to_owned(), rust_type, type_name, is_map, children: Vec::new() };
+        let mut next_name = first_name.to_owned();
+        for mut child in children {
+            let (text, mut child) = (child.name_or_tag.take(), Self::from(child));
+            child.name += &take(&mut next_name);
 
-impl Sink for Recorder {
-    fn write(&mut self, event: Event<'_>) {
-        self.next.is_map = matches!(event, Event::Map { .. });
-        match event {
-            Event::TypeName(name) => self.next.type_name = name,
-            Event::Field(name) => self.next.name = name.to_owned(),
-            Event::SkippedField(name) => {
-                self.next.name = name.to_owned();
-                self.add(Kind::Skipped);
+            // An enum with `tag` and `content` is a struct whose first field is an enum of the same name.
+            let can_be_tag =
+                value.kind == Kind::Object && value.children.is_empty() && child.type_name == type_name;
+            match (text, &child.kind) {
+                (Some(name), _) if child.name.is_empty() => (value.kind, next_name) = (Kind::Object, name),
+                (Some(tag), _) => value.children.push(Self { kind: Kind::Tag(tag), ..child }),
+                (_, &Kind::UnitVariant(tag)) if can_be_tag => {
+                    value.children.push(Self { kind: Kind::Tag(tag.to_owned()), ..child })
+                }
+                _ => value.children.push(child),
             }
-            Event::String(text) if self.next.rust_type == Some(TypeId::of::<str>()) => self.add_str(text),
-            Event::UnitVariant(_, name) => self.add_unit_variant(name),
-            Event::Variant(_, name) => {
-                self.open(Kind::Variant);
-                self.next.name = name.to_owned();
-            }
-            Event::Some => self.open.push(None),
-            Event::List => self.open(Kind::List),
-            Event::Tuple => self.open(Kind::Tuple),
-            Event::Map { has_len: true } => self.open(Kind::Map),
-            Event::Struct | Event::Map { has_len: false } => self.open(Kind::Object),
-            Event::End => self.close(),
-            _ => self.add(event.scalar().map_or(Kind::None, Kind::Scalar)),
         }
-    }
-
-    fn start_value(&mut self, value_type: TypeId) {
-        self.next.rust_type.get_or_insert(value_type);
-    }
-
-    fn is_human_readable(&self) -> bool {
-        true
+        value
     }
 }
