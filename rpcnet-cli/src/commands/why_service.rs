@@ -65,7 +65,9 @@ fn members_of<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &
 async fn read_workers(workers: &[Worker]) -> Vec<Reading> {
     let readings = stream::iter(workers).map(async |worker| {
         let id = worker.member.as_ref().map(|member| member.id).unwrap_or_default();
-        Some((id, worker.name.clone(), read(&worker.channel, STATUS_METHOD, &()).await.ok()?))
+        let status = read(&worker.channel, STATUS_METHOD, &()).await;
+        let note = |error| output::note(format_args!("{} is not measured: {error}", worker.name));
+        Some((id, worker.name.clone(), status.map_err(note).ok()?))
     });
     readings.buffer_unordered(CONCURRENT_READS_MAX).filter_map(std::future::ready).collect().await
 }

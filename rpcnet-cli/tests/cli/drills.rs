@@ -71,11 +71,11 @@ fn errors_lead_to_the_deepest_tier_in_why_top_and_each_log() {
 
     let source = format!("began_in=\"Currency/convert on currency-1 at {}\"", shop.nodes[1].rpc);
     for label in TIERS {
-        let lines = shop.warnings(label, "handler returned an error");
+        let lines = shop.warnings(label, "connection refused");
         assert!((1..=shop.repeats_max()).contains(&lines.len()), "{label}: {lines:#?}");
-        assert!(lines[0].contains("connection refused") && lines[0].contains(&source), "{lines:#?}");
+        assert!(lines[0].contains("handler returned an error") && lines[0].contains(&source), "{lines:#?}");
     }
-    assert!(shop.warnings("web-1", "a worker returned an error")[0].contains(&source));
+    assert!(shop.warnings("web-1", "a worker returned an error").concat().contains(&source));
 
     shop.add("web-2", "asks why", None);
     shop.nodes[4].process.wait_for_line(|line| line.starts_with(cause));
@@ -157,13 +157,13 @@ fn why_and_the_end_of_top_cause_no_warning() {
     let before = warnings();
 
     // A caller has no gossip key.
-    for (folder, name) in [("client", "web-1"), ("caller", "web-1"), ("caller", "Web")] {
+    for (folder, name) in [("client", "web-1"), ("caller", "web-1")] {
         let mut why = shop.cluster.command(&["why", name, "--seeds", &shop.nodes[0].rpc]);
         Output::of(why.env("RPCNET_SECURITY", shop.cluster.security_file(folder))).expect(0, &[]);
     }
     Running::start(&mut shop.cluster.command(&["top", "--interval", "100ms"]))
         .wait_for_line(|line| line.contains("P99"));
 
-    shop.cluster.run(&["members"]);
+    shop.cluster.run(&["why", "Currency"]).expect(0, &["currency-2 is not measured"]);
     assert_eq!(warnings(), before);
 }

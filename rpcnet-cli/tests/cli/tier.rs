@@ -10,7 +10,6 @@ use crate::node::HOSTILE;
 
 #[rpc_trait]
 trait Web {
-    #[rpc(timeout = "1s")]
     async fn order(&self) -> rpcnet::Result<()>;
 }
 
@@ -85,8 +84,9 @@ pub(crate) async fn run(fault: &str, stop: impl Future<Output = ()>) {
     let (client, tier) = (app.client(), Tier { client: app.client(), fault: fault.to_owned() });
     println!("\npage http://{}/", app.http().local_addr());
 
+    let options = CallOptions::new().timeout(Duration::from_secs(if fault == "slow" { 1 } else { 10 }));
     let mut app = match app.label().split('-').next().unwrap() {
-        "web" => app.service(WebServer::new(tier)).task(order_forever(WebClient::new(client))),
+        "web" => app.service(WebServer::new(tier)).task(order_forever(WebClient::new(client).with(options))),
         "checkout" => app.service(CheckoutServer::new(tier)),
         "shipping" => app.service(ShippingServer::new(tier)),
         _ => app.service(CurrencyServer::new(tier)),

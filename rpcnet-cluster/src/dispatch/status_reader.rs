@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rpcnet::{CallOptions, Channel, Codec};
+use rpcnet::{CallInvoker, CallOptions, Channel, Codec, Reason, Request};
 
 use crate::{
     base::Instance,
@@ -20,7 +20,8 @@ const WORKERS_MAX: usize = 128;
 pub struct StatusReader {
     registry: WorkerRegistry,
     options: CallOptions,
-    channels: Mutex<BTreeMap<Instance, Channel>>,
+    /// `None` for a worker without reports, which would count each request as a failed call.
+    channels: Mutex<BTreeMap<Instance, Option<Channel>>>,
 }
 
 impl StatusReader {
@@ -38,10 +39,16 @@ impl StatusReader {
     }
 
     async fn read_worker(&self, worker: &Worker) -> Option<Reading> {
-        let connect = || worker.endpoint().channel().with_own_connection().with(self.options.clone());
-        let channel = self.channels.lock().entry(worker.instance()).or_insert_with(connect).clone();
+        let connect = || Some(worker.endpoint().channel().with_own_connection());
+        let channel = self.channels.lock().entry(worker.instance()).or_insert_with(connect).clone()?;
 
-        let report = channel.call(STATUS_METHOD, Codec::Json.encode(&()).ok()?).await.ok()?;
+        let request = Request::untyped(STATUS_METHOD, Codec::Json.encode(&()).ok()?, self.options.clone());
+        let result = channel.invoke(Request { measure: false, ..request }).await;
+        if result.as_ref().is_err_and(|status| status.reason() == Reason::UnknownMethod) {
+            self.channels.lock().insert(worker.instance(), None);
+        }
+
+        let report = result.ok()?.into_result().ok()?;
         let name = if worker.label.is_empty() { worker.addr.to_string() } else { worker.label.to_string() };
         Some((*worker.id.as_uuid(), name, Codec::Json.decode(&report).ok()?))
     }

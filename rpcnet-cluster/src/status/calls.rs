@@ -71,6 +71,8 @@ impl CallCounts {
 pub struct CallSummary {
     buckets: [u64; BUCKET_BOUNDS_MICROS.len() + 1],
     micros: u64,
+    /// The part of `micros` of the failed calls.
+    failed_micros: u64,
     /// The number of failed calls by outcome, such as `APP_ERROR`.
     pub failures: BTreeMap<String, u64>,
 }
@@ -100,15 +102,24 @@ impl CallSummary {
         sum(self.failures.values())
     }
 
-    /// Returns the number of failed calls that were not cancelled. Clients cancel the slower attempt of each hedged call.
-    pub fn faults(&self) -> u64 {
-        self.errors().saturating_sub(self.failures.get("CANCELLED").copied().unwrap_or(0))
+    /// Returns the number of failed calls without normal cancellations.
+    pub(super) fn faults(&self) -> u64 {
+        sum(self.faults_by_outcome().map(|(_, count)| count))
     }
 
-    /// Returns the most frequent outcome of the [faults](Self::faults).
     pub(super) fn main_fault(&self) -> Option<&str> {
-        let faults = self.failures.iter().filter(|(outcome, _)| *outcome != "CANCELLED");
-        Some(faults.max_by_key(|(_, count)| **count)?.0)
+        Some(self.faults_by_outcome().max_by_key(|(_, count)| **count)?.0)
+    }
+
+    /// Hedges cancel up to half of all attempts. Beyond that, the clients give up, as after a timeout of their own.
+    fn faults_by_outcome(&self) -> impl Iterator<Item = (&String, &u64)> {
+        self.failures.iter().filter(|(outcome, count)| *outcome != "CANCELLED" || **count > self.calls() / 2)
+    }
+
+    /// Returns whether the longest nested call, or the nested calls of an average call, take half as long as a failed call.
+    pub(super) fn can_time_out_in(&self, nested: &Self) -> bool {
+        let longest = nested.quantile(1.0).unwrap_or_default().as_micros() as u64;
+        longest.max(nested.micros / self.calls().max(1)) >= self.failed_micros / self.errors().max(1) / 2
     }
 
     /// Returns the sum of the durations.
@@ -133,6 +144,7 @@ impl CallSummary {
     /// Adds the calls of another method or worker.
     pub fn add(&mut self, other: &Self) {
         self.micros = self.micros.saturating_add(other.micros);
+        self.failed_micros = self.failed_micros.saturating_add(other.failed_micros);
         for (own, other) in self.buckets.iter_mut().zip(other.buckets) {
             *own = own.saturating_add(other);
         }
@@ -162,7 +174,8 @@ impl CallSummary {
 
     fn add_difference(&mut self, outcome: &str, now: &[u64], before: &[u64]) {
         let micros = |numbers: &[u64]| numbers.get(self.buckets.len()).copied().unwrap_or(0);
-        self.micros = self.micros.saturating_add(micros(now).saturating_sub(micros(before)));
+        let micros = micros(now).saturating_sub(micros(before));
+        self.micros = self.micros.saturating_add(micros);
 
         let mut total = 0_u64;
         for (index, (own, now)) in self.buckets.iter_mut().zip(now).enumerate() {
@@ -173,6 +186,7 @@ impl CallSummary {
 
         if outcome != "OK" && total > 0 {
             self.add_failures(outcome, total);
+            self.failed_micros = self.failed_micros.saturating_add(micros);
         }
     }
 

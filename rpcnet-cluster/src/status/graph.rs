@@ -84,7 +84,8 @@ struct Method<'a> {
     served: Vec<(&'a str, &'a ServerStatus, CallSummary)>,
     /// The calls as their clients have counted them, by calling method.
     callers: BTreeMap<&'a str, CallSummary>,
-    callees: BTreeSet<String>,
+    /// The calls of the handler by called method, and then by calling worker.
+    callees: BTreeMap<String, Vec<(&'a str, CallSummary)>>,
 }
 
 impl<'a> CallGraph<'a> {
@@ -101,7 +102,9 @@ impl<'a> CallGraph<'a> {
                 // A gateway also counts methods that exist under this name.
                 let name = if name == OTHER_METHOD { "other methods".to_owned() } else { name };
                 self.0.entry(name.clone()).or_default().callers.entry(caller).or_default().add(&calls);
-                self.0.entry(caller.clone()).and_modify(|caller| _ = caller.callees.insert(name));
+                self.0
+                    .entry(caller.clone())
+                    .and_modify(|caller| caller.callees.entry(name).or_default().push((worker, calls)));
             }
         }
     }
@@ -129,7 +132,7 @@ impl<'a> CallGraph<'a> {
             roots().filter(|name| is_measured(name)).max_by_key(|name| self.0[*name].calls().total_micros());
         let is_conclusive = match causes.first() {
             // The calls of a deeper method can still be running.
-            Some(cause) => self.0[&cause.method].callees.iter().all(|name| is_measured(name)),
+            Some(cause) => self.0[&cause.method].callees.keys().all(|name| is_measured(name)),
             None => roots().all(is_measured),
         };
 
@@ -158,7 +161,7 @@ impl<'a> CallGraph<'a> {
             let is_new = listed.insert(name);
             rows.extend((is_new || depth > 0).then_some((name, depth)));
             if is_new {
-                pending.extend(self.0[name].callees.iter().rev().map(|callee| (callee.as_str(), depth + 1)));
+                pending.extend(self.0[name].callees.keys().rev().map(|callee| (callee.as_str(), depth + 1)));
             }
         }
         rows
@@ -174,21 +177,24 @@ impl<'a> CallGraph<'a> {
             let failure = method
                 .failure(name)
                 .filter(|(cause, _)| !was_slow || cause.problem.severity == Severity::Error);
+            let (cause, calls) =
+                failure.map_or_else(|| (None, method.calls()), |(cause, calls)| (Some(cause), calls));
             let is_slow =
-                failure.as_ref().is_none_or(|(_, calls)| calls.main_fault() == Some("DEADLINE_EXCEEDED"));
-            let weight = if is_slow { CallSummary::total_micros } else { CallSummary::faults };
-            let own = weight(failure.as_ref().map_or(&method.calls(), |(_, calls)| calls));
+                cause.is_none() || matches!(calls.main_fault(), Some("DEADLINE_EXCEEDED" | "CANCELLED"));
 
-            let nested = method.callees.iter().map(|callee| (callee.as_str(), &self.0[callee].callers[name]));
-            let suspects = nested.filter(|(callee, calls)| {
-                !chain.contains(callee)
-                    && weight(calls) > own / 2
-                    && (is_slow || calls.is_failing() == Some(true))
+            let mut suspects = method.nested_calls(cause.as_ref().map_or(&[], |cause| &cause.workers));
+            suspects.retain(|callee, calls| {
+                !chain.contains(callee) && (is_slow || calls.is_failing() == Some(true))
             });
-            let Some((callee, _)) = suspects.max_by_key(|(_, calls)| weight(calls)) else {
-                return (chain, failure.map(|(cause, _)| cause));
-            };
 
+            // Several callees can depend on the same deeper one.
+            let nested = CallSummary::total(suspects.values());
+            let weight = if is_slow { CallSummary::total_micros } else { CallSummary::faults };
+            let is_explained =
+                weight(&nested) > weight(&calls) / 2 && (!is_slow || calls.can_time_out_in(&nested));
+
+            let heaviest = suspects.into_iter().max_by_key(|(_, calls)| weight(calls));
+            let Some((callee, _)) = heaviest.filter(|_| is_explained) else { return (chain, cause) };
             chain.push(callee);
             (name, was_slow) = (callee, is_slow);
         }
@@ -196,6 +202,17 @@ impl<'a> CallGraph<'a> {
 }
 
 impl Method<'_> {
+    /// Returns the calls that the handler has made on these workers, or without any on all.
+    fn nested_calls(&self, workers: &[String]) -> BTreeMap<&str, CallSummary> {
+        let total = |parts: &[(&str, CallSummary)]| {
+            let parts = parts
+                .iter()
+                .filter(|(worker, _)| workers.is_empty() || workers.iter().any(|name| name == worker));
+            CallSummary::total(parts.map(|(_, calls)| calls))
+        };
+        self.callees.iter().map(|(callee, parts)| (callee.as_str(), total(parts))).collect()
+    }
+
     /// Returns the calls that the workers have counted, or else those of the clients.
     fn calls(&self) -> CallSummary {
         let served = CallSummary::total(self.served.iter().map(|(.., calls)| calls));

@@ -246,7 +246,16 @@ fn a_callee_is_blamed_only_for_most_of_the_errors_or_of_the_time() {
     assert_eq!(with("DEADLINE_EXCEEDED", "OK", 200, 5_000), [Affected, Cause]);
     assert_eq!(with("OK", "OK", 9_000, 100), [Healthy, Healthy]);
     assert_eq!(with("OK", "APP_ERROR", 4, 2), [Healthy, NotMeasured]);
-    assert_eq!(with("OK", "CANCELLED", 4, 100), [Healthy, NotMeasured]);
+    assert_eq!(with("CANCELLED", "CANCELLED", 9_990, 100), [Affected, Cause]);
+    assert_eq!(with("APP_ERROR", "CANCELLED", 9_990, 100), [Affected, Cause]);
+
+    let hanging = (("Web/order", "DEADLINE_EXCEEDED", 1_000, 10), ("Stock/get", "OK", 10, 10));
+    let working = (("Web/order", "OK", 900, 1_000), ("Stock/get", "OK", 800, 1_000));
+    assert_eq!(states(&[hanging, working]), [Cause, Healthy]);
+
+    let fan_out = ["Stock/get", "Tax/get", "Users/get"]
+        .map(|callee| (("Web/order", "APP_ERROR", 9, 30), (callee, "APP_ERROR", 4, 30)));
+    assert_eq!(states(&fan_out), [Affected, Cause, Cause, Cause]);
 }
 
 #[test]
@@ -259,4 +268,15 @@ fn methods_that_call_each_other_still_have_a_cause() {
 async fn a_service_without_calls_is_not_measured() {
     let answer = Survey::follow("Web", || async { Vec::new() }).await.to_string();
     assert!(answer.contains("Not measured"), "{answer}");
+}
+
+#[test]
+fn short_nested_calls_do_not_explain_rare_timeouts() {
+    let summary = |outcome, millis, count| {
+        calls_of(("a", outcome, millis, count)).since(&CallCounts::default())["a"].clone()
+    };
+    let own = CallSummary::total(&[summary("DEADLINE_EXCEEDED", 1_000, 6), summary("OK", 101, 94)]);
+
+    assert!(!own.can_time_out_in(&summary("OK", 100, 94)));
+    assert!(own.can_time_out_in(&summary("DEADLINE_EXCEEDED", 990, 6)));
 }

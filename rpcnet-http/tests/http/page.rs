@@ -133,3 +133,21 @@ async fn the_metrics_and_the_page_show_the_expiry_of_a_certificate_while_it_is_i
     drop(tls);
     assert!(!get(&http, "/metrics").await.body.contains(series));
 }
+
+#[tokio::test]
+async fn a_worker_without_reports_is_asked_only_once() {
+    let server = Server::builder().bind(ANY_PORT).await.unwrap();
+    let client = ResilientClient::new(WorkerRegistry::static_list([server.local_addr().to_string()]).build());
+    let handle = server.handle();
+    tokio::spawn(server.serve());
+
+    let reader = client.status_reader();
+    assert!(reader.read().await.is_empty());
+    let closed = async {
+        while handle.load().connections() > 0 {
+            assert!(reader.read().await.is_empty());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), closed).await.unwrap();
+}

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::nested_outcome::NestedFailures;
 use crate::{
-    base::{AppError, Attachment, CallError, ResponseKind, ResponseMark},
+    base::{AppError, Attachment, CallError, MethodId, ResponseKind, ResponseMark},
     codec::{Codec, named_to_json, plain_json::ErrorDetails},
     descriptor::MethodLayout,
     streaming::Streaming,
@@ -49,14 +49,17 @@ impl Response {
         if HIDES_ERROR_TEXTS.load(Relaxed) {
             return "(hidden)".to_owned();
         }
+        format!("{:?}", self.to_app_error(layout))
+    }
 
+    pub(crate) fn to_app_error(&self, layout: Option<&MethodLayout>) -> AppError {
         let layout = layout.filter(|_| Codec::of_message(&self.payload) != Codec::Json);
         let as_json = layout.and_then(|layout| layout.err.write_as_json(&self.payload).ok());
         let without_details = || self.payload.slice_ref(ErrorDetails::split(&self.payload).0);
         let payload = as_json.map_or_else(without_details, Bytes::from);
         match Self::new(self.kind, payload).into_result() {
-            Err(CallError::App(error)) => format!("{error:?}"),
-            _ => String::new(),
+            Err(CallError::App(error)) => error,
+            _ => AppError::msg(""),
         }
     }
 
@@ -100,7 +103,7 @@ pub(crate) struct ResponseExtras {
     /// The source of the last nested call that has failed.
     pub(crate) nested_source: Option<Box<str>>,
     /// The source of the last failed attempt of a nested call. A further attempt can still succeed.
-    pub(crate) attempt_source: Option<Box<str>>,
+    pub(crate) attempt_source: Option<(MethodId, Box<str>)>,
     pub(crate) nested_failures: NestedFailures,
     /// The large `Bytes` of the response, until the connection takes them.
     pub(crate) attachments: Vec<Attachment>,

@@ -13,7 +13,7 @@ use super::{
     probe::ConnectionProbe,
 };
 use crate::{
-    base::ResponseMark,
+    base::{MethodId, ResponseMark},
     call::{Failure, Reply, Response},
     driver::streams::{ConnectionRef, InboundStream, OutboundStreamTask},
     streaming::Streaming,
@@ -31,6 +31,7 @@ use crate::{
 pub(super) struct InFlightCall {
     connection: Arc<ClientConnection>,
     id: StreamId,
+    method: MethodId,
     /// The first poll does not need the lock: the waker was registered when the call was queued.
     is_first_poll: bool,
     /// Whether the response was taken.
@@ -39,8 +40,8 @@ pub(super) struct InFlightCall {
 
 impl InFlightCall {
     /// The first poll must follow in the same poll of the task whose waker was registered.
-    pub(super) fn new(connection: Arc<ClientConnection>, id: StreamId) -> Self {
-        Self { connection, id, is_first_poll: true, done: false }
+    pub(super) fn new(connection: Arc<ClientConnection>, id: StreamId, method: MethodId) -> Self {
+        Self { connection, id, method, is_first_poll: true, done: false }
     }
 
     pub(super) fn probe(&self) -> ConnectionProbe {
@@ -79,7 +80,7 @@ impl Future for InFlightCall {
         this.connection.capacity().notify_one();
         let items = items_follow.then(|| InboundStream::open(Arc::clone(&this.connection), this.id));
 
-        source.as_deref().into_iter().for_each(errors::handle_received);
+        source.iter().for_each(|source| errors::handle_received(this.method, source));
         let (kind, payload, mark) = result?;
         let response = Response { kind, payload, items };
         Poll::Ready(match mark {

@@ -123,12 +123,13 @@ pub(crate) fn log_denied_call(
     method: &str,
     count: u64,
 ) {
-    // `rpcnet why` and the live page ask each worker for these reports, and show the denial themselves.
-    if matches!(method, "rpcnet/status" | "rpcnet/client") {
-        return tracing::debug!(method, ?caller, "an access rule rejected the request for a report");
-    }
     if 10_u64.pow(count.ilog10()) != count {
         return;
+    }
+
+    // `rpcnet why` and the live page ask each worker for these reports.
+    if matches!(method, "rpcnet/status" | "rpcnet/client") {
+        return tracing::info!(method, ?caller, count, "an access rule rejected the request for a report");
     }
 
     let allowed: Vec<_> = allowed.iter().map(IdentityPattern::to_string).collect();

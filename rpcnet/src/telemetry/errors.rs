@@ -5,7 +5,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::{
-    base::log_limit::is_warning_due,
+    base::{MethodId, log_limit::is_warning_due},
     call::{Context, Response},
     descriptor::MethodLayout,
     wire::truncate_text,
@@ -30,7 +30,8 @@ pub(crate) fn handle_returned(
     let source = nested.or_else(|| Some(format!("{method} on {}", worker?).into()));
     let source = source.as_deref().map(|source| truncate_text(source, TEXT_BYTES_MAX));
 
-    if is_warning_due("handler error", method) {
+    // The normal errors of a method must not hide those of a deeper one.
+    if is_warning_due("handler error", &[method, source.unwrap_or_default()].concat()) {
         // This runs the `Deserialize` of the user, which must not fail the call.
         let text = catch_unwind(AssertUnwindSafe(|| error.error_text(layout))).unwrap_or_default();
         let error = truncate_text(&text, TEXT_BYTES_MAX);
@@ -41,11 +42,11 @@ pub(crate) fn handle_returned(
 
 /// Keeps the source of a failed attempt for the current handler. Outside of a handler, the chain of calls ends, and it is logged.
 #[cold]
-pub(crate) fn handle_received(source: &str) {
+pub(crate) fn handle_received(method: MethodId, source: &str) {
     let source = truncate_text(source, TEXT_BYTES_MAX);
 
     if let Some(context) = Context::current() {
-        context.response_extras().attempt_source = Some(source.into());
+        context.response_extras().attempt_source = Some((method, source.into()));
     } else if is_warning_due("received error", source) {
         tracing::warn!(target: TARGET, began_in = ?source, "a worker returned an error");
     }
@@ -53,10 +54,11 @@ pub(crate) fn handle_received(source: &str) {
 
 /// Records that a call of the current handler has failed, after all its attempts.
 #[cold]
-pub(super) fn handle_nested_failure(method: &str) {
+pub(super) fn handle_nested_failure(id: Option<MethodId>, method: &str) {
     if let Some(context) = Context::current() {
         let mut extras = context.response_extras();
+        let received = extras.attempt_source.take_if(|(called, _)| Some(*called) == id);
         extras.nested_source =
-            extras.attempt_source.take().or_else(|| Some(format!("a call to {method}").into()));
+            Some(received.map_or_else(|| format!("a call to {method}").into(), |(_, source)| source));
     }
 }

@@ -261,7 +261,7 @@ impl CallTimer {
         SHARD.with(|shard| shard.record(key, &call.name, elapsed));
 
         if key.handler.is_some() && key.outcome != Outcome::Ok {
-            errors::handle_nested_failure(&call.name);
+            errors::handle_nested_failure(key.method, &call.name);
         }
     }
 }

@@ -179,7 +179,7 @@ pub(in crate::status) fn failing_method(
             "correct its `allow` rules, or the credentials of its clients"
         }
         "RESOURCE_EXHAUSTED" => "add workers, or raise the limit that the error of a call names",
-        "DEADLINE_EXCEEDED" => {
+        "DEADLINE_EXCEEDED" | "CANCELLED" => {
             "find out what its handler waits for, or raise the timeout; if the workers overload a shared database, set \
              `RPCNET_METHOD_LIMITS` or `slots` for them"
         }
@@ -191,7 +191,7 @@ pub(in crate::status) fn failing_method(
     };
     let text = format!("fails {:.0} % of the calls to {method}, mostly with {outcome}", share * 100.0);
 
-    let may_be_normal = outcome == "APP_ERROR" && share <= APP_ERROR_SHARE_MAX;
+    let may_be_normal = outcome == "CANCELLED" || outcome == "APP_ERROR" && share <= APP_ERROR_SHARE_MAX;
     Some(if may_be_normal {
         Problem::warning("failing_calls", text, fix)
     } else {

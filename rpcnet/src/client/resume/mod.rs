@@ -203,7 +203,7 @@ impl ResumingStream {
             Event::Called(..) if self.open.is_some() => self.stay(),
 
             Event::Called(Ok(error), _) => {
-                let text = error.error_text(self.request.layout);
+                let text = error.to_app_error(self.request.layout);
                 return Err(self.abort(format_args!("the method returned an error: {text}")));
             }
             Event::Called(Err(status), _) => {

@@ -2,7 +2,6 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::base::log_limit::is_warning_due;
 use crate::idempotency::{
     CacheLimits,
     store::{
@@ -138,9 +137,7 @@ impl WhenUnavailable {
                 Ok(ClaimResult::MaybeForgotten)
             }
             Self::RunUnrecorded => {
-                if is_warning_due("unrecorded call", "") {
-                    tracing::warn!(%error, "running a keyed call without a record: a repeat can run it again");
-                }
+                tracing::warn!(%error, "running a keyed call without a record: a repeat can run it again");
                 Ok(ClaimResult::Run {
                     fence: Self::UNRECORDED_FENCE,
                     is_rerun: claim.first_attempt_age().is_some(),
