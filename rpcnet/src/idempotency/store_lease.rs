@@ -127,10 +127,10 @@ impl ExecutionLease {
         let record = self.record;
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
-                if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await {
-                    if is_warning_due("unrecorded abort", "") {
-                        tracing::warn!(%error, "cannot record that a keyed call was aborted");
-                    }
+                if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await
+                    && is_warning_due("unrecorded abort", "")
+                {
+                    tracing::warn!(%error, "cannot record that a keyed call was aborted");
                 }
             });
         }

@@ -111,7 +111,7 @@ impl From<Recorded> for Written {
                 (Some(name), _) if child.name.is_empty() => (value.kind, next_name) = (Kind::Object, name),
                 (Some(tag), _) => value.children.push(Self { kind: Kind::Tag(tag), ..child }),
                 (_, &Kind::UnitVariant(tag)) if can_be_tag => {
-                    value.children.push(Self { kind: Kind::Tag(tag.to_owned()), ..child })
+                    value.children.push(Self { kind: Kind::Tag(tag.to_owned()), ..child });
                 }
                 _ => value.children.push(child),
             }
