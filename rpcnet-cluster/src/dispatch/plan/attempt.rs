@@ -1,8 +1,14 @@
 //! One attempt of a call, and the times at which another one starts beside it.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use rpcnet::{PriorAttempt, private::AttemptTerms};
+use rpcnet::{
+    PriorAttempt,
+    private::{AttemptTerms, WaitLimit},
+};
 
 use super::route::Route;
 use crate::{dispatch::retry::Parallel, endpoint::Endpoint};
@@ -49,7 +55,8 @@ impl Attempt {
     /// Returns whether a running attempt needs a backup. `is_silent` is true if its worker does not reply to pings.
     pub(crate) fn is_stuck(&self, now: Instant, route: &Route<'_>, is_silent: bool) -> bool {
         let usual = || self.endpoint.health().usual_times(route.call.health_key());
+        let wait_max = self.terms.wait.map_or(Duration::ZERO, WaitLimit::max);
         route.call.permits_backups()
-            && route.schedule.is_stuck(now, now - self.started_at, is_silent, usual())
+            && route.schedule.is_stuck(now, now - self.started_at, wait_max, is_silent, usual())
     }
 }

@@ -389,15 +389,18 @@ impl RetrySchedule {
 
     /// Returns whether an attempt that has run for `elapsed` needs a backup. `usual` has the method's times on all workers.
     ///
-    /// A long time alone does not show a stuck worker: the method may need it on each worker.
+    /// A long time alone does not show a stuck worker: the method may need it on each worker. Neither does `wait_max`, for which the
+    /// attempt has asked. Its backup would start at the end of another queue, and the call would lose its place.
     pub(crate) fn is_stuck(
         &self,
         now: Instant,
         elapsed: Duration,
+        wait_max: Duration,
         is_silent: bool,
         usual: Option<UsualTimes>,
     ) -> bool {
-        let is_overdue = usual.is_some_and(|usual| elapsed > usual.slow_response().saturating_mul(2));
+        let run_time = elapsed.saturating_sub(wait_max);
+        let is_overdue = usual.is_some_and(|usual| run_time > usual.slow_response().saturating_mul(2));
         let has_time = usual.is_none_or(|usual| now + usual.response() < self.deadline);
 
         elapsed >= self.timeout / 4 * 2 && has_time && (is_silent || is_overdue)
