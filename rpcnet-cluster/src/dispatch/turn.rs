@@ -145,6 +145,13 @@ impl<'a> Turn<'a> {
         self.named.difference(&self.asked)
     }
 
+    /// Returns whether a note names this worker, and it was not asked yet.
+    pub(super) fn is_named(&self, worker: &Endpoint) -> bool {
+        let node = worker.last_records().as_ref().and_then(node_of);
+        let mut ids = node.into_iter().chain([worker.instance().id]);
+        ids.any(|id| self.open_names().any(|name| *name == name_of(id)))
+    }
+
     /// Records the name that members have for a connected worker.
     pub(super) fn add_name(&mut self, worker: &Endpoint, records: ServerRecords) {
         self.own_names.extend(node_of(&records).map(|node| (name_of(node), name_of(worker.instance().id))));

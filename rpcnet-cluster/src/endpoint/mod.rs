@@ -296,11 +296,9 @@ impl Endpoint {
         self.connection_standing(now) == Standing::Unreachable
     }
 
-    /// Ends the backoff after a failed connection, unless the worker is silent and would delay the call.
+    /// Ends the backoff after a failed connection.
     pub(crate) fn permit_reconnect(&self) {
-        if self.silent_since().is_none() {
-            self.update_reachability(&mut self.state.lock(), |reachability| reachability.end_wait(now()));
-        }
+        self.update_reachability(&mut self.state.lock(), |reachability| reachability.end_wait(now()));
     }
 
     /// Records that the worker can get calls that have gone to other workers until now.
@@ -510,7 +508,11 @@ impl Endpoint {
                 tracing::debug!(worker = %self, error = %Printable(&error), "cannot connect to a worker");
                 state.last_error = Some(error.to_string().into());
                 self.update_reachability(&mut state, |reachability| {
-                    reachability.handle_connect_failed(now(), fastrand::f64());
+                    reachability.handle_connect_failed(
+                        now(),
+                        starting::may_be_starting(error),
+                        fastrand::f64(),
+                    );
                 });
                 state.last_connect_error = Some((Instant::now(), error.clone()));
                 self.report_failure(&mut state);

@@ -35,6 +35,8 @@ impl Reachability {
     /// The longest ejection. By then, gossip has detected a failed worker. If only this process cannot reach the worker, it
     /// connects again at this interval.
     const BACKOFF_MAX: Duration = Duration::from_secs(10);
+    /// The longest ejection of a worker that does not serve yet. A try there delays no call, and a list has no other sign of a restart.
+    const START_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
     /// Returns whether a call can start now.
     pub(super) fn admits(self, now: Instant) -> bool {
@@ -91,13 +93,14 @@ impl Reachability {
     ///
     /// Ignored during an ejection: calls are then sent to the worker only if there is no other one. Otherwise the ejection would
     /// grow with the number of calls, and the first worker to recover would get all calls for a long time.
-    pub(super) fn handle_connect_failed(&mut self, now: Instant, random: f64) {
+    pub(super) fn handle_connect_failed(&mut self, now: Instant, may_be_starting: bool, random: f64) {
         if self.is_waiting(now) {
             return;
         }
 
         let failures = self.failures();
-        let duration = jittered_backoff(Self::BACKOFF_BASE, failures, Self::BACKOFF_MAX, random);
+        let max = if may_be_starting { Self::START_BACKOFF_MAX } else { Self::BACKOFF_MAX };
+        let duration = jittered_backoff(Self::BACKOFF_BASE, failures, max, random);
         *self = Self::Ejected { until: now + duration, failures: failures.saturating_add(1) };
     }
 
@@ -121,7 +124,7 @@ mod tests {
     fn ejections(random: f64, failures: usize) -> Vec<Duration> {
         let (mut worker, mut now) = (Reachability::default(), Instant::now());
         let fail = |_| {
-            worker.handle_connect_failed(now, random);
+            worker.handle_connect_failed(now, false, random);
             let duration =
                 (0..).map(ms).find(|after| worker.admits(now + *after)).expect("the ejection ends");
             now += duration;
@@ -139,14 +142,14 @@ mod tests {
     #[test]
     fn simultaneous_failed_connections_count_once() {
         let (mut worker, start) = (Reachability::default(), Instant::now());
-        (0..50).for_each(|_| worker.handle_connect_failed(start, 1.0));
+        (0..50).for_each(|_| worker.handle_connect_failed(start, false, 1.0));
         assert!(worker.is_waiting(start + ms(149)) && worker.admits(start + ms(150)));
     }
 
     #[test]
     fn one_call_probes_an_unreachable_worker() {
         let (mut worker, start) = (Reachability::default(), Instant::now());
-        worker.handle_connect_failed(start, 0.5);
+        worker.handle_connect_failed(start, false, 0.5);
         assert!(!worker.admits(start + ms(99)) && worker.admits(start + ms(100)));
 
         worker.handle_picked(start + ms(100), start + ms(1_100));
@@ -157,11 +160,11 @@ mod tests {
     #[test]
     fn a_connection_ends_the_ejection_and_resets_its_length() {
         let (mut worker, start) = (Reachability::default(), Instant::now());
-        (0..5).for_each(|period| worker.handle_connect_failed(start + ms(10_000) * period, 0.5));
+        (0..5).for_each(|period| worker.handle_connect_failed(start + ms(10_000) * period, false, 0.5));
         worker.handle_connected();
         assert!(worker.admits(start) && !worker.has_failed());
 
-        worker.handle_connect_failed(start, 0.5);
+        worker.handle_connect_failed(start, false, 0.5);
         assert!(worker.admits(start + ms(100)));
     }
 
@@ -176,7 +179,7 @@ mod tests {
         assert!(!worker.admits(start), "other calls of the lost connection do not end the probe");
         assert!(!worker.has_failed());
 
-        worker.handle_connect_failed(start, 0.5);
+        worker.handle_connect_failed(start, false, 0.5);
         assert!(!worker.admits(start + ms(99)) && worker.admits(start + ms(100)));
     }
 
@@ -186,7 +189,7 @@ mod tests {
         worker.handle_picked(start, start + ms(1_000));
         assert!(worker.admits(start));
 
-        worker.handle_connect_failed(start, 0.5);
+        worker.handle_connect_failed(start, false, 0.5);
         worker.handle_picked(start, start + ms(1_000));
         assert!(worker.admits(start + ms(100)));
     }

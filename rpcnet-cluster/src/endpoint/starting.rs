@@ -25,3 +25,11 @@ impl Endpoint {
         }
     }
 }
+
+/// Returns whether the port of a worker is closed, or the worker does not serve yet.
+pub(super) fn may_be_starting(error: &ConnectError) -> bool {
+    match error {
+        ConnectError::Dial { cause, .. } => cause.kind() == std::io::ErrorKind::ConnectionRefused,
+        _ => matches!(error, ConnectError::Handshake { reason: CloseReason::Starting, .. }),
+    }
+}

@@ -132,10 +132,8 @@ impl<'a> HandoverRun<'a> {
         let mut state = Turn::new(now(), turn, target, records, named, is_first);
 
         loop {
-            // A named worker can have started to serve since this client last tried it. In a list, only its hello shows its name.
             if state.open_names().next().is_some() {
-                let snapshot = self.call.shared.registry.snapshot();
-                snapshot.workers.iter().for_each(|worker| worker.endpoint().permit_reconnect());
+                self.permit_reconnects(&state);
             }
 
             let mut workers = possible_owners(self.call, &mut state).await?;
@@ -154,6 +152,17 @@ impl<'a> HandoverRun<'a> {
         }
 
         Ok(state.end(&self.call.shared.registry.snapshot()))
+    }
+
+    /// Ends the backoff of the workers that a note can name. Another client can have reached them since this one last tried.
+    ///
+    /// In a list, only its hello shows the name of a worker. A silent one delays the call, so it must be known by that name.
+    fn permit_reconnects(&self, turn: &Turn<'_>) {
+        for worker in &self.call.shared.registry.snapshot().workers {
+            if worker.endpoint().silent_since().is_none() || turn.is_named(worker.endpoint()) {
+                worker.endpoint().permit_reconnect();
+            }
+        }
     }
 
     /// Asks these workers at the same time. Returns `None` if the turn goes on.

@@ -79,3 +79,47 @@ async fn a_payment_of_the_other_client_does_not_run_again() {
         }
     }
 }
+
+fn listing_process(cluster: &Cluster, number: u8) -> Process {
+    let list = (1..3).map(|host| ListedWorker::new(SocketAddr::new(worker_ip(host), 80))).collect();
+    let host = cluster.network.host(worker_ip(200 + number));
+    let registry =
+        WorkerRegistry::from_lists(futures_util::stream::iter([list]), host, LoadBalancing::default());
+
+    Process { payments: PaymentsClient::new(ResilientClient::new(registry)), membership: TestSource::new().1 }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_has_given_up_on_a_paused_worker_finds_its_new_payments() {
+    for seconds in 20..24 {
+        fastrand::seed(seconds);
+        let cluster = Cluster::with_old_workers(0..0).await;
+        start_member(&cluster, 1).await;
+        start_member(&cluster, 2).await;
+        let repeating = listing_process(&cluster, 1);
+        repeating.pay(100..110).await;
+
+        cluster.network.pause(worker_ip(2));
+        repeating.try_pay(200..200 + u128::from(seconds)).await;
+        cluster.network.resume(worker_ip(2));
+
+        let workers = listing_process(&cluster, 2).pay(1..21).await;
+        assert!(workers.contains(&2));
+        assert_eq!(repeating.pay(1..21).await, workers);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listed_worker_gets_payments_soon_after_a_late_start() {
+    for seconds in 20..24 {
+        fastrand::seed(seconds);
+        let cluster = Cluster::with_old_workers(0..0).await;
+        start_member(&cluster, 1).await;
+        let process = listing_process(&cluster, 1);
+        process.try_pay(200..200 + u128::from(seconds)).await;
+
+        start_member(&cluster, 2).await;
+        sleep(ms(1_000)).await;
+        assert!(process.pay(1..21).await.contains(&2));
+    }
+}
