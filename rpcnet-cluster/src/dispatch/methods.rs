@@ -45,7 +45,7 @@ pub(super) struct MethodRecord {
 impl Methods {
     /// The maximum number of records, at about 400 bytes each, and 13 KiB more for a method that is hedged after its 95th
     /// percentile. Untyped calls and gateways can have any number of names.
-    const RECORDS_MAX: usize = 4_096;
+    pub(super) const RECORDS_MAX: usize = 4_096;
 
     pub(super) fn new(settings: Resilience) -> Self {
         Self { settings, records: Mutex::default(), selectors: Mutex::default() }

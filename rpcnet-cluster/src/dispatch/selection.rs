@@ -2,6 +2,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     hash::Hasher,
     sync::{
         Arc, Weak,
@@ -13,10 +14,11 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use rpcnet::{MethodId, Request};
 use siphasher::sip::SipHasher13;
+use uuid::Uuid;
 
 use crate::{
     balance::{Bursts, Candidate, Picker, Subset, SubsetOrder, Unusable, hash_key, needs_subset},
-    base::Standing,
+    base::{Instance, Standing},
     dispatch::methods::{MethodKey, Methods},
     registry::{Selector, Snapshot, Worker, WorkerRegistry},
 };
@@ -53,6 +55,8 @@ pub(crate) struct SelectionState {
     subset_lifetime: Option<(usize, Instant)>,
     /// The only method for which `subset` is valid, if workers have recent failures. An overload counts only for its own method.
     subset_method: Option<MethodId>,
+    /// The keyed methods whose workers all share one store.
+    common_stores: BTreeMap<MethodId, Uuid>,
     pub(crate) picker: Picker,
     bursts: Bursts,
 }
@@ -66,6 +70,7 @@ impl WorkerSelection {
             subset: Subset::default(),
             subset_lifetime: None,
             subset_method: None,
+            common_stores: BTreeMap::new(),
             picker: Picker::new(registry.balancer(), fastrand::Rng::new()),
             bursts: Bursts::default(),
         };
@@ -122,6 +127,33 @@ impl WorkerSelection {
         self.selects(worker)
             && worker.may_serve(&request.name)
             && !worker.endpoint().lacks_method(request.method)
+    }
+
+    /// Returns the store that all workers of a method share for as long as this snapshot is valid.
+    ///
+    /// Only members count, because a listed worker can restart with another store.
+    pub(crate) fn common_store(
+        &self,
+        now: Instant,
+        snapshot: &Arc<Snapshot>,
+        request: &Request,
+    ) -> Option<Uuid> {
+        if let Some(store) = self.state_for(now, snapshot).common_stores.get(&request.method) {
+            return Some(*store);
+        }
+
+        let mut stores =
+            snapshot.workers.iter().filter(|worker| self.serves(worker, request)).map(|worker| {
+                let is_member = worker.instance().generation != Instance::UNKNOWN_GENERATION;
+                is_member.then(|| worker.endpoint().shared_store())?
+            });
+        let store = stores.next()?.filter(|first| stores.all(|other| other == Some(*first)))?;
+
+        let known = &mut self.state_for(now, snapshot).common_stores;
+        if known.len() < Methods::RECORDS_MAX {
+            known.insert(request.method, store);
+        }
+        Some(store)
     }
 
     /// Returns the indexes of all matching workers in `snapshot.workers`.
@@ -198,6 +230,7 @@ impl WorkerSelection {
         ));
         self.prefers_zone.store(state.order.prefers_zone(), Ordering::Relaxed);
         state.subset_lifetime = None;
+        state.common_stores.clear();
         state.bursts.end();
 
         self.set_workers(state.matching.iter().map(|index| &workers[*index]));

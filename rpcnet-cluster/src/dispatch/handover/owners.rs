@@ -22,7 +22,7 @@ use crate::{
 
 /// The number of connections that are opened ahead of the search for earlier owners.
 const CONNECTS_AHEAD: usize = 8;
-/// The time after which all clients know a new worker. Gossip needs one second.
+/// The time after which all clients know a new worker, or have tried an unreachable one again.
 const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(10);
 
 /// Returns the workers that must be asked before `target` runs the request. In a stable cluster, there are none.
@@ -43,8 +43,10 @@ pub(super) async fn possible_owners(
     let target_index = ranking.iter().position(|worker| Arc::ptr_eq(worker, target));
 
     let tenure = Tenure::of(target, &turn.records, call.timeout());
+    let is_announced = |since: Instant| now() >= since + ANNOUNCEMENT_TIME;
     turn.allows_optional_notes &= target_index.is_some()
-        && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
+        && tenure.is_some_and(|tenure| is_announced(tenure.available_at))
+        && target.missed_at().is_none_or(is_announced);
 
     let members = reach_members(call, turn, &ranking).await?;
     let mut search = Search::Start;
@@ -120,9 +122,12 @@ async fn records_of(
 /// A starting worker without records has no service. If it has begun to serve meanwhile, the notes of other workers name it.
 fn ranking(call: &Call<'_>, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
     let snapshot = call.shared.registry.snapshot();
-    let id = call.request.request_id.unwrap_or_default();
-
     let store = turn.target.shared_store();
+    if store.is_some() && store == call.shared.selection.common_store(now(), &snapshot, call.request) {
+        return vec![Arc::clone(turn.target)];
+    }
+
+    let id = call.request.request_id.unwrap_or_default();
     let is_left_out = |worker: &Endpoint| {
         store.is_some() && worker.shared_store() == store
             || turn.skipped.contains(&name_of(worker.instance().id))

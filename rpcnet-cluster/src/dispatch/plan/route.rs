@@ -58,7 +58,7 @@ impl Route<'_> {
         snapshot: &'w Arc<Snapshot>,
         burst_length: u32,
     ) -> Option<&'w Worker> {
-        if !self.schedule.can_start_first_attempt(now) || self.scope() != PickScope::Sample {
+        if !self.schedule.can_start_first_attempt(now) || !self.can_sample(now, snapshot) {
             return None;
         }
         let is_suitable = |worker: &Worker| self.is_suitable(now, worker);
@@ -91,6 +91,18 @@ impl Route<'_> {
         // Without any worker, the schedule waits.
         let must_wait = now < until && !snapshot.workers.is_empty() && (selects_by_key || lacks_method());
         must_wait.then_some(until)
+    }
+
+    /// A keyed call with a shared store needs no particular worker.
+    fn can_sample(&self, now: Instant, snapshot: &Arc<Snapshot>) -> bool {
+        let Call { shared, request, .. } = self.call;
+        if request.request_id.is_none() {
+            return self.scope() == PickScope::Sample;
+        }
+
+        shared.registry.balancer().scope(true) == PickScope::Sample
+            && !self.is_bound()
+            && shared.selection.common_store(now, snapshot, request).is_some()
     }
 
     fn scope(&self) -> PickScope {
