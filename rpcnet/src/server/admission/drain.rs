@@ -1,6 +1,6 @@
 //! Returns the waiting calls that a draining server could not finish.
 //!
-//! The other ones stay, because their clients may have no other server. A client that has one limits its wait anyway.
+//! The other ones stay, because their clients may have no other server. A client that has one limits its wait for slots anyway.
 
 use std::{
     future::{pending, poll_fn},
@@ -10,13 +10,27 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use super::Admission;
+use super::{Admission, now, scheduler::Refusal};
 use crate::{
     base::{Executed, Reason, Status},
     call::Context,
 };
 
 impl Admission {
+    /// Returns whether a call goes on waiting for an automatic limit although its client would search again.
+    ///
+    /// It could not come back, so the server would stop early in an overload. Without the limit, the drain would have finished the call.
+    pub(super) fn stays_in_drain(&self, method: usize, context: &Context, refusal: Refusal) -> bool {
+        let Refusal::Full { expected_wait: Some(wait) } = refusal else { return false };
+        let grace = context.drain_notice().and_then(|notice| *notice.grace.borrow());
+        let Some((grace, deadline)) = grace.zip(context.deadline()) else { return false };
+
+        let time_left = deadline.min(grace.returns_at.into_std()).saturating_duration_since(now());
+        let scheduler = &self.state.lock().scheduler;
+        let is_at_limit = scheduler.slots_of(method).is_none() && !scheduler.has_place(method);
+        is_at_limit && wait + scheduler.call_time(method) < time_left
+    }
+
     /// Completes when the usual time of the method no longer fits into the grace period.
     pub(super) async fn too_late_in_drain(&self, method: usize, context: &Context) -> Status {
         let Some(notice) = context.drain_notice() else { return pending().await };

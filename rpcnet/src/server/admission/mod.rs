@@ -129,14 +129,18 @@ impl Admission {
     #[inline]
     pub(super) fn try_admit(self: &Arc<Self>, method: usize, context: &Context) -> Option<RunPermit> {
         let now = now();
+        let deadline = context.deadline();
+        let waited = context.waited();
         let mut state = self.state.lock();
 
         // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
-        if context.request_id().is_some() && state.scheduler.wait_in_line(now, method).is_some() {
+        if context.request_id().is_some()
+            && state.scheduler.wait_in_line(now, method, deadline, waited).is_some()
+        {
             return None;
         }
 
-        let run = state.scheduler.try_start(now, method, context.deadline(), context.waited())?;
+        let run = state.scheduler.try_start(now, method, deadline, waited)?;
         Some(RunPermit::new(self, &state, run))
     }
 
@@ -147,7 +151,7 @@ impl Admission {
         context: &Context,
         limit: Option<WaitLimit>,
     ) -> Result<RunPermit, Status> {
-        let call = Call {
+        let mut call = Call {
             priority: context.priority(),
             is_continuation: ResumeMark::of(context.metadata()).is_some_and(|mark| mark.is_continuation()),
             caller: context.caller_key(),
@@ -156,12 +160,23 @@ impl Admission {
             waited: limit.map_or(Duration::ZERO, WaitLimit::waited),
         };
 
-        let mut waiter = self.enqueue(method, call);
-        let decision = tokio::select! {
-            biased;
-            status = self.too_late_in_drain(method, context) => return Err(status),
-            decision = &mut waiter.decision => decision.expect("the sender stays until the waiter is dropped"),
-            never = self.reclaim_slots(method, call) => match never {},
+        let decision = loop {
+            let mut waiter = self.enqueue(method, call);
+            let decision = tokio::select! {
+                biased;
+                status = self.too_late_in_drain(method, context) => return Err(status),
+                decision = &mut waiter.decision => decision.expect("the sender stays until the waiter is dropped"),
+                never = self.reclaim_slots(method, call) => match never {},
+            };
+
+            match (decision, call.wait_max) {
+                (Err(refusal), Some(wait))
+                    if !wait.is_zero() && self.stays_in_drain(method, context, refusal) =>
+                {
+                    call.waited += wait;
+                }
+                _ => break decision,
+            }
         };
 
         let mut permit = {

@@ -95,6 +95,14 @@ impl Line {
         Duration::from_secs_f64(running as f64 * delay.seconds_per_call).checked_sub(self.target()?)
     }
 
+    /// Returns how long a call would take behind `running` others, if calls are late and a line is the cause.
+    pub(super) fn possible_duration(&self, running: usize) -> Option<Duration> {
+        let Sample { concurrency, seconds } = self.growth.at_last_step;
+        let is_late = self.growth.current_steps() > 0 && seconds > self.target()?.as_secs_f64();
+        (is_late && self.is_in_order())
+            .then(|| Duration::from_secs_f64(running as f64 * seconds / concurrency))
+    }
+
     #[inline]
     pub(super) fn handle_started(&mut self, waited: Duration, time_left: Duration) {
         let share = if waited.is_zero() { 0.0 } else { waited.div_duration_f64(waited + time_left) };
@@ -135,6 +143,11 @@ impl Line {
         self.last_in_line
     }
 
+    #[inline]
+    fn is_in_order(&self) -> bool {
+        self.passing_share * f64::from(SAMPLE_CALLS) < 1.0
+    }
+
     /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
     fn handle_timed_out(&mut self, call: EndedCall) -> bool {
         let had_time = |last: EndedCall| call.timeout > most_of(last.timeout);
@@ -158,7 +171,7 @@ impl Line {
 
         let sample = self.growth.add(call);
         let has_waited_here = call.run.nested_time <= half_of(call.duration);
-        let is_in_order = has_waited_here && self.passing_share * f64::from(SAMPLE_CALLS) < 1.0;
+        let is_in_order = has_waited_here && self.is_in_order();
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
         let is_line =

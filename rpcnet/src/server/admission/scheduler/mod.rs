@@ -130,10 +130,24 @@ impl Scheduler {
     }
 
     /// Returns how long a call would wait inside the handlers of a method, if they have a line but no limit.
+    ///
+    /// A call that has `waited` elsewhere moves on only if it may time out here. That needs no proof of a line: the last worker to find
+    /// one would take the excess of all others, and could not return it.
     #[inline]
-    pub(super) fn wait_in_line(&self, now: Instant, method: usize) -> Option<Duration> {
+    pub(super) fn wait_in_line(
+        &self,
+        now: Instant,
+        method: usize,
+        deadline: Option<Instant>,
+        waited: Duration,
+    ) -> Option<Duration> {
         let method = &self.methods[method];
-        method.line.expected_delay(now, method.places)
+        if waited.is_zero() {
+            return method.line.expected_delay(now, method.places);
+        }
+
+        let time_left = deadline?.saturating_duration_since(now);
+        method.line.possible_duration(method.places).filter(|duration| *duration > time_left)
     }
 
     /// Starts a call if it need not wait. `waited` is its wait before its arrival.
@@ -237,8 +251,12 @@ impl Scheduler {
             _ => method.limit.as_ref().map_or(method.counts.running, Limit::value),
         };
 
-        let call_time = if method.measured_calls > 0 { method.call_time() } else { UNKNOWN_CALL_TIME };
-        call_time.mul_f64((calls_ahead + 1) as f64 / at_once.max(1) as f64)
+        let is_known = method.measured_calls > 0 || method.limit.is_some();
+        let call_time = if is_known { method.call_time() } else { UNKNOWN_CALL_TIME };
+
+        // The line from before a limit has to drain first.
+        let beyond_limit = method.limit.as_ref().map_or(0, |_| method.places.saturating_sub(at_once));
+        call_time.mul_f64((beyond_limit + calls_ahead + 1) as f64 / at_once.max(1) as f64)
     }
 
     /// Returns whether the server as a whole runs as many calls as it may.

@@ -21,10 +21,11 @@ pub(super) struct Overload {
     started_at: Instant,
     /// When it is over, unless a further call is lost.
     ends_at: Instant,
-    /// The most early rejections per timeout. It follows from the calls of the first phase.
-    rejections_max: f64,
-    /// Each early rejection moves this time ahead, as in a leaky bucket.
-    rejected_until: Instant,
+    /// The expected early rejections per timeout. They follow from the calls of the first phase.
+    expected_rejections: f64,
+    /// The early rejections beyond their permitted rate, as in a leaky bucket, and the time of the last one.
+    excess_rejections: f64,
+    rejected_at: Instant,
     phase: Phase,
 }
 
@@ -51,8 +52,9 @@ impl Overload {
             timeout,
             started_at: now,
             ends_at: now,
-            rejections_max: 1.0,
-            rejected_until: now,
+            expected_rejections: 1.0,
+            excess_rejections: 0.0,
+            rejected_at: now,
             phase: Phase::Losing,
         }
     }
@@ -76,16 +78,14 @@ impl Overload {
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        let ahead = self.rejected_until.saturating_duration_since(now).div_duration_f64(self.timeout);
-        let by_chance = f64::from(SAMPLE_CALLS) / self.rejections_max;
-
-        now > self.ends_at || ahead > PERIOD_SHARE + by_chance
+        let by_chance = PERIOD_SHARE * self.expected_rejections + f64::from(SAMPLE_CALLS);
+        now > self.ends_at || self.excess_rejections > by_chance
     }
 
     /// A short wait loses about one of these calls per sample by chance.
     pub(super) fn handle_started(&mut self) {
         if !self.is_lasting() {
-            self.rejections_max += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
+            self.expected_rejections += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
         }
     }
 
@@ -94,7 +94,7 @@ impl Overload {
     /// A call that had too little `time_at_arrival` has expired before, and must not permit further rejections with each retry.
     pub(super) fn handle_lost(&mut self, now: Instant, time_at_arrival: Duration, call_time: Duration) {
         if !self.is_lasting() && time_at_arrival > most_of(self.timeout).min(TOLERANCE * call_time) {
-            self.rejections_max += f64::from(SHORT_WAITS_MAX);
+            self.expected_rejections += f64::from(SHORT_WAITS_MAX);
         }
         if !self.is_shedding() && self.age(now) >= self.timeout {
             self.shed(now, call_time);
@@ -106,9 +106,22 @@ impl Overload {
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
         let retries_time = call_time.max(NOISE_TIME) * SHORT_WAITS_MAX;
         if waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time) {
-            self.rejected_until = self.rejected_until.max(now) + self.timeout.div_f64(self.rejections_max);
+            let timeouts = now.saturating_duration_since(self.rejected_at).div_duration_f64(self.timeout);
+            let permitted = timeouts * self.rejections_max(retries_time);
+
+            self.excess_rejections = (self.excess_rejections - permitted).max(0.0) + 1.0;
+            self.rejected_at = now;
         }
         self.extend(now, call_time);
+    }
+
+    /// Returns the most early rejections per timeout.
+    ///
+    /// The first worker that sheds also gets the excess of the others. A batch job multiplies its losses by the ratio of the long and
+    /// the short wait, so the square root of that ratio separates the two.
+    fn rejections_max(&self, retries_time: Duration) -> f64 {
+        let per_loss = self.timeout.div_duration_f64(retries_time).sqrt();
+        self.expected_rejections * (per_loss / f64::from(SHORT_WAITS_MAX)).max(1.0)
     }
 
     /// Starts or ends a pause if that is due. `len` is the number of waiting calls.

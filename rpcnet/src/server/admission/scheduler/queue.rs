@@ -137,8 +137,16 @@ impl Queue {
     ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
         self.review_overload(now, call_time);
 
-        let ticket = self.next_ticket(prefers_newest)?;
-        if self.is_too_late(now, &self.waiters[&ticket], call_time) {
+        let (next, newest) = self.next_and_newest(prefers_newest)?;
+        let is_tight = |ticket| self.is_tight(now, &self.waiters[&ticket], call_time);
+
+        // At the end of a burst, no call with more time could use the place.
+        let (ticket, is_too_late) = if self.order.len() == 1 && is_tight(newest) && is_tight(next) {
+            (newest, self.waiters[&newest].expires_at(call_time).is_some_and(|at| at <= now))
+        } else {
+            (next, is_tight(next))
+        };
+        if is_too_late {
             return Some((ticket, Err(self.refuse(now, ticket, Refusal::Expired, call_time))));
         }
 
@@ -201,7 +209,7 @@ impl Queue {
             && self.flows.get(&waiter.call.flow()).is_some_and(|flow| flow.has_lost)
     }
 
-    fn next_ticket(&self, prefers_newest: bool) -> Option<Ticket> {
+    fn next_and_newest(&self, prefers_newest: bool) -> Option<(Ticket, Ticket)> {
         let Flow { calls, has_lost, .. } = &self.flows[self.order.first_key_value()?.1];
         let (_, oldest) = calls.first()?;
         let (_, newest) = calls.last()?;
@@ -209,11 +217,11 @@ impl Queue {
         let is_new_overload = self.overload.as_ref().is_some_and(|overload| !overload.is_lasting());
         let is_newest_first =
             *has_lost && prefers_newest && is_new_overload || self.is_shed(&self.waiters[newest]);
-        Some(if is_newest_first { *newest } else { *oldest })
+        Some((if is_newest_first { *newest } else { *oldest }, *newest))
     }
 
     /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
-    fn is_too_late(&self, now: Instant, waiter: &Waiter, call_time: Duration) -> bool {
+    fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration) -> bool {
         let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost);
         let needed =
             timeout.map_or(call_time, |timeout| most_of(timeout).clamp(call_time, TOLERANCE * call_time));

@@ -13,9 +13,9 @@ impl Scheduler {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
 
-        // Another worker can have room. A call moves only once, because the next worker can have a longer wait.
-        let expected_wait = self.wait_in_line(now, method);
-        if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) && call.waited.is_zero() {
+        // Another worker can have room.
+        let expected_wait = self.wait_in_line(now, method, call.deadline, call.waited);
+        if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) {
             self.refuse(method, ticket, Refusal::Full { expected_wait });
             return ticket;
         }

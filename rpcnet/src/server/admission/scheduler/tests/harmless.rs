@@ -201,3 +201,9 @@ fn a_provider_that_hangs_once_after_a_limit_was_removed_causes_no_limit() {
     });
     assert_eq!(losses, [0; 4]);
 }
+
+#[test]
+fn the_last_calls_of_a_burst_start_if_they_can_still_finish() {
+    let jobs = simulate_slots(1, evenly(40, 0.0..3.2, job(0, 1.0, 10.0)).collect());
+    assert_eq!(jobs.len() - healthy_losses(&jobs), 13);
+}

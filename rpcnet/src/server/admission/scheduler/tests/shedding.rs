@@ -203,3 +203,74 @@ fn a_priority_that_gets_no_turns_keeps_failing_fast() {
     let refusals: Vec<_> = tickets[40..].iter().map(|ticket| server.refusals.get(ticket)).collect();
     assert_eq!(refusals, [Some(&Refusal::Shed); 19]);
 }
+
+#[test]
+fn the_expected_wait_includes_the_line_from_before_the_limit() {
+    let mut scheduler = Scheduler::new(DEFAULTS);
+    scheduler.add_method(Gate::Automatic);
+    let mut line = std::collections::VecDeque::new();
+    let mut now = Instant::now();
+
+    for arrivals in [[1; 200], [4; 200]].concat() {
+        let deadline = Some(now + 400 * Server::STEP);
+        line.extend((0..arrivals).filter_map(|_| scheduler.try_start(now, 0, deadline, Duration::ZERO)));
+
+        now += Server::STEP;
+        let run = line.pop_front().unwrap();
+        scheduler.handle_ended(now, run);
+        scheduler.handle_released(now, run, Ending::Returned);
+    }
+
+    let ratio = scheduler.expected_wait(0, 0).div_duration_f64(Server::STEP * line.len() as u32);
+    assert!(
+        !scheduler.has_place(0) && (0.5..2.0).contains(&ratio),
+        "{ratio} of the wait behind {} calls",
+        line.len()
+    );
+}
+
+#[test]
+fn a_call_from_a_full_worker_does_not_join_a_possible_line_that_exceeds_its_time() {
+    let mut scheduler = Scheduler::new(DEFAULTS);
+    scheduler.add_method(Gate::Automatic);
+    let mut now = Instant::now();
+
+    // The last 8 calls that return are too few to prove the line of 500.
+    for (started, returned) in [vec![(1, 1); 64], vec![(500, 8)]].concat() {
+        let deadline = Some(now + 400 * Server::STEP);
+        let line = Vec::from_iter(
+            (0..started).filter_map(|_| scheduler.try_start(now, 0, deadline, Duration::ZERO)),
+        );
+
+        for run in line.into_iter().take(returned) {
+            now += Server::STEP;
+            scheduler.handle_ended(now, run);
+            scheduler.handle_released(now, run, Ending::Returned);
+        }
+    }
+
+    let moves_on =
+        |steps| scheduler.wait_in_line(now, 0, Some(now + Server::STEP * steps), Server::STEP).is_some();
+    assert_eq!([400, 600].map(moves_on), [true, false]);
+}
+
+#[test]
+fn short_calls_are_still_shed_with_the_excess_of_other_workers_but_not_for_a_batch_job() {
+    let timeout = 1_000 * Server::STEP;
+    let ends = |rejections_per_step| {
+        let mut now = Instant::now();
+        let mut overload = Overload::new(now, timeout);
+        for _ in 0..1_000 {
+            now += Server::STEP;
+            overload.handle_lost(now, timeout, Server::STEP);
+        }
+
+        (0..1_000).any(|_| {
+            now += Server::STEP;
+            (0..rejections_per_step)
+                .for_each(|_| overload.handle_rejected_early(now, Server::STEP, Server::STEP));
+            overload.is_over(now)
+        })
+    };
+    assert_eq!([9, 25].map(ends), [false, true]);
+}
