@@ -97,6 +97,82 @@ async fn keyed_calls_leave_the_queue_of_a_slow_worker_without_a_failed_attempt()
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_keyed_calls_return_to_a_worker_that_has_reported_too_long_a_wait() {
+    let fixture = job_cluster(2).await;
+    let compute = ComputeClient::new(fixture.client().with(CallOptions::new().timeout(ms(40_000))));
+    let charge = async |id| compute.charge(Uuid::from_u128(id)).await.unwrap();
+
+    fixture.handlers[1].set_behavior(HandlerBehavior::Responds(ms(15_000)));
+    futures_util::future::join_all((101..=102).map(charge)).await;
+    fixture.handlers[1].set_behavior(HandlerBehavior::Responds(ms(1_000)));
+
+    let started_at = Instant::now();
+    let charge_later = async |id| {
+        sleep(ms(10) * id as u32).await;
+        charge(id).await;
+    };
+    futures_util::future::join_all((1..=50).map(charge_later)).await;
+    assert!(started_at.elapsed() < ms(32_000), "{:?}", started_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_gets_no_backup_while_it_waits_for_room() {
+    let fixture = job_cluster(2).await;
+    fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(100))));
+    let client = fixture.client().on_call_report(|report| assert_eq!(report.attempts.len(), 1, "{report}"));
+    let compute = ComputeClient::new(client.with(CallOptions::new().timeout(ms(2_000))));
+    for number in 0..40 {
+        compute.square(number).await.unwrap();
+    }
+
+    let run_lane = async |lane| {
+        sleep(ms(5) * lane).await;
+        for number in 0..10 {
+            compute.square(number).await.unwrap();
+        }
+    };
+    futures_util::future::join_all((0..28).map(run_lane)).await;
+    assert_eq!(fixture.started_calls(), 40 + 280);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_draining_worker_finishes_the_calls_that_wait_for_its_automatic_limit() {
+    #[rpc_trait]
+    trait Reports {
+        #[rpc(timeout = "30s")]
+        async fn query(&self) -> rpcnet::Result<()>;
+    }
+
+    struct Database(tokio::sync::Semaphore);
+
+    impl Reports for Database {
+        async fn query(&self) -> rpcnet::Result<()> {
+            let _connection = self.0.acquire().await;
+            sleep(ms(100)).await;
+            Ok(())
+        }
+    }
+
+    let serve = |server: rpcnet::ServerBuilder| {
+        server.service(ReportsServer::new(Database(tokio::sync::Semaphore::new(1))))
+    };
+    let fixture = ComputeCluster::with_settings(1, LoadBalancing::RoundRobin, |node| node, serve).await;
+    let reports = ReportsClient::new(fixture.client());
+    for _ in 0..40 {
+        reports.query().await.unwrap();
+    }
+
+    // The line grows fast enough for a limit, but all calls fit their deadline.
+    let mut calls = JoinSet::new();
+    for _ in 0..290 {
+        let reports = reports.clone();
+        calls.spawn(async move { reports.query().await.unwrap() });
+        sleep(ms(20)).await;
+    }
+    tokio::join!(fixture.workers[0].drain(ms(40_000)), calls.join_all());
+}
+
+#[tokio::test(start_paused = true)]
 async fn waiting_keyed_calls_stay_in_equal_queues_and_so_need_no_other_worker() {
     let queries = Arc::new(parking_lot::Mutex::new(0));
     let counter = Arc::clone(&queries);
@@ -259,6 +335,27 @@ async fn keyed_calls_with_a_shared_store_are_balanced_like_others() {
     let counts: BTreeSet<_> = fixture.handlers.iter().map(ComputeHandler::started_calls).collect();
     assert!(counts.last() >= Some(&25), "the first calls open the connections: {counts:?}");
     assert_eq!(fixture.started_calls(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_calls_run_once_when_a_worker_with_other_records_joins_a_shared_store() {
+    let store = Arc::new(SharedStore::renewed());
+    let serve = |server: rpcnet::ServerBuilder| server.store(Arc::clone(&store));
+    let fixture = ComputeCluster::with_settings(2, LoadBalancing::PeakEwma, |node| node, serve).await;
+    let compute = ComputeClient::new(fixture.client());
+    let charge = async |id| compute.charge(Uuid::from_u128(id)).await.unwrap();
+    for id in 1..=30 {
+        charge(id).await;
+    }
+
+    let joined = ComputeHandler::new(HandlerBehavior::Responds(ms(10)));
+    let _node = worker_node(&fixture.cluster, "x", &joined).start().await;
+    fixture.cluster.converged().await;
+    start_jobs(&fixture, 60, true).join_all().await;
+    futures_util::future::join_all((1..=60).map(charge)).await;
+
+    assert!(joined.started_calls() > 0);
+    assert_eq!(joined.started_calls() + fixture.started_calls(), 60);
 }
 
 #[tokio::test(start_paused = true)]

@@ -183,8 +183,7 @@ impl<'a> Plan<'a> {
 
     /// Selects the next worker of a running search. Returns `None` if the schedule must select one, at which the call then waits.
     fn continue_search(&mut self, now: Instant, snapshot: &Arc<Snapshot>) -> Option<Arc<Endpoint>> {
-        let mut queue = None;
-        if let Ok(available) = self.route().available_workers(now, snapshot)
+        let queue = if let Ok(available) = self.route().available_workers(now, snapshot)
             && let RetryDecision::Attempt { indexes } = self.schedule.next_decision(now, &available.statuses)
         {
             let untried = self.room.untried_workers(now, &self.route(), &available, &indexes);
@@ -192,8 +191,13 @@ impl<'a> Plan<'a> {
                 self.room.waits = false;
                 return Some(self.route().pick_endpoint(now, &available, &untried));
             }
-            queue = self.room.best_queue(now, &available).map(|index| available.workers[index]);
-        }
+            self.room.best_queue(now, &self.call, &available).map(|index| available.workers[index])
+        } else {
+            // The only worker can have announced its drain meanwhile. It still accepts calls during its notice.
+            let last =
+                snapshot.workers.iter().find(|worker| Some(worker.instance()) == self.room.last_full());
+            last.filter(|worker| worker.is_draining() && worker.endpoint().channel().is_connected())
+        };
 
         self.room.end_search();
         queue.map(|worker| Arc::clone(worker.endpoint()))

@@ -50,9 +50,9 @@ struct Refused {
     search_started_at: Instant,
     /// The full workers of the current search, with their expected waits.
     full: Vec<(Instance, Duration)>,
-    /// The workers that a keyed call has tried, and when it would have started there. Each move of its request id needs a query to
-    /// all of them, so it returns to one only to wait there.
-    visited: BTreeMap<Instance, Instant>,
+    /// The workers that a keyed call has tried. Each move of its request id needs a query to all of them, so it returns to one only to
+    /// wait there.
+    visited: BTreeMap<Instance, Visit>,
     /// The shortest of the waits in `full`.
     expected_wait: Duration,
     /// Whether the current search follows a wait.
@@ -63,10 +63,21 @@ struct Refused {
     last_full: Option<Instance>,
 }
 
+/// The last refusal of a worker, with its expected wait.
+#[derive(Debug, Clone, Copy)]
+struct Visit {
+    at: Instant,
+    wait: Duration,
+}
+
 impl RoomSearch {
     /// Returns the worker that has refused the last attempt. The handover of a keyed call still holds there, and nowhere else.
     pub(super) fn take_last_full(&mut self) -> Option<Instance> {
         self.refused.as_mut()?.last_full.take()
+    }
+
+    pub(super) fn last_full(&self) -> Option<Instance> {
+        self.refused.as_ref()?.last_full
     }
 
     pub(super) fn is_searching(&self) -> bool {
@@ -172,7 +183,7 @@ impl RoomSearch {
         refused.expected_wait = refused.expected_wait.min(wait);
         refused.full.push((worker, wait));
         if call.request.request_id.is_some() {
-            refused.visited.insert(worker, add_clamped(now, wait));
+            refused.visited.insert(worker, Visit { at: now, wait });
         }
 
         let has_waited = refused.has_waited;
@@ -191,18 +202,35 @@ impl RoomSearch {
     }
 
     /// Returns the index of the full worker at which the call waits.
-    pub(super) fn best_queue(&self, now: Instant, available: &AvailableWorkers<'_>) -> Option<usize> {
-        let Refused { full, visited, .. } = self.refused.as_deref()?;
+    pub(super) fn best_queue(
+        &self,
+        now: Instant,
+        call: &Call<'_>,
+        available: &AvailableWorkers<'_>,
+    ) -> Option<usize> {
+        let Refused { full, visited, search_started_at, .. } = self.refused.as_deref()?;
         let index_of = |worker| available.statuses.iter().position(|status| status.instance == worker);
 
         if available.needs_handover {
             let (last, wait) = *full.last()?;
-            let known = || visited.iter().filter_map(|(worker, at)| Some((index_of(*worker)?, *at)));
-            let (best, starts_at) = known().min_by_key(|(_, at)| *at)?;
+            let patience = self.waited(now).min(call.time_left(now));
+            let known = || visited.iter().filter_map(|(worker, visit)| Some((index_of(*worker)?, *visit)));
+
+            // After an old report, the calls of this client show if that queue has shrunk faster.
+            let calls = |index: usize| available.workers[index].in_flight().saturating_add(1);
+            let wait_per_call = index_of(last).map_or(Duration::MAX, |last| wait / calls(last));
+            let starts = known().map(|(index, Visit { at, wait })| {
+                let reported = add_clamped(at, wait);
+                let estimated = add_clamped(now, wait_per_call.saturating_mul(calls(index)));
+
+                let is_old = at < *search_started_at && now - at > patience / 2;
+                (index, if is_old { reported.min(estimated) } else { reported })
+            });
+            let (best, starts_at) = starts.min_by_key(|(_, at)| *at)?;
 
             // A move must save much, and its handover would wait for a silent worker.
             let saved = wait.saturating_sub(starts_at.saturating_duration_since(now));
-            let moves = saved > wait.max(self.waited(now)) / 2
+            let moves = saved > wait.max(patience) / 2
                 && known().all(|(index, _)| available.workers[index].endpoint().channel().is_connected());
             return index_of(last).filter(|_| !moves).or(Some(best));
         }
