@@ -306,7 +306,7 @@ class Server(Case):
 
     def assert_server_hello(self, hello, expected):
         """Compares two hellos without the random ids and the methods of the server."""
-        expected = expected[:6] + bytes([expected[6] | 2 | 64]) + expected[7:]  # The flags NAMED and SHORT_QUERIES.
+        expected = expected[:6] + bytes([expected[6] | 2 | 64 | 128]) + expected[7:]  # NAMED, SHORT_QUERIES and STEPS.
         self.assertEqual((hello[:24], hello[58:62]), (expected[:24], expected[58:62]))
         handover_terms = 16
         self.assertEqual(len(hello), 64 + 4 * int.from_bytes(hello[62:64], "little") + handover_terms)

@@ -112,11 +112,13 @@ async fn only_the_error_of_a_nested_call_that_ran_is_recorded() {
     let shop = ShopClient::in_process(ShopService { payments });
 
     let request_id = Uuid::new_v4();
-    let order = async || shop.order(request_id, 100).await.unwrap_err().to_string();
+    let order = async || shop.order(request_id, 900).await.unwrap_err().to_string();
     let unreachable = order().await;
 
     let server = Server::builder().service(PaymentsServer::new(PaymentService::default()));
-    tokio::spawn(server.bind(address).await.unwrap().serve());
+    let server = server.bind(address).await.unwrap();
+    let handle = server.handle();
+    tokio::spawn(server.serve());
 
     // The channel pauses between its attempts to connect.
     let started_at = std::time::Instant::now();
@@ -125,6 +127,8 @@ async fn only_the_error_of_a_nested_call_that_ran_is_recorded() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
 
-    // A second execution would succeed.
-    assert_eq!(order().await, PaymentError::Unavailable.to_string());
+    // The payment has marked that error as not executed. The next one is recorded, and needs no payment service.
+    assert_eq!(order().await, PaymentError::TooExpensive(500).to_string());
+    handle.drain(Duration::ZERO).await;
+    assert_eq!(order().await, PaymentError::TooExpensive(500).to_string());
 }

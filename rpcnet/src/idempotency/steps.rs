@@ -204,6 +204,14 @@ impl Steps {
             state.failure = Some(statuses::step_failed(name, "follows the commit, so no retry could run it"));
         }
 
+        if request.is_rerun && state.history.is_none() && context.retry().is_none() {
+            // Once per request, because an operator needs its id. Refusing would leave each order of such a caller incomplete.
+            tracing::warn!(
+                request_id = %self.request_id,
+                "rerun of unknown age: a step whose record has expired runs again; let the caller mark its retries with `first_sent_at`"
+            );
+        }
+
         let history = state.history.get_or_insert_with(|| StepHistory {
             first_run_at: now(),
             is_complete: !request.is_rerun,

@@ -312,6 +312,23 @@ async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_m
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_unmarked_retry_on_another_replica_is_logged() {
+    let warnings = super::shared_store::WarningRecorder::default();
+    // With only one subscriber, `tracing` would disable the warning if another test reaches it first.
+    let _second_subscriber = tracing::Dispatch::new(warnings.clone());
+    let _subscriber = tracing::subscriber::set_default(warnings.clone());
+
+    let (bank, of_shop, of_bank) =
+        (Bank::failing(&[2; 4]), MemoryDatabase::default(), MemoryDatabase::default());
+    let [first, second] =
+        [(); 2].map(|()| checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps));
+    assert_needs_retry(first.place(ID).await);
+    second.place(ID).await.unwrap();
+
+    assert_eq!(warnings.0.lock().iter().filter(|text| text.contains("rerun of unknown age")).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_step_does_not_run_again_after_its_record_in_memory_is_lost() {
     let (bank, store, cluster) = (Bank::failing(&[2; 99]), MemoryDatabase::default(), TestCluster::new(1));
     let start_bank = |name| {

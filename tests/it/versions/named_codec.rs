@@ -253,7 +253,7 @@ async fn a_server_that_does_not_announce_the_named_codec_gets_json() {
         tokio::spawn(async move {
             let mut hello = [0; 7];
             from_server.read_exact(&mut hello).await?;
-            assert_eq!(hello[6], 2 | 64, "`NAMED` and `SHORT_QUERIES`");
+            assert_eq!(hello[6], 2 | 64 | 128, "`NAMED`, `SHORT_QUERIES` and `STEPS`");
             hello[6] = 0;
             to_client.write_all(&hello).await?;
             tokio::io::copy(&mut from_server, &mut to_client).await

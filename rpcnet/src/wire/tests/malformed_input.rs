@@ -138,7 +138,8 @@ fn invalid_ids_are_protocol_violations() {
 fn skips_unknown_frame_kinds_and_additional_head_fields() {
     let mut unknown = raw_frame(FrameKind::Ping, 0, 9, b"", b"");
     unknown[4] = 200;
-    let longer_head = [&u64::MAX.to_le_bytes()[..], &u64::MAX.to_le_bytes(), b"of a later version"].concat();
+    let unknown_option = [128];
+    let longer_head = [&[255; 20][..], &unknown_option, b"of a later version"].concat();
     let mut pair = ConnectionPair::new();
     pair.server.receive(pair.now, &unknown);
     pair.server.receive(

@@ -119,7 +119,7 @@ async fn a_listed_worker_gets_payments_soon_after_a_late_start() {
         process.try_pay(200..200 + u128::from(seconds)).await;
 
         start_member(&cluster, 2).await;
-        sleep(ms(1_000)).await;
+        process.try_pay(100..102).await;
         assert!(process.pay(1..21).await.contains(&2));
     }
 }
