@@ -337,7 +337,7 @@ class Server(Case):
         await read_hello(self.reader)
         self.writer.write(frame(200, 99, 0xFF, b"head", b"payload"))
         head, _ = wire.call_head("Peer/echo")
-        self.writer.write(frame(Kind.CALL, FIRST, Flag.END | 0x80, head + b"\xe0more", wire.encode({"text": "hi"})))
+        self.writer.write(frame(Kind.CALL, FIRST, Flag.END | 0x80, head + b"\xc0more", wire.encode({"text": "hi"})))
         self.assertEqual(await wire.read_frame(self.reader), (Kind.REPLY, Flag.END, FIRST, b"\0", wire.encode("hi")))
 
     async def test_the_server_enforces_the_deadline_and_cancels_the_method(self):
