@@ -1,10 +1,8 @@
 //! Breaks one tier of a chain of services, and looks for the cause in `why`, `top` and the logs.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Instant};
 
+#[cfg(unix)]
 use rpcnet_postgres::test_server::TestPostgres;
 
 use crate::test_cluster::{Output, Running, TestCluster, TestNode};
@@ -121,6 +119,7 @@ fn a_tier_without_workers_is_the_cause() {
     shop.cluster.wait_for(&["why", "Web"], &["Currency/convert  cause", "currency-1 has failed"]);
 }
 
+#[cfg(unix)]
 #[test]
 fn an_outage_of_the_store_logs_a_few_lines_with_the_cause_first() {
     let Some(mut postgres) = TestPostgres::start() else { return };
@@ -129,7 +128,7 @@ fn an_outage_of_the_store_logs_a_few_lines_with_the_cause_first() {
 
     postgres.crash();
     shop.cluster.wait_for(&["why", "Web"], &["Checkout/place  cause", "fix: repair its store"]);
-    std::thread::sleep(Duration::from_secs(2));
+    std::thread::sleep(std::time::Duration::from_secs(2));
 
     let output = shop.cluster.run(&["call", "Checkout/place"]);
     let (before, after) = output.stderr.split_once("the request store is unavailable").expect(&output.stderr);
