@@ -1,4 +1,4 @@
-//! What container platforms do to workers: early kills, reused addresses, port-forwards and load balancers.
+//! Workers on container platforms: early kills, reused addresses, port-forwards and load balancers.
 
 use std::{collections::BTreeSet, time::Duration};
 
