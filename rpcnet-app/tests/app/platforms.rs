@@ -126,6 +126,82 @@ async fn one_side_writes_if_draining_workers_are_only_cut_off() {
     }
 }
 
+/// Lets the hosts 3 to 6 drain, and applies `fault` to the other two. Replacements join `delay` later, and `overlap` before the draining
+/// workers end. Returns the two hosts and the replacements.
+async fn replace_after_fault(
+    network: &TestNetwork,
+    fault: impl FnOnce(),
+    (delay, overlap, is_killed): (u32, u32, bool),
+) -> Vec<Pod> {
+    let mut pods = start_cluster(network, &[1, 2, 3, 4, 5, 6]).await;
+    let mut draining = pods.split_off(2);
+    for pod in &mut draining {
+        pod.terminate(network).await;
+    }
+    sleep(SECOND).await;
+
+    fault();
+    sleep(delay * SECOND).await;
+    for host in 7..=9 {
+        pods.push(Pod::start(network, host, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await);
+    }
+
+    sleep(overlap * SECOND).await;
+    for pod in draining {
+        if !is_killed {
+            pod.node.leave().await;
+        }
+        network.0.kill(TestNetwork::ip(pod.host));
+    }
+    pods
+}
+
+fn cut_off_first_two(network: &TestNetwork) {
+    network.0.partition(&[1, 2].map(TestNetwork::ip), &Vec::from_iter((3..=12).map(TestNetwork::ip)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacements_of_cut_off_draining_workers_found_no_second_quorum() {
+    for case in [(15, 5, false), (15, 5, true), (0, 0, false), (0, 10, true)] {
+        let network = TestNetwork::new();
+        let pods = replace_after_fault(&network, || cut_off_first_two(&network), case).await;
+        for _ in 0..40 {
+            assert!(!pods[2..].iter().any(Pod::may_write), "{case:?}");
+            sleep(SECOND).await;
+        }
+        assert!(pods[..2].iter().all(Pod::may_write), "{case:?}");
+
+        network.0.heal();
+        sleep(60 * SECOND).await;
+        assert_is_cluster(&pods, &format!("{case:?}"));
+        assert!(pods.iter().all(Pod::may_write), "{case:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacements_continue_if_the_staying_workers_have_crashed() {
+    let network = TestNetwork::new();
+    let crash = || [1, 2].map(TestNetwork::ip).into_iter().for_each(|ip| network.0.kill(ip));
+    let pods = replace_after_fault(&network, crash, (15, 5, false)).await;
+
+    sleep(20 * SECOND).await;
+    assert!(pods[2..].iter().all(Pod::may_write));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_rollout_restores_the_quorum_if_the_staying_workers_never_return() {
+    let network = TestNetwork::new();
+    let waiting = replace_after_fault(&network, || cut_off_first_two(&network), (15, 5, false)).await;
+
+    let mut pods = Vec::new();
+    for mut pod in waiting.into_iter().skip(2) {
+        pods.push(Pod::start(&network, pod.host + 3, &[7, 8, 9, 10, 11, 12]).await);
+        pod.app.take().unwrap().stop().await;
+    }
+    sleep(20 * SECOND).await;
+    assert!(pods.iter().all(Pod::may_write));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_pod_of_another_cluster_at_a_former_seed_address_merges_nothing() {
     for (is_killed, delay) in [(true, 0), (true, 1), (true, 10), (false, 1), (false, 10)] {

@@ -6,7 +6,7 @@ use rpcnet::{DrainReport, ServerHandle};
 
 use super::ClusterMembership;
 use crate::{
-    base::{DRAINING_TAG, LEAVING_TAG},
+    base::{DRAINING_TAG, LEAVING_TAG, LEAVING_VALUE},
     membership::TagError,
 };
 
@@ -82,7 +82,7 @@ impl ClusterMembership {
     pub async fn announce_shutdown(&self) -> Result<(), TagError> {
         self.set_tag(DRAINING_TAG, DRAINING_VALUE).await?;
 
-        if let Err(error) = self.set_tag(LEAVING_TAG, "").await {
+        if let Err(error) = self.set_tag(LEAVING_TAG, LEAVING_VALUE).await {
             tracing::info!(%error, "a kill during this shutdown would count as a crash");
         }
         Ok(())

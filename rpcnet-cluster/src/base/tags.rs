@@ -26,6 +26,10 @@ pub(crate) const STARTING_VALUE: &str = "starting";
 /// neither: operators and earlier releases set it too.
 pub(crate) const LEAVING_TAG: &str = "rpcnet.leaving";
 
+/// The values of [`LEAVING_TAG`]: the usual one, and that of a node that may be cut off from the nodes that stay. They need the same space.
+pub(crate) const LEAVING_VALUE: &str = "yes";
+pub(crate) const CUT_OFF_VALUE: &str = "cut";
+
 /// The tag of a worker that reports itself as not ready. Its value is the reason.
 pub(crate) const NOT_READY_TAG: &str = "rpcnet.not_ready";
 

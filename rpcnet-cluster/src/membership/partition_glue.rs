@@ -11,7 +11,7 @@ use super::detection::{FailureDetector, Prober};
 use super::lifecycle::{Lifecycle, exclusion};
 use super::message::{Envelope, hash};
 use super::table::{MemberRecord, MemberTable, Observation, Transition};
-use crate::base::{LEAVING_TAG, NodeId, NodeState};
+use crate::base::{CUT_OFF_VALUE, LEAVING_TAG, LEAVING_VALUE, NodeId, NodeState};
 use crate::partition::{MemberChange, PartitionDetector, PeerReport, QuorumRule, ViewSnapshot};
 
 /// A node with a worse local health score does not decide whether a loss is a partition, because its own observations
@@ -41,6 +41,7 @@ pub(super) fn report_transition(
         current: transition.current.state,
         crashed: record.status.suspicion_reports.confirmed_dead_count() > 0,
         is_leaving: is_leaving(record),
+        is_cut_off: is_cut_off(record),
         restarted: transition.change.generation,
         counts_for_quorum: counts_for_quorum(rule, record),
         addr: record.profile.addr,
@@ -148,6 +149,24 @@ fn counts_for_quorum(rule: &QuorumRule, record: &MemberRecord) -> bool {
 
 fn is_leaving(record: &MemberRecord) -> bool {
     record.tags.map.contains_key(LEAVING_TAG)
+}
+
+fn is_cut_off(record: &MemberRecord) -> bool {
+    record.tags.map.get(LEAVING_TAG).is_some_and(|value| value == CUT_OFF_VALUE)
+}
+
+/// Returns the new record of this node if it is leaving, and has lost its witnesses or found the quorum again.
+pub(super) fn announce_cut_off(
+    partitions: &PartitionDetector,
+    record: &MemberRecord,
+) -> Option<MemberRecord> {
+    if partitions.is_cut_off() == is_cut_off(record) {
+        return None;
+    }
+
+    let mut record = record.clone();
+    record.tags.set(LEAVING_TAG, if partitions.is_cut_off() { CUT_OFF_VALUE } else { LEAVING_VALUE }).ok()?;
+    Some(record)
 }
 
 fn node_hash(id: NodeId) -> u16 {

@@ -25,6 +25,8 @@ pub(crate) struct MemberChange {
     pub(crate) crashed: bool,
     /// The member has announced its shutdown.
     pub(crate) is_leaving: bool,
+    /// The member is leaving, and has lost its witnesses; see `shutdown`.
+    pub(crate) is_cut_off: bool,
     /// The member is a new process.
     pub(crate) restarted: bool,
     /// The member counts for the quorum; `false` only for a member without the tag of [`QuorumRule::Tagged`].

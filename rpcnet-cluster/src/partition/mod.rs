@@ -93,6 +93,9 @@ pub(crate) struct PartitionDetector {
     late_news: LateNews,
     /// The witnesses of this node, once it has announced its shutdown; see `shutdown`.
     witnesses: Option<BTreeSet<NodeId>>,
+    has_met_leaving: bool,
+    /// A staying node has gone silent during a shutdown, and no node with the quorum has sent a message since.
+    has_lost_witness: bool,
     started_at: Option<Instant>,
     formed_at: Option<Instant>,
     is_established: bool,
@@ -152,7 +155,8 @@ impl PartitionDetector {
         let is_minority_of_split = self.split.as_ref().is_some_and(Split::must_reconcile);
         let misses_quorum =
             self.baseline.is_formed && self.baseline.has_losses() && !self.quorum.current.held;
-        (self.baseline.view_hash, is_minority_of_split || misses_quorum || self.lacks_witness())
+        let needs_witness = self.lacks_witness() || self.awaits_witness();
+        (self.baseline.view_hash, is_minority_of_split || misses_quorum || needs_witness)
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
@@ -269,6 +273,7 @@ impl PartitionDetector {
         // This process may have started on the minority side of a partition. It does not know all missing members, so its own
         // baseline could wrongly give it the quorum.
         if self.peer_reports.indicate_minority()
+            || self.awaits_witness()
             || view.not_joined && !self.peer_reports.any_from_quorum_side()
         {
             return;

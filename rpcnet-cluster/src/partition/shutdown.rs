@@ -1,17 +1,20 @@
 //! Nodes that go silent after they have announced their shutdown, usually because a platform has killed them.
 //!
-//! They could also run on the other side of a partition, and be its majority. Two rules keep the quorum on one side:
+//! They could also run on the other side of a partition, and be its majority. Three rules keep the quorum on one side:
 //!
 //! * A staying node declares that the missing members have left only if **all** of them were leaving.
 //! * A leaving node that misses a member holds the quorum only while it reaches a *witness*: a staying process that it knew before
 //!   its announcement. The other side then misses that witness, so the first rule does not apply there.
+//! * The other side does not miss the replacements of leaving nodes, because it has never met them. If a staying node goes silent, they
+//!   form no baseline until they reach the quorum. Leaving nodes announce such a loss for those that join after it. A crash with evidence
+//!   does not count, or it would stop the writes until the next rollout.
 //!
 //! Nodes of earlier releases make no such announcement, so they always count as staying.
 
 use std::time::Instant;
 
 use super::{MemberChange, PartitionDetector, PartitionOutput, STABLE_AFTER, ViewSnapshot, elapsed_since};
-use crate::base::NodeId;
+use crate::base::{NodeId, NodeState};
 
 impl PartitionDetector {
     /// Must be called when this node announces its shutdown, with the visible members that have not.
@@ -23,12 +26,39 @@ impl PartitionDetector {
 
     /// Must be called for each change of a record, also within a state.
     pub(crate) fn update_witnesses(&mut self, change: &MemberChange) {
+        let is_visible = change.current.is_visible();
+        let was_visible = change.previous.is_some_and(NodeState::is_visible);
+        let went_silent =
+            was_visible && change.current == NodeState::Failed && !change.crashed && !change.is_leaving;
+
+        if !self.baseline.is_formed {
+            self.has_met_leaving |= is_visible && change.is_leaving;
+            self.has_lost_witness |= self.has_met_leaving && went_silent || is_visible && change.is_cut_off;
+        }
         if let Some(witnesses) = &mut self.witnesses
-            && (change.is_leaving || change.restarted || !change.current.is_visible())
+            && (change.is_leaving || change.restarted || !is_visible)
         {
-            witnesses.remove(&change.id);
+            self.has_lost_witness |= witnesses.remove(&change.id) && went_silent;
             self.dirty = true;
         }
+    }
+
+    /// Must be called for each message of a member on the side with the quorum.
+    pub(crate) fn handle_contact_with_quorum(&mut self) {
+        self.has_lost_witness = false;
+    }
+
+    /// Returns whether this leaving node must warn its replacements.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.baseline.is_formed && self.has_lost_witness && self.lacks_witness()
+    }
+
+    /// Returns whether this new node may have joined leaving nodes that are cut off.
+    pub(super) fn awaits_witness(&self) -> bool {
+        let may_lose_witness = self.has_met_leaving
+            && self.baseline.has_unresponsive()
+            && !self.peer_reports.any_from_quorum_side();
+        !self.baseline.is_formed && (self.has_lost_witness || may_lose_witness)
     }
 
     /// Returns whether another side may declare that this node has left.

@@ -78,7 +78,7 @@ impl ProtocolCore for Rpcnet {
     }
 
     fn announce_shutdown(&mut self, now: Instant) {
-        self.membership.set_tag(now, "rpcnet.leaving", "").expect("the node has no other tags");
+        self.membership.set_tag(now, "rpcnet.leaving", "yes").expect("the node has no other tags");
     }
 
     fn leave(&mut self, now: Instant) {

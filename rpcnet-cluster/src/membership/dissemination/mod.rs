@@ -83,6 +83,10 @@ impl Disseminator {
         }
 
         let mut writer = DatagramWriter::new(envelope, self.next_sequence(), transmit.body);
+        if let Some(id) = transmit.receiver {
+            writer.address_to(id);
+        }
+
         let bytes = match transmit.piggyback {
             Piggyback::Nothing => writer.finish(),
             Piggyback::Gossip => self.gossip.fill(table, &transmit, writer)?,

@@ -8,9 +8,9 @@
 //! starting node therefore does not found a cluster while it has such a seed. The response is not authenticated, so it has no
 //! effect on a node that belongs to a cluster or has found one.
 //!
-//! Platforms give the address of an ended process to another one, which can belong to another cluster with the same name. A request to
-//! such an address lists the seeds and the stopped members of its sender. The receiver accepts an unknown sender only if most of its
-//! own working seeds are in that list. This holds for a restarted seed, which has the same seeds as before, or none.
+//! The id of the node at an address is not known before the join. A request therefore describes its addressee: a node whose seeds are
+//! mostly among the seeds and the stopped members of the sender. This holds for a restarted seed, which has the same seeds as before,
+//! or none. Only a seed that the operator must have meant gets a request for any node.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -59,7 +59,7 @@ impl Seeds {
         debug!(node = ?table.local_id(), seed = %to, "sending join request");
 
         let mut known_addrs = Vec::new();
-        if self.may_be_reused(table, to) {
+        if !self.seeds.iter().any(|seed| seed.addr == to && self.is_intended(table, seed)) {
             // A receiver whose seed is another running member joins through that one.
             let members = table.iter().filter(|&(id, _)| id == table.local_id() || !table.is_alive(id));
             known_addrs
@@ -70,32 +70,26 @@ impl Seeds {
         Request { to, message: PeerRequest::Join { record, known_addrs }, purpose: RequestPurpose::Join }
     }
 
-    /// Returns whether an address may have passed from this cluster to another one.
-    fn may_be_reused(&self, table: &MemberTable, addr: SocketAddr) -> bool {
-        let Some(seed) = self.seeds.iter().find(|seed| seed.addr == addr) else { return true };
-
+    /// Returns whether a seed cannot be an outdated address: no member has had it, and it has outlasted DNS caches or is the only way
+    /// into a cluster.
+    fn is_intended(&self, table: &MemberTable, seed: &Seed) -> bool {
         // A node with a fixed id is rejected until its predecessor is known to be gone.
         let may_accept =
             |other: &Seed| other.rejected_at.is_some() || other.in_flight && other.failed_attempts == 0;
-        let has_better_seed =
-            self.has_found_cluster || self.seeds.iter().any(|other| other.addr != addr && may_accept(other));
+        let has_better_seed = self.has_found_cluster
+            || self.seeds.iter().any(|other| other.addr != seed.addr && may_accept(other));
+        let is_only_way = self.others(table).count() <= 1 || seed.has_other_seeds && !has_better_seed;
 
-        let may_be_stale = self.others(table).count() > 1 && seed.failed_attempts < STALE_SEED_ATTEMPTS;
-        seed.was_member || may_be_stale && (has_better_seed || !seed.has_other_seeds)
+        !seed.was_member && (is_only_way || seed.failed_attempts >= STALE_SEED_ATTEMPTS)
     }
 
-    /// Returns whether the sender of a join request seems to belong to another cluster.
-    pub(crate) fn is_stranger(
-        &self,
-        table: &MemberTable,
-        sender: NodeId,
-        known_addrs: &[SocketAddr],
-    ) -> bool {
-        if known_addrs.is_empty() || table.has_met(sender) {
-            return false;
+    /// Returns whether most working seeds are among the addresses of a join request. A request without addresses is for any node.
+    pub(crate) fn are_among(&self, table: &MemberTable, known_addrs: &[SocketAddr]) -> bool {
+        if known_addrs.is_empty() {
+            return true;
         }
         if self.seeds.is_empty() {
-            return self.has_unresolved;
+            return !self.has_unresolved;
         }
 
         let has_ended =
@@ -105,17 +99,13 @@ impl Seeds {
             .filter(|seed| seed.rejected_at.is_some() || seed.failed_attempts == 0 && !has_ended(seed));
         let (known, unknown): (Vec<&Seed>, Vec<_>) =
             working.partition(|seed| known_addrs.contains(&seed.addr));
-        !unknown.is_empty() && unknown.len() >= known.len()
+        unknown.is_empty() || known.len() > unknown.len()
     }
 
     /// Returns the seeds except this node.
     fn others(&self, table: &MemberTable) -> impl Iterator<Item = &Seed> {
         let local_addr = table.local_record().profile.addr;
         self.seeds.iter().filter(move |seed| seed.addr != local_addr)
-    }
-
-    pub(crate) fn has_found_cluster(&self) -> bool {
-        self.has_found_cluster
     }
 
     pub(crate) fn addrs(&self) -> impl Iterator<Item = SocketAddr> + '_ {

@@ -19,7 +19,7 @@ use crate::membership::table::MemberTable;
 #[derive(Debug)]
 pub(super) struct Leave {
     /// The members that have not acknowledged, by nonce: at most five observers and three others.
-    unacked: BTreeMap<u64, SocketAddr>,
+    unacked: BTreeMap<u64, (NodeId, SocketAddr)>,
     notified_count: usize,
     next_send_at: Instant,
     ack_deadline: Instant,
@@ -38,7 +38,8 @@ impl Leave {
         peers.extend(table.random_peers(LEAVE_EXTRA_PEERS, rng, is_responsive));
 
         let members = peers.into_iter().filter_map(|id| table.visible(id));
-        let unacked: BTreeMap<_, _> = members.map(|member| (rng.u64(..), member.addr())).collect();
+        let unacked: BTreeMap<_, _> =
+            members.map(|member| (rng.u64(..), (member.record.id, member.addr()))).collect();
         Self {
             notified_count: unacked.len(),
             unacked,
@@ -63,8 +64,9 @@ impl Leave {
         }
 
         self.next_send_at = now + LEAVE_RETRY_INTERVAL;
-        let notice =
-            |(&nonce, &to)| Transmit::to_addr(to, DatagramBody::Ping { nonce }).with(Piggyback::LocalRecord);
+        let notice = |(&nonce, &(id, to))| {
+            Transmit::to_member(id, to, DatagramBody::Ping { nonce }).with(Piggyback::LocalRecord)
+        };
         self.unacked.iter().map(notice).collect()
     }
 

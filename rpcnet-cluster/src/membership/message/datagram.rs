@@ -6,7 +6,7 @@ use super::super::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_UPDATES_MAX, SEAL_BYTES}
 use super::super::table::MemberUpdate;
 use super::super::{Generation, Incarnation, NodeId, NodeState};
 use super::update::{RecordLookup, decode_state, decode_update, encode_state};
-use super::{Envelope, FieldReader, FieldWriter, MessageError};
+use super::{Envelope, FieldReader, FieldWriter, MessageError, hash};
 
 /// A decoded datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,13 @@ pub(crate) struct Datagram {
     /// The number of the datagram among all that its sender has sent.
     pub(crate) sequence: u64,
     pub(crate) body: DatagramBody,
+    /// The [`addressee_hash`] of the member for which the updates are meant. Releases up to 0.2.2 neither send nor read it.
+    pub(crate) addressee: Option<u32>,
     pub(crate) updates: Vec<MemberUpdate>,
+}
+
+pub(crate) fn addressee_hash(id: NodeId) -> u32 {
+    hash(0x746f, &id.to_bytes()) as u32
 }
 
 /// The purpose of a datagram, with its data.
@@ -115,7 +121,10 @@ impl Datagram {
         let (envelope, kind) = Envelope::decode(cluster, &mut input)?;
         let sequence = input.varint()?;
         let length = usize::from(input.u8()?);
-        let body = DatagramBody::decode(kind, &mut FieldReader::new(input.take_bytes(length)?))?;
+        let mut fields = FieldReader::new(input.take_bytes(length)?);
+        let body = DatagramBody::decode(kind, &mut fields)?;
+        let addressee = fields.u32().ok();
+
         let count = if input.is_empty() { 0 } else { usize::from(input.u8()?) };
         if count > DATAGRAM_UPDATES_MAX {
             return Err(MessageError::InvalidField("updates"));
@@ -126,14 +135,16 @@ impl Datagram {
             let length = usize::from(input.u16()?);
             updates.push(decode_update(input.take_bytes(length)?, lookup)?);
         }
-        Ok(Self { envelope, sequence, body, updates })
+        Ok(Self { envelope, sequence, body, addressee, updates })
     }
 }
 
 /// Builds a datagram and adds updates while they fit.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DatagramWriter {
     header: FieldWriter,
+    body: FieldWriter,
+    addressee: FieldWriter,
     updates: FieldWriter,
     count: u8,
 }
@@ -143,10 +154,12 @@ impl DatagramWriter {
         let mut header = FieldWriter::default();
         envelope.encode(body.kind(), &mut header);
         header.varint(sequence);
-        let body = body.encode();
-        header.u8(body.len() as u8);
-        header.append(body.as_bytes());
-        Self { header, updates: FieldWriter::default(), count: 0 }
+        Self { header, body: body.encode(), ..Self::default() }
+    }
+
+    /// Names the member for which the updates are meant. Call it before adding them.
+    pub(crate) fn address_to(&mut self, id: NodeId) {
+        self.addressee.append(&addressee_hash(id).to_be_bytes());
     }
 
     /// Returns the free space for updates and their length fields, in bytes.
@@ -154,7 +167,8 @@ impl DatagramWriter {
         if usize::from(self.count) == DATAGRAM_UPDATES_MAX {
             return 0;
         }
-        (DATAGRAM_BYTES_MAX - SEAL_BYTES).saturating_sub(self.header.len() + 1 + self.updates.len())
+        let used = self.header.len() + 1 + self.body.len() + self.addressee.len() + 1 + self.updates.len();
+        (DATAGRAM_BYTES_MAX - SEAL_BYTES).saturating_sub(used)
     }
 
     /// Adds an encoded update. Returns `false` if it does not fit.
@@ -169,7 +183,13 @@ impl DatagramWriter {
     }
 
     pub(crate) fn finish(mut self) -> Vec<u8> {
-        // The count is omitted if there are no updates, as in most probes. A node sends twelve messages per second.
+        // The addressee and the count are omitted if there are no updates, as in most probes. A node sends twelve messages per second.
+        if self.count > 0 {
+            self.body.append(self.addressee.as_bytes());
+        }
+        self.header.u8(self.body.len() as u8);
+        self.header.append(self.body.as_bytes());
+
         if self.count > 0 {
             self.header.u8(self.count);
             self.header.append(self.updates.as_bytes());

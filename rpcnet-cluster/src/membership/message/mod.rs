@@ -12,7 +12,8 @@
 //! ```
 //!
 //! `v` is a LEB128 integer of at most ten bytes. Other integers are big-endian. A string is its length `v` and its
-//! bytes. An address is the byte 4 or 6 followed by IP and port, or the byte 0 for none.
+//! bytes. An address is the byte 4 or 6 followed by IP and port, or the byte 0 for none. The body of a datagram with updates can end
+//! with the hash u32 of its addressee.
 //!
 //! The highest bit of an update's `state` is set if the member is degraded. The highest bit of `health` is set if the sender
 //! is in the minority of a partition, the next one if it is degraded, the next one if it is established, and the next one if
@@ -34,7 +35,7 @@ use thiserror::Error;
 
 pub use decode_error::DecodeError;
 
-pub(crate) use datagram::{Datagram, DatagramBody, DatagramWriter, SuspectNotice};
+pub(crate) use datagram::{Datagram, DatagramBody, DatagramWriter, SuspectNotice, addressee_hash};
 pub(crate) use fields::{FieldReader, FieldWriter};
 pub(crate) use outgoing::{Piggyback, Request, RequestPurpose, Transmit};
 pub(crate) use stream::{

@@ -12,7 +12,7 @@ use crate::membership::lifecycle::{Admission, exclusion, leader};
 use crate::membership::limits::SWEEP_INTERVAL;
 use crate::membership::message::{
     BUCKET_COUNT, Datagram, DatagramBody, Envelope, JoinRejection, PeerRequest, PeerResponse, RecordPage,
-    Request, RequestPurpose, Transmit,
+    Request, RequestPurpose, Transmit, addressee_hash,
 };
 use crate::membership::table::{
     MemberRecord, MemberUpdate, Observation, Recipient, Transition, UpdateSource, events_of,
@@ -143,13 +143,17 @@ impl Membership {
             partition_glue::evaluate(partitions, now, quorum_rule, table, detector, lifecycle, rng);
         table.observe_all(now, exclusions);
         self.apply_partition_outputs(now);
+
+        if let Some(record) = partition_glue::announce_cut_off(&self.partitions, self.table.local_record()) {
+            self.update_local_record(now, record);
+        }
     }
 }
 
 // Received messages.
 impl Membership {
     pub(super) fn route_datagram(&mut self, now: Instant, from: SocketAddr, datagram: Datagram) {
-        let Datagram { envelope, body, updates, .. } = datagram;
+        let Datagram { envelope, body, addressee, updates, .. } = datagram;
         let id = envelope.from;
 
         if self.table.get(id).is_some_and(|member| envelope.generation < member.record.generation) {
@@ -167,23 +171,19 @@ impl Membership {
         // A notice never triggers another notice, or two nodes could send them to each other forever.
         let may_notify = !matches!(body, DatagramBody::SuspectNotice(_));
         self.route_envelope(now, &envelope, may_notify.then_some(from));
-        if self.is_own_gossip(&envelope, &updates) {
+        let is_addressee = addressee.is_none_or(|hash| hash == addressee_hash(self.local_id()));
+        if self.shares_records_with(id, is_addressee) {
             self.merge_all(now, updates, UpdateSource::Gossip);
         }
         self.route_body(now, from, id, body);
     }
 
-    /// Returns `false` for updates that another cluster may have sent to a former owner of this node's address. If they are from a
-    /// new member of this cluster, its seed spreads them too.
-    fn is_own_gossip(&self, sender: &Envelope, updates: &[MemberUpdate]) -> bool {
-        // Senders notice the end of a former owner within seconds. Nodes that found a cluster together are all unknown at first.
-        let is_new_in_running_cluster =
-            self.lifecycle.seeds().has_found_cluster() && !self.partitions.is_established();
-        let is_from_newcomer = !sender.is_established && !is_new_in_running_cluster;
-
-        is_from_newcomer
-            || self.table.has_met(sender.from)
-            || updates.iter().any(|update| self.table.has_met(update.id()))
+    /// Two nodes exchange records only if they have met, or if the message has reached its addressee.
+    ///
+    /// Platforms give the address of an ended process to another one, which can belong to another cluster with the same name. Gossip and
+    /// syncs are therefore meant for one member, and join requests for a node with the same seeds (see `lifecycle/join.rs`).
+    fn shares_records_with(&self, peer: NodeId, has_reached_addressee: bool) -> bool {
+        has_reached_addressee || self.table.has_met(peer)
     }
 
     fn route_body(&mut self, now: Instant, from: SocketAddr, id: NodeId, body: DatagramBody) {
@@ -244,6 +244,9 @@ impl Membership {
         }
 
         self.lifecycle.record_sender(sender);
+        if sender.is_established && !sender.in_minority {
+            self.partitions.handle_contact_with_quorum();
+        }
         if self.detector.prober().is_monitored(sender.from) {
             let exclusions = partition_glue::report_peer(&mut self.partitions, now, &self.table, sender);
             self.table.observe_all(now, exclusions);
@@ -282,7 +285,8 @@ impl Membership {
         record: MemberUpdate,
         known_addrs: &[SocketAddr],
     ) -> PeerResponse {
-        if self.lifecycle.seeds().is_stranger(&self.table, sender.from, known_addrs) {
+        let is_addressee = self.lifecycle.seeds().are_among(&self.table, known_addrs);
+        if !self.shares_records_with(sender.from, is_addressee) {
             return PeerResponse::JoinRejected(JoinRejection::OtherSeeds);
         }
         if let Some((rejection, check)) = self.lifecycle.screen_join(now, &self.table, &record) {
@@ -322,7 +326,7 @@ impl Membership {
                 self.apply_lifecycle(now, decisions);
             }
             (RequestPurpose::Sync { peer }, PeerResponse::Page(page))
-                if sender.from == peer || self.table.has_met(sender.from) =>
+                if self.shares_records_with(sender.from, sender.from == peer) =>
             {
                 self.finish_sync(now, request.to, sender, page);
             }

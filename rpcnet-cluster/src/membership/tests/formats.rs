@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use uuid::Uuid;
 
+use crate::base::{CUT_OFF_VALUE, LEAVING_TAG};
 use crate::membership::message::*;
 use crate::membership::table::{
     EncodedRecord, MemberRecord, MemberStatus, MemberUpdate, NodeProfile, ObserverRings, SuccessorState,
@@ -20,6 +21,8 @@ use crate::membership::{
 use crate::test_support::fixture::Fixture;
 
 const FIXTURE: Fixture<'_> = Fixture("92f950c/gossip.txt");
+/// The fields and messages that are newer than release 0.2.2.
+const ADDITIONS: Fixture<'_> = Fixture("gossip_additions.txt");
 const CLUSTER: u64 = 0xc1c2_c3c4_c5c6_c7c8;
 const GENERATION: Generation = Generation(1_700_000_000_123);
 
@@ -105,7 +108,11 @@ fn check_datagram(name: &str, envelope: Envelope, body: DatagramBody, updates: V
     let bytes = writer.finish();
 
     FIXTURE.assert_bytes(name, &bytes);
-    assert_eq!(decode_datagram(&bytes), Ok(Datagram { envelope, sequence, body, updates }), "{name}");
+    assert_eq!(
+        decode_datagram(&bytes),
+        Ok(Datagram { envelope, sequence, body, addressee: None, updates }),
+        "{name}"
+    );
     bytes
 }
 
@@ -236,6 +243,33 @@ fn stream_responses_have_fixed_bytes() {
 }
 
 #[test]
+fn addressees_have_fixed_bytes() {
+    let mut writer = DatagramWriter::new(&envelope(), 70_000, DatagramBody::Gossip);
+    writer.address_to(id(2));
+    assert!(writer.push(&encode_update(&updates()[2])));
+    let bytes = writer.finish();
+    ADDITIONS.assert_bytes("datagram.addressee", &bytes);
+    assert_eq!(decode_datagram(&bytes).unwrap().addressee, Some(addressee_hash(id(2))));
+}
+
+#[test]
+fn the_known_addresses_of_a_join_have_fixed_bytes() {
+    let known_addrs = vec![addr(4), "[2001:db8::5]:7946".parse().unwrap()];
+    let request = PeerRequest::Join { record: Box::new(MemberUpdate::Full(full_record())), known_addrs };
+    let bytes = encode_request(&envelope(), &request);
+    ADDITIONS.assert_bytes("request.join_with_known_addrs", &bytes);
+    assert_eq!(decode_request(CLUSTER, &bytes, &|_, _| None), Ok((envelope(), request)));
+}
+
+#[test]
+fn the_rejection_for_other_seeds_has_fixed_bytes() {
+    let response = PeerResponse::JoinRejected(JoinRejection::OtherSeeds);
+    let bytes = encode_response(&envelope(), &response);
+    ADDITIONS.assert_bytes("response.other_seeds", &bytes);
+    assert_eq!(decode_response(CLUSTER, &bytes, &|_, _| None), Ok((envelope(), response)));
+}
+
+#[test]
 fn the_hashes_that_nodes_compare_are_fixed() {
     FIXTURE.assert_value("hash.cluster", ["rpcnet", "orders", ""].map(cluster_hash));
     FIXTURE.assert_value("hash.record", full_record().hash());
@@ -280,6 +314,7 @@ fn the_neighbours_on_the_rings_are_fixed() {
 fn reserved_tags_are_fixed() {
     FIXTURE.assert_value("tag.draining", DRAINING_TAG);
     FIXTURE.assert_value("tag.identity", IDENTITY_TAG);
+    ADDITIONS.assert_value("tag.leaving", [LEAVING_TAG, CUT_OFF_VALUE]);
 }
 
 /// A node sends these texts in response to a request, and the sender recognizes the cause by them.

@@ -147,6 +147,7 @@ fn member_change(
         previous,
         current,
         is_leaving: false,
+        is_cut_off: false,
         crashed,
         restarted,
         counts_for_quorum: true,
