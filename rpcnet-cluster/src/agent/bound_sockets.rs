@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::JoinError;
 use super::gossip_transport::GossipTransport;
-use super::resolver::{BoundedResolver, SystemResolver};
+use super::resolver::{SystemResolver, lookup};
 use super::socket::{DatagramSocket, Network};
 use super::streams::{self, StreamRequest};
 
@@ -90,8 +90,7 @@ pub(super) fn select_local_addr(addrs: &[SocketAddr]) -> Option<SocketAddr> {
 
 /// Returns the address from which a socket at `wildcard` reaches the seeds, but never a loopback address. Sends them nothing.
 pub(super) async fn source_ip(wildcard: SocketAddr, seeds: &[String]) -> Option<IpAddr> {
-    let resolver = BoundedResolver::new(Arc::new(SystemResolver));
-    let lookups = join_all(seeds.iter().map(|seed| resolver.clone().resolve(seed.clone()))).await;
+    let lookups = join_all(seeds.iter().map(|seed| lookup(Arc::new(SystemResolver), seed.clone()))).await;
 
     let mut targets = Vec::from_iter(lookups.into_iter().flat_map(|(_, result)| result.unwrap_or_default()));
     if seeds.iter().any(|seed| Address::from(seed).host().is_some()) {

@@ -24,7 +24,7 @@ use super::{
     leader_query::{LeaderLog, LeaderQuery},
     readiness::announce_readiness,
     reconciler::{ReconcileFn, Reconciler},
-    resolver::{BoundedResolver, ResolveResult, SystemResolver},
+    resolver::{ResolveResult, SystemResolver, lookup},
     seeds::Seeds,
     socket::DatagramSocket,
     state_file::StatePersister,
@@ -76,7 +76,6 @@ pub(super) struct Driver {
     timer: Pin<Box<Sleep>>,
     inputs_since_timer: u32,
     seeds: Seeds,
-    resolver: BoundedResolver,
     state_persister: Option<StatePersister>,
     publisher: Arc<ViewPublisher>,
     counters: Arc<AtomicCounters>,
@@ -161,7 +160,6 @@ impl Driver {
             timer: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)),
             inputs_since_timer: 0,
             seeds: seeds.without_interface(interface),
-            resolver: BoundedResolver::new(Arc::new(SystemResolver)),
             state_persister,
             healthy_nodes: HealthyNodes::default(),
             leader_log: LeaderLog::default(),
@@ -331,8 +329,8 @@ impl Driver {
 
     fn resolve_due_seeds(&mut self) {
         for name in self.seeds.take_due_names() {
-            let resolver = self.resolver.clone();
-            self.tasks.spawn(async move { TaskResult::SeedResolved(resolver.resolve(name).await) });
+            let lookup = lookup(Arc::new(SystemResolver), name);
+            self.tasks.spawn(async move { TaskResult::SeedResolved(lookup.await) });
         }
     }
 

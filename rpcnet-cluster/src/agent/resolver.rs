@@ -30,22 +30,12 @@ impl Resolver for SystemResolver {
     }
 }
 
-/// A resolver with a timeout.
-#[derive(Debug, Clone)]
-pub(crate) struct BoundedResolver(Arc<dyn Resolver>);
-
-impl BoundedResolver {
-    pub(crate) fn new(resolver: Arc<dyn Resolver>) -> Self {
-        Self(resolver)
-    }
-
-    /// Resolves a name. Fails after 10 s.
-    pub(crate) async fn resolve(self, name: String) -> ResolveResult {
-        let result = timeout(RESOLVE_TIMEOUT, self.0.resolve(name.clone())).await;
-        let timeout_error =
-            |_| io::Error::new(io::ErrorKind::TimedOut, "the resolver did not respond within 10 s");
-        (name, result.map_err(timeout_error).flatten())
-    }
+/// Resolves a name. Fails after 10 s.
+pub(crate) async fn lookup(resolver: Arc<dyn Resolver>, name: String) -> ResolveResult {
+    let result = timeout(RESOLVE_TIMEOUT, resolver.resolve(name.clone())).await;
+    let timeout_error =
+        |_| io::Error::new(io::ErrorKind::TimedOut, "the resolver did not respond within 10 s");
+    (name, result.map_err(timeout_error).flatten())
 }
 
 #[cfg(test)]
@@ -65,8 +55,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hanging_lookup_times_out() {
-        let (resolver, start) = (BoundedResolver::new(Arc::new(HangingResolver)), Instant::now());
-        let (_, result) = resolver.resolve("a.example:80".to_owned()).await;
+        let start = Instant::now();
+        let (_, result) = lookup(Arc::new(HangingResolver), "a.example:80".to_owned()).await;
         assert_eq!(result.expect_err("there is no response").kind(), io::ErrorKind::TimedOut);
         assert_eq!(start.elapsed(), RESOLVE_TIMEOUT);
     }

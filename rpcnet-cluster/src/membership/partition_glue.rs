@@ -95,7 +95,7 @@ pub(super) fn evaluate(
         return Vec::new();
     }
 
-    let seeds = lifecycle.seeds();
+    let seeds = &lifecycle.seeds;
     let is_founding_blocked = seeds.is_founding_blocked(partitions.has_baseline());
     if is_founding_blocked {
         partitions.forget_crashed_members();

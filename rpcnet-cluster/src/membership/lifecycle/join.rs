@@ -32,7 +32,7 @@ use crate::membership::{MembershipOutput, StreamFailure};
 pub(crate) struct Seeds {
     seeds: Vec<Seed>,
     /// A configured name has no address yet. It counts as a seed that does not respond.
-    pub(super) has_unresolved: bool,
+    pub(crate) has_unresolved: bool,
     has_joined: bool,
     /// A message has arrived from an established node on the side with the quorum.
     has_found_cluster: bool,
@@ -135,7 +135,7 @@ impl Seeds {
     }
 
     /// Replaces the list of seeds. Seeds that are in both lists keep their retry state.
-    pub(super) fn replace(&mut self, now: Instant, addrs: &[SocketAddr]) {
+    pub(crate) fn replace(&mut self, now: Instant, addrs: &[SocketAddr]) {
         let mut list: Vec<Seed> = Vec::new();
         for &addr in addrs {
             if list.len() < SEEDS_MAX && !list.iter().any(|seed| seed.addr == addr) {
@@ -154,21 +154,21 @@ impl Seeds {
         self.seeds = list;
     }
 
-    pub(super) fn record_sender(&mut self, sender: &Envelope) {
+    pub(crate) fn record_sender(&mut self, sender: &Envelope) {
         self.has_found_cluster |= sender.is_established && !sender.in_minority;
     }
 
     /// Makes all seeds due now.
-    pub(super) fn retry_now(&mut self, now: Instant) {
+    pub(crate) fn retry_now(&mut self, now: Instant) {
         self.seeds.iter_mut().for_each(|seed| seed.next_attempt_at = seed.next_attempt_at.min(now));
     }
 
-    pub(super) fn next_timeout(&self) -> Option<Instant> {
+    pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.seeds.iter().filter(|seed| !seed.in_flight).map(|seed| seed.next_attempt_at).min()
     }
 
-    /// Returns the next seed that is due and not a responsive member.
-    pub(super) fn poll_due(
+    /// Returns the next seed that is due and not a responsive member. Call [`record_request`](Self::record_request) if it gets a request.
+    pub(crate) fn poll_due(
         &mut self,
         now: Instant,
         table: &MemberTable,
@@ -185,13 +185,13 @@ impl Seeds {
         None
     }
 
-    pub(super) fn record_request(&mut self, addr: SocketAddr) {
+    pub(crate) fn record_request(&mut self, addr: SocketAddr) {
         if let Some(seed) = self.find(addr) {
             seed.in_flight = true;
         }
     }
 
-    pub(super) fn handle_success(
+    pub(crate) fn handle_success(
         &mut self,
         now: Instant,
         local_id: NodeId,
@@ -215,7 +215,7 @@ impl Seeds {
         (!had_joined).then_some(MembershipOutput::Joined { seed: addr })
     }
 
-    pub(super) fn handle_failure(
+    pub(crate) fn handle_failure(
         &mut self,
         now: Instant,
         local_id: NodeId,

@@ -69,7 +69,7 @@ pub(super) enum Admission {
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
     phase: Phase,
-    seeds: Seeds,
+    pub(super) seeds: Seeds,
     refuter: Refuter,
     duplicates: DuplicateDetector,
     claims: AddressClaims,
@@ -150,68 +150,6 @@ impl Lifecycle {
 
 // Joining.
 impl Lifecycle {
-    pub(super) fn seeds(&self) -> &Seeds {
-        &self.seeds
-    }
-
-    pub(super) fn set_seeds(&mut self, now: Instant, addrs: &[SocketAddr]) {
-        self.seeds.replace(now, addrs);
-    }
-
-    pub(super) fn set_unresolved_seeds(&mut self, has_unresolved: bool) {
-        self.seeds.has_unresolved = has_unresolved;
-    }
-
-    pub(super) fn retry_seeds(&mut self, now: Instant) {
-        self.seeds.retry_now(now);
-    }
-
-    /// Returns the next seed that needs a [`join_request`](Seeds::join_request). Call [`record_join_request`](Self::record_join_request) if it is
-    /// sent.
-    pub(super) fn poll_due_seed(
-        &mut self,
-        now: Instant,
-        table: &MemberTable,
-        is_responsive: impl Fn(NodeId) -> bool,
-    ) -> Option<SocketAddr> {
-        if self.is_running() { self.seeds.poll_due(now, table, is_responsive) } else { None }
-    }
-
-    pub(super) fn record_join_request(&mut self, seed: SocketAddr) {
-        self.seeds.record_request(seed);
-    }
-
-    /// Records whether the sender of a message belongs to a running cluster.
-    pub(super) fn record_sender(&mut self, sender: &Envelope) {
-        self.seeds.record_sender(sender);
-    }
-
-    /// Processes the acceptance of a join request. Returns the output that follows the records of the response.
-    pub(super) fn handle_join_success(
-        &mut self,
-        now: Instant,
-        table: &MemberTable,
-        seed: SocketAddr,
-        sender: &Envelope,
-    ) -> Option<MembershipOutput> {
-        self.seeds.handle_success(now, table.local_id(), seed, sender)
-    }
-
-    /// Processes a failed join request. `has_baseline` tells whether this node already belongs to a cluster.
-    pub(super) fn handle_join_failure(
-        &mut self,
-        now: Instant,
-        table: &MemberTable,
-        seed: SocketAddr,
-        failure: StreamFailure,
-        has_baseline: bool,
-        rng: &mut Rng,
-    ) -> Option<Decision> {
-        self.seeds
-            .handle_failure(now, table.local_id(), seed, failure, has_baseline, rng)
-            .map(Decision::Output)
-    }
-
     /// Processes the rejection of a join request. A node that has not joined yet raises its generation above that of the
     /// member with its id.
     pub(super) fn handle_join_rejection(
@@ -239,7 +177,8 @@ impl Lifecycle {
             }
         };
 
-        decisions.extend(self.handle_join_failure(now, table, seed, failure, has_baseline, rng));
+        let output = self.seeds.handle_failure(now, table.local_id(), seed, failure, has_baseline, rng);
+        decisions.extend(output.map(Decision::Output));
         decisions
     }
 

@@ -34,24 +34,22 @@ fn start_address_check(lifecycle: &mut Lifecycle, table: &TestTable) -> MemberUp
 fn contacts_only_the_seeds_that_are_not_members_and_retries_after_a_failure() {
     let table = TestTable::with_peers(1);
     let mut lifecycle = running();
-    lifecycle.set_seeds(table.now, &[addr(1), addr(9)]);
+    lifecycle.seeds.replace(table.now, &[addr(1), addr(9)]);
 
-    assert_eq!(lifecycle.poll_due_seed(table.now, &table, |_| true), Some(addr(9)));
-    lifecycle.record_join_request(addr(9));
-    assert_eq!(lifecycle.poll_due_seed(table.now, &table, |_| true), None);
+    assert_eq!(lifecycle.seeds.poll_due(table.now, &table, |_| true), Some(addr(9)));
+    lifecycle.seeds.record_request(addr(9));
+    assert_eq!(lifecycle.seeds.poll_due(table.now, &table, |_| true), None);
 
-    let failure = lifecycle.handle_join_failure(
+    let failure = lifecycle.seeds.handle_failure(
         table.now,
-        &table,
+        table.local_id(),
         addr(9),
         StreamFailure::Refused,
         false,
         &mut Rng::with_seed(1),
     );
-    let Some(Decision::Output(MembershipOutput::SeedUnreachable { retry_in, .. })) = failure else {
-        panic!("{failure:?}")
-    };
-    assert_eq!(lifecycle.poll_due_seed(table.now + retry_in, &table, |_| true), Some(addr(9)));
+    let Some(MembershipOutput::SeedUnreachable { retry_in, .. }) = failure else { panic!("{failure:?}") };
+    assert_eq!(lifecycle.seeds.poll_due(table.now + retry_in, &table, |_| true), Some(addr(9)));
 }
 
 #[test]

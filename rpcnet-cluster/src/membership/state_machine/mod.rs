@@ -130,14 +130,14 @@ impl Membership {
         }
 
         self.begin_input(now);
-        self.lifecycle.set_seeds(now, seeds);
+        self.lifecycle.seeds.replace(now, seeds);
         self.contact_due_seeds(now);
         self.finish_input(now);
     }
 
     /// Sets whether the node has further seeds, whose names have no address yet. Call it before [`join`](Self::join).
     pub(crate) fn set_unresolved_seeds(&mut self, has_unresolved: bool) {
-        self.lifecycle.set_unresolved_seeds(has_unresolved);
+        self.lifecycle.seeds.has_unresolved = has_unresolved;
     }
 
     /// Leaves the cluster.
@@ -223,7 +223,7 @@ impl Membership {
     pub fn resync(&mut self, now: Instant) {
         self.begin_input(now);
         self.disseminator.resync(now, &self.table, self.detector.responsive(&self.table), &mut self.rng);
-        self.lifecycle.retry_seeds(now);
+        self.lifecycle.seeds.retry_now(now);
         self.finish_input(now);
     }
 }
@@ -521,7 +521,7 @@ impl Membership {
     /// Returns whether this node still waits for the members that a seed knows. In a large cluster, the response to a join
     /// request has only a part of them, and a sync follows.
     pub(crate) fn is_receiving_members(&self, now: Instant) -> bool {
-        let seeds = self.lifecycle.seeds();
+        let seeds = &self.lifecycle.seeds;
         seeds.is_first_response_pending()
             || seeds.is_join_pending(&self.table, self.detector.responsive(&self.table))
             || self.disseminator.is_syncing(now)

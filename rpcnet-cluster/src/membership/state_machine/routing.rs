@@ -99,11 +99,11 @@ impl Membership {
     }
 
     pub(super) fn contact_due_seeds(&mut self, now: Instant) {
-        loop {
+        while self.lifecycle.is_running() {
             let is_responsive = self.detector.responsive(&self.table);
-            let Some(seed) = self.lifecycle.poll_due_seed(now, &self.table, is_responsive) else { return };
-            if self.request(now, &self.lifecycle.seeds().join_request(&self.table, seed)).is_some() {
-                self.lifecycle.record_join_request(seed);
+            let Some(seed) = self.lifecycle.seeds.poll_due(now, &self.table, is_responsive) else { return };
+            if self.request(now, &self.lifecycle.seeds.join_request(&self.table, seed)).is_some() {
+                self.lifecycle.seeds.record_request(seed);
             }
         }
     }
@@ -127,7 +127,7 @@ impl Membership {
     }
 
     fn check_connectivity(&mut self, now: Instant) {
-        let seeds = self.lifecycle.seeds().addrs();
+        let seeds = self.lifecycle.seeds.addrs();
         let probes = self.detector.check_connectivity(now, &self.table, seeds, &mut self.rng);
         self.send_all(probes);
 
@@ -243,7 +243,7 @@ impl Membership {
             self.merge(now, sender.to_update(), UpdateSource::Owner);
         }
 
-        self.lifecycle.record_sender(sender);
+        self.lifecycle.seeds.record_sender(sender);
         if sender.is_established && !sender.in_minority {
             self.partitions.handle_contact_with_quorum();
         }
@@ -285,7 +285,7 @@ impl Membership {
         record: MemberUpdate,
         known_addrs: &[SocketAddr],
     ) -> PeerResponse {
-        let is_addressee = self.lifecycle.seeds().are_among(&self.table, known_addrs);
+        let is_addressee = self.lifecycle.seeds.are_among(&self.table, known_addrs);
         if !self.shares_records_with(sender.from, is_addressee) {
             return PeerResponse::JoinRejected(JoinRejection::OtherSeeds);
         }
@@ -360,15 +360,16 @@ impl Membership {
         let Self { table, detector, disseminator, lifecycle, partitions, rng, .. } = self;
         match request.purpose {
             RequestPurpose::Join => {
-                let decision = lifecycle.handle_join_failure(
+                let has_baseline = partitions.has_baseline();
+                let output = lifecycle.seeds.handle_failure(
                     now,
-                    table,
+                    table.local_id(),
                     request.to,
                     failure,
-                    partitions.has_baseline(),
+                    has_baseline,
                     rng,
                 );
-                self.apply_lifecycle(now, decision);
+                self.outputs.extend(output);
             }
             RequestPurpose::Sync { peer } => disseminator.handle_sync_failure(now, peer),
             RequestPurpose::Probe { target } => {
@@ -388,7 +389,7 @@ impl Membership {
     }
 
     fn finish_join(&mut self, now: Instant, seed: SocketAddr, sender: &Envelope, page: RecordPage) {
-        let output = self.lifecycle.handle_join_success(now, &self.table, seed, sender);
+        let output = self.lifecycle.seeds.handle_success(now, self.table.local_id(), seed, sender);
         if sender.from != self.local_id() {
             debug!(
                 node = ?self.local_id(),
@@ -530,7 +531,7 @@ impl Membership {
                     }
                 }
                 Decision::Contact(addr) => {
-                    self.request(now, &self.lifecycle.seeds().join_request(&self.table, addr));
+                    self.request(now, &self.lifecycle.seeds.join_request(&self.table, addr));
                 }
             }
         }
@@ -597,7 +598,7 @@ impl Membership {
                         let nonce = self.rng.u64(..);
                         self.send(Transmit::to_addr(to, DatagramBody::Ping { nonce }));
                     }
-                    self.lifecycle.retry_seeds(now);
+                    self.lifecycle.seeds.retry_now(now);
                 }
             }
         }
@@ -636,7 +637,7 @@ impl Membership {
         let record = self.table.local_record();
         let (view_hash, in_minority) = self.partitions.local_side();
         // Nodes that lack the blocking seed in their list must not found a cluster with this node either.
-        let is_founding_blocked = self.lifecycle.seeds().is_founding_blocked(self.partitions.has_baseline());
+        let is_founding_blocked = self.lifecycle.seeds.is_founding_blocked(self.partitions.has_baseline());
 
         Envelope {
             cluster_hash: self.cluster_hash,

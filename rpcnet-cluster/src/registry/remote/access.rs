@@ -15,7 +15,7 @@ use super::{
     protocol::{CLUSTER_METADATA, FeedUpdate, RegistryFeedClient, cluster_value},
 };
 use crate::{
-    agent::resolver::{BoundedResolver, Resolver},
+    agent::resolver::{Resolver, lookup},
     base::{IDENTITY_TAG, Node, NodeId},
 };
 
@@ -80,7 +80,7 @@ impl FeedAccess {
             addrs.extend(address.socket_addr());
 
             if address.host().is_some() {
-                let lookup = BoundedResolver::new(Arc::clone(&self.resolver)).resolve(address.to_string());
+                let lookup = lookup(Arc::clone(&self.resolver), address.to_string());
                 addrs.extend(lookup.await.1.unwrap_or_default());
             }
         }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     agent::{
-        resolver::{BoundedResolver, ResolveResult, Resolver},
+        resolver::{ResolveResult, Resolver, lookup},
         seeds::Seeds,
     },
     base::{Node, NodeId},
@@ -29,7 +29,7 @@ pub(super) struct StaticSource {
     tags: Arc<BTreeMap<String, String>>,
     capacity: Option<u32>,
     workers: WorkerList,
-    lookups: BoundedResolver,
+    resolver: Arc<dyn Resolver>,
     /// The running lookups. Stored here, so that cancelling [`recv`](EventSource::recv) does not repeat them.
     pending_lookups: JoinSet<ResolveResult>,
     /// Whether the returned events have marked the list as loading.
@@ -53,7 +53,7 @@ impl StaticSource {
             tags: Arc::new(tags),
             capacity,
             workers: WorkerList::default(),
-            lookups: BoundedResolver::new(resolver),
+            resolver,
             pending_lookups: JoinSet::new(),
             is_loading: false,
             refresh_requests,
@@ -84,7 +84,7 @@ impl EventSource for StaticSource {
             }
 
             for name in self.seeds.take_due_names() {
-                self.pending_lookups.spawn(self.lookups.clone().resolve(name));
+                self.pending_lookups.spawn(lookup(Arc::clone(&self.resolver), name));
             }
 
             if self.is_loading != self.seeds.expects_new_addrs() {
