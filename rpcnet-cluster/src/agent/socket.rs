@@ -57,7 +57,7 @@ impl Network for SystemNetwork {
     }
 
     fn bind_datagram_socket(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn DatagramSocket>>> {
-        Box::pin(async move { Ok(Arc::new(Udp::bind(addr).await?) as Arc<dyn DatagramSocket>) })
+        Box::pin(async move { Ok(Arc::new(Udp::bind(addr)?) as Arc<dyn DatagramSocket>) })
     }
 
     fn is_plaintext_safe(&self, addr: SocketAddr) -> bool {

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rpcnet::transport::BoxFuture;
+use rpcnet::{private::bind_udp, transport::BoxFuture};
 use socket2::SockRef;
 use tokio::net::UdpSocket;
 
@@ -30,8 +30,8 @@ const CONSECUTIVE_ERRORS_MAX: u32 = 64;
 pub(super) struct Udp(UdpSocket);
 
 impl Udp {
-    pub(super) async fn bind(at: SocketAddr) -> io::Result<Self> {
-        let socket = UdpSocket::bind(at).await?;
+    pub(super) fn bind(at: SocketAddr) -> io::Result<Self> {
+        let socket = UdpSocket::from_std(bind_udp(at)?)?;
         enlarge_receive_buffer(&socket, at);
         #[cfg(target_os = "linux")]
         if let Err(error) = icmp_errors::enable(&socket) {
@@ -59,6 +59,14 @@ fn enlarge_receive_buffer(socket: &UdpSocket, addr: SocketAddr) {
 
 impl DatagramSocket for Udp {
     fn send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        // Only Linux lets an IPv6 socket send to an address in the form of IPv4.
+        let to = match to {
+            SocketAddr::V4(to) if !cfg!(target_os = "linux") && self.0.local_addr()?.is_ipv6() => {
+                (to.ip().to_ipv6_mapped(), to.port()).into()
+            }
+            to => to,
+        };
+
         match self.0.try_send_to(bytes, to) {
             Ok(_) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(error),
@@ -110,8 +118,7 @@ mod tests {
             };
             let closed_addr = closed.local_addr().unwrap();
             drop(closed);
-            let (sender, receiver) =
-                (Arc::new(Udp::bind(addr).await.unwrap()), Arc::new(Udp::bind(addr).await.unwrap()));
+            let (sender, receiver) = (Arc::new(Udp::bind(addr).unwrap()), Arc::new(Udp::bind(addr).unwrap()));
             sender.0.writable().await.unwrap();
             receiver.0.writable().await.unwrap();
             let (sender_addr, receiver_addr) =
@@ -140,7 +147,7 @@ mod tests {
         let addr: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let default = UdpSocket::bind(addr).await.unwrap();
         let default = SockRef::from(&default).recv_buffer_size().unwrap();
-        let enlarged = Udp::bind(addr).await.unwrap();
+        let enlarged = Udp::bind(addr).unwrap();
         let enlarged = SockRef::from(&enlarged.0).recv_buffer_size().unwrap();
         assert!(enlarged >= default, "{enlarged} < {default}");
     }

@@ -11,6 +11,7 @@ pub(crate) mod buffered_io;
 #[cfg(test)]
 mod conformance;
 mod connect_schedule;
+pub(crate) mod dual_stack;
 mod identity;
 pub mod memory;
 #[cfg(feature = "quic")]

@@ -124,11 +124,7 @@ fn open_listener(addr: SocketAddr) -> io::Result<TcpListener> {
     // port.
     #[cfg(not(windows))]
     socket.set_reuseaddr(true)?;
-    // On other systems, `[::]` includes IPv4 by default.
-    #[cfg(windows)]
-    if addr.is_ipv6() {
-        socket2::SockRef::from(&socket).set_only_v6(false)?;
-    }
+    super::dual_stack::include_ipv4(&socket2::SockRef::from(&socket), addr)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }

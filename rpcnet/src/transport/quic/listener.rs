@@ -24,6 +24,7 @@ use super::{
 use crate::base::text::Printable;
 use crate::transport::{
     AcceptedConnection, Address, Identity, Listener, QUEUED_CONNECTIONS_MAX,
+    dual_stack::bind_udp,
     tls::{certificate, handshakes::PendingHandshakes},
 };
 
@@ -217,7 +218,7 @@ impl HandshakeLoad {
 }
 
 fn bind_endpoint(at: SocketAddr, config: &ServerConfig) -> io::Result<Endpoint> {
-    let socket = std::net::UdpSocket::bind(at)?;
+    let socket = bind_udp(at)?;
     Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, Arc::new(TokioRuntime))
 }
 

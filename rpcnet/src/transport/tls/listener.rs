@@ -3,18 +3,14 @@
 use std::{
     future::poll_fn,
     io,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     sync::mpsc,
     task::JoinHandle,
 };
@@ -108,13 +104,20 @@ pub(super) async fn handshake_with_timeout(
 ) -> Option<AcceptedConnection> {
     let AcceptedConnection { stream, peer, .. } = accepted;
     let timeout = tls.settings.handshake_timeout;
-    let has_received = Arc::new(AtomicBool::new(false));
-    let stream = MonitoredStream { stream, has_received: Arc::clone(&has_received) };
-    let result = tokio::time::timeout(timeout, perform_handshake(stream, peer, &tls)).await;
+
+    // The buffer holds only the first byte. Later reads bypass it.
+    let mut stream = BufReader::with_capacity(1, stream);
+    let mut has_received = false;
+    let handshake = async {
+        has_received = !stream.fill_buf().await?.is_empty();
+        perform_handshake(stream, peer, &tls).await
+    };
+
+    let result = tokio::time::timeout(timeout, handshake).await;
     match result.unwrap_or_else(|_| Err(handshake_timeout_error(peer, timeout))) {
         Ok(established) => Some(established),
         // Health checks often only open and close the port.
-        Err(error) if !has_received.load(Ordering::Relaxed) => {
+        Err(error) if !has_received => {
             tracing::debug!(%peer, error = %Printable(&error), "connection closed before its first byte");
             None
         }
@@ -125,56 +128,8 @@ pub(super) async fn handshake_with_timeout(
     }
 }
 
-/// Records whether the client has sent any data.
-struct MonitoredStream {
-    stream: BoxStream,
-    has_received: Arc<AtomicBool>,
-}
-
-impl AsyncRead for MonitoredStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let length = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        if buffer.filled().len() > length {
-            self.has_received.store(true, Ordering::Relaxed);
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for MonitoredStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    /// Without this, each TLS record would need a system call.
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
 async fn perform_handshake(
-    stream: MonitoredStream,
+    stream: BufReader<BoxStream>,
     peer: Peer,
     tls: &TlsInner,
 ) -> io::Result<AcceptedConnection> {
@@ -204,14 +159,14 @@ const LINGER_BYTES_MAX: u64 = 64 << 10;
 
 /// Closes the connection after reading the bytes that the client has already sent. Closing a TCP connection with unread
 /// bytes resets it, and the client could lose the TLS alert with the reason for the rejection.
-async fn close_with_linger(mut stream: MonitoredStream) {
+async fn close_with_linger(mut stream: BufReader<BoxStream>) {
     if stream.shutdown().await.is_ok() {
         let _ = tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await;
     }
 }
 
 fn client_identity(
-    stream: &TlsStream<MonitoredStream>,
+    stream: &TlsStream<BufReader<BoxStream>>,
     peer: Peer,
     tls: &TlsInner,
 ) -> io::Result<Option<Identity>> {
