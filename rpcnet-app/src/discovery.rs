@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rpcnet::{Channel, Codec, Identity, Server, private::service_of, transport::Transport};
+use rpcnet::{Channel, Code, Codec, Identity, Server, private::service_of, transport::Transport};
 use rpcnet_cluster::{
     Balancer, ClusterMembership, Node, Security, WorkerRegistry,
     membership::{DRAINING_TAG, IDENTITY_TAG},
@@ -14,6 +14,9 @@ const STARTING: &str = "starting";
 
 /// The time for which a lookup waits for the announcement of its sender. Gossip needs one second.
 const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(2);
+
+/// The interval of the check for a load balancer. DNS lists a new worker within this time.
+const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The name of the registry feed in access rules.
 const FEED_METHOD: &str = "rpcnet/feed";
@@ -31,30 +34,54 @@ pub(crate) fn static_source(names: String) -> Source {
     })
 }
 
-/// Asks one listed worker for its members. A load balancer looks like a single worker, so request ids would reach any of them.
+/// Warns once. A load balancer looks like a single worker, so request ids would reach any of its workers.
 async fn warn_about_unlisted_peers(registry: WorkerRegistry, transport: Arc<dyn Transport>) -> Option<()> {
     registry.wait_until_fresh().await;
-    let listed = registry.workers();
-    let channel = Channel::builder(listed.first()?.addr).transport(transport).connect().await.ok()?;
+    let listed = registry.weak_workers();
+    drop(registry);
+
+    // After the start, the list may lack a new worker for one interval.
+    let mut was_complete = false;
+    loop {
+        let addrs = Vec::from_iter(listed()?.iter().map(|worker| worker.addr));
+        if let Some(&addr) = addrs.first()
+            && let Ok(channel) = Channel::builder(addr)
+                .transport(Arc::clone(&transport))
+                .skip_starting_server()
+                .connect()
+                .await
+        {
+            let workers = count_replicas(channel).await?;
+            let is_complete = workers <= addrs.len();
+            if !is_complete && !was_complete {
+                tracing::warn!(
+                    listed = addrs.len(),
+                    workers,
+                    "a worker in RPCNET_WORKERS has peers that the list lacks; if the address is a load balancer, a repeated request id \
+                     can run again on another worker: list all workers, use RPCNET_SEEDS, or give them a shared RPCNET_STORE"
+                );
+                return None;
+            }
+            was_complete = is_complete;
+        }
+        tokio::time::sleep(PEER_CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns the number of workers with the services of this one, or 0 if it is unavailable. Returns `None` if asking again is useless.
+async fn count_replicas(channel: Channel) -> Option<usize> {
     let id = channel.server_records().filter(|records| !records.is_shared)?.terms?.node?;
 
-    let page = channel.call(MEMBERS_METHOD, Codec::Json.encode(&()).ok()?).await.ok()?;
-    let MemberPage { members, .. } = Codec::Json.decode(&page).ok()?;
+    let page = channel.call(MEMBERS_METHOD, Codec::Json.encode(&()).ok()?).await;
+    if page.as_ref().is_err_and(|error| error.code() == Some(Code::Unavailable)) {
+        return Some(0);
+    }
+    let MemberPage { members, .. } = Codec::Json.decode(&page.ok()?).ok()?;
 
     // In a large cluster, the first page can lack the worker itself.
     let worker = members.iter().find(|member| member.id == id);
     let peers = members.iter().filter(|member| member.rpc_addr.is_some() && member.condition() == "alive");
-    let workers =
-        peers.filter(|peer| worker.is_none_or(|worker| worker.services() == peer.services())).count();
-
-    (workers > listed.len()).then(|| {
-        tracing::warn!(
-            listed = listed.len(),
-            workers,
-            "a worker in RPCNET_WORKERS has peers that the list lacks; if the address is a load balancer, a repeated request id \
-             can run again on another worker: list all workers, use RPCNET_SEEDS, or give them a shared RPCNET_STORE"
-        );
-    })
+    Some(peers.filter(|peer| worker.is_none_or(|worker| worker.services() == peer.services())).count())
 }
 
 /// Adds the registry feed to a worker. Without a rule of its own, it gets the callers of `rpcnet/members`, which has the same data.

@@ -1,6 +1,6 @@
 //! Reads a cluster through one of its nodes, without joining it. A server outside of a cluster counts as its only worker.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use clap::{Arg, ArgMatches, arg};
 use rpcnet::{
@@ -65,10 +65,9 @@ pub(crate) async fn read<T: DeserializeOwned>(
 ) -> Result<T, CallError> {
     let argument = Codec::Json.encode(argument).expect("ids can be encoded");
     let options = channel.default_options().or(&CallOptions::new().timeout(READ_TIMEOUT));
-    let is_relayed = options.get_metadata().is_some_and(|metadata| metadata.get(RELAY_METADATA).is_some());
     let mut response = channel.with(options).call(method, argument).await?;
 
-    if is_relayed {
+    if is_relayed(channel) {
         // An earlier release returns its own report.
         let too_old = |_| Status::new(Reason::UnknownMethod, Executed::No, "the worker relays no reports");
         let relayed: Relayed = Codec::Json.decode(&response).map_err(too_old)?;
@@ -78,6 +77,11 @@ pub(crate) async fn read<T: DeserializeOwned>(
     Codec::Json
         .decode(&response)
         .map_err(|error| invalid_report(format_args!("invalid response of {method}: {error}")))
+}
+
+/// Returns whether a channel leads to another worker than the one whose reports it returns.
+pub(crate) fn is_relayed(channel: &Channel) -> bool {
+    channel.default_options().get_metadata().is_some_and(|metadata| metadata.get(RELAY_METADATA).is_some())
 }
 
 pub(crate) fn invalid_report(message: impl std::fmt::Display) -> CallError {
@@ -224,12 +228,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the running workers that can be called.
+    /// Returns the running workers that can be called, and prints the services that a port-forward hides.
     pub(crate) fn workers(&self) -> Vec<Worker> {
-        let mut workers = self.readable_workers();
-        workers.retain(|worker| {
-            worker.member.iter().all(|member| self.connector.relay_for(member.id).is_none())
-        });
+        let (relayed, workers): (Vec<_>, Vec<_>) =
+            self.readable_workers().into_iter().partition(|worker| is_relayed(&worker.channel));
+
+        let services = relayed.iter().filter_map(|worker| worker.member.as_ref()?.services()).flatten();
+        let hidden =
+            BTreeSet::from_iter(services.filter(|name| !workers.iter().any(|worker| worker.may_serve(name))));
+        if !hidden.is_empty() {
+            output::note(format_args!(
+                "for the other services, forward one of their ports: {}",
+                units::list(hidden)
+            ));
+        }
         workers
     }
 
@@ -244,8 +256,10 @@ impl Cluster {
         let mut counts = std::collections::HashMap::<_, usize>::new();
         workers.iter().for_each(|worker| *counts.entry(worker.name.clone()).or_default() += 1);
         for worker in &mut workers {
-            if counts[&worker.name] > 1 {
-                worker.name = format!("{} ({})", worker.name, worker.channel.address());
+            if counts[&worker.name] > 1
+                && let Some(addr) = worker.member.as_ref().and_then(|member| member.rpc_addr)
+            {
+                worker.name = format!("{} ({addr})", worker.name);
             }
         }
         workers

@@ -165,7 +165,7 @@ async fn a_relayed_report_follows_the_rules_of_its_own_worker() {
     for (group, readers, expected) in [
         ("workers", CLIENTS[0], "Inventory/count"),
         ("workers", "spiffe://test/workers/*", "spiffe://test/clients/1 may not call rpcnet/status"),
-        ("workers/other", CLIENTS[0], "may not call on behalf of others"),
+        ("workers/other", CLIENTS[0], "trust_gateways"),
     ] {
         let (_worker, id) = start(group, &relay.seed, readers).await;
         let mut metadata = rpcnet::Metadata::new();

@@ -359,3 +359,43 @@ async fn a_list_with_a_balancer_causes_a_warning() {
     sleep(SECOND).await;
     assert_contains(warnings.text(), &["peers that the list lacks", "load balancer"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_balancer_causes_a_warning_when_its_workers_appear_later() {
+    let (network, warnings) = (TestNetwork::new(), Warnings::capture());
+    let _first = Pod::start(&network, 1, &[1]).await;
+    let _client = connect_through_proxy(&network, "RPCNET_WORKERS").await;
+    sleep(SECOND).await;
+
+    let _second = Pod::start(&network, 2, &[1]).await;
+    sleep(200 * SECOND).await;
+    assert_eq!(warnings.text().matches("peers that the list lacks").count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_behind_a_port_forward_sees_the_workers_of_other_services() {
+    let network = TestNetwork::new();
+    let _pods = start_cluster(&network, &[1]).await;
+    let desk = network.app(2, &[]).bind().await.unwrap();
+    let inventory = InventoryClient::new(desk.channel());
+    let _desk = RunningApp::start(desk.service(OrdersServer::new(Desk(inventory)))).await;
+    sleep(5 * SECOND).await;
+
+    let inside = Channel::builder("10.0.0.2:7001").transport(network.0.host(TestNetwork::ip(3)));
+    let inside = OrdersClient::new(inside.connect_lazy());
+    tokio::spawn(async move {
+        while inside.available().await.is_ok() {
+            sleep(SECOND / 20).await;
+        }
+    });
+
+    network.0.partition(&[TestNetwork::ip(CALLER)], &[1, 2].map(TestNetwork::ip));
+    let client = connect_through_proxy(&network, "RPCNET_SEEDS").await;
+    assert_eq!(called_hosts(&client).await, [1]);
+
+    let error = OrdersClient::new(client.clone()).available().await.unwrap_err();
+    assert_contains(
+        format!("{error}\n{}", client.why("Orders").await),
+        &["10.0.0.2:7001", "Inventory/count"],
+    );
+}

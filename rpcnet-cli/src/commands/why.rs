@@ -17,7 +17,7 @@ use tokio::{
 use uuid::Uuid;
 
 use crate::{
-    cluster::{self, Cluster, READ_TIMEOUT, Worker, is_denied, is_unknown_method, read},
+    cluster::{self, Cluster, READ_TIMEOUT, Worker, is_denied, is_relayed, is_unknown_method, read},
     connection::{Connector, value},
     output::{self, Tone, plain, units},
 };
@@ -145,10 +145,22 @@ impl Investigation {
             None if connector.has_tls() => "with TLS".to_owned(),
             None => "in plain text".to_owned(),
         };
-        self.record("connection", Some(true), format!("connected to {address} {security}"));
+        if is_relayed(&worker.channel) {
+            self.record(
+                "connection",
+                None,
+                format!("not checked; its reports come through {address} {security}"),
+            );
+        } else {
+            self.record("connection", Some(true), format!("connected to {address} {security}"));
+        }
 
         match self.sample_calls(&worker.channel).await {
             Ok(()) => {}
+            // The cause can be the relaying worker, which is no problem of this one.
+            Err(error) if is_denied(&error) && is_relayed(&worker.channel) => {
+                self.record("calls", None, format!("not checked: {error}"));
+            }
             Err(error) if is_denied(&error) => {
                 self.record("calls", None, "not checked, because the server denies access");
                 self.evidence.probe = Some(Probe::Denied(error.to_string()));

@@ -169,6 +169,10 @@ async fn run() {
             "http port" => {
                 node.tag("role", "shop").advertise(serve_bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n"))
             }
+            _ if kind.starts_with("unreachable ") => {
+                let service = kind.trim_start_matches("unreachable ");
+                node.tag(rpcnet_cluster::membership::SERVICES_TAG, service).advertise(serve_bytes(b""))
+            }
             _ => node.tag("role", "shop").advertise(&rpc_addr),
         };
         let node = node.join().await.unwrap();

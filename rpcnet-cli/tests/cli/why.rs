@@ -136,3 +136,14 @@ fn reports_a_killed_worker() {
 
     cluster.wait_for(&["why", "shop-2"], &["shop-2 has failed"]).expect(1, &["fix: restart it"]);
 }
+
+#[test]
+fn names_the_workers_and_services_that_a_port_forward_does_not_reach() {
+    let mut cluster = TestCluster::new();
+    let forwarded = cluster.start("shop-1", "unreachable Orders");
+    let _other = cluster.start("clock-1", "unreachable Clock");
+    let run = |arguments: &[&str]| Output::of(cluster.command(arguments).env("RPCNET_SEEDS", &forwarded.rpc));
+
+    run(&["services"]).expect(0, &["Orders", "forward one of their ports: Clock"]);
+    run(&["why", "clock-1"]).expect(1, &["not checked; its reports come through"]);
+}

@@ -4,7 +4,7 @@
 //! layers of the other worker apply too.
 
 use bytes::Bytes;
-use rpcnet::{AppError, CallOptions, Channel, Context, Identity, Metadata, Reason};
+use rpcnet::{AppError, CallOptions, Channel, Code, Context, Identity, Metadata, Reason};
 
 use super::ClusterMembership;
 use crate::{
@@ -41,6 +41,9 @@ impl ClusterMembership {
             worker.tag(IDENTITY_TAG).and_then(|name| transport.with_expected_server(Identity::new(name)));
         let channel = Channel::builder(addr).transport(restricted.unwrap_or(transport)).options(options);
         match channel.connect_lazy().call(method, argument).await {
+            Err(error) if error.reason() == Some(Reason::PermissionDenied) && error.code() == Some(Code::FailedPrecondition) => {
+                Ok(Err("it does not trust the relaying worker; list that one in its `ServerBuilder::trust_gateways`".to_owned()))
+            }
             Err(error)
                 if matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated)) =>
             {

@@ -51,6 +51,8 @@ pub(crate) enum SourceEvent {
     Stale(Instant),
     /// The events so far contain the complete and current list. Ends `Loading` and `Stale`.
     Complete,
+    /// The worker behind a port-forward, through which the reports of the others are read.
+    Relay(Option<NodeId>),
     /// The events so far contain the list for these requests. They end when they are dropped.
     Refreshed(Vec<oneshot::Sender<()>>),
 }

@@ -44,6 +44,8 @@ pub(crate) struct Snapshot {
     /// Whether further workers are expected soon, so that the absence of a worker proves nothing. A broadcast or a key would
     /// otherwise select from a part of the workers. A new snapshot follows when this changes.
     pub(crate) is_loading: bool,
+    /// The only worker that this process reaches, if it is behind a port-forward.
+    pub(crate) relay: Option<NodeId>,
     /// Since when a remote registry has not been up to date.
     pub(super) stale_since: Option<Instant>,
 }

@@ -100,6 +100,8 @@ impl RegistryTask {
         let now = Instant::now().into_std();
         let mut cluster_events = Vec::with_capacity(events.len());
         let mut refresh_requests = Vec::new();
+        let before = self.publisher.snapshot();
+        let mut relay = before.relay;
 
         for event in events {
             match event {
@@ -114,6 +116,7 @@ impl RegistryTask {
                     self.is_loading = false;
                     self.stale_since = None;
                 }
+                SourceEvent::Relay(worker) => relay = worker,
                 SourceEvent::Refreshed(requests) => refresh_requests.extend(requests),
             }
         }
@@ -122,10 +125,10 @@ impl RegistryTask {
             failed_workers: self.failed_workers.list(),
             is_loading: self.is_loading,
             stale_since: self.stale_since,
+            relay,
             ..self.state.snapshot()
         };
 
-        let before = self.publisher.snapshot();
         snapshot.departed = departed_workers(&before, &snapshot);
         mark_appeared_workers(&before, &snapshot, now);
         begin_slow_starts(&before, &snapshot, now);

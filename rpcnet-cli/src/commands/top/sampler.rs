@@ -12,7 +12,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use uuid::Uuid;
 
 use super::queues::QueueSample;
-use crate::cluster::{CONCURRENT_READS_MAX, Cluster, Worker, is_denied, is_unknown_method, read};
+use crate::cluster::{CONCURRENT_READS_MAX, Cluster, Worker, is_denied, is_relayed, is_unknown_method, read};
 
 /// The time for which one worker that does not respond can delay an update.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -120,7 +120,12 @@ impl Sampler {
     pub(super) async fn next(&mut self) -> Sample {
         self.interval.tick().await;
 
+        let forwarded = self.cluster.connector.forwarded;
         let refreshed = self.cluster.refresh().await.map_err(|error| error.to_string());
+        if self.cluster.connector.forwarded != forwarded {
+            self.processes.clear();
+        }
+
         let source = refreshed.and_then(|()| Ok(self.cluster.view()?.seen_by.clone()));
         self.read_workers(source).await
     }
@@ -197,7 +202,12 @@ impl Process {
                 evidence.server = Some(status);
             }
             Some(Err(error)) if is_unknown_method(&error) => worker.remark = Some(NO_STATUS.to_owned()),
-            Some(Err(error)) if is_denied(&error) => worker.remark = Some(error.to_string()),
+            // In a relayed read, a status is about the relaying worker.
+            Some(Err(error))
+                if is_denied(&error) || error.status().is_some() && is_relayed(&self.channel) =>
+            {
+                worker.remark = Some(error.to_string())
+            }
             Some(Err(CallError::Status(status))) if status.reason() == Reason::ConnectFailed => {
                 let error = status.cause().map_or_else(|| status.to_string(), ToString::to_string);
                 evidence.probe = Some(Probe::ConnectFailed { error, port: None });

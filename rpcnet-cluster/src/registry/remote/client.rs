@@ -24,6 +24,7 @@ use super::{
     delta_applier::DeltaApplier,
 };
 use crate::base::{Backoff, ClusterEvent, Interface, Node, NodeId};
+use crate::membership::is_loopback;
 
 /// The maximum number of events that wait for the registry. When it is reached, the client stops reading from the stream.
 const EVENTS_BUFFERED_MAX: usize = 1_024;
@@ -131,7 +132,7 @@ struct Follower {
     is_fresh: bool,
     /// The interface on which the followed node is reached, and therefore its link-local workers.
     interface: Interface,
-    /// The only worker that this process reaches, and its address here. The others then count as nodes without a server.
+    /// The only worker that this process reaches, and its address here.
     forwarded: Option<(NodeId, SocketAddr)>,
 }
 
@@ -250,6 +251,7 @@ impl Follower {
 
         events.extend(self.update_forwarded(&channel).await);
         self.publish(events).await?;
+        self.send(SourceEvent::Relay(self.forwarded.map(|(id, _)| id))).await?;
         self.send(SourceEvent::Complete).await?;
         self.is_fresh = true;
         self.search.schedule(0);
@@ -282,6 +284,19 @@ impl Follower {
 
     fn announced_addr(&self, worker: &Node) -> Option<SocketAddr> {
         Some(self.interface.add_to(worker.rpc_addr?))
+    }
+
+    /// Behind a port-forward, its worker replaces all that share a service with it. The others keep their addresses, so that the
+    /// error of a call names the cause.
+    fn call_addr(&self, worker: &Node) -> Option<SocketAddr> {
+        let Some((id, addr)) = self.forwarded else { return self.announced_addr(worker) };
+        if worker.id == id {
+            return Some(addr);
+        }
+
+        let forwarded = self.applier.workers().find(|node| node.id == id)?.services()?;
+        let is_replaced = worker.services()?.iter().any(|service| forwarded.contains(service));
+        self.announced_addr(worker).filter(|&addr| !is_replaced && !is_loopback(addr))
     }
 
     fn candidate(&self, worker: &Node) -> Option<Candidate> {
@@ -328,10 +343,7 @@ impl Follower {
                 self.search.schedule(0);
             }
 
-            event.map_rpc_addr(|node| match self.forwarded {
-                Some((id, addr)) => (id == node.id).then_some(addr),
-                None => self.announced_addr(node),
-            });
+            event.map_rpc_addr(|node| self.call_addr(node));
             self.send(SourceEvent::Cluster(event)).await?;
         }
         Ok(())
