@@ -155,7 +155,7 @@ impl PartitionDetector {
         let is_minority_of_split = self.split.as_ref().is_some_and(Split::must_reconcile);
         let misses_quorum =
             self.baseline.is_formed && self.baseline.has_losses() && !self.quorum.current.held;
-        let needs_witness = self.lacks_witness() || self.awaits_witness();
+        let needs_witness = self.lacks_witness() || self.waits_for_witness();
         (self.baseline.view_hash, is_minority_of_split || misses_quorum || needs_witness)
     }
 
@@ -273,7 +273,7 @@ impl PartitionDetector {
         // This process may have started on the minority side of a partition. It does not know all missing members, so its own
         // baseline could wrongly give it the quorum.
         if self.peer_reports.indicate_minority()
-            || self.awaits_witness()
+            || self.waits_for_witness()
             || view.not_joined && !self.peer_reports.any_from_quorum_side()
         {
             return;

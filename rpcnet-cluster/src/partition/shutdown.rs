@@ -54,7 +54,7 @@ impl PartitionDetector {
     }
 
     /// Returns whether this new node may have joined leaving nodes that are cut off.
-    pub(super) fn awaits_witness(&self) -> bool {
+    pub(super) fn waits_for_witness(&self) -> bool {
         let may_lose_witness = self.has_met_leaving
             && self.baseline.has_unresponsive()
             && !self.peer_reports.any_from_quorum_side();
