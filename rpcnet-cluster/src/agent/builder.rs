@@ -16,7 +16,7 @@ use rpcnet::transport::{
 use super::{
     ClusterMembership, JoinError,
     bound_sockets::{BoundSockets, select_local_addr, source_ip},
-    counters::AtomicCounters,
+    counters::SharedCounters,
     driver::{Driver, DriverParts},
     gossip_encryption::GossipEncryption,
     gossip_transport::DecodeErrorCallback,
@@ -497,9 +497,9 @@ fn advertised_rpc_addr(mut rpc_addr: SocketAddr, gossip_addr: SocketAddr) -> Res
     Ok(rpc_addr)
 }
 
-fn count_stream_decode_errors(counters: &Arc<AtomicCounters>) -> DecodeErrorCallback {
+fn count_stream_decode_errors(counters: &Arc<SharedCounters>) -> DecodeErrorCallback {
     let counters = Arc::clone(counters);
-    Arc::new(move |error| counters.stream_decode_errors.record(error))
+    Arc::new(move |error| counters.lock().stream_decode_errors.record(error))
 }
 
 /// Returns the id and the generation for this start, and writes them to the state file if there is one.

@@ -1,6 +1,6 @@
 //! Counts received and dropped messages, so that each loss is visible to operators.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use parking_lot::Mutex;
 
 use crate::membership::{DecodeError, Membership};
 use crate::metrics;
@@ -106,104 +106,43 @@ impl DecodeErrorCounts {
             + replayed
             + malformed
     }
-}
 
-/// The counters that the driver increments.
-#[derive(Debug, Default)]
-pub(super) struct AtomicCounters {
-    pub(super) datagrams_received: AtomicU64,
-    pub(super) datagram_bytes_received: AtomicU64,
-    pub(super) datagrams_sent: AtomicU64,
-    pub(super) datagram_bytes_sent: AtomicU64,
-    pub(super) datagram_decode_errors: AtomicDecodeErrorCounts,
-    pub(super) datagram_io_errors: AtomicU64,
-    pub(super) ports_unreachable: AtomicU64,
-    pub(super) stream_decode_errors: AtomicDecodeErrorCounts,
-    pub(super) failure_reports_dropped: AtomicU64,
-    pub(super) records_rejected_by_limit: AtomicU64,
-    pub(super) records_rejected_by_tombstone: AtomicU64,
-    pub(super) claims_rejected: AtomicU64,
-}
-
-/// One counter for each reason, at the index from [`counter_index`].
-#[derive(Debug, Default)]
-pub(super) struct AtomicDecodeErrorCounts([AtomicU64; 9]);
-
-fn counter_index(error: DecodeError) -> usize {
-    match error {
-        DecodeError::Plaintext => 0,
-        DecodeError::Sealed => 1,
-        DecodeError::UnknownKey => 2,
-        DecodeError::Forged => 3,
-        DecodeError::OtherCluster => 4,
-        DecodeError::UnsupportedVersion => 5,
-        DecodeError::FromSelf => 6,
-        DecodeError::Malformed => 7,
-        DecodeError::Replayed => 8,
+    pub(super) fn record(&mut self, error: DecodeError) {
+        let count = match error {
+            DecodeError::Plaintext => &mut self.plaintext,
+            DecodeError::Sealed => &mut self.sealed,
+            DecodeError::UnknownKey => &mut self.unknown_key,
+            DecodeError::Forged => &mut self.forged,
+            DecodeError::OtherCluster => &mut self.other_cluster,
+            DecodeError::UnsupportedVersion => &mut self.unsupported_version,
+            DecodeError::FromSelf => &mut self.from_self,
+            DecodeError::Malformed => &mut self.malformed,
+            DecodeError::Replayed => &mut self.replayed,
+        };
+        *count += 1;
     }
 }
 
-impl AtomicDecodeErrorCounts {
-    pub(super) fn record(&self, error: DecodeError) {
-        increment(&self.0[counter_index(error)]);
+/// The counters that the tasks of a node and its handle share.
+pub(super) type SharedCounters = Mutex<Counters>;
+
+impl Counters {
+    pub(super) fn record_received(&mut self, datagram: &[u8]) {
+        self.datagrams_received += 1;
+        self.datagram_bytes_received += datagram.len() as u64;
     }
 
-    fn snapshot(&self) -> DecodeErrorCounts {
-        let read = |error| self.0[counter_index(error)].load(Ordering::Relaxed);
-        DecodeErrorCounts {
-            plaintext: read(DecodeError::Plaintext),
-            sealed: read(DecodeError::Sealed),
-            unknown_key: read(DecodeError::UnknownKey),
-            forged: read(DecodeError::Forged),
-            other_cluster: read(DecodeError::OtherCluster),
-            unsupported_version: read(DecodeError::UnsupportedVersion),
-            from_self: read(DecodeError::FromSelf),
-            replayed: read(DecodeError::Replayed),
-            malformed: read(DecodeError::Malformed),
-        }
-    }
-}
-
-impl AtomicCounters {
-    pub(super) fn record_received(&self, datagram: &[u8]) {
-        increment(&self.datagrams_received);
-        self.datagram_bytes_received.fetch_add(datagram.len() as u64, Ordering::Relaxed);
+    pub(super) fn record_sent(&mut self, datagram: &[u8]) {
+        self.datagrams_sent += 1;
+        self.datagram_bytes_sent += datagram.len() as u64;
     }
 
-    pub(super) fn record_sent(&self, datagram: &[u8]) {
-        increment(&self.datagrams_sent);
-        self.datagram_bytes_sent.fetch_add(datagram.len() as u64, Ordering::Relaxed);
-    }
+    /// Copies the counts that the state machine keeps itself.
+    pub(super) fn update_from_membership(&mut self, membership: &Membership) {
+        self.records_rejected_by_limit = membership.records_rejected_by_limit();
+        self.records_rejected_by_tombstone = membership.records_rejected_by_tombstone();
 
-    /// Copies the counters that the membership state machine maintains.
-    pub(super) fn update_from_membership(&self, membership: &Membership) {
-        self.records_rejected_by_limit.store(membership.records_rejected_by_limit(), Ordering::Relaxed);
-        self.records_rejected_by_tombstone
-            .store(membership.records_rejected_by_tombstone(), Ordering::Relaxed);
-        let claims_rejected = membership.claims_rejected();
-        let before = self.claims_rejected.swap(claims_rejected, Ordering::Relaxed);
-        metrics::record_rejected_claims(claims_rejected - before);
+        let before = std::mem::replace(&mut self.claims_rejected, membership.claims_rejected());
+        metrics::record_rejected_claims(self.claims_rejected - before);
     }
-
-    pub(super) fn snapshot(&self) -> Counters {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Counters {
-            datagrams_received: read(&self.datagrams_received),
-            datagram_bytes_received: read(&self.datagram_bytes_received),
-            datagrams_sent: read(&self.datagrams_sent),
-            datagram_bytes_sent: read(&self.datagram_bytes_sent),
-            datagram_decode_errors: self.datagram_decode_errors.snapshot(),
-            datagram_io_errors: read(&self.datagram_io_errors),
-            ports_unreachable: read(&self.ports_unreachable),
-            stream_decode_errors: self.stream_decode_errors.snapshot(),
-            failure_reports_dropped: read(&self.failure_reports_dropped),
-            records_rejected_by_limit: read(&self.records_rejected_by_limit),
-            records_rejected_by_tombstone: read(&self.records_rejected_by_tombstone),
-            claims_rejected: read(&self.claims_rejected),
-        }
-    }
-}
-
-pub(super) fn increment(counter: &AtomicU64) {
-    counter.fetch_add(1, Ordering::Relaxed);
 }

@@ -4,11 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use rpcnet::transport::BoxFuture;
 
-use super::{
-    counters::{AtomicCounters, increment},
-    gossip_encryption::GossipEncryption,
-    socket::DatagramSocket,
-};
+use super::{counters::SharedCounters, gossip_encryption::GossipEncryption, socket::DatagramSocket};
 use crate::membership::DecodeError;
 
 /// The pause after a failed receive, so that a persistent error does not cause a busy loop.
@@ -18,7 +14,7 @@ const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct DatagramPort {
     socket: Arc<dyn DatagramSocket>,
     encryption: GossipEncryption,
-    counters: Arc<AtomicCounters>,
+    counters: Arc<SharedCounters>,
     receive_future: BoxFuture<'static, io::Result<(Vec<u8>, SocketAddr)>>,
     unreachable_future: BoxFuture<'static, SocketAddr>,
 }
@@ -37,7 +33,7 @@ impl DatagramPort {
     pub(super) fn new(
         socket: Arc<dyn DatagramSocket>,
         encryption: GossipEncryption,
-        counters: Arc<AtomicCounters>,
+        counters: Arc<SharedCounters>,
     ) -> Self {
         let receive_future = Arc::clone(&socket).receive();
         let unreachable_future = Arc::clone(&socket).next_unreachable();
@@ -46,14 +42,13 @@ impl DatagramPort {
 
     /// Sends a datagram without waiting. A failure is only counted, because the protocol tolerates lost datagrams.
     pub(super) fn send(&self, to: SocketAddr, bytes: Vec<u8>) {
-        let sent = self
-            .encryption
-            .seal_datagram(bytes)
-            .and_then(|bytes| self.socket.send(to, &bytes).map(|()| self.counters.record_sent(&bytes)));
+        let sent = self.encryption.seal_datagram(bytes).and_then(|bytes| {
+            self.socket.send(to, &bytes).map(|()| self.counters.lock().record_sent(&bytes))
+        });
 
         if let Err(error) = sent {
             tracing::debug!(%to, %error, "cannot send datagram");
-            increment(&self.counters.datagram_io_errors);
+            self.counters.lock().datagram_io_errors += 1;
         }
     }
 
@@ -72,12 +67,12 @@ impl DatagramPort {
     /// Counts a datagram that cannot be decrypted or decoded.
     pub(super) fn record_dropped(&self, from: SocketAddr, error: DecodeError) {
         tracing::trace!(%from, %error, "datagram dropped");
-        self.counters.datagram_decode_errors.record(error);
+        self.counters.lock().datagram_decode_errors.record(error);
     }
 
     fn handle_datagram(&mut self, from: SocketAddr, sealed: Vec<u8>) -> PortInput {
         self.receive_future = Arc::clone(&self.socket).receive();
-        self.counters.record_received(&sealed);
+        self.counters.lock().record_received(&sealed);
 
         match self.encryption.open_datagram(sealed) {
             Ok(bytes) => PortInput::Datagram { from, bytes },
@@ -90,7 +85,7 @@ impl DatagramPort {
 
     fn handle_receive_error(&mut self, error: &io::Error) -> PortInput {
         tracing::debug!(%error, "cannot receive datagrams");
-        increment(&self.counters.datagram_io_errors);
+        self.counters.lock().datagram_io_errors += 1;
 
         let socket = Arc::clone(&self.socket);
         self.receive_future = Box::pin(async move {
@@ -104,7 +99,7 @@ impl DatagramPort {
         self.unreachable_future = Arc::clone(&self.socket).next_unreachable();
 
         tracing::debug!(%addr, "port unreachable");
-        increment(&self.counters.ports_unreachable);
+        self.counters.lock().ports_unreachable += 1;
         PortInput::Unreachable(addr)
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep};
 use super::{
     ClusterMembership,
     clock::{self, now},
-    counters::AtomicCounters,
+    counters::SharedCounters,
     datagram_port::{DatagramPort, PortInput},
     event_log::{SeedFailure, log_event, log_readiness, log_replaced, log_seed_failure},
     gossip_encryption::GossipEncryption,
@@ -58,7 +58,7 @@ pub(super) struct DriverParts {
     pub(super) call_transport: Arc<dyn Transport>,
     pub(super) cluster_name: String,
     pub(super) has_gossip: bool,
-    pub(super) counters: Arc<AtomicCounters>,
+    pub(super) counters: Arc<SharedCounters>,
     pub(super) reconcile: Option<ReconcileFn>,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct Driver {
     seeds: Seeds,
     state_persister: Option<StatePersister>,
     publisher: Arc<ViewPublisher>,
-    counters: Arc<AtomicCounters>,
+    counters: Arc<SharedCounters>,
     reconciler: Reconciler,
     join_progress: JoinProgress,
     healthy_nodes: HealthyNodes,
@@ -254,7 +254,7 @@ impl Driver {
         let response = self.membership.handle_stream_request(now(), &request.bytes);
         if let Err(error) = &response {
             tracing::debug!(%error, "gossip request rejected");
-            self.counters.stream_decode_errors.record((*error).into());
+            self.counters.lock().stream_decode_errors.record((*error).into());
         }
         // Fails if the connection of the request is closed.
         let _ = request.response.send(response);
@@ -265,7 +265,7 @@ impl Driver {
             TaskResult::StreamResponse(id, result) => {
                 if let Err(error) = self.membership.handle_stream_response(now(), id, result) {
                     tracing::debug!(%error, "gossip response rejected");
-                    self.counters.stream_decode_errors.record(error.into());
+                    self.counters.lock().stream_decode_errors.record(error.into());
                 }
             }
             TaskResult::SeedResolved(result) => {
@@ -344,7 +344,7 @@ impl Driver {
     }
 
     fn process_outputs(&mut self) {
-        self.counters.update_from_membership(&self.membership);
+        self.counters.lock().update_from_membership(&self.membership);
         self.persist_generation();
         self.publisher.renew_presence(
             now(),

@@ -8,11 +8,8 @@ use rpcnet::{private::watch, transport::Transport};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    ClusterMembershipBuilder, Counters, MembershipEvents,
-    counters::{AtomicCounters, increment},
-    leader_query::LeaderQuery,
-    status_service::ClientStatus,
-    view_publisher::ViewPublisher,
+    ClusterMembershipBuilder, Counters, MembershipEvents, counters::SharedCounters,
+    leader_query::LeaderQuery, status_service::ClientStatus, view_publisher::ViewPublisher,
 };
 use crate::{
     base::{MemberView, Node, NodeId},
@@ -49,7 +46,7 @@ pub(super) struct Inner {
     pub(super) addr: SocketAddr,
     pub(super) commands: mpsc::Sender<Command>,
     pub(super) publisher: Arc<ViewPublisher>,
-    pub(super) counters: Arc<AtomicCounters>,
+    pub(super) counters: Arc<SharedCounters>,
     pub(super) joined: watch::Receiver<bool>,
     pub(super) is_loading: watch::Receiver<bool>,
     pub(super) id_rejected_by: watch::Receiver<Option<SocketAddr>>,
@@ -146,7 +143,7 @@ impl ClusterMembership {
     /// in [`Counters::failure_reports_dropped`].
     pub fn report_failure(&self, node: NodeId) {
         if self.inner.commands.try_send(Command::ReportFailure { node }).is_err() {
-            increment(&self.inner.counters.failure_reports_dropped);
+            self.inner.counters.lock().failure_reports_dropped += 1;
         }
     }
 
@@ -188,7 +185,7 @@ impl ClusterMembership {
 
     /// Returns how much this node has sent, received and dropped since its start.
     pub fn counters(&self) -> Counters {
-        self.inner.counters.snapshot()
+        *self.inner.counters.lock()
     }
 
     /// Returns the identity with which this node calls workers, for `rpcnet-app`.

@@ -24,7 +24,7 @@ const PAGE_OVERHEAD_BYTES: usize = 1_024;
 
 /// The peers with a different root hash, and the state of the current sync.
 #[derive(Debug, Default)]
-pub(super) struct AntiEntropy {
+pub(crate) struct AntiEntropy {
     differing_peers: BTreeMap<NodeId, DifferingPeer>,
     in_flight: bool,
     not_before: Option<Instant>,
@@ -39,7 +39,7 @@ struct DifferingPeer {
 
 impl AntiEntropy {
     /// Records whether the root hash of a visible or restarted member equals that of this node.
-    pub(super) fn compare_root_hash(&mut self, now: Instant, table: &MemberTable, sender: &Envelope) {
+    pub(crate) fn compare_root_hash(&mut self, now: Instant, table: &MemberTable, sender: &Envelope) {
         let Some(member) = table.get(sender.from) else { return };
         let is_restarted = sender.generation > member.record.generation;
         if !member.state().is_visible() && !is_restarted {
@@ -63,7 +63,7 @@ impl AntiEntropy {
         }
     }
 
-    pub(super) fn poll_request(
+    pub(crate) fn poll_request(
         &mut self,
         now: Instant,
         table: &MemberTable,
@@ -89,7 +89,7 @@ impl AntiEntropy {
         self.in_flight = true;
     }
 
-    pub(super) fn handle_failure(&mut self, now: Instant, peer: NodeId) {
+    pub(crate) fn handle_failure(&mut self, now: Instant, peer: NodeId) {
         self.differing_peers.remove(&peer);
         self.finish_sync(now);
     }
@@ -99,7 +99,8 @@ impl AntiEntropy {
         self.not_before = Some(now + SYNC_INTERVAL_MIN);
     }
 
-    pub(super) fn is_syncing(&self, now: Instant) -> bool {
+    /// Returns whether a sync is running or overdue.
+    pub(crate) fn is_syncing(&self, now: Instant) -> bool {
         self.in_flight || self.differing_peers.values().any(|differing| differing.sync_at <= now)
     }
 

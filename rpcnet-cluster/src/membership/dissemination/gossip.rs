@@ -18,7 +18,7 @@ const UPDATE_ROOM_MIN: usize = 64;
 
 /// The pending updates, and the schedule of the rounds that send them.
 #[derive(Debug)]
-pub(super) struct Gossip {
+pub(crate) struct Gossip {
     queue: BroadcastQueue,
     next_round_at: Option<Instant>,
     bytes_per_second: usize,
@@ -43,16 +43,18 @@ impl Gossip {
         self.queue.push(transition.id(), priority_of(transition), needs_full_record);
     }
 
-    pub(super) fn push_refutation(&mut self, now: Instant, local_id: NodeId) {
+    /// Puts the refutation of this node first, and makes a round due now, before the suspicion timeout expires.
+    pub(crate) fn push_refutation(&mut self, now: Instant, local_id: NodeId) {
         self.queue.push(local_id, BroadcastPriority::Refuted, false);
         self.next_round_at = Some(now);
     }
 
-    pub(super) fn next_timeout(&self) -> Option<Instant> {
+    pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.next_round_at
     }
 
-    pub(super) fn schedule_round(&mut self, now: Instant, table: &MemberTable, rng: &mut Rng) {
+    /// Must be called after each input.
+    pub(crate) fn schedule_round(&mut self, now: Instant, table: &MemberTable, rng: &mut Rng) {
         if self.next_round_at.is_none() && self.needs_round(table) {
             // The random delay collects updates that arrive together into one round.
             self.next_round_at = Some(now + GOSSIP_INTERVAL.mul_f64(0.25 * rng.f64()));
@@ -61,7 +63,7 @@ impl Gossip {
 
     /// Returns the datagrams of a round if one is due. It goes to random peers. While there is a backlog, recently heard peers
     /// are preferred, and each gets several datagrams.
-    pub(super) fn start_round(
+    pub(crate) fn start_round(
         &mut self,
         now: Instant,
         table: &MemberTable,
@@ -82,7 +84,8 @@ impl Gossip {
         Some(peers.repeat(datagrams_per_peer).into_iter().filter_map(datagram).collect())
     }
 
-    pub(super) fn finish_round(&mut self, now: Instant, table: &MemberTable) {
+    /// Must be called after the datagrams of a round are encoded.
+    pub(crate) fn finish_round(&mut self, now: Instant, table: &MemberTable) {
         if self.needs_round(table) {
             self.next_round_at = Some(now + GOSSIP_INTERVAL);
         }

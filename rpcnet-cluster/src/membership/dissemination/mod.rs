@@ -42,10 +42,10 @@ pub(super) use stream_requests::PendingRequest;
 pub(super) struct Disseminator {
     /// The sequence number of the last datagram. The numbers start at 1 after each restart.
     last_sequence: u64,
-    gossip: Gossip,
-    anti_entropy: AntiEntropy,
-    notices: NoticeQueue,
-    requests: StreamRequests,
+    pub(super) gossip: Gossip,
+    pub(super) anti_entropy: AntiEntropy,
+    pub(super) notices: NoticeQueue,
+    pub(super) requests: StreamRequests,
 }
 
 /// Returns the source of records from a sync. They are forwarded as gossip unless there are too many.
@@ -67,7 +67,7 @@ impl Disseminator {
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         let timeouts =
-            [self.next_gossip_round(), self.anti_entropy.next_timeout(), self.notices.next_timeout()];
+            [self.gossip.next_timeout(), self.anti_entropy.next_timeout(), self.notices.next_timeout()];
         timeouts.into_iter().flatten().min()
     }
 
@@ -121,21 +121,6 @@ impl Disseminator {
             MembershipOutput::SendRequest { id, to: request.to, bytes, timeout: request.purpose.timeout() },
         ))
     }
-
-    pub(super) fn request_purpose(&self, id: StreamRequestId) -> Option<RequestPurpose> {
-        self.requests.purpose(id)
-    }
-
-    /// Removes a request whose result has arrived. Returns `None` if it is no longer pending.
-    pub(super) fn finish_request(&mut self, id: StreamRequestId) -> Option<PendingRequest> {
-        self.requests.remove(id)
-    }
-
-    /// Removes a request for which the driver has not reported a result in time. This happens only if the driver violates
-    /// its contract.
-    pub(super) fn poll_expired_request(&mut self, now: Instant) -> Option<PendingRequest> {
-        self.requests.pop_expired(now)
-    }
 }
 
 // Gossip and notices.
@@ -147,45 +132,6 @@ impl Disseminator {
         }
     }
 
-    /// Puts the refutation of this node first, and makes a round due now, before the suspicion timeout expires.
-    pub(super) fn expedite_refutation(&mut self, now: Instant, local_id: NodeId) {
-        self.gossip.push_refutation(now, local_id);
-    }
-
-    /// Must be called after each input.
-    pub(super) fn schedule_gossip_round(&mut self, now: Instant, table: &MemberTable, rng: &mut Rng) {
-        self.gossip.schedule_round(now, table, rng);
-    }
-
-    pub(super) fn next_gossip_round(&self) -> Option<Instant> {
-        self.gossip.next_timeout()
-    }
-
-    /// Returns the datagrams of a round if one is due. Call [`finish_gossip_round`](Self::finish_gossip_round) after they
-    /// are encoded.
-    pub(super) fn poll_gossip_round(
-        &mut self,
-        now: Instant,
-        table: &MemberTable,
-        is_responsive: impl Fn(NodeId) -> bool,
-        rng: &mut Rng,
-    ) -> Option<Vec<Transmit>> {
-        self.gossip.start_round(now, table, is_responsive, rng)
-    }
-
-    pub(super) fn finish_gossip_round(&mut self, now: Instant, table: &MemberTable) {
-        self.gossip.finish_round(now, table);
-    }
-
-    /// Queues a notice for a suspect. [`poll_notices`](Self::poll_notices) returns them in batches.
-    pub(super) fn queue_notice(&mut self, id: NodeId) {
-        self.notices.push(id);
-    }
-
-    pub(super) fn poll_notices(&mut self, now: Instant, table: &MemberTable) -> Vec<Notice> {
-        self.notices.pop_batch(now, table)
-    }
-
     pub(super) fn discard_notices(&mut self) {
         self.notices = NoticeQueue::default();
     }
@@ -193,11 +139,6 @@ impl Disseminator {
 
 // Anti-entropy.
 impl Disseminator {
-    /// Schedules a sync if the root hash in a datagram differs from that of this node, and cancels it otherwise.
-    pub(super) fn compare_root_hash(&mut self, now: Instant, table: &MemberTable, sender: &Envelope) {
-        self.anti_entropy.compare_root_hash(now, table, sender);
-    }
-
     /// Schedules an immediate sync with the node at `addr` if its root hash differs: a page may not contain all records.
     pub(super) fn continue_sync(
         &mut self,
@@ -226,11 +167,6 @@ impl Disseminator {
         }
     }
 
-    /// Returns the request of a sync if one is due.
-    pub(super) fn poll_sync(&mut self, now: Instant, table: &MemberTable, rng: &mut Rng) -> Option<Request> {
-        self.anti_entropy.poll_request(now, table, rng)
-    }
-
     /// Ends a sync after its page was merged. Returns the request with the records that the node at `addr` lacks.
     pub(super) fn finish_sync(
         &mut self,
@@ -245,14 +181,5 @@ impl Disseminator {
             self.continue_sync(now, table, sender, addr);
         }
         page.push_request(table, addr)
-    }
-
-    pub(super) fn handle_sync_failure(&mut self, now: Instant, peer: NodeId) {
-        self.anti_entropy.handle_failure(now, peer);
-    }
-
-    /// Returns whether a sync is running or overdue.
-    pub(super) fn is_syncing(&self, now: Instant) -> bool {
-        self.anti_entropy.is_syncing(now)
     }
 }

@@ -80,7 +80,7 @@ impl Notice {
 /// When a network partition heals, one page of records can report half of the cluster as failed. Each of these members must be
 /// notified so that it can refute. Sending all notices at once would cause a burst of datagrams.
 #[derive(Debug, Default)]
-pub(super) struct NoticeQueue {
+pub(crate) struct NoticeQueue {
     /// The members to notify, in the order of arrival, without duplicates.
     waiting: VecDeque<NodeId>,
     queued_ids: BTreeSet<NodeId>,
@@ -89,14 +89,14 @@ pub(super) struct NoticeQueue {
 }
 
 impl NoticeQueue {
-    pub(super) fn push(&mut self, id: NodeId) {
+    pub(crate) fn push(&mut self, id: NodeId) {
         if self.queued_ids.insert(id) {
             self.waiting.push_back(id);
         }
     }
 
     /// Returns the next batch if it is due. Skips members that are no longer suspect.
-    pub(super) fn pop_batch(&mut self, now: Instant, table: &MemberTable) -> Vec<Notice> {
+    pub(crate) fn pop_batch(&mut self, now: Instant, table: &MemberTable) -> Vec<Notice> {
         let mut batch = Vec::new();
         if self.waiting.is_empty() || self.not_before.is_some_and(|at| at > now) {
             return batch;

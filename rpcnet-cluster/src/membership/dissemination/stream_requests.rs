@@ -13,7 +13,7 @@ use crate::membership::message::{Request, RequestPurpose};
 
 /// The pending requests, by their ids.
 #[derive(Debug, Default)]
-pub(super) struct StreamRequests {
+pub(crate) struct StreamRequests {
     last_id: u64,
     pending: BTreeMap<StreamRequestId, PendingRequest>,
 }
@@ -53,16 +53,17 @@ impl StreamRequests {
         Some(id)
     }
 
-    pub(super) fn purpose(&self, id: StreamRequestId) -> Option<RequestPurpose> {
+    pub(crate) fn purpose(&self, id: StreamRequestId) -> Option<RequestPurpose> {
         self.pending.get(&id).map(|request| request.purpose)
     }
 
-    pub(super) fn remove(&mut self, id: StreamRequestId) -> Option<PendingRequest> {
+    pub(crate) fn remove(&mut self, id: StreamRequestId) -> Option<PendingRequest> {
         self.pending.remove(&id)
     }
 
     /// Removes the oldest request that has had no result for twice its timeout.
-    pub(super) fn pop_expired(&mut self, now: Instant) -> Option<PendingRequest> {
+    /// This happens only if the driver violates its contract.
+    pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<PendingRequest> {
         let expired =
             self.pending.values().find(|request| request.sent_at + request.purpose.timeout() * 2 <= now)?;
         self.remove(expired.id)

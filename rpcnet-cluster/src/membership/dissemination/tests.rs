@@ -17,16 +17,16 @@ fn run_round(
     is_responsive: impl Fn(NodeId) -> bool,
 ) -> Vec<(SocketAddr, Vec<u8>)> {
     let mut rng = Rng::with_seed(1);
-    disseminator.schedule_gossip_round(table.now, table, &mut rng);
+    disseminator.gossip.schedule_round(table.now, table, &mut rng);
     let Some(now) = disseminator.next_timeout() else { return Vec::new() };
 
-    let round = disseminator.poll_gossip_round(now, table, is_responsive, &mut rng).unwrap();
+    let round = disseminator.gossip.start_round(now, table, is_responsive, &mut rng).unwrap();
     let encode = |transmit| match disseminator.encode_datagram(table, &envelope(0), transmit)? {
         MembershipOutput::SendDatagram { to, bytes } => Some((to, bytes)),
         other => panic!("{other:?}"),
     };
     let datagrams = round.into_iter().filter_map(encode).collect();
-    disseminator.finish_gossip_round(now, table);
+    disseminator.gossip.finish_round(now, table);
     datagrams
 }
 
@@ -78,11 +78,11 @@ fn syncs_after_a_lasting_difference_and_pushes_the_records_that_the_peer_lacks()
     let table = TestTable::with_peers(2);
     let mut rng = Rng::with_seed(1);
     let mut disseminator = Disseminator::new(GOSSIP_BYTES_PER_SECOND);
-    disseminator.compare_root_hash(table.now, &table, &envelope(1));
-    assert_eq!(disseminator.poll_sync(table.now, &table, &mut rng), None);
+    disseminator.anti_entropy.compare_root_hash(table.now, &table, &envelope(1));
+    assert_eq!(disseminator.anti_entropy.poll_request(table.now, &table, &mut rng), None);
 
     let now = table.now + SYNC_DELAY;
-    let sync = disseminator.poll_sync(now, &table, &mut rng).unwrap();
+    let sync = disseminator.anti_entropy.poll_request(now, &table, &mut rng).unwrap();
     let PeerRequest::Sync { bucket_hashes } = sync.message else { panic!("{sync:?}") };
     let page = build_page(&TestTable::with_peers(1), &bucket_hashes, &mut rng);
     let push =
@@ -117,8 +117,8 @@ fn limits_pending_requests_and_expires_those_without_a_result() {
     let started = std::iter::from_fn(|| disseminator.start_request(now, &envelope(0), &request)).count();
     assert_eq!(started, STREAM_REQUESTS_MAX);
 
-    assert_eq!(disseminator.poll_expired_request(now + request.purpose.timeout()), None);
-    let expired = disseminator.poll_expired_request(now + Duration::from_secs(60)).unwrap();
-    assert_eq!(disseminator.finish_request(expired.id), None, "a late result is ignored");
+    assert_eq!(disseminator.requests.pop_expired(now + request.purpose.timeout()), None);
+    let expired = disseminator.requests.pop_expired(now + Duration::from_secs(60)).unwrap();
+    assert_eq!(disseminator.requests.remove(expired.id), None, "a late result is ignored");
     assert!(disseminator.start_request(now, &envelope(0), &request).is_some());
 }

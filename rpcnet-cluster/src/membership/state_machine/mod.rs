@@ -313,7 +313,7 @@ impl Membership {
         id: StreamRequestId,
         result: Result<Vec<u8>, StreamFailure>,
     ) -> Result<(), MessageError> {
-        let request = self.disseminator.finish_request(id);
+        let request = self.disseminator.requests.remove(id);
         if self.lifecycle.has_left() {
             return Ok(());
         }
@@ -390,7 +390,7 @@ impl Membership {
                 self.partitions.next_timeout(),
             ]
         } else if self.lifecycle.is_leaving() {
-            [self.detector.next_timeout_after_stop(), self.disseminator.next_gossip_round(), None]
+            [self.detector.next_timeout_after_stop(), self.disseminator.gossip.next_timeout(), None]
         } else {
             return None;
         };
@@ -515,7 +515,7 @@ impl Membership {
 
     /// Returns whether a pending request is a join request.
     pub(crate) fn is_join_request(&self, id: StreamRequestId) -> bool {
-        self.disseminator.request_purpose(id) == Some(RequestPurpose::Join)
+        self.disseminator.requests.purpose(id) == Some(RequestPurpose::Join)
     }
 
     /// Returns whether this node still waits for the members that a seed knows. In a large cluster, the response to a join
@@ -524,7 +524,7 @@ impl Membership {
         let seeds = &self.lifecycle.seeds;
         seeds.is_first_response_pending()
             || seeds.is_join_pending(&self.table, self.detector.responsive(&self.table))
-            || self.disseminator.is_syncing(now)
+            || self.disseminator.anti_entropy.is_syncing(now)
     }
 }
 

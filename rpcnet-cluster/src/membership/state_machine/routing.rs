@@ -46,18 +46,18 @@ impl Membership {
                 self.table.grow_rings();
             }
             self.evaluate_partitions(now);
-            for notice in self.disseminator.poll_notices(now, &self.table) {
+            for notice in self.disseminator.notices.pop_batch(now, &self.table) {
                 self.notify(now, Some(notice));
             }
         } else {
             self.disseminator.discard_notices();
         }
-        self.disseminator.schedule_gossip_round(now, &self.table, &mut self.rng);
+        self.disseminator.gossip.schedule_round(now, &self.table, &mut self.rng);
     }
 
     /// Runs once per heartbeat interval.
     pub(super) fn tick(&mut self, now: Instant) {
-        while let Some(request) = self.disseminator.poll_expired_request(now) {
+        while let Some(request) = self.disseminator.requests.pop_expired(now) {
             self.route_failure(now, request, StreamFailure::TimedOut);
         }
 
@@ -93,7 +93,7 @@ impl Membership {
         }
 
         self.contact_due_seeds(now);
-        if let Some(request) = self.disseminator.poll_sync(now, &self.table, &mut self.rng) {
+        if let Some(request) = self.disseminator.anti_entropy.poll_request(now, &self.table, &mut self.rng) {
             self.request(now, &request);
         }
     }
@@ -111,10 +111,10 @@ impl Membership {
     pub(super) fn gossip_if_due(&mut self, now: Instant) {
         let is_responsive = self.detector.responsive(&self.table);
         if let Some(round) =
-            self.disseminator.poll_gossip_round(now, &self.table, is_responsive, &mut self.rng)
+            self.disseminator.gossip.start_round(now, &self.table, is_responsive, &mut self.rng)
         {
             self.send_all(round);
-            self.disseminator.finish_gossip_round(now, &self.table);
+            self.disseminator.gossip.finish_round(now, &self.table);
         }
     }
 
@@ -229,7 +229,7 @@ impl Membership {
         }
 
         if let Some(to) = notify_addr {
-            self.disseminator.compare_root_hash(now, &self.table, sender);
+            self.disseminator.anti_entropy.compare_root_hash(now, &self.table, sender);
             self.notify(now, Notice::for_sender(&self.table, sender, to));
         }
 
@@ -371,7 +371,7 @@ impl Membership {
                 );
                 self.outputs.extend(output);
             }
-            RequestPurpose::Sync { peer } => disseminator.handle_sync_failure(now, peer),
+            RequestPurpose::Sync { peer } => disseminator.anti_entropy.handle_failure(now, peer),
             RequestPurpose::Probe { target } => {
                 let decision = detector.handle_stream_failure(now, table, target, request.id, failure);
                 self.apply_detection(now, decision);
@@ -444,7 +444,7 @@ impl Membership {
             self.publish(now, &transition, downgraded.unwrap_or(source));
         }
         if downgraded.is_some() {
-            self.disseminator.queue_notice(update.id());
+            self.disseminator.notices.push(update.id());
         }
     }
 
@@ -571,7 +571,7 @@ impl Membership {
         }
         self.raise_version(now, generation);
 
-        self.disseminator.expedite_refutation(now, self.local_id());
+        self.disseminator.gossip.push_refutation(now, self.local_id());
         self.gossip_if_due(now);
     }
 
