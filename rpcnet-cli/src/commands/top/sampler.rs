@@ -206,7 +206,7 @@ impl Process {
             Some(Err(error))
                 if is_denied(&error) || error.status().is_some() && is_relayed(&self.channel) =>
             {
-                worker.remark = Some(error.to_string())
+                worker.remark = Some(error.to_string());
             }
             Some(Err(CallError::Status(status))) if status.reason() == Reason::ConnectFailed => {
                 let error = status.cause().map_or_else(|| status.to_string(), ToString::to_string);
