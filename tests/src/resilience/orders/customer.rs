@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpcnet::{Reason, prelude::*};
+use rpcnet::{Code, Reason, prelude::*};
 use rpcnet_cluster::ResilientClient;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +20,7 @@ pub(crate) struct Order {
     result: Result<Row, CallError<ShopError>>,
     retries: usize,
     was_incomplete: bool,
+    was_postponed: bool,
 }
 
 /// Retries until the method responds. The clients belong to the customers in turn, and each retry uses the next one of its customer.
@@ -36,7 +37,7 @@ pub(crate) async fn place(clients: &[ResilientClient], number: u32) -> Order {
             Some(reason) if started_at.elapsed() < PATIENCE => {
                 was_incomplete |= reason == Reason::StepIncomplete;
             }
-            _ => return Order { number, result, retries, was_incomplete },
+            _ => return Order { number, result, retries, was_incomplete, was_postponed: false },
         }
         retries += 1;
         sleep(Duration::from_secs(1)).await;
@@ -44,8 +45,21 @@ pub(crate) async fn place(clients: &[ResilientClient], number: u32) -> Order {
 }
 
 impl Order {
+    fn is_unfinished(&self) -> bool {
+        self.result.as_ref().is_err_and(|error| error.status().is_some())
+    }
+
+    /// Retries an order whose customer has given up.
+    pub(crate) async fn finish(self, clients: &[ResilientClient]) -> Self {
+        if !self.is_unfinished() {
+            return self;
+        }
+        let Self { result, retries, .. } = place(clients, self.number).await;
+        Self { result, retries: self.retries + retries, was_postponed: true, ..self }
+    }
+
     /// Describes the order unless it has the right response and one row per tier, or none if its card is declined.
-    pub(crate) fn violation(&self, rows: &[Row]) -> Option<String> {
+    pub(crate) fn violation(&self, rows: &[Row]) -> Option<Violation> {
         let Self { number, result, .. } = self;
         let expected = TIERS.map(|tier| Row { tier: tier.to_owned(), order: *number, charge: *number });
         let mut found = Vec::from_iter(rows.iter().filter(|row| row.order == *number).cloned());
@@ -56,16 +70,29 @@ impl Order {
             Err(CallError::App(ShopError::Declined)) => is_declined(*number) && found.is_empty(),
             Err(_) => false,
         };
-        (!is_right).then(|| format!("order {number} has the result {result:?} and the rows {found:?}"))
+        let can_finish = self.is_unfinished()
+            && result.as_ref().is_err_and(|error| error.code() != Some(Code::FailedPrecondition))
+            && found.is_sorted_by(|first, second| first < second)
+            && found.iter().all(|row| expected.contains(row));
+
+        let text = format!("order {number} has the result {result:?} and the rows {found:?}");
+        (!is_right).then_some(Violation { can_finish, text })
     }
 }
 
+#[derive(Clone)]
+pub(crate) struct Violation {
+    /// Whether the order only lacks a further retry. Otherwise it has a repeated or foreign row, or a wrong final result.
+    pub(crate) can_finish: bool,
+    pub(crate) text: String,
+}
+
 /// Also prints the first violations to standard error.
-pub(crate) fn metrics(orders: &[Order], violations: &[String]) -> Vec<Metric> {
-    violations.iter().take(10).for_each(|violation| eprintln!("{violation}"));
+pub(crate) fn metrics(orders: &[Order], violations: &[Violation]) -> Vec<Metric> {
+    let (unfinished, wrong): (Vec<_>, Vec<_>) = violations.iter().partition(|violation| violation.can_finish);
+    wrong.iter().chain(&unfinished).take(10).for_each(|violation| eprintln!("{}", violation.text));
     let count = |filter: fn(&Order) -> bool| orders.iter().filter(|order| filter(order)).count();
 
-    let wrong = "orders without exactly one charge, and charges without an order";
     vec![
         Metric::informational("orders", "orders with steps", orders.len()),
         Metric::informational(
@@ -78,6 +105,54 @@ pub(crate) fn metrics(orders: &[Order], violations: &[String]) -> Vec<Metric> {
             "orders that got `StepIncomplete`",
             count(|order| order.was_incomplete),
         ),
-        Metric::with_goal("wrong_orders", wrong, violations.len(), "0", violations.is_empty()),
+        Metric::informational(
+            "postponed_orders",
+            "orders that were retried again after the load",
+            count(|order| order.was_postponed),
+        ),
+        Metric::with_goal(
+            "unfinished_orders",
+            "orders that still need a retry",
+            unfinished.len(),
+            "0",
+            unfinished.is_empty(),
+        ),
+        Metric::with_goal(
+            "wrong_orders",
+            "orders with a repeated effect or a wrong final result",
+            wrong.len(),
+            "0",
+            wrong.is_empty(),
+        ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet::{Executed, Status};
+
+    use super::*;
+
+    #[test]
+    fn a_charge_without_an_order_is_wrong_only_if_it_is_repeated_or_final() {
+        let can_finish = |error, charges| {
+            let order = Order {
+                number: 1,
+                result: Err(error),
+                retries: 0,
+                was_incomplete: false,
+                was_postponed: false,
+            };
+            order
+                .violation(&vec![Row { tier: "payment".into(), order: 1, charge: 1 }; charges])
+                .unwrap()
+                .can_finish
+        };
+        let status = |reason| CallError::from(Status::new(reason, Executed::Unknown, ""));
+
+        assert!(can_finish(status(Reason::StoreUnavailable), 1));
+        assert!(!can_finish(status(Reason::StoreUnavailable), 2));
+        assert!(!can_finish(status(Reason::DedupWindowExceeded), 1));
+        assert!(!can_finish(CallError::App(ShopError::Failed(String::new())), 1));
+    }
 }

@@ -50,12 +50,21 @@ impl MemoryDatabase {
         tables.forgotten_at = Some(Instant::now());
     }
 
-    pub(super) fn connect(&self) -> Self {
+    /// Removes the records that no run has held for this time.
+    pub fn expire_records_after(&self, window: Duration) {
+        let mut tables = self.tables.lock();
+        tables.records.retain(|_, record| record.lease_ends_at.elapsed() < window);
+        tables.forgotten_at = Some(Instant::now() - window);
+    }
+
+    /// Returns the connection of another process.
+    #[must_use]
+    pub fn connect(&self) -> Self {
         Self { tables: Arc::clone(&self.tables), ..Self::default() }
     }
 
     /// The code of a paused or killed app keeps running, but must not reach the database.
-    pub(super) fn set_suspended(&self, is_suspended: bool) {
+    pub fn set_suspended(&self, is_suspended: bool) {
         self.is_suspended.send_replace(is_suspended);
     }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::{
     MemoryDatabase,
-    customer::{self, CUSTOMERS, Order},
+    customer::{self, CUSTOMERS, Order, Violation},
     services::{TIERS, wire},
 };
 use crate::resilience::{Report, in_virtual_time, sweep};
@@ -50,7 +50,7 @@ pub fn run_seeds(seeds: Range<u64>) -> Report {
     }
 }
 
-async fn run_shop(seed: u64) -> (Vec<Order>, Vec<String>) {
+async fn run_shop(seed: u64) -> (Vec<Order>, Vec<Violation>) {
     let mut random = Rng::with_seed(seed);
     let cluster = TestCluster::new(seed);
     let database = MemoryDatabase::default();
@@ -85,8 +85,12 @@ async fn run_shop(seed: u64) -> (Vec<Order>, Vec<String>) {
 
     let rows = database.rows();
     let violations = orders.iter().filter_map(|order| order.violation(&rows));
-    let violations =
-        violations.map(|text| format!("--scenario {NAME} --seeds {seed}..{}: {text}", seed + 1)).collect();
+    let violations = violations
+        .map(|Violation { can_finish, text }| Violation {
+            can_finish,
+            text: format!("--scenario {NAME} --seeds {seed}..{}: {text}", seed + 1),
+        })
+        .collect();
     (orders, violations)
 }
 

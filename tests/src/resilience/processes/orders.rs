@@ -8,7 +8,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::{
+    StreamExt,
+    future::{join_all, try_join_all},
+    stream,
+};
 use rpcnet::Context;
 use rpcnet_app::App;
 use rpcnet_postgres::{
@@ -41,6 +45,7 @@ pub(super) const SCENARIO: ProcessScenario = ProcessScenario {
 const REPLICAS: usize = 2;
 
 /// The maximum number of open orders. Without it, a slow machine would test an overload instead of the faults.
+/// `RPCNET_OPEN_ORDERS` replaces it during the faults.
 const OPEN_ORDERS_MAX: usize = 32;
 
 struct Size {
@@ -142,7 +147,8 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
     let mut workers =
         try_join_all((0..TIERS.len() * REPLICAS).map(|index| shop.start_worker(index / REPLICAS))).await?;
 
-    let open_orders = Semaphore::new(OPEN_ORDERS_MAX);
+    let open_orders =
+        Semaphore::new(std::env::var("RPCNET_OPEN_ORDERS").map_or(Ok(OPEN_ORDERS_MAX), |text| text.parse())?);
     let place = async |number| {
         sleep(interval * number).await;
         let _open = open_orders.acquire().await;
@@ -155,6 +161,9 @@ async fn run(seed: u64) -> rpcnet::Result<Report> {
         .map(|(tier, workers)| shop.inject_faults(tier, workers, pauses, seed));
     let (orders, faults) = tokio::join!(join_all((0..orders).map(place)), try_join_all(faults));
     faults?;
+
+    let finished = stream::iter(orders).map(|order| order.finish(&clients));
+    let orders: Vec<_> = finished.buffer_unordered(OPEN_ORDERS_MAX).collect().await;
 
     let rows = read_rows(&shop.database_url).await?;
     let violations = Vec::from_iter(orders.iter().filter_map(|order| order.violation(&rows)));
