@@ -8,7 +8,6 @@ use rpcnet_cluster::{
     status::{CallTree, Evidence, Member, MemberState, Problem, ServerStatus, Severity, Survey, diagnose},
 };
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
 
 use crate::{access::Insight, event_log::display_name, process::Process};
 
@@ -19,8 +18,6 @@ const NAMES_MAX: usize = 5;
 #[derive(Debug, Default)]
 pub(crate) struct ProblemFinder {
     survey: Arc<Mutex<Survey>>,
-    /// Reads the other workers while the page is open. A silent one so delays no update.
-    reader: JoinSet<()>,
 }
 
 impl ProblemFinder {
@@ -46,8 +43,8 @@ impl ProblemFinder {
         own.should_serve = process.server.get().is_some_and(|server| server.is_serving());
 
         // The reports are read with the permissions of this node.
-        if insight == Insight::Full && self.reader.is_empty() {
-            self.start_reader(process, own_id);
+        if insight == Insight::Full {
+            self.share_survey(process, own_id);
         }
         let mut survey = self.survey.lock();
         survey.record(own.server.clone().map(|status| (Default::default(), own_name.clone(), status)));
@@ -62,14 +59,22 @@ impl ProblemFinder {
         (rows, tree)
     }
 
-    fn start_reader(&mut self, process: &Process, own_id: Option<NodeId>) {
+    /// One task reads the other workers while any page is open. A silent worker so delays no update.
+    fn share_survey(&mut self, process: &Process, own_id: Option<NodeId>) {
         let Some(client) = process.client.lock().clone() else { return };
-        let (reader, survey) = (client.status_reader(), Arc::clone(&self.survey));
+        let mut shared = process.survey.lock();
+        if let Some(survey) = shared.upgrade() {
+            self.survey = survey;
+            return;
+        }
 
-        self.reader.spawn(async move {
-            loop {
+        *shared = Arc::downgrade(&self.survey);
+        let (reader, survey) = (client.status_reader(), shared.clone());
+        tokio::spawn(async move {
+            while let Some(survey) = survey.upgrade() {
                 let readings = reader.read().await.into_iter();
                 survey.lock().record(readings.filter(|(id, ..)| Some(NodeId::new(*id)) != own_id));
+                drop(survey);
                 tokio::time::sleep(Survey::INTERVAL).await;
             }
         });

@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rpcnet::{ServerHandle, schema::Schema};
 use rpcnet_cluster::{
     ClusterMembership, LoadBalancing, Node, ResilientClient, WorkerHealth, WorkerRegistry, health_dashboard,
-    membership::DRAINING_TAG,
+    membership::DRAINING_TAG, status::Survey,
 };
 use tokio::{runtime::Handle, sync::watch, task::JoinSet};
 
@@ -40,6 +40,8 @@ pub(crate) struct Process {
     pub(crate) rejections: Rejections,
     pub(crate) event_log: watch::Sender<EventLog>,
     pub(crate) client: Mutex<Option<ResilientClient>>,
+    /// The reports of the workers, while a page that shows them is open.
+    pub(crate) survey: Mutex<Weak<Mutex<Survey>>>,
     /// Routes keys if `client` is for other workers than this one.
     own_cluster_client: OnceLock<ResilientClient>,
     /// Set when a keyed call has run here because the worker of its key could not verify the caller.

@@ -151,3 +151,24 @@ async fn a_worker_without_reports_is_asked_only_once() {
     };
     tokio::time::timeout(Duration::from_secs(30), closed).await.unwrap();
 }
+
+#[tokio::test]
+async fn all_open_pages_share_one_reader() {
+    let server = Server::builder()
+        .register("rpcnet/status", |bytes| async { Ok(bytes) })
+        .bind(ANY_PORT)
+        .await
+        .unwrap();
+    let client = ResilientClient::new(WorkerRegistry::static_list([server.local_addr().to_string()]).build());
+    let handle = server.handle();
+    tokio::spawn(server.serve());
+
+    let http = HttpServer::bind(ANY_PORT).await.unwrap();
+    http.set_client(&client);
+    let mut pages = [OpenPage::new(&http).await, OpenPage::new(&http).await, OpenPage::new(&http).await];
+    for page in &mut pages {
+        page.wait_for(|_| true).await;
+        page.wait_for(|_| handle.load().connections() > 0).await;
+    }
+    assert_eq!(handle.load().connections(), 1);
+}
