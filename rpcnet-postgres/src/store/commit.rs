@@ -61,8 +61,10 @@ pub(super) async fn commit(
     match &result {
         Ok(()) => claimed.report(RequestOutcome::Responded(response)),
         Err(CommitError::RolledBack { .. }) => claimed.report(RequestOutcome::NotExecuted),
-        Err(_) if !rpcnet::private::is_warning_due("failed commit", "") => {}
-        Err(error) => tracing::warn!(%error, "cannot commit a keyed call"),
+        Err(error) if let Some(suppressed) = rpcnet::private::warning_due("failed commit", "") => {
+            tracing::warn!(%error, suppressed, "cannot commit a keyed call");
+        }
+        Err(_) => {}
     }
     result
 }

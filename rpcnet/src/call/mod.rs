@@ -18,7 +18,7 @@ mod options;
 mod peer;
 mod request;
 mod request_ids;
-mod response;
+pub(crate) mod response;
 mod retry_history;
 
 #[cfg(feature = "tower")]

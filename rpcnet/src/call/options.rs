@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Context, DeadlineOrigin, nested_outcome::NestedOutcome, peer::origin_of};
+use super::{Context, DeadlineOrigin, nested_outcome::StepCalls, peer::origin_of};
 use crate::{
     base::{
         Attachment, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext,
@@ -57,7 +57,7 @@ struct ExtraOptions {
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
-    nested_outcome: Option<Arc<NestedOutcome>>,
+    step: Option<Arc<StepCalls>>,
     /// The large `Bytes` of the arguments. A new field in `Request` would break the programs that construct one.
     attachments: Option<Arc<[Attachment]>>,
 }
@@ -82,7 +82,7 @@ impl ExtraOptions {
             origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
-            nested_outcome: self.nested_outcome.as_ref().or(base.nested_outcome.as_ref()).cloned(),
+            step: self.step.as_ref().or(base.step.as_ref()).cloned(),
             attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
         }
     }
@@ -186,12 +186,12 @@ impl CallOptions {
     }
 
     #[inline]
-    pub(crate) fn nested_outcome(&self) -> Option<&Arc<NestedOutcome>> {
-        self.extra.as_ref()?.nested_outcome.as_ref()
+    pub(crate) fn step(&self) -> Option<&Arc<StepCalls>> {
+        self.extra.as_ref()?.step.as_ref()
     }
 
-    pub(super) fn set_nested_outcome(&mut self, outcome: Arc<NestedOutcome>) {
-        self.extra_mut().nested_outcome = Some(outcome);
+    pub(super) fn set_step(&mut self, calls: Arc<StepCalls>) {
+        self.extra_mut().step = Some(calls);
     }
 
     /// Sets the trace that the call belongs to. Default: with the feature `otel`, the current span; otherwise the trace of the call

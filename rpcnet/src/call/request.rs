@@ -235,7 +235,7 @@ impl Request {
     /// Returns the outer caller if this is the keyed call of a step.
     #[inline]
     fn step_of(&self) -> Option<&OnBehalfOf> {
-        self.request_id.and(self.options.nested_outcome()?.step.as_ref()).map(|step| &step.caller)
+        self.request_id.and(self.options.step()).map(|step| &step.terms.caller)
     }
 
     /// Returns an error unless the server checks the mark of a continuation. It could otherwise send the stream from its start.
@@ -444,14 +444,15 @@ impl fmt::Display for MethodName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::nested_outcome::{NestedOutcome, StepTerms};
+    use crate::call::nested_outcome::{StepCalls, StepTerms};
 
     #[test]
     fn only_the_reads_of_a_step_are_sent_to_an_earlier_release() {
         let id = Uuid::from_u128(7);
-        let step = Some(StepTerms { request_id: id, caller: OnBehalfOf::new("web"), first_sent_at: None });
+        let step =
+            StepCalls::new(StepTerms { request_id: id, caller: OnBehalfOf::new("web"), first_sent_at: None });
         let mut request = Request::untyped("Bank/pay", "", CallOptions::new());
-        request.options.set_nested_outcome(Arc::new(NestedOutcome { step, ..NestedOutcome::default() }));
+        request.options.set_step(Arc::new(step));
         assert!(request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).is_ok());
 
         request.request_id = Some(id);

@@ -26,6 +26,11 @@ pub fn hide_error_texts() {
     HIDES_ERROR_TEXTS.store(true, Relaxed);
 }
 
+/// Returns the text of an error for the log.
+pub(crate) fn unless_hidden(text: impl FnOnce() -> String) -> String {
+    if HIDES_ERROR_TEXTS.load(Relaxed) { "(hidden)".to_owned() } else { text() }
+}
+
 /// The encoded response of a method.
 #[derive(Debug)]
 pub struct Response {
@@ -46,10 +51,7 @@ impl Response {
     /// Returns the error of the method with its causes, for logs. `layout` is that of the request.
     #[doc(hidden)]
     pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
-        if HIDES_ERROR_TEXTS.load(Relaxed) {
-            return "(hidden)".to_owned();
-        }
-        format!("{:?}", self.to_app_error(layout))
+        unless_hidden(|| format!("{:?}", self.to_app_error(layout)))
     }
 
     pub(crate) fn to_app_error(&self, layout: Option<&MethodLayout>) -> AppError {
@@ -98,7 +100,7 @@ pub(crate) struct ResponseExtras {
     /// Whether the handler has marked its error as not executed.
     pub(crate) is_not_executed: bool,
     pub(crate) is_replayed: bool,
-    /// Where the error of the handler began, for its client.
+    /// The method and the worker where the handler's error began. The response carries them to the log of the client.
     pub(crate) source: Option<Box<str>>,
     /// The source of the last nested call that has failed.
     pub(crate) nested_source: Option<Box<str>>,

@@ -12,16 +12,16 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    cache::{CacheState, IdempotencyCache, KeyedCall},
+    cache::{CacheState, IdempotencyCache},
     key::{CallerId, RecordId, RequestKey},
     limits::WhenFull,
     notes::Move,
     outcome::{RequestOutcome, StoredResponse},
     statuses,
-    store::{ClaimResult, RecordStore},
+    store::ClaimResult,
 };
 use crate::{
-    base::{Executed, Handover, MethodId, ResponseKind, Status, time::saturating_add},
+    base::{Handover, MethodId, ResponseKind, Status, time::saturating_add},
     call::Response,
     transport::Identity,
 };
@@ -63,16 +63,16 @@ impl Alias {
         let record = cache.secret().record_id(self.key());
         let is_free = |state: &mut CacheState| state.notes.find_blocking(now, record, None).is_none();
 
-        let Some(store) = &cache.store else {
+        if !cache.has_store() {
             let mut state = cache.state.lock();
             return if is_free(&mut state) { self.add_in_memory(now, record, &mut state) } else { Ok(false) };
-        };
+        }
         if !is_free(&mut cache.state.lock()) {
             return Ok(false);
         }
 
         // A lookup writes its note before it reads the store, so at least one of the two finds the other.
-        self.add_to_store(now, &**store).await?;
+        self.add_to_store().await?;
 
         let mut state = cache.state.lock();
         let is_added = is_free(&mut state);
@@ -100,32 +100,17 @@ impl Alias {
         Move { record, caller: self.owner, turn: 0, target: 0, expires_at, is_optional: false }
     }
 
-    async fn add_to_store(&self, now: Instant, store: &dyn RecordStore) -> Result<(), Status> {
+    async fn add_to_store(&self) -> Result<(), Status> {
         let caller = stored_caller(self.client.as_ref());
-        let call = KeyedCall {
-            key: RequestKey { caller: Some(&caller), ..self.key() },
-            arguments: &[],
-            canonical_arguments: None,
-            retry: None,
-            rerun_on_unknown: false,
-            turn: None,
-        };
-        let mut claim = self.cache.store_claim(now, &call);
+        let mut claim = self.cache.side_claim(RequestKey { caller: Some(&caller), ..self.key() }, &[]);
         claim.caller = self.owner;
 
-        let unavailable = |error| statuses::records_unavailable(&error, Executed::No, false);
-        match store.claim(&claim).await.map_err(unavailable)? {
-            ClaimResult::Run { fence, .. } => {
-                let empty = StoredResponse::new(&Response::new(ResponseKind::Ok, Bytes::new()));
-                store
-                    .finish(claim.record, fence, &RequestOutcome::Responded(empty))
-                    .await
-                    .map_err(unavailable)
-            }
-            full @ ClaimResult::Full { .. } => {
+        let empty = StoredResponse::new(&Response::new(ResponseKind::Ok, Bytes::new()));
+        match self.cache.write_record(&claim, &RequestOutcome::Responded(empty)).await? {
+            Some(full @ ClaimResult::Full { .. }) => {
                 statuses::without_running(full, self.request_id, None).map(drop)
             }
-            // An earlier attempt has added it, or another owner with the same name at the port.
+            // It can exist from an earlier attempt, or from another owner with the same name at the port.
             _ => Ok(()),
         }
     }

@@ -14,13 +14,10 @@ use super::{
     key::{RecordId, RequestKey},
     limits::WhenFull,
     notes::{Move, NoteLimit, Turn},
-    outcome::RequestOutcome,
     statuses,
-    store::{Claim, ClaimResult},
 };
 use crate::{
-    base::{Executed, Handover, HandoverNote, HandoverTerms, Status, time::saturating_add},
-    call::RetryHistory,
+    base::{Handover, HandoverNote, HandoverTerms, Status, time::saturating_add},
     transport::Identity,
 };
 
@@ -115,15 +112,15 @@ impl IdempotencyCache {
         let alias = worker.map(|_| stored_caller(key.caller));
         let keys = [Some(key), alias.as_ref().map(|alias| RequestKey { caller: Some(alias), ..key })];
         let stored_keys = keys.into_iter().flatten().filter(|_| self.has_store() && !is_in_memory);
-        let claims = Vec::from_iter(stored_keys.map(|key| self.store_claim(now, &probe(key, now))));
+        let claims = Vec::from_iter(stored_keys.map(|key| self.side_claim(key, &[])));
 
         let may_omit_note = is_note_optional || self.limits.when_full == WhenFull::BestEffort;
         let (cache, id) = (Arc::clone(self), key.request_id);
 
         async move {
             let mut has_record = is_in_memory;
-            for claim in &claims {
-                has_record = has_record || cache.is_in_store(claim).await?;
+            for claim in claims {
+                has_record = has_record || cache.read_record(claim).await?.is_some();
             }
 
             match noted {
@@ -161,35 +158,7 @@ impl IdempotencyCache {
     }
 
     /// Reads the store without claiming the request. Returns true if that fails, so that the claim reports the error.
-    pub(crate) async fn may_be_in_store(&self, now: Instant, key: RequestKey<'_>) -> bool {
-        self.has_store() && self.is_in_store(&self.store_claim(now, &probe(key, now))).await.unwrap_or(true)
-    }
-
-    async fn is_in_store(&self, probe: &Claim) -> Result<bool, Status> {
-        let Some(store) = &self.store else { return Ok(false) };
-
-        let has_record = match store.claim(probe).await {
-            Ok(ClaimResult::MaybeForgotten) => Ok(false),
-            // A store that keeps its records forever has no reason to reject an old retry.
-            Ok(ClaimResult::Run { fence, .. }) => {
-                store.finish(probe.record, fence, &RequestOutcome::NotExecuted).await.map(|()| false)
-            }
-            found => found.map(|_| true),
-        };
-        has_record.map_err(|error| statuses::records_unavailable(&error, Executed::No, self.is_shared()))
-    }
-}
-
-/// Returns a call that reads a store without claiming the request: a retry that is older than all records.
-fn probe(key: RequestKey<'_>, now: Instant) -> KeyedCall<'_> {
-    let retry =
-        RetryHistory { first_attempt_at: now, may_have_run_elsewhere: true, is_older_than_clock: true };
-    KeyedCall {
-        key,
-        arguments: &[],
-        canonical_arguments: None,
-        retry: Some(retry),
-        rerun_on_unknown: false,
-        turn: None,
+    pub(crate) async fn may_be_in_store(&self, key: RequestKey<'_>) -> bool {
+        self.has_store() && !matches!(self.read_record(self.side_claim(key, &[])).await, Ok(None))
     }
 }

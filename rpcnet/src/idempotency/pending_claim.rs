@@ -20,7 +20,7 @@ use super::{
     store_lease::StoreLease,
 };
 use crate::{
-    base::{Executed, Status, log_limit::is_warning_due},
+    base::{Executed, Status, log_limit::warning_due},
     descriptor::MethodLayout,
     transport::Identity,
 };
@@ -180,8 +180,8 @@ impl PendingClaim {
                     return Err(lease.finish_without_running(result));
                 }
                 Err(error) => {
-                    if is_warning_due("failed look-up", "") {
-                        tracing::warn!(%error, "keyed call rejected: cannot look up its record");
+                    if let Some(suppressed) = warning_due("failed look-up", "") {
+                        tracing::warn!(%error, suppressed, "keyed call rejected: cannot look up its record");
                     }
                     lease.cache.store_health.record_failure(&error);
 

@@ -11,7 +11,7 @@ use super::{
     store::{ClaimResult, StoreError},
     store_health::CHECK_INTERVAL,
 };
-use crate::base::{Code, Executed, HandoverNote, Reason, Status, log_limit::is_warning_due};
+use crate::base::{Code, Executed, HandoverNote, Reason, Status, log_limit::warning_due};
 
 /// Returns the result of a call that does not run its request, given what the look-up has found. `limits` are those of the table in
 /// memory, or `None` for a store.
@@ -86,8 +86,8 @@ pub(super) fn step_incomplete(name: &str, cause: &Status) -> Status {
         }
         (_, code) => return request_incomplete(&format!("step {name:?} has no response ({code})")),
     };
-    if is_warning_due("failed step", problem) {
-        tracing::error!(step = ?name, cause = ?cause.message(), "a step has failed, and a retry alone does not help");
+    if let Some(suppressed) = warning_due("failed step", problem) {
+        tracing::error!(step = ?name, cause = ?cause.message(), suppressed, "a step has failed, and a retry alone does not help");
     }
     step_failed(name, problem)
 }

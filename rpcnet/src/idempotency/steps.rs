@@ -1,31 +1,32 @@
 //! Steps: the nested calls of a keyed handler, which run once however often the handler runs.
 //!
-//! There is no journal. The records of the called servers replay the finished steps, and the outcome of the outer request stays
+//! The records of the called servers replay the finished steps, and the outcome of the outer request stays
 //! unknown until each step has a response.
 
 use std::{
-    collections::{HashMap, HashSet},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::{
-    cache::IdempotencyCache,
     claimed_record::ClaimedRecord,
-    key::{RecordId, RequestKey, share_owner},
+    key::{RequestKey, share_owner},
     outcome::RequestOutcome,
     pending_claim::now,
     running_request::RunningRequest,
     statuses,
+    step_log::{LoggedSteps, StepLog, before_all_records},
 };
 use crate::{
     base::{CallError, Code, Executed, MethodId, OnBehalfOf, Reason, ResponseKind, Status},
     call::{
         Context, Failure, Response,
-        nested_outcome::{NestedOutcome, STEP, StepTerms},
+        nested_outcome::{STEP, StepCalls, StepTerms},
         nested_time::NestedCall,
     },
     transport::Identity,
@@ -34,9 +35,6 @@ use crate::{
 /// The pauses between the calls of a step. They are few, because each call has its own attempts, and the outer caller retries too.
 const PAUSES: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_millis(300), Duration::from_millis(900)];
-
-/// The age of a step that must only be replayed. It exceeds each window.
-const REPLAY_AGE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The number of incomplete requests whose history a server keeps at least. It keeps at most twice as many.
 const HISTORIES_MIN: usize = 16_384;
@@ -48,19 +46,23 @@ pub(crate) struct Steps {
     method: MethodId,
     request_id: Uuid,
     state: Mutex<RunState>,
+    /// The result of creating the log. All steps wait for it.
+    log_created: OnceCell<Result<(), Status>>,
 }
 
 #[derive(Debug, Default)]
 struct RunState {
     /// `None` before the first step.
     history: Option<StepHistory>,
-    started: HashSet<Uuid>,
+    /// The steps in the log of the store. `None` if the request has no log.
+    logged: Option<BTreeSet<Uuid>>,
+    started: BTreeSet<Uuid>,
     responded: usize,
     /// The error for the outer caller.
     failure: Option<Status>,
 }
 
-/// This server's knowledge of the runs of a request. Without it, each step of a rerun counts as a retry.
+/// This server's knowledge of the runs of a request.
 #[derive(Debug)]
 pub(super) struct StepHistory {
     first_run_at: Instant,
@@ -73,8 +75,8 @@ impl Context {
     /// Makes a nested call that takes effect once, however often and on whichever worker this handler runs for its request. The
     /// method of the handler needs `#[rpc(on_unknown = "rerun")]`, and each run must reach the same steps.
     ///
-    /// **This holds while the called server has its record.** Afterwards the step fails, or it can run again if the outer caller does
-    /// not [mark its retry](crate::CallOptions::first_sent_at).
+    /// If the record of the step has expired, the step fails. **If that of the request has expired too, a retry counts as a new
+    /// request**, unless its caller [marks it](crate::CallOptions::first_sent_at).
     ///
     /// `call` gets the request id of the step, which follows from the caller, method and request id of the handler and from `name`.
     /// It calls one keyed method with a generated client, or methods with `read` or `idempotent`. A server with authenticated clients
@@ -101,8 +103,7 @@ impl Context {
     where
         F: Future<Output = Result<T, CallError<E>>>,
     {
-        let Some(request @ RunningRequest { steps: Some(steps), .. }) = RunningRequest::of_handler(self)
-        else {
+        let Some((steps, request)) = Steps::of_handler(self) else {
             return Err(statuses::step_failed(
                 name,
                 "needs a keyed method with `#[rpc(on_unknown = \"rerun\")]`",
@@ -112,46 +113,49 @@ impl Context {
         let (terms, mut executed) = steps.start(name, self, request)?;
         let open = OpenStep(steps);
 
-        // The pauses are no work of the handler.
+        if let Err(cause) = steps.log_created.get_or_init(|| Box::pin(steps.save(request))).await {
+            steps.record(&terms, executed);
+            return Err(steps.fail(statuses::request_incomplete(cause.message())).into());
+        }
+
+        // Admission control must count the pauses as time in nested calls. It would otherwise lower the limit of the method.
         let _nested = NestedCall::start();
         let mut pauses = PAUSES.into_iter();
         let cause = loop {
-            let outcome = Arc::new(NestedOutcome { step: Some(terms.clone()), ..NestedOutcome::default() });
+            let calls = Arc::new(StepCalls::new(terms.clone()));
             let mut future =
-                std::pin::pin!(STEP.scope(Arc::clone(&outcome), async { call(terms.request_id).await }));
+                std::pin::pin!(STEP.scope(Arc::clone(&calls), async { call(terms.request_id).await }));
 
-            let cause = match std::future::poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await {
+            let result = std::future::poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await;
+            let outcome = *calls.outcome.lock();
+
+            let cause = match result {
                 Err(CallError::Status(status) | CallError::OutcomeUnknown(status)) => status,
-                _ if !outcome.has_call.load(Relaxed) => {
+                _ if !outcome.has_call => {
                     let problem = "has made no call with a generated client in its own task";
                     return Err(steps.fail(statuses::step_failed(name, problem)).into());
                 }
-                Err(_) if outcome.was_rejected.load(Relaxed) => Failure::not_executed_status(),
-                _ if outcome.is_keyed.load(Relaxed) && !outcome.has_keyed_response.load(Relaxed) => {
-                    Status::new(
-                        Reason::Unspecified,
-                        Executed::Unknown,
-                        "its function has hidden the failure of its keyed call",
-                    )
-                }
+                Err(_) if outcome.attempts.was_rejected => Failure::not_executed_status(),
+                _ if outcome.is_keyed && !outcome.has_keyed_response => Status::new(
+                    Reason::Unspecified,
+                    Executed::Unknown,
+                    "its function has hidden the failure of its keyed call",
+                ),
                 response => {
-                    steps.record(
-                        &terms,
-                        if outcome.is_keyed.load(Relaxed) { Executed::Yes } else { executed },
-                    );
+                    steps.record(&terms, if outcome.is_keyed { Executed::Yes } else { executed });
                     steps.state.lock().responded += 1;
                     std::mem::forget(open);
                     return response;
                 }
             };
 
-            let may_have_run = outcome.may_have_run.load(Relaxed) || cause.executed() != Executed::No;
-            if executed == Executed::No && outcome.is_keyed.load(Relaxed) && may_have_run {
+            let may_have_run = outcome.attempts.may_have_run || cause.executed() != Executed::No;
+            if executed == Executed::No && outcome.is_keyed && may_have_run {
                 executed = Executed::Unknown;
             }
 
             // Only the calls of a generated client are known to be safe to repeat.
-            let retries = outcome.has_call.load(Relaxed) && is_worth_a_retry(&cause) && !self.is_draining();
+            let retries = outcome.has_call && is_worth_a_retry(&cause) && !self.is_draining();
             match pauses.next().filter(|_| retries) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => break cause,
@@ -181,7 +185,49 @@ fn is_worth_a_retry(cause: &Status) -> bool {
 
 impl Steps {
     pub(crate) fn new(RequestKey { caller, method, request_id }: RequestKey<'_>) -> Box<Self> {
-        Box::new(Self { caller: caller.cloned(), method, request_id, state: Mutex::default() })
+        Box::new(Self {
+            caller: caller.cloned(),
+            method,
+            request_id,
+            state: Mutex::default(),
+            log_created: OnceCell::new(),
+        })
+    }
+
+    fn key(&self) -> RequestKey<'_> {
+        RequestKey { caller: self.caller.as_ref(), method: self.method, request_id: self.request_id }
+    }
+
+    fn of_handler(context: &Context) -> Option<(&Self, &RunningRequest)> {
+        let request = RunningRequest::of_handler(context)?;
+        Some((request.steps.as_deref()?, request))
+    }
+
+    /// Reads the history of the earlier runs, before the handler of a rerun starts.
+    pub(crate) async fn load(context: &Context) -> Result<(), Status> {
+        let Some((steps, request)) = Self::of_handler(context) else { return Ok(()) };
+        let Some(cache) = request.cache.upgrade() else { return Ok(()) };
+        let logged = StepLog { cache: &cache, request: steps.key() }.load().await?;
+        let kept = cache.state.lock().step_histories.iter_mut().find_map(|kept| kept.remove(&request.record));
+
+        let state = &mut *steps.state.lock();
+        state.history = kept;
+        if let Some(LoggedSteps { first_run_at, ids }) = logged {
+            let history = state.history.get_or_insert_with(|| StepHistory::new(context, request));
+            history.first_run_at = history.first_run_at.min(first_run_at);
+            state.logged = Some(ids);
+        }
+        Ok(())
+    }
+
+    /// Adds the steps that may have run to the log. Doing so before each step would double the writes of a successful request.
+    async fn save(&self, request: &RunningRequest) -> Result<(), Status> {
+        let Some(cache) = request.cache.upgrade().filter(|cache| cache.has_store()) else { return Ok(()) };
+        let Some(entry) = self.state.lock().unlogged() else { return Ok(()) };
+
+        StepLog { cache: &cache, request: self.key() }.append(&entry).await?;
+        self.state.lock().logged.get_or_insert_default().extend(entry.ids);
+        Ok(())
     }
 
     /// Returns the terms of a step, and whether this process has run it before.
@@ -191,8 +237,7 @@ impl Steps {
         context: &Context,
         request: &RunningRequest,
     ) -> Result<(StepTerms, Executed), Status> {
-        let key =
-            RequestKey { caller: self.caller.as_ref(), method: self.method, request_id: self.request_id };
+        let key = self.key();
         let request_id = key.step_id(name);
 
         let state = &mut *self.state.lock();
@@ -204,19 +249,7 @@ impl Steps {
             state.failure = Some(statuses::step_failed(name, "follows the commit, so no retry could run it"));
         }
 
-        if request.is_rerun && state.history.is_none() && context.retry().is_none() {
-            // Once per request, because an operator needs its id. Refusing would leave each order of such a caller incomplete.
-            tracing::warn!(
-                request_id = %self.request_id,
-                "rerun of unknown age: a step whose record has expired runs again; let the caller mark its retries with `first_sent_at`"
-            );
-        }
-
-        let history = state.history.get_or_insert_with(|| StepHistory {
-            first_run_at: now(),
-            is_complete: !request.is_rerun,
-            executed: HashMap::new(),
-        });
+        let history = state.history.get_or_insert_with(|| StepHistory::new(context, request));
         if request.is_rerun {
             history.add_rerun(context, request);
         }
@@ -249,20 +282,14 @@ impl Steps {
         self.state.lock().failure.get_or_insert(failure).clone()
     }
 
-    /// Takes over the history of the earlier runs in this process.
-    pub(super) fn continue_history(&self, cache: &IdempotencyCache, record: RecordId) {
-        let kept = cache.state.lock().step_histories.iter_mut().find_map(|kept| kept.remove(&record));
-        self.state.lock().history = kept;
-    }
-
     /// Returns an error if the request must not get a result, because a step has no response in this run.
     pub(super) fn check_complete(&self) -> Result<(), Status> {
         let state = self.state.lock();
         state.failure.clone().map_or(Ok(()), Err)?;
 
-        let mut known = state.history.iter().flat_map(|history| &history.executed);
         let has_skipped =
-            known.any(|(id, executed)| *executed != Executed::No && !state.started.contains(id));
+            state.executed().chain(state.logged.iter().flatten()).any(|id| !state.started.contains(id))
+                || state.logged.is_some() && state.started.is_empty();
         if has_skipped || state.responded < state.started.len() {
             return Err(statuses::request_incomplete(
                 "the method has not awaited each step that it began in this or an earlier run",
@@ -272,18 +299,17 @@ impl Steps {
     }
 
     /// Returns the result of a call, given that of its handler.
-    pub(crate) fn apply(context: &Context, result: Result<Response, Status>) -> Result<Response, Status> {
-        let Some(request @ RunningRequest { steps: Some(steps), .. }) = RunningRequest::of_handler(context)
-        else {
-            return result;
-        };
-        let completeness = steps.check_complete();
-        let Some(history) = steps.state.lock().history.take() else { return result };
+    pub(crate) async fn apply(
+        context: &Context,
+        result: Result<Response, Status>,
+    ) -> Result<Response, Status> {
+        let used = Self::of_handler(context).filter(|(steps, _)| steps.state.lock().history.is_some());
+        let Some((steps, request)) = used else { return result };
 
         let result = result.and_then(|response| {
             // A rerun can find its success in its own data, before any step.
             if response.kind != ResponseKind::Ok || !steps.state.lock().started.is_empty() {
-                completeness?;
+                steps.check_complete()?;
             }
 
             // The steps have changed data, so the request can be neither forgotten nor ended by a passing fault.
@@ -296,7 +322,13 @@ impl Steps {
             Ok(response)
         });
 
-        if let (Err(_), Some(cache)) = (&result, request.cache.upgrade()) {
+        if result.is_err() {
+            // A failure has the effect of a crash at this point, and the caller gets an error anyway.
+            let _ = Box::pin(steps.save(request)).await;
+        }
+
+        let history = steps.state.lock().history.take().filter(|_| result.is_err());
+        if let Some((history, cache)) = history.zip(request.cache.upgrade()) {
             let [newer, older] = &mut cache.state.lock().step_histories;
             if newer.len() >= HISTORIES_MIN {
                 *older = std::mem::take(newer);
@@ -307,7 +339,31 @@ impl Steps {
     }
 }
 
+impl RunState {
+    /// Returns the steps that may have run in this process.
+    fn executed(&self) -> impl Iterator<Item = &Uuid> {
+        let known = self.history.iter().flat_map(|history| &history.executed);
+        known.filter(|(_, executed)| **executed != Executed::No).map(|(id, _)| id)
+    }
+
+    fn unlogged(&self) -> Option<LoggedSteps> {
+        let is_new = |id: &Uuid| self.logged.as_ref().is_none_or(|logged| !logged.contains(id));
+        let ids = BTreeSet::from_iter(self.executed().copied().filter(is_new));
+        (!ids.is_empty()).then_some(LoggedSteps { first_run_at: self.history.as_ref()?.first_run_at, ids })
+    }
+}
+
 impl StepHistory {
+    fn new(context: &Context, request: &RunningRequest) -> Self {
+        // Without a store, this server can have dropped the history of any request since its start.
+        let is_marked = context.retry().is_some_and(|retry| retry.may_have_run_elsewhere);
+        let without_log =
+            request.cache.upgrade().filter(|cache| request.is_rerun && !is_marked && !cache.has_store());
+
+        let first_run_at = without_log.map_or_else(now, |cache| cache.started_at);
+        Self { first_run_at, is_complete: !request.is_rerun, executed: HashMap::new() }
+    }
+
     /// Adds the runs that other processes may have made.
     fn add_rerun(&mut self, context: &Context, request: &RunningRequest) {
         self.is_complete &= request.cache.upgrade().is_some_and(|cache| !cache.is_shared());
@@ -319,8 +375,4 @@ impl StepHistory {
         // The retry of a step cannot have run at a server without its record.
         self.is_complete &= !retry.may_have_run_elsewhere || context.head().step_of.is_some();
     }
-}
-
-fn before_all_records(time: Instant) -> Instant {
-    time.checked_sub(REPLAY_AGE).unwrap_or(time)
 }

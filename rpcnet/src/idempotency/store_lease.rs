@@ -19,7 +19,7 @@ use super::{
     store::{RecordStore, StoreError},
 };
 use crate::{
-    base::{ResponseKind, Status, log_limit::is_warning_due},
+    base::{ResponseKind, Status, log_limit::warning_due},
     call::{Context, Response},
 };
 
@@ -128,9 +128,9 @@ impl ExecutionLease {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 if let Err(error) = store.finish(record, fence, &RequestOutcome::Unknown).await
-                    && is_warning_due("unrecorded abort", "")
+                    && let Some(suppressed) = warning_due("unrecorded abort", "")
                 {
-                    tracing::warn!(%error, "cannot record that a keyed call was aborted");
+                    tracing::warn!(%error, suppressed, "cannot record that a keyed call was aborted");
                 }
             });
         }
@@ -172,8 +172,8 @@ impl HeldClaim {
                 Err(StoreError::Fenced) => {
                     return tracing::error!(id = %self.id, "the claim of a running keyed call has expired: repeats get `OutcomeUnknown` or run again");
                 }
-                Err(error) if is_warning_due("failed renewal", "") => {
-                    tracing::warn!(id = %self.id, %error, "cannot renew the claim of a running keyed call");
+                Err(error) if let Some(suppressed) = warning_due("failed renewal", "") => {
+                    tracing::warn!(id = %self.id, %error, suppressed, "cannot renew the claim of a running keyed call");
                 }
                 _ => {}
             }

@@ -156,7 +156,7 @@ impl RequestDispatcher {
         let now = || Instant::now().into_std();
         let has_answer = |reads_store: bool| async move {
             self.cache.has_answer_in_memory(now(), key, turn)
-                || reads_store && self.cache.may_be_in_store(now(), key).await
+                || reads_store && self.cache.may_be_in_store(key).await
         };
 
         // A call that does not wait here finds a shared record at the next server.
@@ -206,7 +206,7 @@ impl RequestDispatcher {
             && !self.cache.has_answer_in_memory(now, key, Some(turn));
         let note = self.cache.blocking_note(now, key, turn).map(Status::from);
         match note.or_else(|| is_drained.then(draining_error)) {
-            Some(refusal) if !self.cache.may_be_in_store(now, key).await => Err(refusal),
+            Some(refusal) if !self.cache.may_be_in_store(key).await => Err(refusal),
             _ => Ok(()),
         }
     }
@@ -353,6 +353,10 @@ async fn execute(
 
     let mut is_released = false;
     let run = async {
+        // Before the admission, because a rejected rerun renews the record of the request too.
+        if execution.request.context.is_rerun() {
+            Box::pin(Steps::load(&execution.request.context)).await?;
+        }
         confirm_admission(&route, &mut execution.request, &admission).await?;
         // Only now, so that a request which this server has refused can run at another port.
         if let Some(alias) = alias
@@ -370,7 +374,7 @@ async fn execute(
     let result = run.await;
 
     let result = lease.apply_report(&execution.request.context, result).await;
-    let result = Steps::apply(&execution.request.context, result);
+    let result = Steps::apply(&execution.request.context, result).await;
     if execution.request.context.response_extras().is_not_executed {
         lease.mark_not_executed();
     }

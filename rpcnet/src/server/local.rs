@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     base::{Executed, Reason, ResponseMark, Status, watch},
-    call::{Context, PeerInfo, Request, Response},
+    call::{Context, PeerInfo, Request, Response, nested_outcome::Attempts},
     codec::Codecs,
     streaming::{StreamSender, Streaming},
     wire::{CallHead, Reservation, flow_control::ItemQueue},
@@ -60,9 +60,9 @@ impl LocalCall {
         let mut timer = dispatcher.start_timer(head.method, now, deadline);
 
         let context = Context::new(head, deadline, &peer);
-        let nested = request.options.nested_outcome().map(|outcome| (Arc::clone(outcome), context.clone()));
+        let options = request.options;
         let request = ReceivedRequest {
-            context,
+            context: context.clone(),
             payload: request.payload,
             items: request.items,
             response_codecs: Codecs::ALL,
@@ -75,11 +75,9 @@ impl LocalCall {
             run_in_task(dispatcher, request, &runtime, lifetime).await
         };
 
-        if let Some((outcome, context)) = nested {
-            let mark = result.as_ref().ok().and_then(|response| context.response_extras().mark_of(response));
-            outcome.record_attempt(mark == Some(ResponseMark::NotExecuted), result.as_ref().err());
-        }
-        timer.finish(result.as_ref());
+        let mark = result.as_ref().ok().and_then(|response| context.response_extras().mark_of(response));
+        Attempts::record(&options, mark == Some(ResponseMark::NotExecuted), result.as_ref().err());
+        timer.finish_at_server(&context, result.as_ref());
         origin.explain_result(result)
     }
 }

@@ -4,9 +4,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::metrics::is_own_method;
 use crate::{
-    base::{MethodId, log_limit::is_warning_due},
-    call::{Context, Response},
+    base::{MethodId, Status, log_limit::warning_due},
+    call::{Context, Response, response::unless_hidden},
     descriptor::MethodLayout,
     wire::truncate_text,
 };
@@ -26,16 +27,21 @@ pub(crate) fn handle_returned(
     context: &Context,
     error: &Response,
 ) {
+    // Their errors are part of a protocol, such as the refusal of a node that is leaving.
+    if is_own_method(method) {
+        return;
+    }
+
     let nested = context.response_extras().nested_source.take();
     let source = nested.or_else(|| Some(format!("{method} on {}", worker?).into()));
     let source = source.as_deref().map(|source| truncate_text(source, TEXT_BYTES_MAX));
 
     // The normal errors of a method must not hide those of a deeper one.
-    if is_warning_due("handler error", &[method, source.unwrap_or_default()].concat()) {
+    if let Some(suppressed) = warning_due("handler error", &[method, source.unwrap_or_default()].concat()) {
         // This runs the `Deserialize` of the user, which must not fail the call.
         let text = catch_unwind(AssertUnwindSafe(|| error.error_text(layout))).unwrap_or_default();
         let error = truncate_text(&text, TEXT_BYTES_MAX);
-        tracing::warn!(target: TARGET, method, ?error, began_in = source.map(tracing::field::debug), "handler returned an error");
+        tracing::warn!(target: TARGET, method, ?error, began_in = source.map(tracing::field::debug), suppressed, "handler returned an error");
     }
     context.response_extras().source = worker.and(source).map(Into::into);
 }
@@ -47,9 +53,23 @@ pub(crate) fn handle_received(method: MethodId, source: &str) {
 
     if let Some(context) = Context::current() {
         context.response_extras().attempt_source = Some((method, source.into()));
-    } else if is_warning_due("received error", source) {
-        tracing::warn!(target: TARGET, began_in = ?source, "a worker returned an error");
+    } else if let Some(suppressed) = warning_due("received error", source) {
+        tracing::warn!(target: TARGET, began_in = ?source, suppressed, "a worker returned an error");
     }
+}
+
+/// Logs the status of a call that a handler has made, and conceals its message: the handler can pass the text to an HTTP client.
+#[cold]
+pub fn conceal_if_nested(status: Status) -> Status {
+    let Some((handler, _)) = Context::current_call() else { return status };
+    let reason = status.reason();
+
+    if let Some(suppressed) = warning_due("nested call", &format!("{handler:?} {reason:?}")) {
+        // The message of a decoder or a layer can quote the data of a user.
+        let error = unless_hidden(|| truncate_text(status.message(), TEXT_BYTES_MAX).to_owned());
+        tracing::warn!(target: TARGET, ?reason, ?error, suppressed, "a nested call has failed");
+    }
+    status.concealed()
 }
 
 /// Records that a call of the current handler has failed, after all its attempts.

@@ -80,7 +80,7 @@ pub(crate) fn is_enabled() -> bool {
 /// Returns one histogram per method and status code, sorted by method and then by code. They contain all calls since [`enable`],
 /// except those to RpcNet's own methods, whose names start with `rpcnet.` or `rpcnet/`. Calls for the schema are included.
 pub fn call_durations(side: Side) -> Vec<CallDurations> {
-    merge(side, |_| None).into_iter().map(|(_, durations)| durations).collect()
+    merge(side, |_| ()).into_iter().map(|(_, durations)| durations).collect()
 }
 
 /// Returns the histograms of the clients, each with the method whose handler has made the calls. For `rpcnet-cluster`.
@@ -92,8 +92,14 @@ pub fn durations_by_handler() -> impl Iterator<Item = (Option<MethodName>, CallD
     merge(Side::Client, |key| key.handler).into_iter().map(move |(id, calls)| (id.and_then(&name), calls))
 }
 
+/// Returns the histograms of the servers, each with whether its calls got the response of an earlier one. For `rpcnet-cluster`.
+#[doc(hidden)]
+pub fn durations_by_replay() -> Vec<(bool, CallDurations)> {
+    merge(Side::Server, |key| key.is_replayed)
+}
+
 /// Adds up the histograms with the same group, method and outcome.
-fn merge(side: Side, group: impl Fn(&Key) -> Option<MethodId>) -> Vec<(Option<MethodId>, CallDurations)> {
+fn merge<G: Ord>(side: Side, group: impl Fn(&Key) -> G) -> Vec<(G, CallDurations)> {
     let mut merged = BTreeMap::new();
     for Shard(histograms) in &SHARDS {
         for (key, part) in histograms.lock().iter().filter(|(key, _)| key.side == side) {
@@ -127,7 +133,7 @@ pub fn fallback_messages() -> Vec<FallbackMessages> {
         .collect()
 }
 
-fn is_own_method(name: &str) -> bool {
+pub(super) fn is_own_method(name: &str) -> bool {
     name.starts_with("rpcnet.") || name.starts_with("rpcnet/") && name != "rpcnet/schema"
 }
 
@@ -241,6 +247,14 @@ impl CallTimer {
         Self(is_enabled().then(|| RunningCall { key, name: name(), started_at, deadline }))
     }
 
+    #[inline]
+    pub(crate) fn finish_at_server(&mut self, context: &Context, result: Result<&Response, &Status>) {
+        if let Some(call) = &mut self.0 {
+            call.key.is_replayed = context.request_id().is_some() && context.response_extras().is_replayed;
+        }
+        self.finish(result);
+    }
+
     /// Records the duration of the call.
     #[inline]
     pub fn finish(&mut self, result: Result<&Response, &Status>) {
@@ -313,12 +327,19 @@ struct Key {
     outcome: Outcome,
     /// The method whose handler has made the call.
     handler: Option<MethodId>,
+    is_replayed: bool,
 }
 
 impl Key {
     #[inline]
     fn new(side: Side, method: MethodId) -> Self {
-        Self { method: Some(method), side, outcome: Outcome::Failed(Code::Cancelled), handler: None }
+        Self {
+            method: Some(method),
+            side,
+            outcome: Outcome::Failed(Code::Cancelled),
+            handler: None,
+            is_replayed: false,
+        }
     }
 }
 

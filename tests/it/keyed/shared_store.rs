@@ -168,7 +168,7 @@ impl PaymentsCluster {
 
 /// Records the warnings about records of keyed calls.
 #[derive(Clone, Default)]
-pub(super) struct WarningRecorder(pub(super) Arc<Mutex<Vec<String>>>);
+struct WarningRecorder(Arc<Mutex<Vec<String>>>);
 
 impl Subscriber for WarningRecorder {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {

@@ -312,20 +312,139 @@ async fn a_step_whose_record_has_expired_runs_neither_on_its_replica_nor_for_a_m
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unmarked_retry_on_another_replica_is_logged() {
-    let warnings = super::shared_store::WarningRecorder::default();
-    // With only one subscriber, `tracing` would disable the warning if another test reaches it first.
-    let _second_subscriber = tracing::Dispatch::new(warnings.clone());
-    let _subscriber = tracing::subscriber::set_default(warnings.clone());
+async fn an_unmarked_retry_after_a_crash_does_not_repeat_a_step_whose_record_has_expired() {
+    for (window, charges) in [(10 * SECOND, &[1][..]), (100 * SECOND, &[1, 2])] {
+        let (bank, of_shop, of_bank) =
+            (Bank::default(), MemoryDatabase::default(), MemoryDatabase::default());
+        crash_after_first_step(&of_shop, bank.local(with_store(&of_bank))).await;
+        sleep(60 * SECOND).await;
+        of_bank.expire_records_after(window);
 
-    let (bank, of_shop, of_bank) =
-        (Bank::failing(&[2; 4]), MemoryDatabase::default(), MemoryDatabase::default());
-    let [first, second] =
-        [(); 2].map(|()| checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps));
-    assert_needs_retry(first.place(ID).await);
-    second.place(ID).await.unwrap();
+        let result =
+            checkout(with_store(&of_shop), bank.local(with_store(&of_bank)), two_steps).place(ID).await;
+        assert_eq!(bank.charges(), charges);
+        if charges == [1] {
+            assert_incomplete(result, Code::FailedPrecondition, "its record is gone");
+        }
+    }
+}
 
-    assert_eq!(warnings.0.lock().iter().filter(|text| text.contains("rerun of unknown age")).count(), 1);
+async fn crash_after_first_step(store: &MemoryDatabase, payments: Payments) {
+    let connection = store.connect();
+    let shop = checkout(with_store(&connection), payments, |ctx, payments| async move {
+        ctx.step("goods", |id| payments.charge(id, 1)).await?;
+        std::future::pending().await
+    });
+    tokio::spawn(async move { shop.place(ID).await });
+    sleep(2 * SECOND).await;
+    connection.set_suspended(true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unmarked_retries_on_new_replicas_during_a_long_outage_do_not_repeat_a_step() {
+    let (bank, store) = (Bank::failing(&[2; 99]), MemoryDatabase::default());
+    for _ in 0..10 {
+        let shop = checkout(with_store(&store), bank.local(with_store(&store)), two_steps);
+        assert_eq!(shop.place(ID).await.unwrap_err().reason(), Some(Reason::StepIncomplete));
+        sleep(20 * SECOND).await;
+        store.expire_records_after(60 * SECOND);
+    }
+    assert_eq!(bank.charges(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_of_a_request_that_has_reached_no_step_runs_all_steps() {
+    let (bank, store) = (Bank::default(), MemoryDatabase::default());
+    let payments = bank.local(with_store(&store));
+    let broken = checkout(with_store(&store), payments.clone(), |_, _| async { panic!("a bug") });
+    for _ in 0..2 {
+        broken.place(ID).await.unwrap_err();
+    }
+
+    checkout(with_store(&store), payments, two_steps).place(ID).await.unwrap();
+    assert_eq!(bank.charges(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_on_another_replica_that_skips_a_step_has_no_result() {
+    let (bank, store) = (Bank::default(), MemoryDatabase::default());
+    let payments = || bank.local(with_store(&store));
+
+    crash_after_first_step(&store, payments()).await;
+    let skips_first = checkout(with_store(&store), payments(), |_, _| async { Err("out of stock".into()) });
+    assert_needs_retry(skips_first.place(ID).await);
+
+    let fails_late = checkout(with_store(&store), payments(), |ctx, payments| async move {
+        two_steps(ctx.clone(), payments).await?;
+        Err(ctx.not_executed("the database is away".into()))
+    });
+    let skips_second = checkout(with_store(&store), payments(), |ctx, payments| async move {
+        Ok(ctx.step("goods", |id| payments.charge(id, 1)).await?)
+    });
+    assert_needs_retry(fails_late.place(ID).await);
+    assert_needs_retry(skips_second.place(ID).await);
+
+    checkout(with_store(&store), payments(), two_steps).place(ID).await.unwrap();
+    assert_eq!(bank.charges(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_text_of_a_failed_nested_call_names_no_method_or_worker() {
+    let cluster = TestCluster::new(1);
+    let node = cluster
+        .node("bank")
+        .serve(|server| server.service(PaymentServer::new(Bank::default())))
+        .start()
+        .await;
+    let client = ResilientClient::new(node.registry());
+    let host = MemoryNetwork::new(1).host(IpAddr::from([10, 0, 0, 2]));
+    let unreachable = Channel::builder("10.0.0.1:7000").transport(host).connect_lazy();
+
+    let shop = CheckoutClient::in_process(Script(Box::new(move |_| {
+        let (client, unreachable) = (client.clone(), unreachable.clone());
+        Box::pin(async move {
+            let errors = [
+                PaymentClient::new(client.clone()).with(CallOptions::new().timeout(SECOND / 2)).tip(1).await,
+                PaymentClient::new(client.select("name=bank")?).tip(1).await,
+                PaymentClient::new(unreachable.clone()).tip(1).await,
+                client.call("Payment/refund", "").await.map(drop),
+                unreachable.call("Payment/refund", "").await.map(drop),
+            ];
+            let has_name = |text: &str| ["Payment", "bank", "10.0."].iter().any(|name| text.contains(name));
+
+            for error in errors.map(Result::unwrap_err) {
+                assert!(has_name(error.status().unwrap().message()), "{error:?}");
+                let returned = format!("{:?}", rpcnet::AppError::from(error));
+                assert!(!has_name(&returned), "{returned}");
+            }
+            Ok(())
+        })
+    })));
+    shop.with(CallOptions::new().timeout(100 * SECOND)).place(ID).await.unwrap();
+}
+
+/// Any rare option is an allocation.
+#[tokio::test(start_paused = true)]
+async fn a_nested_call_outside_of_a_step_gets_no_options() {
+    #[derive(Clone)]
+    struct WithoutOptions;
+
+    impl rpcnet::CallInvoker for WithoutOptions {
+        async fn invoke(&self, request: rpcnet::Request) -> Result<rpcnet::Response, Status> {
+            assert_eq!(request.options, CallOptions::new());
+            Err(Status::new(Reason::Overloaded, Executed::No, ""))
+        }
+    }
+
+    let shop = checkout(
+        in_memory(),
+        PaymentClient::new(AnyChannel::new(WithoutOptions)),
+        |_, payments| async move {
+            payments.charge_without_id(1).await.unwrap_err();
+            Ok(())
+        },
+    );
+    shop.place(ID).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

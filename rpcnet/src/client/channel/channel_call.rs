@@ -22,7 +22,7 @@ use crate::{
     base::{Executed, Reason, Status, machine_sleep, text::Printable},
     call::{
         AttemptTerms, CallOptions, DeadlineOrigin, Failure, FailureKind, PriorAttempt, Reply, Request,
-        Response,
+        Response, nested_outcome::Attempts,
     },
     codec::{Codec, Codecs},
     descriptor::MethodLayout,
@@ -163,10 +163,12 @@ impl Channel {
                 }
             };
 
-            if let Some(outcome) = call.request.options.nested_outcome() {
-                let is_rejected = matches!(result, Err(Failure { kind: FailureKind::NotExecuted(_), .. }));
-                outcome.record_attempt(is_rejected, result.as_ref().err().map(|failure| &failure.status));
-            }
+            let is_rejected = matches!(result, Err(Failure { kind: FailureKind::NotExecuted(_), .. }));
+            Attempts::record(
+                &call.request.options,
+                is_rejected,
+                result.as_ref().err().map(|failure| &failure.status),
+            );
 
             let explain =
                 |Failure { kind, status }| Failure { kind, status: call.handle_failure(now, status) };

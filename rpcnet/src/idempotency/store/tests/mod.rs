@@ -9,6 +9,7 @@ mod redb_format;
 #[path = "../../../../fixtures/redis_dump.rs"]
 mod redis_dump;
 mod redis_format;
+mod step_log;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
