@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use rpcnet::{Address, CallError, Channel};
 use rpcnet_cluster::status::{
     CLIENT_METHOD, CallSummary, ClientView, Evidence, Member, PortKind, Probe, Problem, STATUS_METHOD,
-    ServerStatus, Severity, Standing, Survey, diagnose,
+    ServerStatus, Severity, Standing, Survey, diagnose, long_queue,
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -188,7 +188,11 @@ impl Investigation {
             let total = CallSummary::total(recent_calls.values());
 
             let is_idle = status.running == 0 && total.errors() == 0;
-            if is_idle || total.is_failing().is_some() || started_at.elapsed() >= Survey::WINDOW {
+            let is_full = status.queues.keys().any(|method| long_queue(method, &status).is_some());
+            // A short queue can be the start of an overload.
+            let is_decided =
+                total.is_failing().is_some_and(|is_failing| is_failing || is_full || status.queued == 0);
+            if is_idle || is_decided || started_at.elapsed() >= Survey::WINDOW {
                 break (status, recent_calls, total);
             }
         };

@@ -97,6 +97,43 @@ fn a_passed_deadline_is_a_failure_of_the_deepest_tier() {
     let texts = ["error: currency-1 fails", "to Currency/convert, mostly with DEADLINE_EXCEEDED"];
     shop.assert_one_cause(&["why", "Checkout"], &texts);
     shop.assert_one_cause(&["why", "currency-1"], &[texts[1], "✗ calls"]);
+
+    let error = shop.cluster.run(&["call", "Web/order"]).stderr;
+    assert!(error.contains("deadline exceeded") && !error.to_lowercase().contains("shipping"), "{error}");
+    assert!(!error.to_lowercase().contains("currency"), "{error}");
+    assert!(
+        TIERS.iter().any(|label| shop.warnings(label, "a nested call has failed").concat().contains("-1"))
+    );
+}
+
+#[test]
+fn the_errors_of_the_methods_of_rpcnet_are_not_logged() {
+    let shop = Shop::start("own errors", None);
+    shop.cluster.run(&["call", "Web/order"]).expect(1, &["this node is leaving"]);
+    assert_eq!(TIERS.map(|label| shop.warnings(label, "method=\"rpcnet.")).concat(), [""; 0]);
+}
+
+#[test]
+fn a_new_overload_is_the_cause_before_calls_fail() {
+    let shop = Shop::start("slots", None);
+    for name in ["Web", "currency-1"] {
+        shop.cluster.run(&["why", name]).expect(1, &["currency-1 is ", "runs at most 1 at once"]);
+    }
+}
+
+#[test]
+fn replayed_errors_do_not_make_their_method_a_cause() {
+    let shop = Shop::start("repeated errors", None);
+    for command in [&["why", "Web"][..], &["top", "-n", "1"]] {
+        shop.assert_one_cause(command, &["error: currency-1 fails", "Checkout/place  affected"]);
+    }
+}
+
+#[test]
+fn replayed_responses_do_not_shorten_the_median() {
+    let shop = Shop::start("repeated slow", None);
+    let output = shop.cluster.run(&["why", "Checkout"]).stdout;
+    assert!(output.lines().next().unwrap().contains("median 1–2.5 s"), "{output}");
 }
 
 /// The calls of the keyed checkout do not inherit its deadline, and succeed.

@@ -36,7 +36,13 @@ struct Tier {
 
 impl Web for Tier {
     async fn order(&self) -> rpcnet::Result<()> {
-        Ok(CheckoutClient::new(self.client.clone()).place(Uuid::new_v4()).await?)
+        let (checkout, id) = (CheckoutClient::new(self.client.clone()), Uuid::new_v4());
+        if self.fault.starts_with("repeated") {
+            for _ in 0..4 {
+                let _ = checkout.place(id).await;
+            }
+        }
+        Ok(checkout.place(id).await?)
     }
 }
 
@@ -65,8 +71,12 @@ impl Shipping for Tier {
 impl Currency for Tier {
     async fn convert(&self) -> rpcnet::Result<()> {
         match &*self.fault {
-            "errors" | "hidden errors" => return Err(format!("connection refused{HOSTILE}").into()),
-            "slow" | "timeouts" => tokio::time::sleep(Duration::from_millis(1_200)).await,
+            "errors" | "hidden errors" | "repeated errors" => {
+                return Err(format!("connection refused{HOSTILE}").into());
+            }
+            "own errors" => drop(self.client.call("rpcnet.cluster", "").await?),
+            "slots" => tokio::time::sleep(Duration::from_millis(65)).await,
+            "slow" | "timeouts" | "repeated slow" => tokio::time::sleep(Duration::from_millis(1_200)).await,
             _ => {}
         }
         Ok(())
@@ -79,7 +89,19 @@ pub(crate) async fn run(fault: &str, stop: impl Future<Output = ()>) {
         rpcnet::hide_error_texts();
     }
 
-    let app = App::from_env().unwrap().bind().await.unwrap();
+    let has_own_errors = fault == "own errors";
+    let app = App::from_env()
+        .unwrap()
+        .with_server(move |server| {
+            if has_own_errors {
+                server.register("rpcnet.cluster", |_| async { Err("this node is leaving".into()) })
+            } else {
+                server
+            }
+        })
+        .bind()
+        .await
+        .unwrap();
     let addresses = format!("{} {}", app.node().local_addr(), app.server().unwrap().local_addr());
     let (client, tier) = (app.client(), Tier { client: app.client(), fault: fault.to_owned() });
     println!("\npage http://{}/", app.http().local_addr());
@@ -89,6 +111,9 @@ pub(crate) async fn run(fault: &str, stop: impl Future<Output = ()>) {
         "web" => app.service(WebServer::new(tier)).task(order_forever(WebClient::new(client).with(options))),
         "checkout" => app.service(CheckoutServer::new(tier)),
         "shipping" => app.service(ShippingServer::new(tier)),
+        _ if fault == "slots" => {
+            app.service(CurrencyServer::new(tier)).slots("rates", 1, ["Currency/convert"])
+        }
         _ => app.service(CurrencyServer::new(tier)),
     };
     if std::env::var_os("RPCNET_SECURITY").is_some() {

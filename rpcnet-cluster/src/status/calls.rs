@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rpcnet::{
-    metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations, durations_by_handler},
+    metrics::{
+        BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations, durations_by_handler, durations_by_replay,
+    },
     schema::Schema,
 };
 use serde::{Deserialize, Serialize};
@@ -27,6 +29,18 @@ impl CallCounts {
         counts
     }
 
+    /// Returns the calls that this process has served, and the replays among them.
+    pub(super) fn served() -> (Self, Self) {
+        let (mut all, mut replayed) = (Self::default(), Self::default());
+        for (is_replayed, calls) in durations_by_replay() {
+            all.insert(&calls);
+            if is_replayed {
+                replayed.insert(&calls);
+            }
+        }
+        (all, replayed)
+    }
+
     /// Returns the calls that this process has made, by handler.
     pub(super) fn sent() -> BTreeMap<String, Self> {
         let mut counts = BTreeMap::<_, Self>::new();
@@ -48,16 +62,22 @@ impl CallCounts {
 
     /// Returns the calls that were added since an earlier reading of the same process, by method.
     pub fn since(&self, earlier: &Self) -> BTreeMap<String, CallSummary> {
-        let summarize = |method: &str, outcomes: &BTreeMap<String, Vec<u64>>| {
-            let mut summary = CallSummary::default();
-            for (outcome, buckets) in outcomes {
-                let before = earlier.0.get(method).and_then(|outcomes| outcomes.get(outcome));
-                summary.add_difference(outcome, buckets, before.map_or(&[], Vec::as_slice));
-            }
-            summary
+        let summarize = |(method, outcomes): (String, BTreeMap<_, _>)| {
+            (method, CallSummary::total(&Vec::from_iter(outcomes.into_iter().map(CallSummary::of_outcome))))
         };
+        self.without(earlier).0.into_iter().map(summarize).collect()
+    }
 
-        self.0.iter().map(|(method, outcomes)| (method.clone(), summarize(method, outcomes))).collect()
+    pub(super) fn without(&self, part: &Self) -> Self {
+        let mut rest = self.clone();
+        for (method, outcomes) in &mut rest.0 {
+            for (outcome, numbers) in outcomes {
+                let part =
+                    part.0.get(method).and_then(|outcomes| outcomes.get(outcome)).into_iter().flatten();
+                numbers.iter_mut().zip(part).for_each(|(own, part)| *own = own.saturating_sub(*part));
+            }
+        }
+        rest
     }
 
     /// Returns whether any call has succeeded.
@@ -111,6 +131,11 @@ impl CallSummary {
         Some(self.faults_by_outcome().max_by_key(|(_, count)| **count)?.0)
     }
 
+    /// Returns whether most failed calls have ended before their handlers.
+    pub(super) fn is_cut_short(&self) -> bool {
+        matches!(self.main_fault(), Some("DEADLINE_EXCEEDED" | "CANCELLED"))
+    }
+
     /// Hedges cancel up to half of all attempts. Beyond that, the clients give up, as after a timeout of their own.
     fn faults_by_outcome(&self) -> impl Iterator<Item = (&String, &u64)> {
         self.failures.iter().filter(|(outcome, count)| *outcome != "CANCELLED" || **count > self.calls() / 2)
@@ -149,7 +174,8 @@ impl CallSummary {
             *own = own.saturating_add(other);
         }
         for (outcome, count) in &other.failures {
-            self.add_failures(outcome, *count);
+            let total = self.failures.entry(outcome.clone()).or_default();
+            *total = total.saturating_add(*count);
         }
     }
 
@@ -172,27 +198,16 @@ impl CallSummary {
         Some(Duration::from_micros(lower))
     }
 
-    fn add_difference(&mut self, outcome: &str, now: &[u64], before: &[u64]) {
-        let micros = |numbers: &[u64]| numbers.get(self.buckets.len()).copied().unwrap_or(0);
-        let micros = micros(now).saturating_sub(micros(before));
-        self.micros = self.micros.saturating_add(micros);
+    fn of_outcome((outcome, numbers): (String, Vec<u64>)) -> Self {
+        let number = |index: usize| numbers.get(index).copied().unwrap_or(0);
+        let mut summary = Self { buckets: std::array::from_fn(number), ..Self::default() };
+        summary.micros = number(summary.buckets.len());
 
-        let mut total = 0_u64;
-        for (index, (own, now)) in self.buckets.iter_mut().zip(now).enumerate() {
-            let added = now.saturating_sub(before.get(index).copied().unwrap_or(0));
-            *own = own.saturating_add(added);
-            total = total.saturating_add(added);
+        if outcome != "OK" && summary.calls() > 0 {
+            summary.failures.insert(outcome, summary.calls());
+            summary.failed_micros = summary.micros;
         }
-
-        if outcome != "OK" && total > 0 {
-            self.add_failures(outcome, total);
-            self.failed_micros = self.failed_micros.saturating_add(micros);
-        }
-    }
-
-    fn add_failures(&mut self, outcome: &str, count: u64) {
-        let total = self.failures.entry(outcome.to_owned()).or_default();
-        *total = total.saturating_add(count);
+        summary
     }
 }
 

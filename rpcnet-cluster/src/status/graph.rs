@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{
     CallCounts, CallSummary, Problem, ServerStatus, Severity,
-    diagnosis::{failing_method, list_names},
+    diagnosis::{failing_method, list_names, long_queue},
 };
 
 /// The methods that call each other, and the causes of their failures. The texts can contain any characters from other processes.
@@ -81,6 +81,11 @@ pub(super) struct CallGraph<'a>(BTreeMap<String, Method<'a>>);
 
 #[derive(Default)]
 struct Method<'a> {
+    /// The number of calls that got a recorded error.
+    replayed_errors: u64,
+    /// The number of calls that wait now.
+    queued: usize,
+    /// Without replays, which make no nested calls, and wait for at most a part of a run.
     served: Vec<(&'a str, &'a ServerStatus, CallSummary)>,
     /// The calls as their clients have counted them, by calling method.
     callers: BTreeMap<&'a str, CallSummary>,
@@ -94,8 +99,16 @@ impl<'a> CallGraph<'a> {
         // The counts are those of the process, which can have several servers.
         let is_own = |name: &str| status.methods.contains_key(name) || ["", OTHER_METHOD].contains(&name);
 
-        for (name, calls) in status.calls.since(&earlier.calls).into_iter().filter(|(name, _)| is_own(name)) {
-            self.0.entry(name).or_default().served.push((worker, status, calls));
+        let replayed = status.replayed.since(&earlier.replayed);
+        let runs = status.calls.without(&status.replayed).since(&earlier.calls.without(&earlier.replayed));
+
+        for (name, calls) in runs.into_iter().filter(|(name, _)| is_own(name)) {
+            let method = self.0.entry(name.clone()).or_default();
+            method.served.push((worker, status, calls));
+            method.queued =
+                method.queued.saturating_add(status.queues.get(&name).map_or(0, |queue| queue.queued));
+            method.replayed_errors =
+                method.replayed_errors.saturating_add(replayed.get(&name).map_or(0, CallSummary::errors));
         }
         for (caller, counts) in status.sent.iter().filter(|(caller, _)| is_own(caller)) {
             for (name, calls) in counts.since(earlier.sent.get(caller).unwrap_or(&CallCounts::default())) {
@@ -123,8 +136,18 @@ impl<'a> CallGraph<'a> {
         let mut causes = Vec::from_iter(chains.into_iter().filter_map(|(mut chain, failure)| {
             let end = chain.pop()?;
             let is_new = states.insert(end, MethodState::Cause) != Some(MethodState::Cause);
-            is_new.then(|| failure.unwrap_or_else(|| self.0[end].slowness(end)))
+            is_new.then(|| {
+                failure.or_else(|| self.0[end].overload(end)).unwrap_or_else(|| self.0[end].slowness(end))
+            })
         }));
+
+        // `top` and the page list the queues with their workers. The queue of an affected method is only a consequence.
+        for &(name, _) in rows.iter().rev().filter(|_| target.is_some()) {
+            if let Some(cause) = self.0[name].overload(name).filter(|_| !states.contains_key(name)) {
+                states.insert(name, MethodState::Cause);
+                causes.push(cause);
+            }
+        }
         causes.sort_by_key(|cause| cause.problem.severity);
 
         let roots = || rows.iter().filter(|(_, depth)| *depth == 0).map(|(name, _)| *name);
@@ -133,7 +156,8 @@ impl<'a> CallGraph<'a> {
         let is_conclusive = match causes.first() {
             // The calls of a deeper method can still be running.
             Some(cause) => self.0[&cause.method].callees.keys().all(|name| is_measured(name)),
-            None => roots().all(is_measured),
+            // A short queue can be the start of an overload.
+            None => roots().all(is_measured) && rows.iter().all(|(name, _)| self.0[*name].queued == 0),
         };
 
         CallTree {
@@ -179,8 +203,7 @@ impl<'a> CallGraph<'a> {
                 .filter(|(cause, _)| !was_slow || cause.problem.severity == Severity::Error);
             let (cause, calls) =
                 failure.map_or_else(|| (None, method.calls()), |(cause, calls)| (Some(cause), calls));
-            let is_slow =
-                cause.is_none() || matches!(calls.main_fault(), Some("DEADLINE_EXCEEDED" | "CANCELLED"));
+            let is_slow = cause.is_none() || calls.is_cut_short();
 
             let mut suspects = method.nested_calls(cause.as_ref().map_or(&[], |cause| &cause.workers));
             suspects.retain(|callee, calls| {
@@ -230,8 +253,24 @@ impl Method<'_> {
 
         let of_clients = self.callers.values().map(|calls| (Vec::new(), calls.clone()));
         [(workers, served)].into_iter().chain(of_clients).find_map(|(workers, calls)| {
-            let problem = failing_method(name, &calls, status)?;
+            let mut problem = failing_method(name, &calls, status)?;
+            if workers.is_empty() && self.replayed_errors > calls.faults() / 2 {
+                problem.fix = "its clients repeat request ids whose errors are recorded; mark passing errors with `not_executed`".into();
+            }
             Some((Cause { method: name.to_owned(), workers, problem }, calls))
+        })
+    }
+
+    /// Returns the longest queue, if it shows an overload.
+    fn overload(&self, name: &str) -> Option<Cause> {
+        let (worker, status, _) = self
+            .served
+            .iter()
+            .max_by_key(|(_, status, _)| status.queues.get(name).map(|queue| queue.queued))?;
+        Some(Cause {
+            method: name.to_owned(),
+            workers: vec![(*worker).to_owned()],
+            problem: long_queue(name, status)?,
         })
     }
 
@@ -254,6 +293,12 @@ impl Method<'_> {
         let mut text = calls.quantile_range(0.5).map_or("no call has ended".to_owned(), |median| {
             format!("{} of {} calls failed, median {median}", calls.faults(), calls.calls())
         });
+        if calls.is_failing() != Some(false) && calls.is_cut_short() {
+            text += " or more, because their clients gave up";
+        }
+        for (count, label) in [(self.queued as u64, "waiting"), (self.replayed_errors, "replayed errors")] {
+            text.extend((count > 0).then(|| format!("; {label}: {count}")));
+        }
         if self.served.is_empty() {
             text += "; no worker reports on it in `rpcnet/status`, so its own calls are unknown";
         }

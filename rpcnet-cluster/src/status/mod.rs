@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 pub use self::{
     calls::{CallCounts, CallSummary},
-    diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose},
+    diagnosis::{Evidence, PortKind, Probe, Problem, Severity, diagnose, long_queue},
     graph::{CallTree, Cause, MethodRow, MethodState, is_in},
     survey::{Reading, Survey},
 };
@@ -224,6 +224,9 @@ pub struct ServerStatus {
     pub methods: BTreeMap<String, Option<Vec<String>>>,
     /// The calls that the process has served.
     pub calls: CallCounts,
+    /// The part of `calls` that got the response of an earlier call with the same request id.
+    #[serde(default)]
+    pub replayed: CallCounts,
     /// The calls that the process has made, by the method whose handler made them. The name is empty for other calls.
     #[serde(default)]
     pub sent: BTreeMap<String, CallCounts>,
@@ -284,12 +287,14 @@ impl ServerStatus {
             (name.clone(), callers.as_ref().map(|callers| callers.iter().map(ToString::to_string).collect()))
         });
 
+        let (calls, replayed) = CallCounts::served();
         let queues = QueueStatus::of(server.load());
         let patterns = |method: &String| Some((method.clone(), server.limit_patterns(method)?));
 
         Self {
             methods: methods.collect(),
-            calls: CallCounts::of_this_process(rpcnet::metrics::Side::Server),
+            calls,
+            replayed,
             running: server.load().running(),
             queued: server.load().queued(),
             limit_patterns: queues.keys().filter_map(patterns).collect(),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 pub(super) use self::server::failing_method;
+pub use self::server::long_queue;
 use super::{CallSummary, ClientView, Member, MemberState, ServerStatus};
 use crate::base::{DRAINING_TAG, NOT_READY_TAG};
 

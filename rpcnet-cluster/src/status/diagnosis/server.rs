@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use rpcnet::{Identity, metrics::OTHER_METHOD, private::LIMITS_VARIABLE, transport::IdentityPattern};
 
 use super::{CallSummary, Evidence, Probe, Problem, ServerStatus, group_clients};
-use crate::status::QueueStatus;
 
 /// The share up to which errors that a method returns are only a warning. They can be normal, such as an item that is sold out.
 const APP_ERROR_SHARE_MAX: f64 = 0.5;
@@ -44,8 +43,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<Problem> {
 
     if let Some(server) = &evidence.server {
         if problems.is_empty() {
-            let queues = server.queues.iter();
-            problems.extend(queues.filter_map(|(method, queue)| long_queue(method, queue, server)));
+            problems.extend(server.queues.keys().filter_map(|method| long_queue(method, server)));
         }
         problems.extend(access_problems(server, evidence));
         problems.extend(server.is_store_failing.then(|| {
@@ -127,7 +125,8 @@ fn access_problems(server: &ServerStatus, evidence: &Evidence) -> Vec<Problem> {
 }
 
 /// Reports an overload before its first calls have failed, which takes about one timeout.
-fn long_queue(method: &str, queue: &QueueStatus, server: &ServerStatus) -> Option<Problem> {
+pub fn long_queue(method: &str, server: &ServerStatus) -> Option<Problem> {
+    let queue = server.queues.get(method)?;
     let limit = queue.limit.filter(|limit| queue.queued >= QUEUED_CALLS_MIN.max(limit.saturating_mul(2)))?;
     let text =
         format!("is full: {} calls to {method} wait, of which it runs at most {limit} at once", queue.queued);
