@@ -160,7 +160,7 @@ impl Executed {
 /// is the code and the message. The message includes the underlying error, which is therefore not the
 /// [`source`](StdError::source); [`cause`](Status::cause) returns it.
 ///
-/// For a call that a handler has made, `Display` has the reason instead of the message, which names inner methods and workers. `?`
+/// For a handler's call to a server, `Display` has the reason instead of the message, which names inner methods and workers. `?`
 /// therefore does not pass these names to the handler's own caller. [`message`](Status::message), `Debug` and the log have them.
 ///
 /// Clients read it from a [`CallError`](crate::CallError). Code that rejects calls, such as a layer, creates it:
