@@ -41,11 +41,16 @@ impl Reports for Database {
 #[rpc_trait]
 trait Ledger {
     async fn sum(&self) -> rpcnet::Result<()>;
+    async fn audit(&self) -> rpcnet::Result<()>;
 }
 
 impl Ledger for Database {
     async fn sum(&self) -> rpcnet::Result<()> {
         self.daily().await
+    }
+
+    async fn audit(&self) -> rpcnet::Result<()> {
+        self.sum().await
     }
 }
 
@@ -315,13 +320,13 @@ async fn the_diagnosis_of_a_client_names_the_variable_for_a_method_that_times_ou
     };
     let app = cluster.app("a").start(wire).await.unwrap();
 
-    let sum = |client: LedgerClient<_>| async move { client.sum().await.unwrap_err() };
-    tokio::task::JoinSet::from_iter((0..50).map(|_| sum(LedgerClient::new(app.client())))).join_all().await;
+    let audit = |client: LedgerClient<_>| async move { client.audit().await.unwrap_err() };
+    tokio::task::JoinSet::from_iter((0..50).map(|_| audit(LedgerClient::new(app.client())))).join_all().await;
 
     // The counts belong to the process, and no other test calls this method.
     let counts = CallCounts::of_this_process(rpcnet::metrics::Side::Client);
     let mut recent_calls = counts.since(&CallCounts::default());
-    recent_calls.retain(|method, _| method == "Ledger/sum");
+    recent_calls.retain(|method, _| method == "Ledger/audit");
 
     let problems = diagnose(&Evidence { recent_calls, ..Evidence::default() });
     assert_contains(&problems[0].fix, &["raise the timeout", VARIABLE]);
