@@ -166,7 +166,7 @@ async fn a_request_id_does_not_pass_a_worker_that_accepts_no_named_caller() {
 async fn a_nested_call_keeps_the_tenant_only_if_both_ends_allow_it() {
     for (trusted, expected) in [
         (&[GATEWAY, "spiffe://test/workers/*"][..], r#"["spiffe://test/workers/1","tenants/acme"]"#),
-        (&[GATEWAY], "a nested call has failed (PermissionDenied)"),
+        (&[GATEWAY], "spiffe://test/workers/1 may not call on behalf of others"),
     ] {
         let cluster = TestCluster::start(trusted).await;
         let gateway = cluster.start_gateway().await;

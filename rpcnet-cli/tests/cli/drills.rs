@@ -97,13 +97,6 @@ fn a_passed_deadline_is_a_failure_of_the_deepest_tier() {
     let texts = ["error: currency-1 fails", "to Currency/convert, mostly with DEADLINE_EXCEEDED"];
     shop.assert_one_cause(&["why", "Checkout"], &texts);
     shop.assert_one_cause(&["why", "currency-1"], &[texts[1], "✗ calls"]);
-
-    let error = shop.cluster.run(&["call", "Web/order"]).stderr;
-    assert!(error.contains("deadline exceeded") && !error.to_lowercase().contains("shipping"), "{error}");
-    assert!(!error.to_lowercase().contains("currency"), "{error}");
-    assert!(
-        TIERS.iter().any(|label| shop.warnings(label, "a nested call has failed").concat().contains("-1"))
-    );
 }
 
 #[test]

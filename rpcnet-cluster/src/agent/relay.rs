@@ -4,10 +4,7 @@
 //! layers of the other worker apply too.
 
 use bytes::Bytes;
-use rpcnet::{
-    AppError, CallError, CallInvoker, CallOptions, Channel, Code, Context, Identity, Metadata, Reason,
-    Request, Response,
-};
+use rpcnet::{AppError, CallOptions, Channel, Code, Context, Identity, Metadata, Reason};
 
 use super::ClusterMembership;
 use crate::{
@@ -43,11 +40,7 @@ impl ClusterMembership {
         let restricted =
             worker.tag(IDENTITY_TAG).and_then(|name| transport.with_expected_server(Identity::new(name)));
         let channel = Channel::builder(addr).transport(restricted.unwrap_or(transport)).options(options);
-
-        // `Channel::call` would log a failure, and conceal the message that the command needs.
-        let result =
-            channel.connect_lazy().invoke(Request::untyped(method, argument, CallOptions::new())).await;
-        match result.map_err(CallError::from).and_then(Response::into_result) {
+        match channel.connect_lazy().call(method, argument).await {
             Err(error) if error.reason() == Some(Reason::PermissionDenied) && error.code() == Some(Code::FailedPrecondition) => {
                 Ok(Err("it does not trust the relaying worker; list that one in its `ServerBuilder::trust_gateways`".to_owned()))
             }

@@ -327,8 +327,8 @@ impl ResilientClient {
     /// See [`CallError`]. [`FailedAttempts::from_status`](crate::FailedAttempts::from_status) returns the attempts of a
     /// failed call.
     pub async fn call(&self, name: &str, payload: impl Into<Bytes>) -> Result<Bytes, CallError> {
-        let response = self.invoke(Request::untyped(name, payload, self.options.clone())).await;
-        response.map_err(rpcnet::private::conceal_if_nested)?.into_result()
+        let response = self.invoke(Request::untyped(name, payload, self.options.clone())).await?;
+        response.into_result()
     }
 
     /// Calls a method like [`call`](Self::call) and also returns a report of its attempts.
@@ -349,10 +349,7 @@ impl ResilientClient {
     ) -> (Result<Bytes, CallError>, CallReport) {
         let request = Request::untyped(name, payload, self.options.clone());
         let (outcome, report) = self.run_with_report(request).await;
-        let result = outcome
-            .map_err(rpcnet::private::conceal_if_nested)
-            .map_err(CallError::from)
-            .and_then(Response::into_result);
+        let result = outcome.map_err(CallError::from).and_then(Response::into_result);
         (result, report)
     }
 

@@ -160,9 +160,6 @@ impl Executed {
 /// is the code and the message. The message includes the underlying error, which is therefore not the
 /// [`source`](StdError::source); [`cause`](Status::cause) returns it.
 ///
-/// For a handler's call to a server, `Display` has the reason instead of the message, which names inner methods and workers. `?`
-/// therefore does not pass these names to the handler's own caller. [`message`](Status::message), `Debug` and the log have them.
-///
 /// Clients read it from a [`CallError`](crate::CallError). Code that rejects calls, such as a layer, creates it:
 ///
 /// ```
@@ -185,7 +182,6 @@ struct Inner {
     reason: Reason,
     executed: Executed,
     message: String,
-    is_concealed: bool,
     retry_after: Option<Duration>,
     cause: Option<Arc<dyn StdError + Send + Sync>>,
 }
@@ -403,17 +399,7 @@ impl Status {
     /// Creates a status with another code than the one that belongs to `reason`, for example for [`Reason::Other`].
     pub fn with_code(code: Code, reason: Reason, executed: Executed, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self {
-            inner: Box::new(Inner {
-                code,
-                reason,
-                executed,
-                message,
-                is_concealed: false,
-                retry_after: None,
-                cause: None,
-            }),
-        }
+        Self { inner: Box::new(Inner { code, reason, executed, message, retry_after: None, cause: None }) }
     }
 
     /// Adds the underlying error.
@@ -445,13 +431,6 @@ impl Status {
     #[must_use]
     pub fn with_message(mut self, message: impl Into<String>) -> Self {
         self.inner.message = message.into();
-        self.inner.is_concealed = false;
-        self
-    }
-
-    /// Leaves the message out of the `Display` output.
-    pub(crate) fn concealed(mut self) -> Self {
-        self.inner.is_concealed = true;
         self
     }
 
@@ -495,14 +474,6 @@ impl Status {
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.inner.is_concealed {
-            return write!(
-                f,
-                "{}: a nested call has failed ({:?}); see the log of its caller",
-                self.code(),
-                self.reason()
-            );
-        }
         write!(f, "{}: {}", self.inner.code, self.inner.message)
     }
 }

@@ -18,7 +18,7 @@ mod options;
 mod peer;
 mod request;
 mod request_ids;
-pub(crate) mod response;
+mod response;
 mod retry_history;
 
 #[cfg(feature = "tower")]

@@ -26,11 +26,6 @@ pub fn hide_error_texts() {
     HIDES_ERROR_TEXTS.store(true, Relaxed);
 }
 
-/// Returns the text of an error for the log.
-pub(crate) fn unless_hidden(text: impl FnOnce() -> String) -> String {
-    if HIDES_ERROR_TEXTS.load(Relaxed) { "(hidden)".to_owned() } else { text() }
-}
-
 /// The encoded response of a method.
 #[derive(Debug)]
 pub struct Response {
@@ -51,7 +46,10 @@ impl Response {
     /// Returns the error of the method with its causes, for logs. `layout` is that of the request.
     #[doc(hidden)]
     pub fn error_text(&self, layout: Option<&MethodLayout>) -> String {
-        unless_hidden(|| format!("{:?}", self.to_app_error(layout)))
+        if HIDES_ERROR_TEXTS.load(Relaxed) {
+            return "(hidden)".to_owned();
+        }
+        format!("{:?}", self.to_app_error(layout))
     }
 
     pub(crate) fn to_app_error(&self, layout: Option<&MethodLayout>) -> AppError {

@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::metrics::is_own_method;
 use crate::{
-    base::{MethodId, Status, log_limit::warning_due},
-    call::{Context, Response, response::unless_hidden},
+    base::{MethodId, log_limit::warning_due},
+    call::{Context, Response},
     descriptor::MethodLayout,
     wire::truncate_text,
 };
@@ -56,20 +56,6 @@ pub(crate) fn handle_received(method: MethodId, source: &str) {
     } else if let Some(suppressed) = warning_due("received error", source) {
         tracing::warn!(target: TARGET, began_in = ?source, suppressed, "a worker returned an error");
     }
-}
-
-/// Logs the status of a call that a handler has made, and conceals its message: the handler can pass the text to an HTTP client.
-#[cold]
-pub fn conceal_if_nested(status: Status) -> Status {
-    let Some((handler, _)) = Context::current_call() else { return status };
-    let reason = status.reason();
-
-    if let Some(suppressed) = warning_due("nested call", &format!("{handler:?} {reason:?}")) {
-        // The message of a decoder or a layer can quote the data of a user.
-        let error = unless_hidden(|| truncate_text(status.message(), TEXT_BYTES_MAX).to_owned());
-        tracing::warn!(target: TARGET, ?reason, ?error, suppressed, "a nested call has failed");
-    }
-    status.concealed()
 }
 
 /// Records that a call of the current handler has failed, after all its attempts.

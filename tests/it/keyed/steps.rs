@@ -388,41 +388,6 @@ async fn a_rerun_on_another_replica_that_skips_a_step_has_no_result() {
     assert_eq!(bank.charges(), [1, 2]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_text_of_a_failed_nested_call_names_no_method_or_worker() {
-    let cluster = TestCluster::new(1);
-    let node = cluster
-        .node("bank")
-        .serve(|server| server.service(PaymentServer::new(Bank::default())))
-        .start()
-        .await;
-    let client = ResilientClient::new(node.registry());
-    let host = MemoryNetwork::new(1).host(IpAddr::from([10, 0, 0, 2]));
-    let unreachable = Channel::builder("10.0.0.1:7000").transport(host).connect_lazy();
-
-    let shop = CheckoutClient::in_process(Script(Box::new(move |_| {
-        let (client, unreachable) = (client.clone(), unreachable.clone());
-        Box::pin(async move {
-            let errors = [
-                PaymentClient::new(client.clone()).with(CallOptions::new().timeout(SECOND / 2)).tip(1).await,
-                PaymentClient::new(client.select("name=bank")?).tip(1).await,
-                PaymentClient::new(unreachable.clone()).tip(1).await,
-                client.call("Payment/refund", "").await.map(drop),
-                unreachable.call("Payment/refund", "").await.map(drop),
-            ];
-            let has_name = |text: &str| ["Payment", "bank", "10.0."].iter().any(|name| text.contains(name));
-
-            for error in errors.map(Result::unwrap_err) {
-                assert!(has_name(error.status().unwrap().message()), "{error:?}");
-                let returned = format!("{:?}", rpcnet::AppError::from(error));
-                assert!(!has_name(&returned), "{returned}");
-            }
-            Ok(())
-        })
-    })));
-    shop.with(CallOptions::new().timeout(100 * SECOND)).place(ID).await.unwrap();
-}
-
 /// Any rare option is an allocation.
 #[tokio::test(start_paused = true)]
 async fn a_nested_call_outside_of_a_step_gets_no_options() {

@@ -65,11 +65,7 @@ impl Handler {
             // The calls of a keyed handler inherit no deadline.
             let client = self.client.with(CallOptions::new().timeout(plan.calls[task.key].timeout));
             let result = services::call_tier(client, next_tier, method, task).await;
-            return result.map(drop).map_err(|error| {
-                // The checker reads the message, which the text of a nested error leaves out.
-                let message = error.status().map_or("", rpcnet::Status::message);
-                format!("{}: {error} {message}", services::symptom(&error))
-            });
+            return result.map(drop).map_err(|error| format!("{}: {error}", services::symptom(&error)));
         }
 
         if system.has_slots && self.connections.available_permits() == 0 {
