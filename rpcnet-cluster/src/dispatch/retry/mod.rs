@@ -151,8 +151,9 @@ impl RetrySchedule {
         self.pinned_to = None;
     }
 
-    /// Forgets an attempt that has not run and does not count as a failure.
+    /// Forgets an attempt that has reached its worker, but has not run and does not count as a failure.
     pub(crate) fn take_back(&mut self, instance: Instance) {
+        self.unavailable_since = None;
         self.in_flight = self.in_flight.saturating_sub(1);
         self.attempt_counts.remove(instance);
     }

@@ -525,3 +525,16 @@ proptest! {
         prop_assert!(ended, "the call never ends");
     }
 }
+
+#[test]
+fn the_wait_at_a_full_worker_does_not_count_as_a_time_without_workers() {
+    let mut call = TestCall::with_workers(1, Idempotency::Read);
+    call.next_step();
+    call.fail(Reason::ConnectFailed, Executed::No);
+    assert!(call.next_step().contains("wait"));
+    assert!(call.next_step().contains("try"));
+
+    call.now += 2 * POLICY.wait_for_ready;
+    call.schedule.take_back(call.in_flight.remove(0));
+    assert!(call.next_step().contains("try"));
+}
