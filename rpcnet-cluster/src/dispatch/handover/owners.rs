@@ -43,10 +43,8 @@ pub(super) async fn possible_owners(
     let target_index = ranking.iter().position(|worker| Arc::ptr_eq(worker, target));
 
     let tenure = Tenure::of(target, &turn.records, call.timeout());
-    let is_announced = |since: Instant| now() >= since + ANNOUNCEMENT_TIME;
     turn.allows_optional_notes &= target_index.is_some()
-        && tenure.is_some_and(|tenure| is_announced(tenure.available_at))
-        && target.missed_at().is_none_or(is_announced);
+        && tenure.is_some_and(|tenure| now() >= tenure.available_at + ANNOUNCEMENT_TIME);
 
     let members = reach_members(call, turn, &ranking).await?;
     let mut search = Search::Start;
