@@ -278,8 +278,11 @@ impl<'a> Plan<'a> {
         is_only_worker: bool,
     ) -> Attempt {
         let is_first = self.schedule.handle_started(endpoint.instance());
-        // Another worker may have capacity. If all have reached their limits, the call waits.
-        self.call.request.wait_for_capacity = !is_first || is_only_worker;
+
+        // Another worker may have capacity. But the query of a handover would wait for this connection too.
+        let needs_query =
+            self.handover.is_some() && endpoint.last_records().is_some_and(|records| !records.is_shared);
+        self.call.request.wait_for_capacity = !is_first || is_only_worker || needs_query;
         self.new_attempt(now, endpoint, None)
     }
 
