@@ -94,6 +94,8 @@ pub(crate) struct PartitionDetector {
     /// The witnesses of this node, once it has announced its shutdown; see `shutdown`.
     witnesses: Option<BTreeSet<NodeId>>,
     has_met_leaving: bool,
+    /// The staying nodes that have gone silent since then, while this node has no baseline.
+    silent_peers: BTreeSet<NodeId>,
     /// A staying node has gone silent during a shutdown, and no node with the quorum has sent a message since.
     has_lost_witness: bool,
     started_at: Option<Instant>,

@@ -33,7 +33,13 @@ impl PartitionDetector {
 
         if !self.baseline.is_formed {
             self.has_met_leaving |= is_visible && change.is_leaving;
-            self.has_lost_witness |= self.has_met_leaving && went_silent || is_visible && change.is_cut_off;
+            self.has_lost_witness |= is_visible && change.is_cut_off;
+
+            if self.has_met_leaving && went_silent {
+                self.silent_peers.insert(change.id);
+            } else if is_visible || change.crashed {
+                self.silent_peers.remove(&change.id);
+            }
         }
         if let Some(witnesses) = &mut self.witnesses
             && (change.is_leaving || change.restarted || !is_visible)
@@ -46,6 +52,7 @@ impl PartitionDetector {
     /// Must be called for each message of a member on the side with the quorum.
     pub(crate) fn handle_contact_with_quorum(&mut self) {
         self.has_lost_witness = false;
+        self.silent_peers.clear();
     }
 
     /// Returns whether this leaving node must warn its replacements.
@@ -58,7 +65,8 @@ impl PartitionDetector {
         let may_lose_witness = self.has_met_leaving
             && self.baseline.has_unresponsive()
             && !self.peer_reports.any_from_quorum_side();
-        !self.baseline.is_formed && (self.has_lost_witness || may_lose_witness)
+        !self.baseline.is_formed
+            && (self.has_lost_witness || !self.silent_peers.is_empty() || may_lose_witness)
     }
 
     /// Returns whether another side may declare that this node has left.

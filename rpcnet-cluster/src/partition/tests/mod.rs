@@ -156,6 +156,19 @@ fn member_change(
 }
 
 #[test]
+fn a_replacement_waits_for_a_silent_peer_only_until_it_returns() {
+    use NodeState::{Alive, Failed};
+    let mut detector = PartitionDetector::new((QuorumRule::Majority, 0.1, false), node_id(0), node_hash(0));
+    detector.update_witnesses(&MemberChange { is_leaving: true, ..member_change(1, None, Alive, false) });
+
+    detector.update_witnesses(&member_change(2, Some(Alive), Failed, false));
+    assert!(detector.waits_for_witness());
+
+    detector.update_witnesses(&member_change(2, Some(Failed), Alive, false));
+    assert!(!detector.waits_for_witness());
+}
+
+#[test]
 fn detects_a_partition_when_members_fail_together_and_heals_it_when_they_return() {
     let mut node = TestDetector::stable(10);
     node.set_states(&[7, 8, 9], NodeState::Failed);
