@@ -3,7 +3,7 @@
 use std::{future::poll_fn, pin::pin, time::Instant};
 
 use rpcnet::{RequestIdTracker, prelude::Uuid};
-use rpcnet_cluster::LoadBalancing;
+use rpcnet_cluster::{LoadBalancing, health_dashboard};
 use tokio::task::JoinSet;
 
 use super::{ComputeClient, ComputeCluster};
@@ -39,7 +39,8 @@ async fn count_polls(callers: u128) -> usize {
         |server| server.limits(limits),
     )
     .await;
-    let compute = ComputeClient::new(fixture.client());
+    let client = fixture.client();
+    let compute = ComputeClient::new(client.clone());
 
     let count = |id| {
         let compute = compute.clone();
@@ -54,7 +55,12 @@ async fn count_polls(callers: u128) -> usize {
             polls
         }
     };
-    (1..=callers).map(count).collect::<JoinSet<usize>>().join_all().await.iter().sum()
+    let polls = (1..=callers).map(count).collect::<JoinSet<usize>>().join_all().await.iter().sum();
+
+    let attempts: u64 =
+        health_dashboard(client.registry()).workers().iter().map(|worker| worker.attempts).sum();
+    assert_eq!(u128::from(attempts), callers, "a full connection moves no request id");
+    polls
 }
 
 #[tokio::test(start_paused = true)]
