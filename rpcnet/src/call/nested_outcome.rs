@@ -148,3 +148,6 @@ impl PartialEq for StepCalls {
 }
 
 impl Eq for StepCalls {}
+
+// `CallOptions` has this trait. No code panics while it holds the lock.
+impl std::panic::RefUnwindSafe for StepCalls {}

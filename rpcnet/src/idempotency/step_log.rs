@@ -85,7 +85,8 @@ impl StepLog<'_> {
         }
     }
 
-    async fn renew_mark(&self) -> Result<(), Status> {
+    /// The first run creates the mark, because a rerun can find the store full.
+    pub(super) async fn renew_mark(&self) -> Result<(), Status> {
         let mark = self.claim(MARK, MARK);
         let mut refusal = self.cache.write_record(&mark, &RequestOutcome::Unknown).await?;
 

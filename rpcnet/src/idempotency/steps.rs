@@ -225,7 +225,11 @@ impl Steps {
         let Some(cache) = request.cache.upgrade().filter(|cache| cache.has_store()) else { return Ok(()) };
         let Some(entry) = self.state.lock().unlogged() else { return Ok(()) };
 
-        StepLog { cache: &cache, request: self.key() }.append(&entry).await?;
+        let log = StepLog { cache: &cache, request: self.key() };
+        log.append(&entry).await?;
+        if self.state.lock().logged.is_none() {
+            log.renew_mark().await?;
+        }
         self.state.lock().logged.get_or_insert_default().extend(entry.ids);
         Ok(())
     }

@@ -341,6 +341,20 @@ async fn crash_after_first_step(store: &MemoryDatabase, payments: Payments) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unmarked_retries_do_not_repeat_a_step_after_the_store_was_full() {
+    let (bank, store) = (Bank::failing(&[2; 99]), MemoryDatabase::default());
+    for round in 0..10 {
+        let shop = checkout(with_store(&store), bank.local(with_store(&store)), two_steps);
+        shop.place(ID).await.unwrap_err();
+
+        store.set_full(round < 6);
+        sleep(20 * SECOND).await;
+        store.expire_records_after(60 * SECOND);
+    }
+    assert_eq!(bank.charges(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn unmarked_retries_on_new_replicas_during_a_long_outage_do_not_repeat_a_step() {
     let (bank, store) = (Bank::failing(&[2; 99]), MemoryDatabase::default());
     for _ in 0..10 {

@@ -32,6 +32,7 @@ struct Tables {
     rows: Vec<Row>,
     last_fence: u64,
     forgotten_at: Option<Instant>,
+    is_full: bool,
 }
 
 #[derive(Debug)]
@@ -55,6 +56,11 @@ impl MemoryDatabase {
         let mut tables = self.tables.lock();
         tables.records.retain(|_, record| record.lease_ends_at.elapsed() < window);
         tables.forgotten_at = Some(Instant::now() - window);
+    }
+
+    /// A full store refuses new records.
+    pub fn set_full(&self, is_full: bool) {
+        self.tables.lock().is_full = is_full;
     }
 
     /// Returns the connection of another process.
@@ -97,6 +103,9 @@ impl Tables {
             }
             Some(_) if !claim.rerun_on_unknown => return ClaimResult::OutcomeUnknown,
             None if may_be_forgotten && !claim.rerun_on_unknown => return ClaimResult::MaybeForgotten,
+            None if self.is_full => {
+                return ClaimResult::Full { retry_after: LEASE, caller_limit_reached: false };
+            }
             record => record.is_some() || may_be_forgotten,
         };
 
