@@ -99,7 +99,9 @@ pub(crate) fn is_unknown_method(error: &CallError) -> bool {
 /// The members as one node sees them, sorted by name.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
-    node: Uuid,
+    pub(crate) node: Uuid,
+    /// Whether that node has reached its seeds.
+    pub(crate) is_joined: bool,
     /// The name of that node.
     pub(crate) seen_by: String,
     pub(crate) members: Vec<Member>,
@@ -168,7 +170,7 @@ impl Cluster {
 
         let (mut found, mut errors) = (None, Vec::new());
         for seed in &seeds {
-            match open(seed, &connector).await {
+            match open_any_address(seed, &connector).await {
                 Ok((entry, Ok(view))) => {
                     found = Some((entry, Ok(view)));
                     break;
@@ -205,7 +207,7 @@ impl Cluster {
     /// Reads the view again, from another node if the last one is gone.
     pub(crate) async fn refresh(&mut self) -> Result<(), CallError> {
         let error = match read_view(&self.entry.with(self.connector.options())).await {
-            Ok((view, _)) => {
+            Ok(view) => {
                 // Another worker can have taken over the forwarded port.
                 let is_replaced = self.connector.relay_for(view.node).is_some();
                 self.view = Ok(view);
@@ -218,9 +220,10 @@ impl Cluster {
             Err(error) => error,
         };
 
-        let attempts = self.fallback_channels().into_iter().map(|channel| {
-            Box::pin(async move { read_view(&channel).await.map(|(view, _)| (channel, view)) })
-        });
+        let attempts = self
+            .fallback_channels()
+            .into_iter()
+            .map(|channel| Box::pin(async move { read_view(&channel).await.map(|view| (channel, view)) }));
         let ((entry, view), _) = futures_util::future::select_ok(attempts).await.map_err(|_| error)?;
 
         (self.entry, self.view) = (entry, Ok(view));
@@ -329,13 +332,33 @@ impl Cluster {
     }
 }
 
+/// A name can lead to a node that starts or drains. Its other addresses are then tried at once.
+async fn open_any_address(
+    seed: &Address,
+    connector: &Connector,
+) -> Result<(Channel, Result<View, String>), String> {
+    let error = match open(seed, connector).await {
+        Err(error) if seed.host().is_some() && !connector.checks_host_names => error,
+        result => return result,
+    };
+
+    let lookup = tokio::time::timeout(READ_TIMEOUT, tokio::net::lookup_host(seed.to_string())).await;
+    let addrs = Vec::from_iter(lookup.into_iter().flatten().flatten().take(CONCURRENT_READS_MAX));
+    if addrs.len() < 2 {
+        return Err(error);
+    }
+
+    let attempts = addrs.into_iter().map(|addr| Box::pin(async move { open(&addr.into(), connector).await }));
+    futures_util::future::select_ok(attempts).await.map(|(found, _)| found).map_err(|_| error)
+}
+
 /// Connects to a seed and reads its view. The inner error means that the seed is an RPC server which does not provide it.
 async fn open(seed: &Address, connector: &Connector) -> Result<(Channel, Result<View, String>), String> {
     let (channel, is_encrypted_gossip) = connect_to_either_port(seed, connector).await?;
 
     let reason = match read_view(&channel).await {
-        Ok((view, is_joined)) => {
-            if !is_joined {
+        Ok(view) => {
+            if !view.is_joined {
                 output::note(format_args!(
                     "{} has not reached its own seeds, so it may not know the cluster",
                     view.seen_by
@@ -404,8 +427,7 @@ async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result
     })
 }
 
-/// Returns the view of a node, and whether the node has joined its cluster.
-async fn read_view(channel: &Channel) -> Result<(View, bool), CallError> {
+async fn read_view(channel: &Channel) -> Result<View, CallError> {
     let mut members = Vec::<Member>::new();
 
     for _ in 0..PAGES_MAX {
@@ -428,7 +450,7 @@ async fn read_view(channel: &Channel) -> Result<(View, bool), CallError> {
 
         remove_replaced(&mut members);
         members.sort_by_cached_key(|member| (sort_key(&member.name()), member.addr));
-        return Ok((View { node: page.node, seen_by, members }, page.is_joined));
+        return Ok(View { node: page.node, is_joined: page.is_joined, seen_by, members });
     }
     Err(invalid_report(format_args!("the list of members from {} does not end", channel.address())))
 }

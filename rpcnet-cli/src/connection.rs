@@ -43,6 +43,8 @@ pub(crate) struct Connector {
     tls: Option<Tls>,
     keyring: Option<Keyring>,
     allows_plaintext: bool,
+    /// Whether a certificate must have the name in the address, which an IP address therefore cannot replace.
+    pub(crate) checks_host_names: bool,
     cluster_name: String,
     options: CallOptions,
     token_file: Option<String>,
@@ -63,6 +65,7 @@ impl Connector {
             cluster_name: value(arguments, "cluster").unwrap_or("rpcnet").to_owned(),
             options: value(arguments, "token-file").map(token_options).transpose()?.unwrap_or_default(),
             token_file: value(arguments, "token-file").map(str::to_owned),
+            checks_host_names: arguments.contains_id("ca"),
             forwarded: None,
         })
     }

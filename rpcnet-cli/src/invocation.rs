@@ -332,6 +332,13 @@ fn select_workers(cluster: &Cluster, arguments: &ArgMatches, method: &str) -> rp
     }
 
     let mut workers = cluster.workers();
+    let calls_all = matches!(arguments.try_get_one::<bool>("all"), Ok(Some(true)));
+    if calls_all && workers.len() < cluster.readable_workers().len() {
+        return Err(
+            "--all needs each worker, but a port-forward reaches only one; run it inside their network"
+                .into(),
+        );
+    }
     if workers.is_empty() {
         return Err("the cluster has no workers: no running node advertises an RPC address".into());
     }

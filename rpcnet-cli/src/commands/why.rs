@@ -123,7 +123,13 @@ impl Investigation {
         let text = format!("{} at {}, as seen by {}", member.condition(), member.addr, view.seen_by);
         self.record("membership", Some(member.condition() == "alive"), text);
         self.evidence.member = Some(member.clone());
-        None
+
+        (member.id == view.node && !view.is_joined).then(|| Problem {
+            severity: Severity::Warning,
+            kind: "not_joined",
+            text: "has reached none of its seeds, so the other nodes may not know it".to_owned(),
+            fix: "check that RPCNET_SEEDS leads to the gossip port of a running node".to_owned(),
+        })
     }
 
     async fn check_server(&mut self, worker: &Worker, connector: &Connector) {

@@ -187,3 +187,14 @@ fn prints_completions() {
         Output::of(&mut rpcnet(&["completions", shell])).expect(0, &["describe", "request-id"]);
     }
 }
+
+#[tokio::test]
+async fn why_reports_a_node_that_has_reached_no_seed() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = ClusterMembership::builder().label("alone").seeds([silent.local_addr().unwrap()]);
+    let node = node.join().await.unwrap();
+
+    let mut command = rpcnet(&["why", "alone", "--seeds", &node.local_addr().to_string()]);
+    let output = tokio::task::spawn_blocking(move || Output::of(&mut command)).await.unwrap();
+    output.expect(1, &["has reached none of its seeds"]);
+}

@@ -145,5 +145,6 @@ fn names_the_workers_and_services_that_a_port_forward_does_not_reach() {
     let run = |arguments: &[&str]| Output::of(cluster.command(arguments).env("RPCNET_SEEDS", &forwarded.rpc));
 
     run(&["services"]).expect(0, &["Orders", "forward one of their ports: Clock"]);
+    run(&["call", "Orders/get", "--all"]).expect(2, &["--all needs each worker"]);
     run(&["why", "clock-1"]).expect(1, &["not checked; its reports come through"]);
 }
