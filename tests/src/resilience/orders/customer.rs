@@ -50,6 +50,7 @@ impl Order {
     }
 
     /// Retries an order whose customer has given up.
+    #[cfg(target_os = "linux")]
     pub(crate) async fn finish(self, clients: &[ResilientClient]) -> Self {
         if !self.is_unfinished() {
             return self;
