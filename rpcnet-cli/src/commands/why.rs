@@ -95,7 +95,7 @@ impl Investigation {
         self.checks.push(Check { name, passed, text: text.into() });
     }
 
-    /// Returns a problem if the cluster is known, and the worker is not in it.
+    /// Returns a problem if the worker is missing from a known cluster, or has not reached its seeds.
     fn check_membership(&mut self, cluster: Option<&Cluster>, member: Option<&Member>) -> Option<Problem> {
         let Some(view) = cluster.and_then(|cluster| cluster.view().ok()) else {
             self.record(
@@ -163,7 +163,7 @@ impl Investigation {
 
         match self.sample_calls(&worker.channel).await {
             Ok(()) => {}
-            // The cause can be the relaying worker, which is no problem of this one.
+            // The relaying worker can be the cause, so the error does not count for this one.
             Err(error) if is_denied(&error) && is_relayed(&worker.channel) => {
                 self.record("calls", None, format!("not checked: {error}"));
             }
