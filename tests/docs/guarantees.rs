@@ -18,7 +18,7 @@ fn each_guarantee_names_a_test_that_exists() {
     let sources = files_with_extensions(&["rs"]);
     let tests: BTreeSet<_> = sources.iter().flat_map(|file| test_names(&file.text)).collect();
 
-    let page = page("cluster/guarantees.md");
+    let page = page("reference/guarantees.md");
     let guarantees = column(&page, "test");
     assert!(!guarantees.is_empty(), "the page lists no guarantee");
 
