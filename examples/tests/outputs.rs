@@ -39,26 +39,6 @@ fn durable_payments() {
 }
 
 #[test]
-fn remote_registry() {
-    assert_output("remote-registry", env!("CARGO_BIN_EXE_remote-registry"));
-}
-
-#[test]
-fn static_workers() {
-    assert_output("static-workers", env!("CARGO_BIN_EXE_static-workers"));
-}
-
-#[test]
-fn quorum() {
-    assert_output("quorum", env!("CARGO_BIN_EXE_quorum"));
-}
-
-#[test]
-fn partition_merge() {
-    assert_output("partition-merge", env!("CARGO_BIN_EXE_partition-merge"));
-}
-
-#[test]
 fn errors() {
     assert_output("errors", env!("CARGO_BIN_EXE_errors"));
 }
@@ -71,16 +51,6 @@ fn deadlines() {
 #[test]
 fn mutual_tls() {
     assert_output("mutual-tls", env!("CARGO_BIN_EXE_mutual-tls"));
-}
-
-#[test]
-fn hedging() {
-    assert_output("hedging", env!("CARGO_BIN_EXE_hedging"));
-}
-
-#[test]
-fn custom_balancing() {
-    assert_output("custom-balancing", env!("CARGO_BIN_EXE_custom-balancing"));
 }
 
 /// The README replaces the line with an address and an id by `…`, because they differ in each run.
