@@ -1,13 +1,17 @@
 //! The traced types of a method, and their fingerprint.
 
-use std::{any::TypeId, fmt, sync::OnceLock};
+use std::{
+    any::TypeId,
+    fmt,
+    sync::{Once, OnceLock},
+};
 
 use parking_lot::Mutex;
 
 use super::{DescribedType, MethodDescriptor};
 use crate::{
     base::MethodId,
-    codec::{CodecError, Codecs, Layout, MessageType, Renamed},
+    codec::{CodecError, Codecs, Layout, MessageType, Placement, Renamed},
     wire::MethodVersions,
 };
 
@@ -23,6 +27,7 @@ static LAYOUTS: Mutex<Vec<&MethodLayout>> = Mutex::new(Vec::new());
 pub struct MethodLayout {
     pub(crate) descriptor: &'static MethodDescriptor,
     pub(crate) fingerprint: u32,
+    warned_of_ignored: Once,
     pub(crate) arguments: Layout,
     /// The items of the client's stream, or `()` without one.
     pub(crate) request_item: Layout,
@@ -51,6 +56,7 @@ impl MethodLayout {
         let mut layout = Self {
             descriptor,
             fingerprint: 0,
+            warned_of_ignored: Once::new(),
             arguments,
             request_item,
             ok,
@@ -72,8 +78,8 @@ impl MethodLayout {
         ((hash ^ hash >> 32) as u32).max(1 << 2) & !Self::STREAM_BITS | streams
     }
 
-    /// Returns an error if the arguments of a client with this fingerprint have an unknown name at the position of a missing one, and it
-    /// can be another argument instead of a renamed one.
+    /// Returns an error if the arguments of a client with this fingerprint have an unknown name in the place of a missing one, and its
+    /// value would be lost, or can belong to another argument.
     pub(crate) fn check_renamed_arguments(&self, message: &[u8], fingerprint: u32) -> Result<(), CodecError> {
         let renamed = self.arguments.renamed_arguments(message);
         let has_version = |optional| {
@@ -83,17 +89,35 @@ impl MethodLayout {
             return Ok(());
         }
 
-        // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
-        let is_doubtful = |argument: &&Renamed| match self.arguments.is_optional_argument(argument.index) {
-            // Only generated clients write the arguments in the order of the parameters.
-            _ if fingerprint == 0 => true,
-            true => !argument.is_null,
-            false => has_version(Some(argument.index)),
-        };
-        let Some(Renamed { index, name, .. }) = renamed.iter().find(is_doubtful) else { return Ok(()) };
+        for Renamed { index, name, placement } in &renamed {
+            let is_optional = self.arguments.is_optional_argument(*index);
+            let (unknown, missing) = (format!("{name:?}"), self.descriptor.argument_names()[*index]);
 
-        let (unknown, missing) = (format!("{name:?}"), self.descriptor.argument_names()[*index]);
-        Err(CodecError::new(format_args!("unknown argument {unknown:.64} in place of `{missing}`")))
+            let is_doubtful = match placement {
+                // Only generated clients write the arguments in the order of the parameters.
+                Placement::Taken { .. } if fingerprint == 0 => true,
+                Placement::Taken { is_null } if is_optional => !is_null,
+                // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
+                Placement::Taken { .. } => has_version(Some(*index)),
+                // Decoding reports the missing argument.
+                _ if !is_optional => false,
+                Placement::SameGap if fingerprint != 0 => true,
+                // One argument can have been removed, and another one added.
+                Placement::SameGap | Placement::Elsewhere => {
+                    self.warned_of_ignored.call_once(|| {
+                        let method = self.descriptor.path;
+                        tracing::warn!(method, %unknown, missing, "a call lacks an argument, and has an unknown one that is ignored; if it was renamed, add `#[rpc(alias)]`");
+                    });
+                    false
+                }
+            };
+            if is_doubtful {
+                return Err(CodecError::new(format_args!(
+                    "unknown argument {unknown:.64} in place of `{missing}`"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the layouts of all methods that this process has used.

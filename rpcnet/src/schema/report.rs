@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::Unwritten;
+
 /// The differences between two schemas. `Display` prints them as `rpcnet schema check` does.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -11,6 +13,8 @@ pub struct Report {
     /// The locations that have the type [`Any`](super::Type::Any) in both schemas. Changes there are detected only in part, and
     /// only in [detailed](super::Schema::to_detailed_json) schemas.
     pub unchecked: Vec<String>,
+    /// The way to check more of these locations, unless the schemas have used all ways.
+    pub(super) advice: Unwritten<Option<&'static str>>,
 }
 
 impl Report {
@@ -82,11 +86,8 @@ impl fmt::Display for Report {
         for location in &self.unchecked {
             writeln!(f, "not checked: {location}: the structure of the type is unknown")?;
         }
-        if !self.unchecked.is_empty() {
-            writeln!(
-                f,
-                "    to find a lost value there, write both files with `Schema::to_detailed_json`, or use `#[rpc_trait(schemars)]`"
-            )?;
+        if let Some(advice) = self.advice.0.filter(|_| !self.unchecked.is_empty()) {
+            writeln!(f, "    to find a lost value there, {advice}")?;
         }
 
         let (breaking, warnings) = (self.count(Severity::Breaking), self.count(Severity::Warning));

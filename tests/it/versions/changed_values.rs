@@ -484,3 +484,79 @@ fn arguments_that_are_renamed_and_reordered_at_once_are_breaking() {
     let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
     assert!(report.is_breaking() && report.to_string().contains("keep the order"), "{report}");
 }
+
+#[tokio::test]
+async fn a_renamed_optional_argument_beside_a_new_one_is_not_lost() {
+    macro_rules! version {
+        ($name:ident: $($method:ident($($argument:ident: $type:ty),*))*) => {
+            #[rpc_trait(name = "Backups")]
+            trait $name {
+                $(async fn $method(&self, $($argument: $type),*) -> Result<String, ()> {
+                    Ok(format!("{:?}", ($($argument,)*)))
+                })*
+            }
+            impl $name for Service {}
+        };
+    }
+    version!(Old:
+        purge(older_than: Option<u32>)
+        shifted(id: u8, older_than: Option<u32>)
+        dynamic(older_than: Option<serde_json::Value>)
+        retyped(older_than: Option<String>)
+        unrelated(region: String, id: u8)
+    );
+    version!(New:
+        purge(days: Option<u32>, quiet: Option<bool>)
+        shifted(quiet: Option<bool>, id: u8, days: Option<u32>)
+        dynamic(days: Option<serde_json::Value>, quiet: Option<serde_json::Value>)
+        retyped(days: Option<u32>, quiet: Option<bool>)
+        unrelated(id: u8, days: Option<u32>, quiet: Option<bool>)
+    );
+
+    for is_named in [true, false] {
+        let options = CallOptions::new().named_codec(is_named);
+        let old =
+            OldClient::new(InProcessChannel::new(NewServer::new(Service)).unwrap()).with(options.clone());
+        let new = NewClient::new(InProcessChannel::new(OldServer::new(Service)).unwrap()).with(options);
+
+        for result in [
+            old.purge(Some(30)).await,
+            new.purge(Some(30), None).await,
+            old.shifted(1, Some(30)).await,
+            new.shifted(Some(true), 1, Some(30)).await,
+            old.dynamic(Some(30.into())).await,
+            old.retyped(Some("30d".into())).await,
+        ] {
+            let error = result.unwrap_err();
+            assert_eq!(
+                (error.reason(), error.executed()),
+                (Some(rpcnet::Reason::IncompatibleMethod), Executed::No)
+            );
+            assert!(format!("{error:?}").contains("in place of"), "{error:?}");
+        }
+
+        assert_eq!(old.purge(None).await.unwrap(), "(None, None)");
+        assert_eq!(new.shifted(Some(true), 1, None).await.unwrap(), "(1, None)");
+        assert_eq!(old.unrelated("eu".into(), 1).await.unwrap(), "(1, None, None)");
+    }
+
+    let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
+    for method in ["purge", "shifted", "dynamic", "retyped", "unrelated"] {
+        let mut changes = report.changes.iter().filter(|change| change.location.contains(method));
+        assert_eq!(
+            changes.any(|change| change.severity == Severity::Breaking),
+            method != "unrelated",
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn the_check_does_not_advise_the_function_that_wrote_its_files() {
+    let schema = Schema::of::<MirrorClient<rust_decimal::Decimal>>();
+
+    for (file, has_advice) in [(schema.to_json(), true), (schema.to_detailed_json(), false)] {
+        let file = Schema::from_json(&file).unwrap();
+        assert_eq!(check(&file, &file).to_string().contains("to_detailed_json"), has_advice);
+    }
+}

@@ -12,7 +12,7 @@ use crate::codec::{
 pub(in crate::codec) fn parse<'t>(
     parameters: Parameters<'_>,
     text: &'t [u8],
-) -> Result<Arguments<'t, &'t str>, CodecError> {
+) -> Result<Arguments<&'t str>, CodecError> {
     parse_in_order(parameters.names, text).map_or_else(|| parse_any(parameters, cursor::validate(text)?), Ok)
 }
 
@@ -20,7 +20,7 @@ pub(in crate::codec) fn parse<'t>(
 pub(in crate::codec) fn parse_known<'t>(
     parameters: Parameters<'_>,
     text: &'t [u8],
-) -> Result<Arguments<'t, &'t str>, CodecError> {
+) -> Result<Arguments<&'t str>, CodecError> {
     if let Some(arguments) = parse_in_order(parameters.names, text) {
         return Ok(arguments);
     }
@@ -39,7 +39,7 @@ pub(in crate::codec) fn parse_known<'t>(
 }
 
 /// Reads the object that a client with the same parameters writes. One pass checks the syntax of a value and finds its end.
-fn parse_in_order<'t>(names: &[&'static str], text: &'t [u8]) -> Option<Arguments<'t, &'t str>> {
+fn parse_in_order<'t>(names: &[&'static str], text: &'t [u8]) -> Option<Arguments<&'t str>> {
     let mut rest = str::from_utf8(text).ok()?;
     let mut values = Vec::with_capacity(names.len());
 
@@ -56,13 +56,14 @@ fn parse_in_order<'t>(names: &[&'static str], text: &'t [u8]) -> Option<Argument
     (rest == "}" && !names.is_empty()).then(|| Arguments::by_position(values))
 }
 
-fn parse_any<'t>(parameters: Parameters<'_>, text: &'t str) -> Result<Arguments<'t, &'t str>, CodecError> {
+fn parse_any<'t>(parameters: Parameters<'_>, text: &'t str) -> Result<Arguments<&'t str>, CodecError> {
     let mut cursor = Cursor::new(text);
     if cursor.take("{") {
         let take_member =
             |cursor: &mut Cursor<'t>| Ok((unquote(cursor.take_value()?)?, cursor.take_value()?));
         return Arguments::by_name(
             parameters,
+            "null",
             std::iter::from_fn(|| (!cursor.take("}")).then(|| take_member(&mut cursor))),
         );
     }
@@ -79,7 +80,7 @@ fn parse_any<'t>(parameters: Parameters<'_>, text: &'t str) -> Result<Arguments<
 }
 
 /// Returns the text of the tuple, for a [`Cursor`]: it has a comma after the last element too.
-pub(in crate::codec) fn to_tuple(arguments: &Arguments<'_, &str>) -> String {
+pub(in crate::codec) fn to_tuple(arguments: &Arguments<&str>) -> String {
     let len: usize = arguments.values.iter().map(|value| value.map_or(0, str::len) + 8).sum();
     let mut text = String::with_capacity(len);
 

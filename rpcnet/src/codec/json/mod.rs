@@ -115,9 +115,9 @@ pub(super) fn source(text: &str) -> impl Source<'_> {
     Reader::new(JsonLexer { cursor: Cursor::new(text), scratch: Scratch::Free(&mut []) })
 }
 
-/// Returns the arguments that [`decode`] finds by their positions. That function reports all errors.
+/// Returns the arguments that can have other names in the message. [`decode`] reports all errors.
 pub(super) fn renamed_arguments(message: &[u8], parameters: Parameters<'_>) -> Vec<Renamed> {
-    arguments::parse(parameters, split(message).0).map_or(Vec::new(), |arguments| arguments.renamed("null"))
+    arguments::parse(parameters, split(message).0).map_or(Vec::new(), |arguments| arguments.renamed)
 }
 
 /// Returns the text of the value that [`decode`] reads.

@@ -26,7 +26,7 @@ use super::{
     check::{canonical::CanonicalWriter, dropped, outline::Strictness},
     json,
     model::{
-        arguments::{Parameters, Renamed},
+        arguments::{Parameters, Placement, Renamed},
         backtracking,
         erased::ErasedSerialize,
     },
@@ -218,7 +218,8 @@ impl Layout {
     /// Returns the description of a version that has other names, and possibly an `Option` around the argument at `optional`.
     pub(crate) fn describe_other_version(&self, renamed: &[Renamed], optional: Option<usize>) -> String {
         let mut names: Vec<&str> = self.argument_names.clone().unwrap_or_default();
-        renamed.iter().for_each(|argument| names[argument.index] = &argument.name);
+        let taken = renamed.iter().filter(|argument| matches!(argument.placement, Placement::Taken { .. }));
+        taken.for_each(|argument| names[argument.index] = &argument.name);
 
         let mut description = names.join(",");
         for (index, part) in self.descriptions.iter().enumerate() {
@@ -288,7 +289,7 @@ impl Layout {
         FallbackReason::Value
     }
 
-    /// Returns the unknown arguments of `message` that are at the positions of missing ones.
+    /// Returns the unknown arguments of `message` that can be missing ones with other names.
     pub(crate) fn renamed_arguments(&self, message: &[u8]) -> Vec<Renamed> {
         match (Codec::of_message(message), self.parameters()) {
             (Codec::Named, Some(parameters)) => named::renamed_arguments(message, parameters),

@@ -26,12 +26,24 @@ impl Parameters<'_> {
     }
 }
 
-/// An unknown argument at the position of a missing one. Decoding takes it for that one.
+/// An unknown argument that can be a missing one with another name.
 pub(crate) struct Renamed {
+    /// The index of the missing argument.
     pub(crate) index: usize,
     /// The name in the message.
     pub(crate) name: String,
-    pub(crate) is_null: bool,
+    pub(crate) placement: Placement,
+}
+
+/// The place of an unknown argument, compared with that of a missing one.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Placement {
+    /// The same position in lists of the same length. Decoding takes the one for the other.
+    Taken { is_null: bool },
+    /// After the same number of known arguments. Decoding ignores the value, which is not `null`.
+    SameGap,
+    /// Any other place. Decoding ignores the value too.
+    Elsewhere,
 }
 
 /// Returns the number of tuples around each of `count` arguments.
@@ -40,10 +52,18 @@ pub(crate) fn tuple_depth(count: usize) -> usize {
 }
 
 /// The received arguments, in the order of the method's parameters. `V` is an encoded value.
-pub(in crate::codec) struct Arguments<'a, V> {
+pub(in crate::codec) struct Arguments<V> {
     pub(in crate::codec) values: Vec<Option<V>>,
-    /// The arguments that were found by their positions, with their names in the message.
-    renamed: Vec<(usize, Cow<'a, str>)>,
+    pub(in crate::codec) renamed: Vec<Renamed>,
+}
+
+/// A received argument that the method does not have.
+struct Unknown<'a, V> {
+    position: usize,
+    /// The number of known arguments before it.
+    gap: usize,
+    name: Cow<'a, str>,
+    value: V,
 }
 
 /// A part of the tuple of arguments.
@@ -55,40 +75,58 @@ pub(in crate::codec) enum TuplePart<V> {
     End,
 }
 
-impl<'a, V: Copy> Arguments<'a, V> {
+impl<V: Copy + PartialEq> Arguments<V> {
     pub(in crate::codec) fn by_position(values: Vec<Option<V>>) -> Self {
         Self { values, renamed: Vec::new() }
     }
 
-    pub(in crate::codec) fn by_name(
+    /// `null` is the encoding of `None`.
+    pub(in crate::codec) fn by_name<'a>(
         parameters: Parameters<'_>,
+        null: V,
         received: impl Iterator<Item = Result<(Cow<'a, str>, V), CodecError>>,
     ) -> Result<Self, CodecError> {
-        let names = parameters.names;
-        let mut arguments = Self::by_position(vec![None; names.len()]);
-        let mut unknown = vec![None; names.len()];
-        let mut count = 0;
+        let mut values = vec![None; parameters.names.len()];
+        let mut unknown = Vec::new();
+        let (mut count, mut known) = (0, 0);
 
         for argument in received {
             let (name, value) = argument?;
-            let index = parameters.index_of(&name);
-            if let (None, Some(slot)) = (index, unknown.get_mut(count)) {
-                *slot = Some((name, value));
-            } else if index.and_then(|index| arguments.values[index].replace(value)).is_some() {
-                return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
+            match parameters.index_of(&name) {
+                Some(index) if values[index].replace(value).is_some() => {
+                    return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
+                }
+                Some(_) => known += 1,
+                // Beyond the parameters, a message can have any number of names.
+                None if count >= values.len() && (value == null || unknown.len() > 2 * values.len()) => {}
+                None => unknown.push(Unknown { position: count, gap: known, name, value }),
             }
             count += 1;
         }
 
-        if count == names.len() {
-            for (index, (slot, unknown)) in arguments.values.iter_mut().zip(unknown).enumerate() {
-                if let (None, Some((key, value))) = (&slot, unknown) {
-                    *slot = Some(value);
-                    arguments.renamed.push((index, key));
-                }
+        let mut arguments = Self::by_position(values);
+        arguments.match_unknown(unknown, count, null);
+        Ok(arguments)
+    }
+
+    fn match_unknown(&mut self, mut unknown: Vec<Unknown<'_, V>>, count: usize, null: V) {
+        let missing = Vec::from_iter((0..self.values.len()).filter(|index| self.is_missing(*index)));
+
+        let has_same_count = count == self.values.len();
+        for taken in unknown.extract_if(.., |sent| has_same_count && missing.contains(&sent.position)) {
+            let placement = Placement::Taken { is_null: taken.value == null };
+            self.values[taken.position] = Some(taken.value);
+            self.renamed.push(Renamed { index: taken.position, name: taken.name.into(), placement });
+        }
+
+        unknown.retain(|sent| sent.value != null);
+        for (earlier, index) in missing.into_iter().enumerate() {
+            let in_gap = unknown.iter().find(|sent| sent.gap == index - earlier);
+            if let Some(sent) = in_gap.or(unknown.first()).filter(|_| self.is_missing(index)) {
+                let placement = if in_gap.is_some() { Placement::SameGap } else { Placement::Elsewhere };
+                self.renamed.push(Renamed { index, name: format!("{:.64}", sent.name), placement });
             }
         }
-        Ok(arguments)
     }
 
     /// Passes the parts of the tuple to `write`, in order.
@@ -97,19 +135,6 @@ impl<'a, V: Copy> Arguments<'a, V> {
             0 => write(TuplePart::Null),
             count => write_tuple(&self.values, tuple_depth(count), write),
         }
-    }
-
-    /// Returns the arguments that were found by their positions. `null` is the encoding of `None`.
-    pub(in crate::codec) fn renamed(&self, null: V) -> Vec<Renamed>
-    where
-        V: PartialEq,
-    {
-        let describe = |(index, name): &(usize, Cow<'_, str>)| Renamed {
-            index: *index,
-            name: name.to_string(),
-            is_null: self.values[*index] == Some(null),
-        };
-        self.renamed.iter().map(describe).collect()
     }
 
     pub(in crate::codec) fn is_missing(&self, index: usize) -> bool {

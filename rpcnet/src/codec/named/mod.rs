@@ -105,26 +105,29 @@ fn decode_with(
     reader.lexer.check_end()
 }
 
-/// Returns the arguments that [`decode`] finds by their positions. That function reports all errors.
+/// Returns the arguments that can have other names in the message. [`decode`] reports all errors.
 pub(super) fn renamed_arguments(bytes: &[u8], parameters: Parameters<'_>) -> Vec<Renamed> {
     let Ok(message) = Message::parse(bytes) else { return Vec::new() };
-    if message.argument_names.as_ref().is_none_or(|sent| sent.len() != parameters.names.len()) {
+    let includes = |all: &[&str], part: &[&str]| part.iter().all(|name| all.contains(name));
+    let sent = message.argument_names.as_deref().unwrap_or_default();
+    if includes(sent, parameters.names) || includes(parameters.names, sent) {
         return Vec::new();
     }
 
     let arguments = match_arguments(parameters, &message).and_then(Result::ok);
-    arguments.map_or(Vec::new(), |arguments| arguments.renamed(&[tag::NULL]))
+    arguments.map_or(Vec::new(), |arguments| arguments.renamed)
 }
 
 /// Returns `None` if the message has the tuple of these parameters.
 fn match_arguments<'m>(
     parameters: Parameters<'_>,
     message: &'m Message<'_>,
-) -> Option<Result<Arguments<'m, &'m [u8]>, CodecError>> {
+) -> Option<Result<Arguments<&'m [u8]>, CodecError>> {
     let sent = message.argument_names.as_ref().filter(|sent| *sent != parameters.names)?;
     Some(split_arguments(message.cursor(), sent.len()).and_then(|values| {
         Arguments::by_name(
             parameters,
+            &[tag::NULL][..],
             sent.iter().zip(values).map(|(name, value)| Ok((Cow::Borrowed(*name), value))),
         )
     }))
@@ -153,7 +156,7 @@ fn split_arguments(mut cursor: Cursor<'_>, count: usize) -> Result<Vec<&[u8]>, C
     Ok(values)
 }
 
-fn to_tuple(arguments: &Arguments<'_, &[u8]>) -> Vec<u8> {
+fn to_tuple(arguments: &Arguments<&[u8]>) -> Vec<u8> {
     let len: usize = arguments.values.iter().map(|value| value.map_or(0, <[u8]>::len) + 3).sum();
     let mut tuple = Vec::with_capacity(len);
 

@@ -135,7 +135,9 @@ fn arguments_are_matched_by_name_as_in_json() {
         assert_eq!(json::decode::<Parameters>(&to_json(&message).unwrap(), parameters), expected);
     }
     let renamed = renamed_arguments(&encode_arguments((1, 2), &["key", "limit"]), known);
-    assert!(matches!(&renamed[..], [Renamed { index: 0, name, is_null: false }] if name == "key"));
+    assert!(
+        matches!(&renamed[..], [Renamed { index: 0, name, placement: crate::codec::Placement::Taken { is_null: false } }] if name == "key")
+    );
     for wrong_count in
         [encode_arguments((1,), &["limit", "id"]), encode_arguments((1, 2, 3), &["limit", "id"])]
     {

@@ -31,7 +31,18 @@ pub fn check(old: &Schema, new: &Schema) -> Report {
         let described = hidden::reveal(traced[0]).zip(hidden::reveal(traced[1]));
         let mut found = compare(name, traced, described.as_ref().map_or(traced, |(old, new)| [old, new]));
 
-        if traced.iter().all(|service| service.details.0.is_some())
+        let is_detailed = traced.iter().all(|service| service.details.0.is_some());
+        if !found.unchecked.is_empty() && !is_detailed {
+            report.advice.0 =
+                Some("write both files with `Schema::to_detailed_json`, or use `#[rpc_trait(schemars)]`");
+        } else if !found.unchecked.is_empty() && described.is_none() {
+            report
+                .advice
+                .0
+                .get_or_insert("sample values were compared; `#[rpc_trait(schemars)]` can show more");
+        }
+
+        if is_detailed
             && let [Some(old), Some(new)] = traced.map(|service| Some(service.inferred()?.apply(service)))
         {
             add_inferred(&mut found, compare(name, traced, [&old, &new]), described.is_some());
