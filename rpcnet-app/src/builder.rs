@@ -73,6 +73,7 @@ impl App {
     /// | variable | default | sets |
     /// |---|---|---|
     /// | `RPCNET_SEEDS` | none | the gossip addresses of other nodes, such as `a:7946,b:7946`. For [`connect`](AppBuilder::connect), their RPC addresses |
+    /// | `RPCNET_RPC_SEEDS` | `RPCNET_SEEDS` | the RPC addresses for `connect`, so that workers and callers can share their variables |
     /// | `RPCNET_WORKERS` | none | DNS names or addresses of all workers, such as `workers.example:7001`. The app then has [no gossip](AppBuilder::workers) |
     /// | `RPCNET_SECURITY` | none | the [file](Security) with certificates and gossip keys, for RPC, gossip and HTTP |
     /// | `RPCNET_STORE` | `memory` | the store for keyed calls, as a URL with its settings. It needs a [feature](crate#features) |
@@ -100,7 +101,7 @@ impl App {
     }
 
     /// Like [`from_env`](Self::from_env), but reads these names and values instead: for tests, for command-line arguments, or
-    /// for other defaults. If a name is repeated, its last value counts.
+    /// for other defaults. If a name is repeated, its last value counts. For no variables, pass `[("", ""); 0]`.
     ///
     /// ```
     /// use rpcnet_app::App;
@@ -311,7 +312,7 @@ impl AppBuilder {
 
     /// Returns a client for the workers of a cluster, without joining it. It opens no port, and needs no gossip key.
     ///
-    /// `RPCNET_SEEDS` is the **RPC address** of a worker, or several. The client gets the list of workers and its changes from there,
+    /// `RPCNET_RPC_SEEDS`, or else `RPCNET_SEEDS`, is the **RPC address** of a worker, or several. The client gets the list of workers and its changes from there,
     /// and from another worker if that one ends. It reads them with the method `rpcnet/feed`, to which [access rules](App::allow)
     /// apply. With `RPCNET_WORKERS` or [`workers`](Self::workers), it uses that list instead, and returns at once.
     ///
@@ -387,7 +388,7 @@ impl AppBuilder {
 
     fn start_logs(&self) {
         process::install_default_subscriber();
-        self.environment.warn_about_unknown_names();
+        self.environment.warn_about_mistakes();
     }
 
     async fn bind_http(&mut self) -> Result<HttpServer, StartError> {

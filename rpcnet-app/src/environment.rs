@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     net::{IpAddr, ToSocketAddrs},
     str::FromStr,
     time::Duration,
@@ -29,9 +29,13 @@ const HOST_AND_PORT: &str = "a host and a port, such as `10.0.0.5:7946`";
 /// With the notice of 2 s and the time to leave, the shutdown fits into the 30 s that Kubernetes waits by default.
 const DRAIN_SECONDS_DEFAULT: u32 = 20;
 
+/// The name of a variable whose value is valid but probably a mistake, and the reason.
+type Doubt = (&'static str, &'static str);
+
 /// The values of the variables. It has no `Debug`, because the token and the URL of the store are secrets.
 pub(crate) struct Environment {
     pub(crate) seeds: Option<String>,
+    rpc_seeds: Option<String>,
     pub(crate) workers: Option<String>,
     pub(crate) security_file: Option<String>,
     pub(crate) allow_plaintext: bool,
@@ -50,6 +54,7 @@ pub(crate) struct Environment {
     /// Variables with the prefix that have no meaning, and are probably misspelled.
     unknown_names: Vec<String>,
     known_names: Vec<&'static str>,
+    doubts: Vec<Doubt>,
 }
 
 impl Environment {
@@ -65,17 +70,19 @@ impl Environment {
         let drain_seconds = vars.parse("RPCNET_DRAIN_SECONDS", "a whole number of seconds, such as `20`")?;
 
         let seeds = vars.addresses("RPCNET_SEEDS")?;
+        let rpc_seeds = vars.addresses("RPCNET_RPC_SEEDS")?;
         let workers = vars.addresses("RPCNET_WORKERS")?;
         if workers.is_some() {
             parse_addresses("RPCNET_WORKERS", workers.as_deref())?;
         }
-        if workers.is_some() && seeds.is_some() {
+        if workers.is_some() && (seeds.is_some() || rpc_seeds.is_some()) {
             let problem = "it turns gossip off, but the seeds are set too; remove one of the two variables";
             return Err(StartError::Variable { name: "RPCNET_WORKERS", problem: problem.to_owned() });
         }
 
         Ok(Self {
             seeds,
+            rpc_seeds,
             workers,
             security_file: vars.text("RPCNET_SECURITY")?,
             allow_plaintext: vars.flag("RPCNET_ALLOW_PLAINTEXT")?,
@@ -93,14 +100,16 @@ impl Environment {
             monitoring_token: vars.text("RPCNET_MONITORING_TOKEN")?,
             drain_timeout: Duration::from_secs(drain_seconds.unwrap_or(DRAIN_SECONDS_DEFAULT).into()),
             method_limits: vars.method_limits("RPCNET_METHOD_LIMITS")?,
-            unknown_names: vars.unread.into_keys().filter(|name| !is_from_kubernetes(name)).collect(),
+            unknown_names: vars.unread.into_keys().collect(),
+            doubts: vars.doubts,
             known_names: vars.read_names,
         })
     }
 
     /// Returns the seeds of a caller. It needs at least one.
     pub(crate) fn rpc_seeds(&self) -> Result<Vec<Address>, StartError> {
-        parse_addresses("RPCNET_SEEDS", self.seeds.as_deref())
+        let name = if self.rpc_seeds.is_some() { "RPCNET_RPC_SEEDS" } else { "RPCNET_SEEDS" };
+        parse_addresses(name, self.rpc_seeds.as_deref().or(self.seeds.as_deref()))
     }
 
     pub(crate) fn warn_about_unused_limits(&self) {
@@ -111,7 +120,10 @@ impl Environment {
         }
     }
 
-    pub(crate) fn warn_about_unknown_names(&self) {
+    pub(crate) fn warn_about_mistakes(&self) {
+        for (name, doubt) in &self.doubts {
+            tracing::warn!("{name} {doubt}");
+        }
         for name in &self.unknown_names {
             tracing::warn!(name, known = ?self.known_names, "unknown environment variable; check its spelling");
         }
@@ -124,14 +136,37 @@ fn node_id(text: &str) -> NodeId {
 }
 
 /// Kubernetes sets such variables for a service whose name starts with `rpcnet`.
-fn is_from_kubernetes(name: &str) -> bool {
-    name.contains("_SERVICE_") || name.contains("_PORT")
+fn is_from_kubernetes(name: &str, value: &OsStr) -> bool {
+    let is_url = value.to_string_lossy().contains("://");
+    name.contains("_SERVICE_") || name.contains("_PORT_") || name.ends_with("_PORT") && is_url
+}
+
+/// Finds syntax that a shell, a template or the reader of a file should have removed. The result lacks the value, which can be a secret.
+fn leftover_syntax(value: &str) -> Option<&'static str> {
+    let starts_name = |rest: &str| rest.starts_with(|first| matches!(first, '(' | '{' | 'A'..='Z'));
+    let is_enclosed = |(start, end)| value.starts_with(start) && value.ends_with(end);
+
+    if value.split('$').skip(1).any(starts_name)
+        || value.contains("{{")
+        || [('%', '%'), ('<', '>')].into_iter().any(is_enclosed)
+    {
+        Some(
+            "seems to have a placeholder that was not replaced, so all processes get the same text; define its variable first",
+        )
+    } else if value.contains(" #") || value.contains("\t#") {
+        Some("has a comment, which counts as a part of the value; move it to its own line")
+    } else if [('[', ']'), ('{', '}')].into_iter().any(is_enclosed) && value.parse::<Uuid>().is_err() {
+        Some("is in brackets, which count as a part of the value; remove them")
+    } else {
+        None
+    }
 }
 
 /// The variables with the prefix.
 struct Variables {
     unread: BTreeMap<String, OsString>,
     read_names: Vec<&'static str>,
+    doubts: Vec<Doubt>,
     /// The value of `HOSTNAME`, which container runtimes set to the name of the pod or container.
     host_name: Option<String>,
 }
@@ -142,8 +177,15 @@ impl Variables {
         let mut unread: BTreeMap<_, _> = vars.collect();
 
         let host_name = unread.remove("HOSTNAME").and_then(|name| name.into_string().ok());
-        unread.retain(|name, _| name.starts_with(PREFIX));
-        Self { unread, read_names: Vec::new(), host_name: host_name.filter(|name| !name.is_empty()) }
+        unread.retain(|name, value| {
+            unquote(name).to_uppercase().starts_with(PREFIX) && !is_from_kubernetes(name, value)
+        });
+        Self {
+            unread,
+            read_names: Vec::new(),
+            doubts: Vec::new(),
+            host_name: host_name.filter(|name| !name.is_empty()),
+        }
     }
 
     /// Returns the value without white space and quotes around it, or `None` if it is unset or empty.
@@ -153,6 +195,7 @@ impl Variables {
 
         let not_utf8 = || StartError::Variable { name, problem: "the value is not UTF-8".to_owned() };
         let value = unquote(value.to_str().ok_or_else(not_utf8)?);
+        self.doubts.extend(leftover_syntax(value).map(|doubt| (name, doubt)));
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 
@@ -204,7 +247,17 @@ impl Variables {
         };
 
         let text = self.text(name)?.unwrap_or_default();
-        text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+        let items = text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty());
+        let tags: Vec<_> = items.map(parse).collect::<Result<_, _>>()?;
+
+        if BTreeMap::from_iter(tags.clone()).len() < tags.len() {
+            self.doubts.push((name, "repeats a key, and only its last value counts; remove the others"));
+        }
+        if text.contains(';') {
+            self.doubts
+                .push((name, "has a semicolon, which counts as a part of a tag; separate tags with commas"));
+        }
+        Ok(tags)
     }
 
     fn method_limits(&mut self, name: &'static str) -> Result<Vec<LimitOverride>, StartError> {

@@ -9,6 +9,14 @@ pub(crate) async fn add_store(server: ServerBuilder, url: &str) -> Result<Server
     let (scheme, _) = url.split_once([':', '?']).unwrap_or((url, ""));
     let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
 
+    if scheme == "memory"
+        && url.split('?').next().is_some_and(|base| base.trim_end_matches([':', '/']) != scheme)
+    {
+        tracing::warn!(
+            "RPCNET_STORE has text after `memory:`, which is ignored: write settings as `memory?window=1h`"
+        );
+    }
+
     match scheme {
         "memory" if url.contains('?') => Ok(server.cache_limits(split_limits(url)?.1)),
         "memory" => Ok(server),
@@ -71,6 +79,12 @@ async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
     // Earlier releases take a question mark as a part of the name.
     let has_parameters = rest.contains('?') && !std::path::Path::new(rest).exists();
     let (path, limits) = if has_parameters { split_limits(rest)? } else { (rest, CacheLimits::default()) };
+
+    if path.contains('=') && !has_parameters {
+        tracing::warn!(
+            "RPCNET_STORE has `=` in the name of its file: write settings as `redb:PATH?window=1h`"
+        );
+    }
 
     let path = path.to_owned();
     if path.is_empty() {

@@ -182,3 +182,85 @@ async fn the_security_and_state_files_of_17f69c7e_start_a_worker_and_a_caller() 
     let caller = app(&[("RPCNET_SECURITY", &path("caller.toml")), ("RPCNET_SEEDS", &worker.rpc)]);
     assert_eq!(InventoryClient::new(patient(&caller.connect().await.unwrap())).count().await.unwrap(), 1);
 }
+
+#[tokio::test]
+async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = format!("redb:{}&window=1h", folder.path().join("records").display());
+    let cases = [
+        ("RPCNET_NODE_ID", "$(POD_NAME)", "RPCNET_NODE_ID seems to have a placeholder"),
+        ("RPCNET_NODE_ID", "shop-$HOSTNAME", "placeholder"),
+        ("RPCNET_LABEL", "%COMPUTERNAME%", "placeholder"),
+        ("RPCNET_CLUSTER", "{{ .Release.Name }}", "placeholder"),
+        ("RPCNET_CLUSTER", "shop # hunter2", "comment"),
+        ("RPCNET_TAGS", "zone=${ZONE}", "placeholder"),
+        ("RPCNET_TAGS", "[role=shop]", "brackets"),
+        ("RPCNET_TAGS", "role=shop;", "semicolon"),
+        ("RPCNET_TAGS", "role=shop,role=bank", "repeats a key"),
+        ("RPCNET_HTTP_PORT", "9090", "unknown environment variable"),
+        ("rpcnet_label", "shop", "unknown environment variable"),
+        ("\u{feff}RPCNET_LABEL", "shop", "unknown environment variable"),
+        ("RPCNET_STORE", "memory?window=30M", "months"),
+        ("RPCNET_STORE", "memory?window:1h", "parameter=\"window\""),
+        ("RPCNET_STORE", "memory?hunter2", "is ignored"),
+        ("RPCNET_STORE", "memory?entries_max=9#window=1h", "is ignored"),
+        ("RPCNET_STORE", "memory:window=1h", "`memory?window=1h`"),
+        ("RPCNET_STORE", "memory?window=1h&window=2h", "several values"),
+        ("RPCNET_STORE", "memory?entries_max=0", "is 0"),
+        ("RPCNET_STORE", "memory?bytes_max=0", "is 0"),
+        ("RPCNET_STORE", "memory?caller_percent=0", "is 0"),
+        ("RPCNET_STORE", &file, "`redb:PATH?window=1h`"),
+    ];
+
+    for (name, value, cause) in cases {
+        let warnings = Warnings::capture();
+        let _worker = app(&[(name, value)]).bind().await.unwrap();
+        assert!(
+            warnings.text().contains(cause) && !warnings.text().contains("hunter2"),
+            "{value}: {}",
+            warnings.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn correct_values_cause_no_warning() {
+    let warnings = Warnings::capture();
+    let vars = [
+        ("RPCNET_STORE", "memory://?window=30m&entries_max=10"),
+        ("RPCNET_NODE_ID", "{0c9d1f0e-5b7a-4f7e-8f55-3a1b2c3d4e5f}"),
+        ("RPCNET_TAGS", "price=$5,rack=#4"),
+        ("RPCNET_PORT", "tcp://127.0.0.1:7001"),
+        ("RPCNET_PORT_7001_TCP_PORT", "7001"),
+    ];
+    let _worker = app(&vars).bind().await.unwrap();
+    assert_eq!(warnings.text(), "");
+}
+
+#[test]
+fn the_error_for_an_address_suggests_a_valid_one() {
+    for (value, example) in [
+        (r#"["host:1"]"#, "host:1"),
+        (r#"["host:1", "other:2"]"#, "host:1"),
+        ("[host:1]", "host:1"),
+        ("dns:///host:1", "host:1"),
+        ("$(WORKERS)", "orders.internal:7000"),
+        ("[]", "orders.internal:7000"),
+    ] {
+        let error = App::from_vars([("RPCNET_WORKERS", value)]).unwrap_err();
+        assert_contains(error, &[&format!("such as `{example}`")]);
+    }
+}
+
+#[tokio::test]
+async fn workers_and_callers_can_share_their_variables() {
+    let first =
+        RunningApp::start(app(&[]).bind().await.unwrap().service(InventoryServer::new(Stock(1)))).await;
+    let vars = [("RPCNET_SEEDS", &*first.seed), ("RPCNET_RPC_SEEDS", &*first.rpc)];
+
+    let second = app(&vars).bind().await.unwrap();
+    wait_until(async || second.node().visible_nodes().len() == 2).await;
+
+    let caller = app(&vars).connect().await.unwrap();
+    assert_eq!(InventoryClient::new(patient(&caller)).count().await.unwrap(), 1);
+}

@@ -37,6 +37,11 @@ pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_separator).map(unquote).filter(|item| !item.is_empty())
 }
 
+/// Returns whether a duration has the unit `M`. It means months, but people also write it for minutes.
+pub fn has_months(duration: &str) -> bool {
+    duration.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M")
+}
+
 /// Returns the content of a file without its byte order mark.
 ///
 /// # Errors

@@ -141,7 +141,8 @@ impl Address {
     pub(crate) fn check_form(&self) -> io::Result<()> {
         let Some((problem, example)) = self.host_and_port().and_then(find_problem) else { return Ok(()) };
         let is_secret = self.host_and_port().is_some_and(may_be_secret);
-        let example = if is_secret { "orders.internal:7000" } else { &example };
+        let is_invalid = Self::from(&example).host_and_port().and_then(find_problem).is_some();
+        let example = if is_secret || is_invalid { "orders.internal:7000" } else { &example };
         Err(invalid_address_error(format!("{problem}; use `host:port`, such as `{example}`")))
     }
 
@@ -176,11 +177,15 @@ fn find_problem(text: &str) -> Option<(&'static str, String)> {
         return Some(problem);
     }
     if let Some((_, rest)) = text.split_once("://") {
-        let host = rest.split('/').next().unwrap_or_default();
+        let host = rest.split('/').find(|part| !part.is_empty()).unwrap_or_default();
         return Some(("it is a URL", if host.contains(':') { host.to_owned() } else { with_port(host) }));
     }
     if text.parse::<Ipv6Addr>().is_ok() || is_ipv6_with_zone(text) {
         return Some(("it is an IPv6 address without brackets and port", with_port(&format!("[{text}]"))));
+    }
+    let item = unquote(text.trim_matches(['[', ']']));
+    if text.starts_with('[') && item.matches(':').count() == 1 && !item.contains(']') {
+        return Some(("it is in the brackets of a list, which needs only commas", item.to_owned()));
     }
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !text.ends_with(']') => (host, port),

@@ -3,7 +3,7 @@
 use std::{str::FromStr, time::Duration};
 
 use crate::{
-    base::text::unquote,
+    base::text::{has_months, unquote},
     idempotency::{CacheLimits, WhenFull},
 };
 
@@ -43,6 +43,10 @@ impl<'a> StoreUrl<'a> {
     /// Removes a parameter, and returns its last value.
     pub fn take(&mut self, name: &'static str) -> Option<String> {
         let value = self.get(name);
+        if self.parameters.iter().filter_map(|other| value_of(other, name)).any(|other| Some(other) != value)
+        {
+            warn(name, "has several values, and only the last one counts: remove the others");
+        }
 
         self.known_names.push(name);
         self.parameters.retain(|parameter| value_of(parameter, name).is_none());
@@ -95,6 +99,19 @@ impl<'a> StoreUrl<'a> {
     /// Logs each remaining parameter that the driver does not read. Call it only for a valid URL: in another one, a name can be
     /// a part of the password.
     pub fn warn_about_unknown_parameters(&self, is_read_by_driver: impl Fn(&str) -> bool) {
+        // Only known names are logged, because text without `=` can be a part of the password.
+        let malformed = Vec::from_iter(self.parameters.iter().filter(|parameter| !parameter.contains('=')));
+        let misplaced = self.known_names.iter().find(|name| {
+            malformed.iter().any(|text| text.starts_with(**name))
+                || [self.base, self.fragment].iter().any(|text| text.contains(&format!("{name}=")))
+        });
+        if misplaced.is_some() || !malformed.is_empty() {
+            warn(
+                misplaced.unwrap_or(&"unknown"),
+                "is ignored: write the parameters as `?name=value&name=value`",
+            );
+        }
+
         let names = self.parameters.iter().filter_map(|parameter| Some(parameter.split_once('=')?.0));
 
         for parameter in names.filter(|name| !is_read_by_driver(name)) {
@@ -116,9 +133,22 @@ impl<'a> StoreUrl<'a> {
         if let Some(text) = self.take(name) {
             let invalid = || format!("the parameter `{name}` of the URL is invalid: set it to {expected}");
             *setting = parse(text.trim()).ok_or_else(invalid)?;
+
+            if has_months(&text) {
+                warn(name, "has the unit `M`, which means months: write `min` for minutes, or else `months`");
+            } else if parse_duration(text.trim()) == Some(Duration::ZERO) && name != "replicas" {
+                warn(
+                    name,
+                    "is 0, which does not mean \"no limit\", so keyed calls or their repeats can fail: raise it",
+                );
+            }
         }
         Ok(())
     }
+}
+
+fn warn(parameter: &str, problem: &str) {
+    tracing::warn!(parameter, "a parameter in the URL of the store {problem}");
 }
 
 fn parse_duration(text: &str) -> Option<Duration> {
