@@ -118,14 +118,14 @@ impl Catalog {
 /// Returns the results in the order of the workers.
 fn fetch_schemas(workers: &[Worker]) -> impl Stream<Item = (&Worker, Result<Schema, String>)> + Unpin {
     stream::iter(workers)
-        .map(|worker| async move { (worker, fetch_schema(worker).await) })
+        .map(|worker| async move { (worker, fetch_schema(worker, "").await) })
         .buffered(CONCURRENT_READS_MAX)
 }
 
-pub(crate) async fn fetch_schema(worker: &Worker) -> Result<Schema, String> {
+pub(crate) async fn fetch_schema(worker: &Worker, request: &'static str) -> Result<Schema, String> {
     let channel = worker.channel.with(CallOptions::new().timeout(READ_TIMEOUT));
 
-    match channel.call(Schema::METHOD, "").await {
+    match channel.call(Schema::METHOD, request).await {
         Ok(json) => Schema::from_json(&String::from_utf8_lossy(&json)).map_err(|error| error.to_string()),
         Err(error) if is_unknown_method(&error) => {
             Err("it is not served; enable `ServerBuilder::serve_schema`".to_owned())

@@ -53,7 +53,12 @@ pub(crate) fn address_argument() -> Arg {
 
 /// Returns the addresses from the arguments or the variable.
 pub(crate) fn seeds(arguments: &ArgMatches) -> rpcnet::Result<Vec<Address>> {
-    let text = value(arguments, "ADDRESS").or_else(|| value(arguments, "seeds"));
+    let has_flag = arguments.value_source("seeds") == Some(clap::parser::ValueSource::CommandLine);
+    let variable = std::env::var("RPCNET_RPC_SEEDS").unwrap_or_default();
+    let rpc_seeds =
+        Some(rpcnet::private::text::unquote(&variable)).filter(|text| !text.is_empty() && !has_flag);
+
+    let text = value(arguments, "ADDRESS").or(rpc_seeds).or_else(|| value(arguments, "seeds"));
     Ok(Address::parse_list(text.unwrap_or_default())?)
 }
 

@@ -12,9 +12,12 @@ use clap::{Arg, ArgAction, ArgMatches, arg};
 use futures_util::{StreamExt, stream};
 use rpcnet::{
     Address, AnyChannel, CallError, CallInvoker, CallOptions, Channel, Codec, Executed, Idempotency,
-    InvalidMetadata, Request, Response, Status,
-    private::text,
-    schema::{MethodSchema, Schema},
+    InvalidMetadata, Reason, Request, Response, Status,
+    private::{
+        plain_json::{self, ErrorDetails},
+        text,
+    },
+    schema::{MethodSchema, Schema, ServiceSchema},
 };
 use rpcnet_cluster::{CallReport, ResilientClient, Selector, WorkerRegistry};
 use serde::de::IgnoredAny;
@@ -25,7 +28,8 @@ use crate::{
     catalog::{Catalog, fetch_schema, find_method},
     cluster::{Cluster, Worker},
     connection::{Connector, read_file, value},
-    output::units,
+    output::{self, units},
+    review::{self, Finding, Review},
 };
 
 /// The maximum size of the arguments, and of a line of a stream. No server accepts more by default.
@@ -37,11 +41,12 @@ const CONCURRENT_SCHEMAS_MAX: usize = 3;
 /// The time between two reads of the members while a resumable stream runs. A drain takes longer.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) fn arguments() -> [Arg; 7] {
+pub(crate) fn arguments() -> [Arg; 8] {
     [
         arg!(<METHOD> "The full name, such as Orders/place"),
         arg!([ARGUMENTS] "A JSON object with the arguments by name, @FILE, or - for standard input")
             .default_value("{}"),
+        arg!(--api "Reads the arguments exactly as /api of the HTTP port does: bytes are base64, and each unknown field is an error"),
         arg!(--worker <WORKER> "Calls only this worker: its label, address, or the start of its id"),
         arg!(--select <SELECTOR> "Calls only workers with these tags, such as zone=eu-1")
             .conflicts_with("worker"),
@@ -57,6 +62,10 @@ pub(crate) fn arguments() -> [Arg; 7] {
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration =
         humantime::parse_duration(text).map_err(|error| format!("{error}; write it as 500ms, 10s or 2m"))?;
+    if text::has_months(text) {
+        output::note(format_args!("the `M` in {text} means months; write `m` for minutes"));
+    }
+
     let range = Duration::from_millis(1)..=Duration::from_secs(365 * 86_400);
 
     if range.contains(&duration) {
@@ -72,10 +81,14 @@ pub(crate) struct Invocation {
     pub(crate) name: String,
     /// `None` if no worker provides the schema. The method is then called as one without streams and retries.
     pub(crate) method: Option<MethodSchema>,
+    /// Has the types of the method.
+    pub(crate) service: ServiceSchema,
     pub(crate) workers: Vec<Worker>,
     /// Whether the user has selected the worker.
     is_direct: bool,
-    payload: Bytes,
+    pub(crate) payload: Bytes,
+    /// The arguments as a body of `/api`, for a worker that cannot read `payload`.
+    fallback: Option<Bytes>,
     options: CallOptions,
     cluster: Cluster,
     arguments: ArgMatches,
@@ -91,15 +104,27 @@ impl Invocation {
 
         let cluster = Cluster::connect(arguments).await?;
         let workers = select_workers(&cluster, arguments, &name)?;
-        let method = match value(arguments, "schema") {
+        let found = match value(arguments, "schema") {
             Some(path) => Some(method_from_file(path, &name)?),
             None => fetch_method(&workers, &name).await?,
         };
 
+        let (service, method) = found.unzip();
+        let service = service.unwrap_or_default();
+
         if let Some(method) = &method {
             reject_unknown_arguments(&json, &name, method)?;
         }
+        let plain = Bytes::from([plain_json::PREFIX, text::trim(&json).as_bytes()].concat());
+        let (payload, fallback) = match &method {
+            _ if arguments.get_flag("api") => (plain, None),
+            Some(method) => {
+                select_form(&Review::of_arguments(&service, &method.arguments, &json), payload, plain)?
+            }
+            None => (payload, Some(plain).filter(|_| !review::has_tags(&json))),
+        };
 
+        note_repeated_metadata(arguments);
         let own_timeout = method.as_ref().and_then(|method| method.timeout_ms).map(Duration::from_millis);
         let mut options = with_metadata(cluster.connector.options(), arguments)?;
         if let Some(timeout) = arguments.get_one::<Duration>("timeout").copied().or(own_timeout) {
@@ -107,7 +132,18 @@ impl Invocation {
         }
 
         let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
-        Ok(Self { name, method, workers, is_direct, payload, options, cluster, arguments: arguments.clone() })
+        Ok(Self {
+            name,
+            method,
+            service,
+            workers,
+            is_direct,
+            payload,
+            fallback,
+            options,
+            cluster,
+            arguments: arguments.clone(),
+        })
     }
 
     /// Returns an invoker that sends the current token with each call.
@@ -137,6 +173,13 @@ impl Invocation {
         request
     }
 
+    /// Returns the arguments for a second call, if the first one has not run because the worker could not read them.
+    pub(crate) fn fallback_after(&self, result: &Result<Response, Status>) -> Option<Bytes> {
+        // Arguments that a worker cannot read also differ from those in its record.
+        let status = result.as_ref().err()?;
+        self.fallback.clone().filter(|_| is_unreadable(status) || status.reason() == Reason::RequestIdReused)
+    }
+
     /// Returns the selected worker, or the same client that programs use, with its load balancing and retries.
     pub(crate) fn route(&self) -> Route {
         if self.is_direct {
@@ -145,6 +188,23 @@ impl Invocation {
 
         Route::Balanced(balanced_client(&self.workers, &self.cluster))
     }
+}
+
+/// Returns the message with the arguments, and its fallback. JSON that a worker has always accepted keeps its meaning.
+fn select_form(review: &Review<'_>, tagged: Bytes, plain: Bytes) -> Result<(Bytes, Option<Bytes>), String> {
+    if let Some(path) = review.findings.get(&Finding::Lost) {
+        // Only the worker can tell a misspelled field from one that the type only writes. It checks this in plain JSON.
+        let keeps_meaning = !review.is_ambiguous && !review.findings.contains_key(&Finding::Hidden);
+        return if keeps_meaning { Ok((plain, None)) } else { Err(Finding::Lost.message(path)) };
+    }
+
+    review.findings.iter().for_each(|(finding, path)| output::note(finding.message(path)));
+    Ok((tagged, Some(plain).filter(|_| !review.is_ambiguous)))
+}
+
+pub(crate) fn is_unreadable(status: &Status) -> bool {
+    matches!(status.reason(), Reason::UndecodableArguments | Reason::IncompatibleMethod)
+        && status.executed() == Executed::No
 }
 
 fn balanced_client(workers: &[Worker], cluster: &Cluster) -> ResilientClient {
@@ -206,8 +266,8 @@ impl CurrentWorkers {
 impl CallInvoker for CurrentWorkers {
     async fn invoke(&self, request: Request) -> Result<Response, Status> {
         let client = self.client(&request.name).await;
-        let client = client
-            .map_err(|error| Status::new(rpcnet::Reason::ConnectFailed, Executed::No, error.to_string()))?;
+        let client =
+            client.map_err(|error| Status::new(Reason::ConnectFailed, Executed::No, error.to_string()))?;
 
         match self.on_report {
             Some(on_report) => client.on_call_report(on_report).invoke(request).await,
@@ -233,7 +293,7 @@ impl CallInvoker for CurrentToken {
 }
 
 /// The way of a call to its worker.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Route {
     Direct(Channel),
     Balanced(ResilientClient),
@@ -258,7 +318,10 @@ pub(crate) fn to_message(json: &str) -> Result<Bytes, serde_json::Error> {
 
 /// Returns a message as JSON. Other bytes, which only untyped methods return, become a string in base64.
 pub(crate) fn to_json(message: &[u8]) -> String {
-    let text = message.strip_prefix(Codec::JSON_PREFIX).and_then(|json| str::from_utf8(json).ok());
+    let text = ErrorDetails::split(message)
+        .0
+        .strip_prefix(Codec::JSON_PREFIX)
+        .and_then(|json| str::from_utf8(json).ok());
 
     match text.filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok()) {
         Some(json) => json.to_owned(),
@@ -268,7 +331,8 @@ pub(crate) fn to_json(message: &[u8]) -> String {
 
 /// Returns the error that a method has returned: the message of an `AppError`, or else its JSON.
 pub(crate) fn error_text(response: &Response) -> String {
-    match Response::new(response.kind, response.payload.clone()).into_result() {
+    let error = response.payload.slice_ref(ErrorDetails::split(&response.payload).0);
+    match Response::new(response.kind, error).into_result() {
         Err(CallError::App(error)) => format!("{error:?}"),
         _ => to_json(&response.payload),
     }
@@ -294,6 +358,14 @@ fn with_metadata(options: CallOptions, arguments: &ArgMatches) -> Result<CallOpt
     Ok(options.metadata(metadata))
 }
 
+fn note_repeated_metadata(arguments: &ArgMatches) {
+    let pairs = arguments.get_many::<String>("metadata").unwrap_or_default();
+    let names = pairs.clone().map(|pair| pair.split('=').next().map(str::to_ascii_lowercase));
+    if BTreeSet::from_iter(names).len() < pairs.count() {
+        output::note("--metadata repeats a name, and only its last value is sent");
+    }
+}
+
 fn read_arguments(argument: &str) -> Result<String, String> {
     if argument != "-" {
         return argument.strip_prefix('@').map_or_else(|| Ok(argument.to_owned()), read_file);
@@ -316,10 +388,9 @@ fn reject_unknown_arguments(json: &str, name: &str, method: &MethodSchema) -> Re
         return Ok(());
     };
 
-    let is_known = |given: &String| {
-        method.arguments.iter().any(|argument| argument.name == *given || argument.aliases.contains(given))
+    let Some(unknown) = given.keys().find(|given| !review::is_known(&method.arguments, given)) else {
+        return Ok(());
     };
-    let Some(unknown) = given.keys().find(|given| !is_known(given)) else { return Ok(()) };
 
     let names = Vec::from_iter(method.arguments.iter().map(|argument| argument.name.as_str())).join(", ");
     Err(format!("{name}({names}) has no argument {unknown:?}\n`rpcnet describe {name}` prints an example."))
@@ -383,24 +454,28 @@ fn find_worker(cluster: &Cluster, name: &str) -> Result<Worker, String> {
     }
 }
 
-fn method_in(schema: &Schema, name: &str) -> Option<MethodSchema> {
+fn method_in(schema: &Schema, name: &str) -> Option<(ServiceSchema, MethodSchema)> {
     let (service, method) = name.split_once('/')?;
-    Some(find_method(schema.services.get(service)?, method)?.1.clone())
+    let service = schema.services.get(service)?;
+    Some((service.clone(), find_method(service, method)?.1.clone()))
 }
 
-fn method_from_file(path: &str, name: &str) -> Result<MethodSchema, String> {
+fn method_from_file(path: &str, name: &str) -> Result<(ServiceSchema, MethodSchema), String> {
     let schema = Schema::from_json(&read_file(path)?)
         .map_err(|error| format!("cannot read the schema in {path}: {error}"))?;
     method_in(&schema, name).ok_or_else(|| format!("the schema in {path} has no method {name}"))
 }
 
 /// Returns an error if the schemas of all workers prove that the method does not exist.
-async fn fetch_method(workers: &[Worker], name: &str) -> Result<Option<MethodSchema>, String> {
+async fn fetch_method(
+    workers: &[Worker],
+    name: &str,
+) -> Result<Option<(ServiceSchema, MethodSchema)>, String> {
     if !name.contains('/') || name.starts_with("rpcnet/") {
         return Ok(None);
     }
 
-    let results = stream::iter(workers).map(|worker| async move { (worker, fetch_schema(worker).await) });
+    let results = stream::iter(workers).map(|worker| async move { (worker, fetch_schema(worker, "").await) });
     let mut results = results.buffer_unordered(CONCURRENT_SCHEMAS_MAX);
 
     let mut catalog = Catalog::default();

@@ -9,6 +9,8 @@ mod cluster;
 
 mod catalog;
 
+mod review;
+
 mod invocation;
 
 mod commands;

@@ -103,7 +103,7 @@ impl Failure {
     pub(crate) fn into_response(self, dialect: Dialect) -> Response {
         let status = match dialect {
             Dialect::Connect => status_of_code(self.status.code()),
-            Dialect::Plain => self.http_status.unwrap_or_else(|| plain_status(&self.status)),
+            Dialect::Plain => self.http_status.unwrap_or_else(|| status_code(&self.status)),
         };
 
         let is_unsupported_type = self.http_status == Some(StatusCode::UNSUPPORTED_MEDIA_TYPE)
@@ -142,9 +142,12 @@ impl Failure {
     }
 }
 
-/// Returns the status under `/api`. HTTP clients retry after 429, 502, 503 and 504, and take any other 4xx for their own
-/// mistake, with which the call has not run.
-fn plain_status(status: &Status) -> StatusCode {
+/// Returns the HTTP status that a failed call has under `/api`, for your own handlers.
+///
+/// A call that may have run does not get the status of a rejected one.
+// HTTP clients retry after 429, 502, 503 and 504, and take any other 4xx for their own
+// mistake, with which the call has not run.
+pub fn status_code(status: &Status) -> StatusCode {
     match (status.reason(), status.executed()) {
         (Reason::PermissionDenied, Executed::No) => StatusCode::FORBIDDEN,
         (Reason::UnknownMethod, Executed::No) => StatusCode::NOT_FOUND,
@@ -226,11 +229,7 @@ mod tests {
             (Reason::DeadlineExceeded, Unknown, 504),
         ];
         for (reason, executed, expected) in table {
-            assert_eq!(
-                plain_status(&Status::new(reason, executed, "")),
-                expected,
-                "{reason:?}, {executed:?}"
-            );
+            assert_eq!(status_code(&Status::new(reason, executed, "")), expected, "{reason:?}, {executed:?}");
         }
     }
 }

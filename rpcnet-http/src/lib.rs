@@ -92,5 +92,6 @@ mod unread_body;
 pub use builder::HttpServerBuilder;
 pub use error::HttpError;
 pub use ext::{HttpExt, HttpPort, WithHttp};
+pub use failure::status_code;
 pub use server::HttpServer;
 pub use service::HttpService;

@@ -53,10 +53,7 @@ async fn main() -> rpcnet::Result<()> {
 use rpcnet::{Priority, Reason};
 use tokio::time::Instant;
 
-async fn render_or_placeholder(
-    media: &MediaClient<rpcnet::AnyChannel>,
-    scene: u64,
-) -> rpcnet::Result<&'static str> {
+async fn render_or_placeholder(media: &MediaClient<AnyChannel>, scene: u64) -> rpcnet::Result<&'static str> {
     // ANCHOR: rejected
     match media.render(scene).await {
         Ok(()) => Ok("scene.png"),

@@ -42,7 +42,7 @@ fn the_exit_status_tells_whether_the_method_ran() {
 
     cluster.run(&["call", "Orders/double", "{number: 1}"]).expect(2, &["not JSON", "column 2"]);
     cluster
-        .run(&["call", "Orders/double", r#"{"number": "1"}"#])
+        .run(&["call", "Orders/double", r#"{"number": "one"}"#])
         .expect(2, &["number: u128", "rpcnet describe Orders/double"]);
     cluster.run(&["call", "Orders/duble"]).expect(2, &["Orders has double, hang, metadata"]);
     let failure = &cluster.run(&["call", "Orders/duble", "--json"]).json()["failure"];

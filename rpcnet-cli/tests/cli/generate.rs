@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use rpcnet::{prelude::*, schema::Schema};
+use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -135,4 +136,80 @@ fn explains_invalid_arguments() {
         generate(project.path(), arguments).expect(2, &[message]);
     }
     assert!(!project.path().join("shop").exists());
+}
+
+#[derive(Serialize, Deserialize)]
+struct Money {
+    amount: Decimal,
+    tax: Option<Decimal>,
+    extra: serde_json::Value,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Item<T> {
+    id: T,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Page<T> {
+    items: Vec<Item<T>>,
+}
+
+#[rpc_trait]
+trait Catalog {
+    async fn price(&self, page: Page<u8>) -> rpcnet::Result<Money>;
+}
+
+#[rpc_trait]
+trait Currency {
+    async fn convert(&self, money: Money, _page: Page<String>) -> rpcnet::Result<Vec<Decimal>> {
+        Ok(vec![money.amount])
+    }
+}
+
+impl Currency for () {}
+
+#[test]
+fn equal_types_of_python_have_one_module() {
+    let project = project();
+    let schema = Schema::of::<CatalogClient>().and::<CurrencyClient>();
+    fs::write(project.path().join("schema.json"), schema.to_detailed_json()).unwrap();
+
+    generate(project.path(), "python --schema schema.json --out shop").expect(0, &[]);
+    let all = files(&project.path().join("shop"));
+    assert!(all["_shared.py"].contains("class Money:\n    amount: str\n"), "{all:?}");
+    for code in [&all["catalog.py"], &all["currency.py"]] {
+        assert!(code.contains("= _shared.Money") && !code.contains("class Money"), "{code}");
+        assert!(code.contains("class Item:") && code.contains("class Page:"), "{code}");
+    }
+
+    generate(project.path(), "python Catalog --schema schema.json --out shop")
+        .expect(0, &["currency.py needs"]);
+    let again = files(&project.path().join("shop"));
+    assert!(again["_shared.py"] == all["_shared.py"] && again["catalog.py"].contains("class Money"));
+}
+
+#[tokio::test]
+async fn a_decimal_is_a_string_in_python() {
+    let server = Server::builder().service(CurrencyServer::new(())).serve_schema();
+    let server = server.bind("127.0.0.1:0").await.unwrap();
+    let arguments = format!("python --seeds {} --out shop", server.local_addr());
+    tokio::spawn(server.serve());
+
+    let run = move || {
+        let project = project();
+        generate(project.path(), &arguments).expect(0, &[]);
+        fs::read_to_string(project.path().join("shop/currency.py")).unwrap()
+    };
+    let code = tokio::task::spawn_blocking(run).await.unwrap();
+
+    // The codec still accepts a number.
+    let texts = [
+        "amount: str\n",
+        "tax: str | None = None",
+        "extra: typing.Any",
+        "-> list[str]",
+        r#""amount", codec.unknown"#,
+    ];
+    assert!(texts.iter().all(|text| code.contains(text)), "{code}");
 }

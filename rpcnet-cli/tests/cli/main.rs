@@ -13,4 +13,5 @@ mod schema;
 mod secrets;
 mod test_cluster;
 mod tier;
+mod typed_input;
 mod why;

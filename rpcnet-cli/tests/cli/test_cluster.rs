@@ -17,7 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Returns the command without the variables of the user.
 pub(crate) fn rpcnet(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rpcnet"));
-    for name in ["RPCNET_SEEDS", "RPCNET_SECURITY", "RPCNET_CLUSTER", "RPCNET_ALLOW_PLAINTEXT"] {
+    for name in
+        ["RPCNET_SEEDS", "RPCNET_RPC_SEEDS", "RPCNET_SECURITY", "RPCNET_CLUSTER", "RPCNET_ALLOW_PLAINTEXT"]
+    {
         command.env_remove(name);
     }
 

@@ -124,7 +124,7 @@ impl Cause for AppError {
 /// - `&str` and `String`
 ///
 /// Like `anyhow::Error`, it does not implement [`std::error::Error`] itself, because this would prevent the conversion
-/// with `?`.
+/// with `?`. In a function that returns `anyhow::Result`, write `.map_err(|error| anyhow!("{error:?}"))?`.
 ///
 /// ```
 /// fn parse_port(text: String) -> rpcnet::Result<u16> {

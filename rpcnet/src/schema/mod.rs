@@ -39,7 +39,7 @@ mod tests;
 mod types;
 mod untraced;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -76,18 +76,17 @@ impl Schema {
     /// [`ServerBuilder::serve_schema`](crate::ServerBuilder::serve_schema).
     pub const METHOD: &'static str = "rpcnet/schema";
 
+    /// The request for which [`METHOD`](Self::METHOD) returns a detailed schema. Earlier releases ignore it.
+    #[doc(hidden)]
+    pub const DETAILED_REQUEST: &'static str = "detailed";
+
     /// The newest version of the file format that this release reads. Version 1 is written without the field `version`, because
     /// programs compare the text with their committed files. Each later version must write the field.
     const FORMAT_VERSION: u64 = 1;
 
     /// Describes the service of the generated client `C`.
     pub fn of<C: HasSchema>() -> Self {
-        let layout = C::service_layout();
-        let details = Unwritten(Some(Details::Program(C::service_layout)));
-        Self {
-            services: [(layout.0.name.to_owned(), ServiceSchema { details, ..builder::build(&layout) })]
-                .into(),
-        }
+        Self::from_layouts(&[C::service_layout()])
     }
 
     /// Adds the service of the generated client `C`.
@@ -98,12 +97,11 @@ impl Schema {
     }
 
     pub(crate) fn from_layouts(services: &[ServiceLayout]) -> Self {
-        Self {
-            services: services
-                .iter()
-                .map(|service| (service.0.name.to_owned(), builder::build(service)))
-                .collect(),
-        }
+        let describe = |layout: &ServiceLayout| {
+            let details = Unwritten(Some(Details::Program(AssertUnwindSafe(layout.clone()).into())));
+            (layout.0.name.to_owned(), ServiceSchema { details, ..builder::build(layout) })
+        };
+        Self { services: services.iter().map(describe).collect() }
     }
 
     /// Returns the schema as indented JSON. The same services have the same text in all releases, so it lacks the content of `tag`,
@@ -228,14 +226,15 @@ pub struct MethodSchema {
 enum Details {
     File(Inferred),
     /// They are inferred on demand, because that decodes many samples, and a program can build its schema at each start.
-    Program(fn() -> ServiceLayout),
+    /// The wrapper keeps the auto traits of [`Schema`].
+    Program(Arc<AssertUnwindSafe<ServiceLayout>>),
 }
 
 impl ServiceSchema {
     fn inferred(&self) -> Option<Inferred> {
         Some(match self.details.0.as_ref()? {
             Details::File(inferred) => inferred.clone(),
-            Details::Program(layout) => builder::infer(&layout()),
+            Details::Program(layout) => builder::infer(layout),
         })
     }
 }

@@ -1,14 +1,17 @@
 """Calls `Samples` with the generated Python clients. mypy checks the annotated tests, as a user's code."""
 
 import asyncio
+import dataclasses
 import json
 import math
 import os
 import pathlib
 import unittest
 from contextlib import aclosing, closing
+from decimal import Decimal
 
 from clients import basics, rpcnet, samples
+from clients.rpcnet import codec
 
 URL = os.environ["SAMPLES_URL"]
 ECHOES = json.loads((pathlib.Path(__file__).parents[1] / "values.json").read_text())["echoes"]
@@ -49,6 +52,23 @@ class Values(unittest.TestCase):
 
         floats = self.client.echo_floats(value=samples.Floats(single=math.nan, double=-math.inf))
         self.assertEqual((str(floats.single), floats.double), ("nan", -math.inf))
+
+    def test_a_result_of_one_service_is_an_argument_of_another(self) -> None:
+        line = self.client.find(id=1)
+        with basics.BasicsClient(URL, timeout=60) as other:
+            self.assertEqual(other.echo_line(value=line), line)
+        self.assertIs(basics.Line, samples.Line)
+
+    def test_a_class_of_a_separate_module_needs_the_same_fields(self) -> None:
+        line = self.client.find(id=1)
+        same = dataclasses.make_dataclass("Line", list(vars(line)))(**vars(line))
+        self.assertEqual(self.client.echo_line(value=same), line)
+
+        larger = dataclasses.make_dataclass("Line", [*vars(line), "color"])(**vars(line), color="red")
+        self.assertRaisesRegex(TypeError, "other fields", self.client.echo_line, value=larger)
+
+    def test_a_decimal_is_sent_with_all_its_digits(self) -> None:
+        self.assertEqual(codec.unknown.encode(Decimal("1.10E-7")), "0.000000110")
 
     def test_errors_are_typed(self) -> None:
         with self.assertRaises(samples.FindErrorException) as typed:

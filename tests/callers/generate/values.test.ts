@@ -34,6 +34,11 @@ test("each value returns unchanged", async () => {
   }
 });
 
+test("a result of one service is an argument of another", async () => {
+  const line = await client.find({ id: 1n });
+  assert.deepEqual(await new BasicsClient(url, { timeoutMs: 60_000 }).echoLine({ value: line }), line);
+});
+
 test("values have the types of TypeScript", async () => {
   const line = await client.echoLine({ value: { product: "tea", count: 2, weight: 0.25 } });
   assert.deepEqual([line.weight * 2, line.note], [0.5, null]);

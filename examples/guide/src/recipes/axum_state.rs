@@ -6,7 +6,7 @@ use axum::{
     http::StatusCode,
     routing::get,
 };
-use rpcnet::{AnyChannel, prelude::*};
+use rpcnet::prelude::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
@@ -36,7 +36,9 @@ async fn get_price(
     state.prices.price(product).await.map(|cents| cents.to_string()).map_err(|error| {
         let status = match &error {
             CallError::App(PriceError::UnknownProduct(_)) => StatusCode::NOT_FOUND,
-            CallError::Status(_) | CallError::OutcomeUnknown(_) => StatusCode::BAD_GATEWAY,
+            CallError::Status(status) | CallError::OutcomeUnknown(status) => {
+                rpcnet_app::http::status_code(status)
+            }
         };
         (status, error.to_string())
     })
@@ -77,5 +79,5 @@ async fn http_handlers_call_the_service() -> rpcnet::Result<()> {
 #[tokio::test]
 async fn http_handlers_report_a_failed_call() {
     let mut router = router(AnyChannel::new(super::mocks::Overloaded));
-    assert_eq!(request(&mut router, "/prices/lamp").await.0, StatusCode::BAD_GATEWAY);
+    assert_eq!(request(&mut router, "/prices/lamp").await.0, StatusCode::TOO_MANY_REQUESTS);
 }

@@ -3,6 +3,7 @@
 mod axum_state;
 mod bearer_token;
 mod blocking;
+mod compiler_errors;
 mod mocks;
 mod progress;
 mod shop;

@@ -5,6 +5,7 @@ import json
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any
 
 
@@ -41,6 +42,16 @@ def _expect(value: Any, *kinds: type) -> Any:
     raise Mismatch(f"expected {kinds[0].__name__}, got {type(value).__name__}")
 
 
+def _fields(value: Any, kind: type) -> dict[str, Any]:
+    """Also accepts the same class of a module that was generated separately."""
+    other = type(value)
+    if isinstance(value, kind) or other.__name__ != kind.__name__:
+        _expect(value, kind)
+    elif other.__annotations__.keys() != kind.__annotations__.keys():
+        raise Mismatch(f"expected {kind.__name__}, got {other.__name__} of {other.__module__}, which has other fields")
+    return dict(vars(value))
+
+
 def _at(place: object, convert: Callable[[Any], Any], value: Any) -> Any:
     try:
         return convert(value)
@@ -72,7 +83,7 @@ def _decode_bytes(data: Any) -> bytes:
         raise Mismatch("expected base64") from None
 
 
-unknown = Codec(lambda value: value, lambda data: data)
+unknown = Codec(lambda value: format(value, "f") if isinstance(value, Decimal) else value, lambda data: data)
 unit = _unchanged(type(None))
 boolean = _unchanged(bool)
 integer = _unchanged(int)
@@ -182,7 +193,7 @@ def record(kind: type, *members: Member, rest: tuple[str, Codec] | None = None) 
     names = {member.name for member in members}
 
     def encode(value: Any) -> dict[str, Any]:
-        fields = value if kind is dict else vars(_expect(value, kind))
+        fields = value if kind is dict else _fields(value, kind)
 
         data = {}
         for member in members:

@@ -46,7 +46,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let rate = *arguments.get_one::<u32>("rate").expect("clap requires the rate");
     let duration = *arguments.get_one::<Duration>("duration").expect("it has a default");
 
-    let invocation = Invocation::prepare(arguments).await?;
+    let mut invocation = Invocation::prepare(arguments).await?;
     if invocation.is_streaming() {
         return Err(format!(
             "{} has a stream; `rpcnet bench` measures only methods without streams",
@@ -56,7 +56,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     }
 
     let route = invocation.route();
-    warm_up(&invocation, &route).await?;
+    warm_up(&mut invocation, &route).await?;
     output::remark([Tone::Faint.text(format_args!(
         "{} at {rate} calls/s for {} on {}",
         invocation.name,
@@ -74,13 +74,19 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
 }
 
 /// Makes one call, so that a mistake ends the command at once.
-async fn warm_up(invocation: &Invocation, route: &Route) -> rpcnet::Result<()> {
+async fn warm_up(invocation: &mut Invocation, route: &Route) -> rpcnet::Result<()> {
     use Reason::{
         ConnectFailed, IncompatibleMethod, PermissionDenied, Unauthenticated, UndecodableArguments,
         UnknownMethod,
     };
 
-    match route.invoke(invocation.request(None)).await {
+    let mut result = route.invoke(invocation.request(None)).await;
+    if let Some(payload) = invocation.fallback_after(&result) {
+        invocation.payload = payload;
+        result = route.invoke(invocation.request(None)).await;
+    }
+
+    match result {
         Err(status)
             if matches!(
                 status.reason(),

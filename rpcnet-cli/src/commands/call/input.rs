@@ -1,27 +1,34 @@
 //! Sends the lines of standard input as the items of a stream.
 
-use std::io::{BufRead, Read};
+use std::{
+    collections::BTreeSet,
+    io::{BufRead, Read},
+};
 
 use bytes::Bytes;
 use futures_util::stream;
-use rpcnet::{Executed, Reason, Status, Streaming};
+use rpcnet::{
+    Executed, Reason, Status, Streaming,
+    schema::{ServiceSchema, Type},
+};
 use tokio::sync::mpsc;
 
 use crate::{
     invocation::{INPUT_BYTES_MAX, to_message},
     output,
+    review::{Finding, Review},
 };
 
 /// The number of lines that are read ahead. The flow control of the stream slows down the reader beyond it.
 const LINES_BUFFERED_MAX: usize = 16;
 
 /// Returns a stream of the lines that are not empty. An invalid line aborts it, so that the method does not take a part for the whole.
-pub(super) fn lines_of_stdin() -> Streaming<Bytes> {
+pub(super) fn lines_of_stdin(service: ServiceSchema, item_type: Type) -> Streaming<Bytes> {
     let (sender, mut receiver) = mpsc::channel(LINES_BUFFERED_MAX);
 
     // A thread, because the runtime would wait for a blocked read before the process can end.
     std::thread::spawn(move || {
-        if let Err(message) = send_lines(&sender) {
+        if let Err(message) = send_lines(&sender, &service, &item_type) {
             output::error(&message);
             let _ = sender.blocking_send(Err(Status::new(Reason::StreamAborted, Executed::Unknown, message)));
         }
@@ -29,8 +36,13 @@ pub(super) fn lines_of_stdin() -> Streaming<Bytes> {
     Streaming::from_results(stream::poll_fn(move |context| receiver.poll_recv(context)))
 }
 
-fn send_lines(sender: &mpsc::Sender<Result<Bytes, Status>>) -> Result<(), String> {
+fn send_lines(
+    sender: &mpsc::Sender<Result<Bytes, Status>>,
+    service: &ServiceSchema,
+    item_type: &Type,
+) -> Result<(), String> {
     let mut stdin = std::io::stdin().lock();
+    let mut reported = BTreeSet::new();
 
     for number in 1_u64.. {
         let mut line = String::new();
@@ -42,12 +54,21 @@ fn send_lines(sender: &mpsc::Sender<Result<Bytes, Status>>) -> Result<(), String
             INPUT_BYTES_MAX => {
                 return Err(format!("line {number} of standard input exceeds {INPUT_BYTES_MAX} bytes"));
             }
-            _ if line.trim().is_empty() => continue,
+            _ if rpcnet::private::text::trim(&line).is_empty() => continue,
             _ => {}
         }
 
         let item = to_message(&line)
             .map_err(|error| format!("line {number} of standard input is not JSON: {error}"))?;
+        for (finding, path) in Review::of_item(service, item_type, &line).findings {
+            let message = format!("line {number} of standard input: {}", finding.message(&path));
+            if finding == Finding::Lost {
+                return Err(message);
+            } else if reported.insert(finding) {
+                output::note(message);
+            }
+        }
+
         if sender.blocking_send(Ok(item)).is_err() {
             break;
         }

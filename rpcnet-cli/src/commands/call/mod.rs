@@ -49,7 +49,7 @@ enum Ending {
 pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let invocation = Invocation::prepare(arguments).await?;
     let request_id = arguments.get_one::<Uuid>("request-id").copied();
-    let takes_stream = invocation.method.as_ref().is_some_and(|method| method.request_item.is_some());
+    let item = invocation.method.as_ref().and_then(|method| method.request_item.clone());
 
     let name = &invocation.name;
     if request_id.is_some() && invocation.method.is_some() && !invocation.is_keyed() {
@@ -57,7 +57,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
             format!("{name} is not keyed, so a second call would run it again; remove --request-id").into()
         );
     }
-    if takes_stream && (arguments.get_flag("all") || value(arguments, "ARGUMENTS") == Some("-")) {
+    if item.is_some() && (arguments.get_flag("all") || value(arguments, "ARGUMENTS") == Some("-")) {
         return Err(format!(
             "{name} reads its stream from standard input, so it cannot be called with --all or `-`"
         )
@@ -73,7 +73,7 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let ending = if arguments.get_flag("all") {
         call.run_on_all(request_id).await
     } else {
-        let items = takes_stream.then(input::lines_of_stdin);
+        let items = item.map(|item| input::lines_of_stdin(invocation.service.clone(), item));
         let ending = call.run(invocation.route(), Request { items, ..invocation.request(request_id) }).await;
         ending.unwrap_or(Ending::NotExecuted)
     };
@@ -115,12 +115,31 @@ impl Call<'_> {
             output::remark([Tone::Faint.text(format_args!("request id {id}"))]);
         }
 
-        let result = match self.invoke(route, request).await {
+        let result = match self.invoke_with_fallback(route, request).await {
             Ok(response) => self.print_response(response).await,
             Err(status) if self.worker.is_some() && status.reason() == Reason::UnknownMethod => return None,
             Err(status) => Err(status),
         };
         Some(result.unwrap_or_else(|status| self.print_failure(&status, request_id)))
+    }
+
+    async fn invoke_with_fallback(self, route: Route, request: Request) -> Result<Response, Status> {
+        // Standard input cannot be read again.
+        let (request_id, can_repeat) = (request.request_id, request.items.is_none());
+        let first = self.invoke(route.clone(), request).await;
+        let Some(payload) = self.invocation.fallback_after(&first).filter(|_| can_repeat) else {
+            return first;
+        };
+
+        match (first, self.invoke(route, Request { payload, ..self.invocation.request(request_id) }).await) {
+            (Err(first), Err(second)) if invocation::is_unreadable(&second) => {
+                if second.message() != first.message() {
+                    output::note(format_args!("as a body of /api: {}", second.message()));
+                }
+                Err(first)
+            }
+            (_, second) => second,
+        }
     }
 
     async fn invoke(self, route: Route, request: Request) -> Result<Response, Status> {

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use rpcnet::{
     Codec, Status, Streaming,
-    private::{ResumeMark, Resumption},
+    private::{
+        ResumeMark, Resumption,
+        plain_json::{self, Output},
+    },
     schema::{MethodSchema, Type},
 };
 use serde_json::value::{RawValue, to_raw_value};
@@ -68,8 +71,14 @@ impl Position {
             Some(given) if self.keeps_all => serde_json::from_str(given.get())?,
             _ => Vec::new(),
         };
+        let is_plain = first.starts_with(plain_json::PREFIX);
         for item in items {
-            cursors.push(self.cursor(item)?);
+            let cursor = self.cursor(item)?;
+            cursors.push(if is_plain {
+                serde_json::from_str(&Output::Plain.convert(cursor.get())?)?
+            } else {
+                cursor
+            });
         }
 
         let position = if self.keeps_all { to_raw_value(&cursors)? } else { to_raw_value(&cursors.last())? };
@@ -78,7 +87,8 @@ impl Position {
         }
 
         arguments.insert(argument.name.clone(), position);
-        Ok([Codec::JSON_PREFIX, &serde_json::to_vec(&arguments)?].concat().into())
+        let prefix = if is_plain { plain_json::PREFIX } else { Codec::JSON_PREFIX };
+        Ok([prefix, &serde_json::to_vec(&arguments)?].concat().into())
     }
 
     /// Reads arguments, which can also be an array.
@@ -145,6 +155,16 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn a_body_of_the_http_port_continues_in_its_form() {
+        let resumption = resumption(&Schema::of::<FilesClient>().services["Files"].methods["lines"]).unwrap();
+        let plain = |json: &str| Bytes::from([plain_json::PREFIX, json.as_bytes()].concat());
+
+        let mut items = [&br#"{"$bytes":"Yg=="}"#[..]].into_iter();
+        let message = (resumption.arguments)(&plain(r#"{"so_far":["YQ=="]}"#), &mut items);
+        assert_eq!(message.unwrap(), plain(r#"{"so_far":["YQ==","Yg=="]}"#));
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl<'s> Example<'s> {
             Type::Float(_) => "1.5".to_owned(),
             Type::Char => "\"a\"".to_owned(),
             Type::Text => TEXT.to_owned(),
-            Type::Binary => "\"aGVsbG8=\"".to_owned(),
+            Type::Binary => r#"{"$bytes": "aGVsbG8="}"#.to_owned(),
             Type::Optional(content) if !self.is_recursing(content) => self.value(content),
             Type::List(element) if self.is_recursing(element) => "[]".to_owned(),
             Type::List(element) => format!("[{}]", self.value(element)),

@@ -3,17 +3,18 @@
 mod codecs;
 mod python;
 mod service;
+mod shared;
 mod syntax;
 mod typescript;
 
 use std::{collections::BTreeMap, fs, io::ErrorKind, path::Path, process::ExitCode};
 
 use clap::{ArgMatches, Command, arg};
-use rpcnet::schema::ServiceSchema;
+use rpcnet::schema::{Schema, ServiceSchema};
 
 use self::service::Service;
 use crate::{
-    catalog::{Catalog, read_schema},
+    catalog::{Catalog, fetch_schema, read_schema},
     cluster::{self, Cluster},
     connection::value,
     output::{self, plain, units},
@@ -75,16 +76,24 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
     let modules =
         syntax::unique_names(names, |name| syntax::snake_case(name, "service"), language.reserved_modules);
 
-    let mut files = Vec::new();
+    let mut services = BTreeMap::new();
+    let mut paths = Vec::new();
     for ((name, schema), module) in schemas.iter().zip(modules) {
         if wanted.is_empty() || wanted.contains(&name) {
-            let service = Service::new(name, schema.plain());
+            // TypeScript would no longer compile a program that passes a number for a decimal.
+            let plain = if is_python { schema.plain_with_inferred_strings() } else { schema.plain() };
+            let service = Service::new(name, plain);
             service.left_out.iter().for_each(output::note);
-            files.push((format!("{module}.{}", language.extension), (language.module)(&service)));
+
+            let file = format!("{module}.{}", language.extension);
+            paths.push(folder.join(&file).display().to_string());
+            services.insert(file, service);
         }
     }
 
-    let paths = Vec::from_iter(files.iter().map(|(file, _)| folder.join(file).display().to_string()));
+    // TypeScript compares types by their structure, so it needs no shared module.
+    let mut files = Vec::from_iter(is_python.then(|| shared::extract(&mut services, folder)).flatten());
+    files.extend(services.into_iter().map(|(file, service)| (file, (language.module)(&service))));
     write_files(folder, &language, files)?;
 
     if arguments.get_flag("json") {
@@ -105,17 +114,26 @@ async fn fetch_schemas(
     }
 
     let cluster = Cluster::connect(arguments).await?;
-    let catalog = Catalog::fetch(&cluster.workers()).await?;
+    let workers = cluster.workers();
+    let catalog = Catalog::fetch(&workers).await?;
     catalog.note_unreadable();
 
     let mut schemas = BTreeMap::new();
     for (name, mut versions) in catalog.services() {
-        let version = versions.remove(0);
+        let mut version = versions.remove(0);
         if !versions.is_empty() && (wanted.is_empty() || wanted.iter().any(|wanted| *wanted == name)) {
             let workers = units::list(&version.workers);
             output::note(format_args!(
                 "the workers have different versions of {name}; using that of {workers}"
             ));
+        }
+
+        // The details cost processor time, so only one worker computes them.
+        if let Some(worker) = workers.iter().find(|worker| worker.name == version.workers[0]) {
+            match fetch_schema(worker, Schema::DETAILED_REQUEST).await {
+                Ok(mut detailed) => version.schema = detailed.services.remove(name).unwrap_or(version.schema),
+                Err(error) => output::note(format_args!("cannot read the details of {name}: {error}")),
+            }
         }
         schemas.insert(name.to_owned(), version.schema);
     }

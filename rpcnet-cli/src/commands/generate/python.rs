@@ -1,6 +1,9 @@
 //! Writes the module of a service in Python.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use rpcnet::{
     CallKind, Idempotency,
@@ -49,6 +52,9 @@ const RESERVED_TYPES: &[&str] = &["None", "True", "False", "Generator", "AsyncGe
 /// The attribute for the members of a flattened map.
 const REST: &str = "extra";
 
+/// The module with the types of several services. The module of a service starts with a letter.
+pub(super) const SHARED: &str = "_shared";
+
 struct Module<'s> {
     service: &'s Service,
     names: TypeNames<'s>,
@@ -61,12 +67,7 @@ struct Module<'s> {
 fn module(service: &Service) -> String {
     let module = Module::new(service);
 
-    // An alias is evaluated at once, so it follows the classes.
-    let (classes, aliases): (Vec<_>, Vec<_>) =
-        service.types.iter().partition(|(_, named)| is_class(&named.form));
-    let types = classes.into_iter().chain(aliases).map(|(name, named)| module.declaration(name, named));
-
-    let mut parts = Vec::from_iter(types);
+    let mut parts = module.declarations();
     parts.extend(module.names.exceptions.iter().map(|(error, name)| module.exception(name, error)));
     parts.extend([module.client(false), module.client(true)]);
 
@@ -78,7 +79,35 @@ fn module(service: &Service) -> String {
     parts.push(module.methods().map(|(name, path, method)| module.description(name, path, method)).collect());
     parts.retain(|part| !part.is_empty());
 
-    format!("{}\n\n{}", module.header(), parts.join("\n\n"))
+    file(&module.header(), &parts)
+}
+
+fn file(header: &str, parts: &[String]) -> String {
+    let code = parts.join("\n\n");
+    let gap = if code.starts_with('@') || code.starts_with("class ") { "\n\n" } else { "\n" };
+    format!("{header}{gap}{code}")
+}
+
+/// Returns a module with only the types of `shared`, and their identifiers.
+pub(super) fn shared_module(shared: &Service) -> (String, BTreeMap<String, String>) {
+    let module = Module::new(shared);
+    let types = module.declarations();
+
+    let docs = docstring("The types that several services have. Import them from the module of a service.");
+    let text =
+        file(&format!("{docs}\nfrom __future__ import annotations\n\n{}", module.standard_imports()), &types);
+    (text, module.names.types.into_iter().map(|(name, identifier)| (name.to_owned(), identifier)).collect())
+}
+
+/// Returns a text for each type that differs if its declaration does, apart from comments.
+pub(super) fn structures(service: &Service) -> impl Iterator<Item = (&String, String)> {
+    let module = Module::new(service);
+
+    service.types.iter().map(move |(name, named)| {
+        let members = if let Form::Object { members, .. } = &named.form { &members[..] } else { &[] };
+        let defaults = Vec::from_iter(members.iter().map(is_optional));
+        (name, module.definition(&format!("{defaults:?}"), name, &named.form))
+    })
 }
 
 impl<'s> Module<'s> {
@@ -105,10 +134,20 @@ impl<'s> Module<'s> {
         methods.map(|(identifier, (name, method))| (identifier.as_str(), self.service.path(name), method))
     }
 
+    fn declarations(&self) -> Vec<String> {
+        // An alias is evaluated at once, so it follows the classes.
+        let (classes, aliases): (Vec<_>, Vec<_>) =
+            self.service.types.iter().partition(|(_, named)| is_class(&named.form));
+        classes.into_iter().chain(aliases).map(|(name, named)| self.declaration(name, named)).collect()
+    }
+
+    fn standard_imports(&self) -> String {
+        self.imports.borrow().iter().map(|name| format!("import {name}\n")).collect()
+    }
+
     fn header(&self) -> String {
         let docs = docstring(&format!("The types and clients of the service {}.", self.service.name));
-        let mut imports =
-            String::from_iter(self.imports.borrow().iter().map(|name| format!("import {name}\n")));
+        let mut imports = self.standard_imports();
 
         if self.service.methods.values().any(|method| method.kind == CallKind::ServerStreaming) {
             imports += "from collections.abc import AsyncGenerator, Generator\n";
@@ -116,8 +155,11 @@ impl<'s> Module<'s> {
         if self.service.methods.is_empty() {
             return format!("{docs}\nfrom . import rpcnet\n");
         }
+
+        let has_shared = self.service.types.keys().any(|name| self.service.shared.contains_key(name));
+        let shared = if has_shared { format!("{SHARED}, ") } else { String::new() };
         format!(
-            "{docs}\nfrom __future__ import annotations\n\n{imports}\nfrom . import rpcnet\nfrom .rpcnet import codec\n"
+            "{docs}\nfrom __future__ import annotations\n\n{imports}\nfrom . import {shared}rpcnet\nfrom .rpcnet import codec\n"
         )
     }
 
@@ -184,7 +226,11 @@ impl<'s> Module<'s> {
     }
 
     fn declaration(&self, name: &str, named: &NamedType) -> String {
+        let shared = self.service.shared.get(name);
         let name = &self.names.types[name];
+        if let Some(shared) = shared {
+            return format!("{name}: {} = {SHARED}.{shared}\n", self.import("typing", "TypeAlias"));
+        }
         let docs = docstring(&named.docs);
 
         let variants = match &named.form {

@@ -11,12 +11,15 @@ use rpcnet::{
 use super::syntax::{pascal_case, path_segment, unique_names};
 use crate::catalog::find_json_name;
 
+#[derive(Default)]
 pub(super) struct Service {
     pub(super) name: String,
     pub(super) docs: String,
     pub(super) methods: BTreeMap<String, PlainMethod>,
     /// The types that the methods use.
     pub(super) types: BTreeMap<String, NamedType>,
+    /// The types of the shared module, with their identifiers there.
+    pub(super) shared: BTreeMap<String, String>,
     /// A message for each method that a client cannot call, or whose stream it cannot resume.
     pub(super) left_out: Vec<String>,
 }
@@ -57,7 +60,7 @@ impl Service {
         let used = visit(&types, roots.collect(), |_| {});
         types.retain(|name, _| used.contains(name));
 
-        let mut service = Self { name: name.to_owned(), docs, methods, types, left_out: Vec::new() };
+        let mut service = Self { name: name.to_owned(), docs, methods, types, ..Self::default() };
         for (method_name, method) in &service.methods {
             if method.resume.is_some() && service.resume(method).is_none() {
                 left_out.push(format!(

@@ -32,6 +32,22 @@ impl ServiceSchema {
         let described = self.plain.as_ref().and_then(|model| model.to_draft(self));
         described.unwrap_or_else(|| traced::convert(self)).finish()
     }
+
+    /// Like [`plain`](Self::plain), with the format [`Shape::INFERRED`] for each unknown type that writes only strings, as a decimal does.
+    #[doc(hidden)]
+    pub fn plain_with_inferred_strings(&self) -> PlainService {
+        let mut plain = self.plain();
+        let mut detailed = self.inferred().unwrap_or_default().apply(self).plain();
+
+        for (method, other) in plain.methods.values_mut().zip(detailed.methods.values_mut()) {
+            method.shapes_mut().zip(other.shapes_mut()).for_each(Shape::adopt_strings);
+        }
+        for (name, named) in &mut plain.types {
+            let others = detailed.types.get_mut(name).into_iter().flat_map(|other| other.form.shapes_mut());
+            named.form.shapes_mut().into_iter().zip(others).for_each(Shape::adopt_strings);
+        }
+        plain
+    }
 }
 
 /// The methods and types of a service.
@@ -167,10 +183,7 @@ pub struct Member {
 impl PlainService {
     /// Returns the outermost shapes of all methods and types.
     fn shapes_mut(&mut self) -> impl Iterator<Item = &mut Shape> {
-        let in_methods = self.methods.values_mut().flat_map(|method| {
-            let arguments = method.arguments.iter_mut().map(|argument| &mut argument.shape);
-            arguments.chain([&mut method.result]).chain(&mut method.error)
-        });
+        let in_methods = self.methods.values_mut().flat_map(PlainMethod::shapes_mut);
         in_methods.chain(self.types.values_mut().flat_map(|named| named.form.shapes_mut()))
     }
 }
@@ -179,6 +192,11 @@ impl PlainMethod {
     fn new(method: &MethodSchema, arguments: Vec<Member>, result: Shape, error: Option<Shape>) -> Self {
         let MethodSchema { docs, kind, idempotency, timeout_ms, resume, cursor, .. } = method.clone();
         Self { docs, kind, idempotency, timeout_ms, resume, cursor, arguments, result, error }
+    }
+
+    fn shapes_mut(&mut self) -> impl Iterator<Item = &mut Shape> {
+        let arguments = self.arguments.iter_mut().map(|argument| &mut argument.shape);
+        arguments.chain([&mut self.result]).chain(&mut self.error)
     }
 }
 
@@ -196,6 +214,17 @@ impl Form {
 }
 
 impl Shape {
+    /// The format of a type that has written a string for each sample value. It can accept other values too.
+    pub const INFERRED: &str = "inferred";
+
+    fn adopt_strings((shape, detailed): (&mut Shape, &mut Shape)) {
+        if *shape == Shape::Any && matches!(detailed.without_null(), Shape::Text(_)) {
+            let text = Shape::Text(Some(Self::INFERRED.to_owned()));
+            *shape = if matches!(detailed, Shape::Nullable(_)) { Shape::Nullable(text.into()) } else { text };
+        }
+        shape.children_mut().into_iter().zip(detailed.children_mut()).for_each(Self::adopt_strings);
+    }
+
     fn children_mut(&mut self) -> Vec<&mut Shape> {
         match self {
             Shape::Nullable(content) | Shape::List(content) => vec![content],
