@@ -133,7 +133,7 @@ impl Call<'_> {
 
         match (first, self.invoke(route, Request { payload, ..self.invocation.request(request_id) }).await) {
             (Err(first), Err(second)) if invocation::is_unreadable(&second) => {
-                if second.message() != first.message() {
+                if second.reason() == Reason::UndecodableArguments {
                     output::note(format_args!("as a body of /api: {}", second.message()));
                 }
                 Err(first)
