@@ -153,6 +153,8 @@ fn leftover_syntax(value: &str) -> Option<&'static str> {
         Some(
             "seems to have a placeholder that was not replaced, so all processes get the same text; define its variable first",
         )
+    } else if value.split(is_blank).any(|word| word.starts_with(PREFIX)) {
+        Some("contains another variable, which is therefore not set; put each one on its own line")
     } else if value.contains(" #") || value.contains("\t#") {
         Some("has a comment, which counts as a part of the value; move it to its own line")
     } else if [('[', ']'), ('{', '}')].into_iter().any(is_enclosed) && value.parse::<Uuid>().is_err() {

@@ -193,6 +193,7 @@ async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
         ("RPCNET_LABEL", "%COMPUTERNAME%", "placeholder"),
         ("RPCNET_CLUSTER", "{{ .Release.Name }}", "placeholder"),
         ("RPCNET_CLUSTER", "shop # hunter2", "comment"),
+        ("RPCNET_NODE_ID", "shop-1\rRPCNET_CLUSTER=shop", "another variable"),
         ("RPCNET_TAGS", "zone=${ZONE}", "placeholder"),
         ("RPCNET_TAGS", "[role=shop]", "brackets"),
         ("RPCNET_TAGS", "role=shop;", "semicolon"),
