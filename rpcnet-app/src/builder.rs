@@ -477,6 +477,7 @@ impl AppBuilder {
         node: ClusterMembership,
         http: HttpServer,
     ) -> Result<App, StartError> {
+        self.environment.warn_about_unused_seeds();
         let client = ResilientClient::new(match self.source {
             Some(source) => source(node.call_transport(), self.balancer),
             None => WorkerRegistry::new(&node, self.balancer),

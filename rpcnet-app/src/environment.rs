@@ -120,6 +120,12 @@ impl Environment {
         }
     }
 
+    pub(crate) fn warn_about_unused_seeds(&self) {
+        if self.rpc_seeds.is_some() && self.seeds.is_none() {
+            tracing::warn!("only callers read RPCNET_RPC_SEEDS; to join other nodes, set RPCNET_SEEDS too");
+        }
+    }
+
     pub(crate) fn warn_about_mistakes(&self) {
         for (name, doubt) in &self.doubts {
             tracing::warn!("{name} {doubt}");
@@ -142,14 +148,16 @@ fn is_from_kubernetes(name: &str, value: &OsStr) -> bool {
 }
 
 /// Finds syntax that a shell, a template or the reader of a file should have removed. The result lacks the value, which can be a secret.
-fn leftover_syntax(value: &str) -> Option<&'static str> {
-    let starts_name = |rest: &str| rest.starts_with(|first| matches!(first, '(' | '{' | 'A'..='Z'));
+fn leftover_syntax(value: &str, has_secret: bool) -> Option<&'static str> {
     let is_enclosed = |(start, end)| value.starts_with(start) && value.ends_with(end);
+    let has_pair = |(start, end)| value.split_once(start).is_some_and(|(_, rest)| rest.contains(end));
 
-    if value.split('$').skip(1).any(starts_name)
-        || value.contains("{{")
-        || [('%', '%'), ('<', '>')].into_iter().any(is_enclosed)
-    {
+    // A password can contain these by chance.
+    let has_bare_name = value.split('$').skip(1).any(|rest| rest.starts_with(char::is_alphabetic));
+    let has_short_form = !has_secret
+        && (has_bare_name || has_pair(("<", ">")) || has_pair(("%", "%")) && !value.contains(':'));
+
+    if has_short_form || [("$(", ")"), ("${", "}"), ("{{", "}}")].into_iter().any(has_pair) {
         Some(
             "seems to have a placeholder that was not replaced, so all processes get the same text; define its variable first",
         )
@@ -197,7 +205,8 @@ impl Variables {
 
         let not_utf8 = || StartError::Variable { name, problem: "the value is not UTF-8".to_owned() };
         let value = unquote(value.to_str().ok_or_else(not_utf8)?);
-        self.doubts.extend(leftover_syntax(value).map(|doubt| (name, doubt)));
+        let has_secret = matches!(name, "RPCNET_STORE" | "RPCNET_MONITORING_TOKEN");
+        self.doubts.extend(leftover_syntax(value, has_secret).map(|doubt| (name, doubt)));
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 

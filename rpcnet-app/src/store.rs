@@ -80,7 +80,7 @@ async fn open_redb(url: &str) -> Result<rpcnet::store::RedbStore, StartError> {
     let has_parameters = rest.contains('?') && !std::path::Path::new(rest).exists();
     let (path, limits) = if has_parameters { split_limits(rest)? } else { (rest, CacheLimits::default()) };
 
-    if path.contains('=') && !has_parameters {
+    if path.rsplit('/').next().is_some_and(|name| name.contains('=')) && !has_parameters {
         tracing::warn!(
             "RPCNET_STORE has `=` in the name of its file: write settings as `redb:PATH?window=1h`"
         );

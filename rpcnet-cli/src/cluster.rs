@@ -35,7 +35,7 @@ const FALLBACK_NODES_MAX: usize = 4;
 /// Returns the arguments of all commands that read a cluster.
 pub(crate) fn arguments() -> Vec<Arg> {
     let own = [
-        arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas")
+        arg!(-s --seeds <ADDRESSES> "The gossip or RPC address of a node, or several with commas. Of the variables, RPCNET_RPC_SEEDS comes first")
             .env("RPCNET_SEEDS")
             .hide_env_values(true)
             .aliases(["seed", "address"]),

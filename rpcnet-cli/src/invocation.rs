@@ -193,9 +193,7 @@ impl Invocation {
 /// Returns the message with the arguments, and its fallback. JSON that a worker has always accepted keeps its meaning.
 fn select_form(review: &Review<'_>, tagged: Bytes, plain: Bytes) -> Result<(Bytes, Option<Bytes>), String> {
     if let Some(path) = review.findings.get(&Finding::Lost) {
-        // Only the worker can tell a misspelled field from one that the type only writes. It checks this in plain JSON.
-        let keeps_meaning = !review.is_ambiguous && !review.findings.contains_key(&Finding::Hidden);
-        return if keeps_meaning { Ok((plain, None)) } else { Err(Finding::Lost.message(path)) };
+        return Err(Finding::Lost.message(path));
     }
 
     review.findings.iter().for_each(|(finding, path)| output::note(finding.message(path)));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rpcnet::{
-    private::text,
+    private::{nearest_name, text},
     schema::{Definition, Field, Presence, ServiceSchema, Type},
 };
 use serde_json::Value;
@@ -11,7 +11,7 @@ use serde_json::Value;
 /// A property of a value, from the most to the least serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Finding {
-    /// An unknown field with a value, in a struct that lacks an optional one.
+    /// An unknown field with a value, whose name resembles that of an absent optional one.
     Lost,
     /// Any other unknown field.
     Ignored,
@@ -29,9 +29,7 @@ impl Finding {
             Self::TextForBytes => {
                 r#"is sent as the bytes of its text; for base64, write {"$bytes": "…"}, or pass --api for arguments"#
             }
-            Self::Hidden => {
-                "has no type in the schema, so a misspelled field or base64 in it is not detected; with --api, the worker checks the arguments"
-            }
+            Self::Hidden => "cannot be compared with the schema; with --api, the worker checks the arguments",
         };
         format!("`{}` {problem}", path.trim_start_matches('.'))
     }
@@ -57,8 +55,11 @@ impl<'s> Review<'s> {
 
     fn run(schema: &'s ServiceSchema, json: &str, visit: impl FnOnce(&mut Self, &Value)) -> Self {
         let mut review = Self { schema, findings: BTreeMap::new(), is_ambiguous: has_tags(json) };
-        // The parser limits the depth. The worker reports a value that is too deep or too large.
-        visit(&mut review, &serde_json::from_str(text::trim(json)).unwrap_or_default());
+        // The parser limits the depth.
+        match serde_json::from_str(text::trim(json)) {
+            Ok(value) => visit(&mut review, &value),
+            Err(_) => review.add(Finding::Hidden, "ARGUMENTS"),
+        }
         review
     }
 
@@ -118,18 +119,20 @@ impl<'s> Review<'s> {
 
     /// Visits an object, or an array with the fields in their order.
     fn fields(&mut self, fields: &[Field], object: &Value, path: &str) {
-        let mut lacks_optional = false;
+        let mut absent = Vec::new();
         for (index, field) in fields.iter().enumerate() {
             match member(object, &field.name, &field.aliases).or(object.get(index)) {
                 Some(value) => self.value(&field.value, value, &format!("{path}.{}", field.name)),
-                None => lacks_optional |= field.presence != Presence::Required,
+                None if field.presence == Presence::Required => {}
+                None => absent.push(field.name.as_str()),
             }
         }
 
         for (name, value) in object.as_object().into_iter().flatten() {
             if !is_known(fields, name) {
+                let is_misspelled = nearest_name(name, absent.iter().copied()).is_some();
                 let finding =
-                    if lacks_optional && !value.is_null() { Finding::Lost } else { Finding::Ignored };
+                    if is_misspelled && !value.is_null() { Finding::Lost } else { Finding::Ignored };
                 self.add(finding, &format!("{path}.{name}"));
             }
         }

@@ -91,7 +91,8 @@ impl TestAppBuilder {
     ///
     /// Returns an error if a variable is invalid, or if no worker provides the list of workers.
     pub async fn connect(self) -> rpcnet::Result<TestApp> {
-        let has_addresses = self.has_var("RPCNET_SEEDS") || self.has_var("RPCNET_WORKERS");
+        let has_addresses =
+            ["RPCNET_SEEDS", "RPCNET_RPC_SEEDS", "RPCNET_WORKERS"].iter().any(|name| self.has_var(name));
         if !has_addresses && self.host.seeds(true).is_empty() {
             return Err(AppError::msg("no worker with gossip runs in the test cluster; start one first"));
         }

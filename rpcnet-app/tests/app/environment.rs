@@ -189,8 +189,9 @@ async fn a_value_that_is_probably_a_mistake_starts_with_a_warning() {
     let file = format!("redb:{}&window=1h", folder.path().join("records").display());
     let cases = [
         ("RPCNET_NODE_ID", "$(POD_NAME)", "RPCNET_NODE_ID seems to have a placeholder"),
-        ("RPCNET_NODE_ID", "shop-$HOSTNAME", "placeholder"),
-        ("RPCNET_LABEL", "%COMPUTERNAME%", "placeholder"),
+        ("RPCNET_NODE_ID", "shop-$hostname", "placeholder"),
+        ("RPCNET_LABEL", "shop-%COMPUTERNAME%", "placeholder"),
+        ("RPCNET_RPC_SEEDS", "127.0.0.1:1", "only callers"),
         ("RPCNET_CLUSTER", "{{ .Release.Name }}", "placeholder"),
         ("RPCNET_CLUSTER", "shop # hunter2", "comment"),
         ("RPCNET_NODE_ID", "shop-1\rRPCNET_CLUSTER=shop", "another variable"),

@@ -150,3 +150,25 @@ async fn a_worker_with_the_certificate_of_a_client_does_not_start() {
 
     assert_contains(error, &["spiffe://test/clients/1", "spiffe://test/workers/*", "the file of a worker"]);
 }
+
+#[tokio::test]
+async fn handwritten_json_with_a_former_name_runs_with_a_warning() {
+    #[rpcnet::rpc_trait]
+    trait Backups {
+        async fn purge(&self, days: Option<u32>, _quiet: Option<bool>) -> rpcnet::Result<Option<u32>> {
+            Ok(days)
+        }
+    }
+    impl Backups for () {}
+
+    let warnings = Warnings::capture();
+    let worker = RunningApp::start(app(&[]).bind().await.unwrap().service(BackupsServer::new(()))).await;
+    let channel = rpcnet::Channel::builder(&worker.rpc).connect().await.unwrap();
+    let purge = |prefix: &[u8]| channel.call("Backups/purge", [prefix, br#"{"older_than":30}"#].concat());
+
+    purge(rpcnet::private::plain_json::PREFIX).await.unwrap_err();
+    assert!(!warnings.text().contains("is ignored"));
+
+    purge(rpcnet::Codec::JSON_PREFIX).await.unwrap();
+    assert_contains(warnings.text(), &["older_than", "days", "is ignored"]);
+}

@@ -175,18 +175,22 @@ fn equal_types_of_python_have_one_module() {
     let schema = Schema::of::<CatalogClient>().and::<CurrencyClient>();
     fs::write(project.path().join("schema.json"), schema.to_detailed_json()).unwrap();
 
-    generate(project.path(), "python --schema schema.json --out shop").expect(0, &[]);
+    generate(project.path(), "python --schema schema.json --out shop").expect(0, &["equal types: Money"]);
     let all = files(&project.path().join("shop"));
-    assert!(all["_shared.py"].contains("class Money:\n    amount: str\n"), "{all:?}");
+    assert!(all["_shared.py"].contains("class Money:\n    amount: str | typing.Any\n"), "{all:?}");
     for code in [&all["catalog.py"], &all["currency.py"]] {
         assert!(code.contains("= _shared.Money") && !code.contains("class Money"), "{code}");
         assert!(code.contains("class Item:") && code.contains("class Page:"), "{code}");
     }
 
-    generate(project.path(), "python Catalog --schema schema.json --out shop")
-        .expect(0, &["currency.py needs"]);
+    generate(project.path(), "python Catalog --schema schema.json --out shop").expect(0, &[]);
     let again = files(&project.path().join("shop"));
     assert!(again["_shared.py"] == all["_shared.py"] && again["catalog.py"].contains("class Money"));
+
+    let renamed = schema.to_json().replace("Currency", "Exchange").replace("Money", "Price");
+    fs::write(project.path().join("schema.json"), renamed).unwrap();
+    generate(project.path(), "python --schema schema.json --out shop").expect(0, &["currency.py needs"]);
+    assert_eq!(files(&project.path().join("shop"))["_shared.py"], all["_shared.py"]);
 }
 
 #[tokio::test]
@@ -205,10 +209,10 @@ async fn a_decimal_is_a_string_in_python() {
 
     // The codec still accepts a number.
     let texts = [
-        "amount: str\n",
-        "tax: str | None = None",
+        "amount: str | typing.Any\n",
+        "tax: str | typing.Any | None = None",
         "extra: typing.Any",
-        "-> list[str]",
+        "-> list[str | typing.Any]",
         r#""amount", codec.unknown"#,
     ];
     assert!(texts.iter().all(|text| code.contains(text)), "{code}");

@@ -136,7 +136,10 @@ fn doubtful_input_runs_with_a_note() {
     server.put(r#"{"change":{"kind":"Image","value":"YWJj"}}"#, &[]).expect(0, &["`product.change", "--api"]);
     server
         .put(r#"{"change":{"kind":"Price","value":{"Spare":{}}}}"#, &[])
-        .expect(0, &["`product.change.value` has no type"]);
+        .expect(0, &["`product.change.value` cannot be"]);
+    server.put(r#"{"views":7,"image":{"$bytes":"YWJj"}}"#, &[]).expect(0, &["`product.views`"]);
+    server.run(&["call", "Catalog/import"], r#"{"views":7}"#).expect(0, &["`item.views`"]);
+    server.put(r#"{"size":1e999}"#, &[]).expect(0, &["note: "]);
     server.put("{}", &["--timeout", "1M"]).expect(0, &["months"]);
     server.put("{}", &["--metadata", "role=a", "--metadata", "Role=b"]).expect(0, &["repeats a name"]);
 }
@@ -172,7 +175,10 @@ fn a_body_of_the_http_port_runs_once() {
         r#"{"price":1200,"views":7}"#,
     ] {
         let output = server.put(product, &id);
-        assert_eq!((&output.json()["price"], &*output.stderr), (&json!(1200), ""));
+        assert_eq!(
+            (&output.json()["price"], output.stderr.is_empty()),
+            (&json!(1200), product.contains("cost"))
+        );
     }
     server.put(r#"{"price":1300.0}"#, &id).expect(2, &["different arguments"]);
     assert_eq!(server.runs.load(Relaxed), 1);

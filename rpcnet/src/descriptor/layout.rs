@@ -99,11 +99,9 @@ impl MethodLayout {
                 Placement::Taken { is_null } if is_optional => !is_null,
                 // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
                 Placement::Taken { .. } => has_version(Some(*index)),
-                // Decoding reports the missing argument.
-                _ if !is_optional => false,
-                Placement::SameGap if fingerprint != 0 => true,
-                // One argument can have been removed, and another one added.
-                Placement::SameGap | Placement::Elsewhere => {
+                Placement::Ignored if fingerprint != 0 => true,
+                // Other clients can leave out an `Option`, and send members that are no arguments.
+                Placement::Ignored => {
                     self.warned_of_ignored.call_once(|| {
                         let method = self.descriptor.path;
                         tracing::warn!(method, %unknown, missing, "a call lacks an argument, and has an unknown one that is ignored; if it was renamed, add `#[rpc(alias)]`");

@@ -73,7 +73,7 @@ impl<T> StreamSender<T> {
 
     /// Aborts the stream. The reader receives the items that were sent, then `status`.
     ///
-    /// For an error of your own, pass `Status::new(Reason::StreamAborted, Executed::Yes, error.to_string())`.
+    /// For an error of your own in a method, pass `Status::new(Reason::StreamAborted, Executed::Yes, error.to_string())`.
     pub fn fail(self, status: Status) {
         *self.end.lock() = Err(status);
     }

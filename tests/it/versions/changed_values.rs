@@ -502,14 +502,14 @@ async fn a_renamed_optional_argument_beside_a_new_one_is_not_lost() {
         purge(older_than: Option<u32>)
         shifted(id: u8, older_than: Option<u32>)
         dynamic(older_than: Option<serde_json::Value>)
-        retyped(older_than: Option<String>)
-        unrelated(region: String, id: u8)
+        moved(older_than: Option<Uuid>, id: u8)
+        unrelated(id: u8, region: String)
     );
     version!(New:
         purge(days: Option<u32>, quiet: Option<bool>)
         shifted(quiet: Option<bool>, id: u8, days: Option<u32>)
         dynamic(days: Option<serde_json::Value>, quiet: Option<serde_json::Value>)
-        retyped(days: Option<u32>, quiet: Option<bool>)
+        moved(id: u8, before: Option<Uuid>)
         unrelated(id: u8, days: Option<u32>, quiet: Option<bool>)
     );
 
@@ -525,7 +525,7 @@ async fn a_renamed_optional_argument_beside_a_new_one_is_not_lost() {
             old.shifted(1, Some(30)).await,
             new.shifted(Some(true), 1, Some(30)).await,
             old.dynamic(Some(30.into())).await,
-            old.retyped(Some("30d".into())).await,
+            old.moved(Some(Uuid::nil()), 1).await,
         ] {
             let error = result.unwrap_err();
             assert_eq!(
@@ -537,11 +537,11 @@ async fn a_renamed_optional_argument_beside_a_new_one_is_not_lost() {
 
         assert_eq!(old.purge(None).await.unwrap(), "(None, None)");
         assert_eq!(new.shifted(Some(true), 1, None).await.unwrap(), "(1, None)");
-        assert_eq!(old.unrelated("eu".into(), 1).await.unwrap(), "(1, None, None)");
+        assert_eq!(old.unrelated(1, "eu".into()).await.unwrap(), "(1, None, None)");
     }
 
     let report = check(&Schema::of::<OldClient>(), &Schema::of::<NewClient>());
-    for method in ["purge", "shifted", "dynamic", "retyped", "unrelated"] {
+    for method in ["purge", "shifted", "dynamic", "moved", "unrelated"] {
         let mut changes = report.changes.iter().filter(|change| change.location.contains(method));
         assert_eq!(
             changes.any(|change| change.severity == Severity::Breaking),

@@ -64,7 +64,7 @@ fn send_lines(
             let message = format!("line {number} of standard input: {}", finding.message(&path));
             if finding == Finding::Lost {
                 return Err(message);
-            } else if reported.insert(finding) {
+            } else if finding != Finding::Hidden && reported.insert(finding) {
                 output::note(message);
             }
         }

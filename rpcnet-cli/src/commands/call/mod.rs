@@ -131,15 +131,12 @@ impl Call<'_> {
             return first;
         };
 
-        match (first, self.invoke(route, Request { payload, ..self.invocation.request(request_id) }).await) {
-            (Err(first), Err(second)) if invocation::is_unreadable(&second) => {
-                if second.reason() == Reason::UndecodableArguments {
-                    output::note(format_args!("as a body of /api: {}", second.message()));
-                }
-                Err(first)
-            }
-            (_, second) => second,
+        let second = self.invoke(route, Request { payload, ..self.invocation.request(request_id) }).await;
+        if second.as_ref().is_err_and(invocation::is_unreadable) {
+            return first;
         }
+        output::note("the arguments were read as with --api, where a string for bytes is base64");
+        second
     }
 
     async fn invoke(self, route: Route, request: Request) -> Result<Response, Status> {
@@ -224,7 +221,7 @@ impl Call<'_> {
             Reason::UndecodableArguments | Reason::IncompatibleMethod if self.invocation.method.is_none() => {
                 "No worker provides its schema: pass --request-id for a keyed method, and --schema FILE for one with streams.".to_owned()
             }
-            Reason::UndecodableArguments => format!("`rpcnet describe {}` prints an example.", self.invocation.name),
+            Reason::UndecodableArguments => format!("`rpcnet describe {}` prints an example.\nFor a body of /api, pass --api.", self.invocation.name),
             Reason::PermissionDenied => "The method has not run. Check that --security is the file of a client that may call it.".to_owned(),
             _ => "The method has not run.".to_owned(),
         }

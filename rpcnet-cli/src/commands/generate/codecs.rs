@@ -21,7 +21,7 @@ pub(super) trait Codecs {
     fn codec(&self, shape: &Shape) -> String {
         match shape {
             Shape::Any => "codec.unknown".to_owned(),
-            Shape::Text(Some(format)) if format == Shape::INFERRED => "codec.unknown".to_owned(),
+            _ if shape.is_inferred() => "codec.unknown".to_owned(),
             Shape::Null => "codec.unit".to_owned(),
             Shape::Bool => "codec.boolean".to_owned(),
             Shape::Unsigned(bits) | Shape::Signed(bits) => self.integer(*bits).to_owned(),

@@ -181,6 +181,8 @@ impl<'s> Module<'s> {
 
         match shape {
             Shape::Any => self.import("typing", "Any"),
+            // Type checkers treat a result as a string, and accept a number or a `Decimal` as an argument.
+            _ if shape.is_inferred() => format!("{} | {}", self.builtin("str"), self.import("typing", "Any")),
             Shape::Null => "None".to_owned(),
             Shape::Bool => self.builtin("bool"),
             Shape::Unsigned(_) | Shape::Signed(_) => self.builtin("int"),
@@ -208,6 +210,7 @@ impl<'s> Module<'s> {
     fn is_hashable(&self, key: &Shape) -> bool {
         let is_mutable = |shape: &Shape| {
             matches!(shape, Shape::List(_) | Shape::Map(..) | Shape::Any)
+                || shape.is_inferred()
                 || self.form_of(shape).is_some_and(is_class)
         };
         self.service.is_text_key(key) || !self.service.contains(key, is_mutable)

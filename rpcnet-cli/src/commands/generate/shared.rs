@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use rpcnet::schema::plain::Shape;
 
 use super::{MARK, python, service::Service};
-use crate::output;
+use crate::output::{self, units};
 
 /// Returns the name and the text of the shared file, and sets the imports of the services, whose keys are their files.
 pub(super) fn extract(services: &mut BTreeMap<String, Service>, folder: &Path) -> Option<(String, String)> {
@@ -26,6 +26,9 @@ pub(super) fn extract(services: &mut BTreeMap<String, Service>, folder: &Path) -
         }
     }
 
+    if shared.types.is_empty() {
+        return None;
+    }
     if let Some(file) = other_importer(services, folder) {
         output::note(format_args!(
             "{file} needs the shared types as they are, so the new modules get their own; generate all services at once"
@@ -35,7 +38,8 @@ pub(super) fn extract(services: &mut BTreeMap<String, Service>, folder: &Path) -
 
     let (text, imports) = python::shared_module(&shared);
     services.values_mut().for_each(|service| service.shared.clone_from(&imports));
-    (!imports.is_empty()).then(|| (format!("{}.py", python::SHARED), text))
+    output::note(format_args!("the services share these equal types: {}", units::list(imports.values())));
+    Some((format!("{}.py", python::SHARED), text))
 }
 
 /// Returns a module of an earlier run that imports shared types, and that this run does not replace.

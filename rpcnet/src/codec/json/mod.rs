@@ -26,7 +26,7 @@ use super::{
     Codec, CodecError, ORIGINAL_SEPARATOR,
     check::outline::{Outline, Tee},
     model::{
-        arguments::{ArgumentNames, Parameters, Renamed},
+        arguments::{ArgumentNames, Parameters, ReadOptional, Renamed},
         erased::{ErasedSerialize, Source},
     },
     reader::{self, ReadValue, Reader},
@@ -116,8 +116,14 @@ pub(super) fn source(text: &str) -> impl Source<'_> {
 }
 
 /// Returns the arguments that can have other names in the message. [`decode`] reports all errors.
-pub(super) fn renamed_arguments(message: &[u8], parameters: Parameters<'_>) -> Vec<Renamed> {
-    arguments::parse(parameters, split(message).0).map_or(Vec::new(), |arguments| arguments.renamed)
+pub(super) fn renamed_arguments(
+    message: &[u8],
+    parameters: Parameters<'_>,
+    read: ReadOptional<'_>,
+) -> Vec<Renamed> {
+    let fits =
+        |index, value: &str| decode_with(value.as_bytes(), None, &mut |source| read(index, source)).is_ok();
+    arguments::parse(parameters, split(message).0).map_or(Vec::new(), |arguments| arguments.renamed(fits))
 }
 
 /// Returns the text of the value that [`decode`] reads.

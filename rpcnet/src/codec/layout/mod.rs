@@ -26,7 +26,7 @@ use super::{
     check::{canonical::CanonicalWriter, dropped, outline::Strictness},
     json,
     model::{
-        arguments::{Parameters, Placement, Renamed},
+        arguments::{Parameters, Placement, ReadOptional, Renamed},
         backtracking,
         erased::ErasedSerialize,
     },
@@ -291,11 +291,16 @@ impl Layout {
 
     /// Returns the unknown arguments of `message` that can be missing ones with other names.
     pub(crate) fn renamed_arguments(&self, message: &[u8]) -> Vec<Renamed> {
+        let read: ReadOptional<'_> = &|index, source| match self.message_type.parts.get(index) {
+            Some(part) if self.is_optional_argument(index) => (part.deserialize)(source).map(drop),
+            _ => Err(CodecError::new("the argument is required")),
+        };
+
         match (Codec::of_message(message), self.parameters()) {
-            (Codec::Named, Some(parameters)) => named::renamed_arguments(message, parameters),
+            (Codec::Named, Some(parameters)) => named::renamed_arguments(message, parameters, read),
             // Plain JSON has no unknown names.
             (Codec::Json, Some(parameters)) if !message.starts_with(plain::PREFIX) => {
-                json::renamed_arguments(message, parameters)
+                json::renamed_arguments(message, parameters, read)
             }
             _ => Vec::new(),
         }

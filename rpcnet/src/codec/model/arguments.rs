@@ -2,7 +2,10 @@
 
 use std::borrow::Cow;
 
-use super::position::{Position, locate_error};
+use super::{
+    erased::ErasedDeserializer,
+    position::{Position, locate_error},
+};
 use crate::codec::CodecError;
 
 /// The length of the longest tuple that serde supports. The generated code puts more arguments into a tuple of tuples.
@@ -40,10 +43,8 @@ pub(crate) struct Renamed {
 pub(crate) enum Placement {
     /// The same position in lists of the same length. Decoding takes the one for the other.
     Taken { is_null: bool },
-    /// After the same number of known arguments. Decoding ignores the value, which is not `null`.
-    SameGap,
-    /// Any other place. Decoding ignores the value too.
-    Elsewhere,
+    /// Any other place. Decoding ignores the value, although the missing argument can hold it.
+    Ignored,
 }
 
 /// Returns the number of tuples around each of `count` arguments.
@@ -54,17 +55,14 @@ pub(crate) fn tuple_depth(count: usize) -> usize {
 /// The received arguments, in the order of the method's parameters. `V` is an encoded value.
 pub(in crate::codec) struct Arguments<V> {
     pub(in crate::codec) values: Vec<Option<V>>,
-    pub(in crate::codec) renamed: Vec<Renamed>,
+    renamed: Vec<Renamed>,
+    /// The first of the unknown arguments that have a value.
+    ignored: Vec<(String, V)>,
 }
 
-/// A received argument that the method does not have.
-struct Unknown<'a, V> {
-    position: usize,
-    /// The number of known arguments before it.
-    gap: usize,
-    name: Cow<'a, str>,
-    value: V,
-}
+/// Reads a value as the optional argument with this index. Fails for a required one.
+pub(in crate::codec) type ReadOptional<'f> =
+    &'f dyn Fn(usize, &mut ErasedDeserializer<'_, '_>) -> Result<(), CodecError>;
 
 /// A part of the tuple of arguments.
 pub(in crate::codec) enum TuplePart<V> {
@@ -77,7 +75,7 @@ pub(in crate::codec) enum TuplePart<V> {
 
 impl<V: Copy + PartialEq> Arguments<V> {
     pub(in crate::codec) fn by_position(values: Vec<Option<V>>) -> Self {
-        Self { values, renamed: Vec::new() }
+        Self { values, renamed: Vec::new(), ignored: Vec::new() }
     }
 
     /// `null` is the encoding of `None`.
@@ -88,7 +86,7 @@ impl<V: Copy + PartialEq> Arguments<V> {
     ) -> Result<Self, CodecError> {
         let mut values = vec![None; parameters.names.len()];
         let mut unknown = Vec::new();
-        let (mut count, mut known) = (0, 0);
+        let mut count = 0;
 
         for argument in received {
             let (name, value) = argument?;
@@ -96,37 +94,39 @@ impl<V: Copy + PartialEq> Arguments<V> {
                 Some(index) if values[index].replace(value).is_some() => {
                     return Err(CodecError::new(format_args!("duplicate argument `{name}`")));
                 }
-                Some(_) => known += 1,
+                Some(_) => {}
                 // Beyond the parameters, a message can have any number of names.
                 None if count >= values.len() && (value == null || unknown.len() > 2 * values.len()) => {}
-                None => unknown.push(Unknown { position: count, gap: known, name, value }),
+                None => unknown.push((count, name.into_owned(), value)),
             }
             count += 1;
         }
 
         let mut arguments = Self::by_position(values);
-        arguments.match_unknown(unknown, count, null);
+        for (index, name, value) in unknown {
+            if count == arguments.values.len() && arguments.is_missing(index) {
+                arguments.values[index] = Some(value);
+                arguments.renamed.push(Renamed {
+                    index,
+                    name,
+                    placement: Placement::Taken { is_null: value == null },
+                });
+            } else if value != null {
+                arguments.ignored.push((name, value));
+            }
+        }
         Ok(arguments)
     }
 
-    fn match_unknown(&mut self, mut unknown: Vec<Unknown<'_, V>>, count: usize, null: V) {
-        let missing = Vec::from_iter((0..self.values.len()).filter(|index| self.is_missing(*index)));
-
-        let has_same_count = count == self.values.len();
-        for taken in unknown.extract_if(.., |sent| has_same_count && missing.contains(&sent.position)) {
-            let placement = Placement::Taken { is_null: taken.value == null };
-            self.values[taken.position] = Some(taken.value);
-            self.renamed.push(Renamed { index: taken.position, name: taken.name.into(), placement });
-        }
-
-        unknown.retain(|sent| sent.value != null);
-        for (earlier, index) in missing.into_iter().enumerate() {
-            let in_gap = unknown.iter().find(|sent| sent.gap == index - earlier);
-            if let Some(sent) = in_gap.or(unknown.first()).filter(|_| self.is_missing(index)) {
-                let placement = if in_gap.is_some() { Placement::SameGap } else { Placement::Elsewhere };
-                self.renamed.push(Renamed { index, name: format!("{:.64}", sent.name), placement });
-            }
-        }
+    /// Returns the arguments that were found by their positions, and the first ignored one that `fits` a missing one.
+    pub(in crate::codec) fn renamed(mut self, fits: impl Fn(usize, V) -> bool) -> Vec<Renamed> {
+        let lost = self.ignored.into_iter().find_map(|(name, value)| {
+            let index =
+                (0..self.values.len()).find(|&index| self.values[index].is_none() && fits(index, value))?;
+            Some(Renamed { index, name, placement: Placement::Ignored })
+        });
+        self.renamed.extend(lost);
+        self.renamed
     }
 
     /// Passes the parts of the tuple to `write`, in order.
@@ -158,16 +158,11 @@ pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|letter| !matches!(letter, '_' | '-')).map(|letter| letter.to_ascii_lowercase())
 }
 
-/// Returns the error for an argument or a field that the type does not have, with the nearest known name.
-pub(in crate::codec) fn unknown_name<'k>(
-    kind: &str,
-    name: &str,
-    known: impl Iterator<Item = &'k str>,
-) -> CodecError {
+/// Returns the known name of which `name` can be a misspelling.
+pub fn nearest_name<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
     /// Limits the time of the comparisons. The names in a map come from the request too.
     const COMPARED_MAX: usize = 128;
 
-    let shorten = |name: &str| name.chars().take(64).collect::<String>();
     let letters = |name: &str| String::from_iter(letters(name).take(64));
 
     let wanted = letters(name);
@@ -176,9 +171,18 @@ pub(in crate::codec) fn unknown_name<'k>(
 
     // A distant name is another field, and advice to use it would send the value there.
     let is_similar = |(distance, _): &(usize, &str)| *distance <= (wanted.len() / 3).max(1);
-    let nearest = distances.filter(is_similar).min().map(|(_, known)| known);
+    distances.filter(is_similar).min().map(|(_, known)| known)
+}
 
-    let advice = match nearest {
+/// Returns the error for an argument or a field that the type does not have, with the nearest known name.
+pub(in crate::codec) fn unknown_name<'k>(
+    kind: &str,
+    name: &str,
+    known: impl Iterator<Item = &'k str>,
+) -> CodecError {
+    let shorten = |name: &str| name.chars().take(64).collect::<String>();
+
+    let advice = match nearest_name(name, known) {
         Some(nearest) => format!("the nearest name is `{}`", shorten(nearest).escape_debug()),
         None => "no name is similar".to_owned(),
     };

@@ -29,7 +29,7 @@ use super::{
     CodecError,
     check::outline::{Outline, Tee},
     model::{
-        arguments::{ArgumentNames, Arguments, Parameters, Renamed, TuplePart, tuple_depth},
+        arguments::{ArgumentNames, Arguments, Parameters, ReadOptional, Renamed, TuplePart, tuple_depth},
         erased::ErasedSerialize,
     },
     reader::{self, ReadValue, Reader},
@@ -106,7 +106,11 @@ fn decode_with(
 }
 
 /// Returns the arguments that can have other names in the message. [`decode`] reports all errors.
-pub(super) fn renamed_arguments(bytes: &[u8], parameters: Parameters<'_>) -> Vec<Renamed> {
+pub(super) fn renamed_arguments(
+    bytes: &[u8],
+    parameters: Parameters<'_>,
+    read: ReadOptional<'_>,
+) -> Vec<Renamed> {
     let Ok(message) = Message::parse(bytes) else { return Vec::new() };
     let includes = |all: &[&str], part: &[&str]| part.iter().all(|name| all.contains(name));
     let sent = message.argument_names.as_deref().unwrap_or_default();
@@ -115,7 +119,11 @@ pub(super) fn renamed_arguments(bytes: &[u8], parameters: Parameters<'_>) -> Vec
     }
 
     let arguments = match_arguments(parameters, &message).and_then(Result::ok);
-    arguments.map_or(Vec::new(), |arguments| arguments.renamed)
+    let fits = |index, value: &[u8]| {
+        let mut reader = Reader::new(Cursor::new(value, &message.names));
+        reader.decode(value.len(), None, |_| false, &mut |source| read(index, source)).is_ok()
+    };
+    arguments.map_or(Vec::new(), |arguments| arguments.renamed(fits))
 }
 
 /// Returns `None` if the message has the tuple of these parameters.

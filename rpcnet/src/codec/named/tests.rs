@@ -134,7 +134,7 @@ fn arguments_are_matched_by_name_as_in_json() {
         assert_eq!(decode::<Parameters>(&message, parameters), expected);
         assert_eq!(json::decode::<Parameters>(&to_json(&message).unwrap(), parameters), expected);
     }
-    let renamed = renamed_arguments(&encode_arguments((1, 2), &["key", "limit"]), known);
+    let renamed = renamed_arguments(&encode_arguments((1, 2), &["key", "limit"]), known, &|_, _| Ok(()));
     assert!(
         matches!(&renamed[..], [Renamed { index: 0, name, placement: crate::codec::Placement::Taken { is_null: false } }] if name == "key")
     );

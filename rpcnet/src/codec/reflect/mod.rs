@@ -59,7 +59,7 @@ const SUSPECTS_MAX: usize = 8;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Traceable {
     pub(crate) name: fn() -> &'static str,
-    deserialize: fn(&mut ErasedDeserializer<'_, '_>) -> SampleResult,
+    pub(super) deserialize: fn(&mut ErasedDeserializer<'_, '_>) -> SampleResult,
 }
 
 impl Traceable {
@@ -74,7 +74,7 @@ impl Traceable {
 type SampleResult = Result<Box<dyn Sample>, CodecError>;
 
 /// A value of the traced type.
-trait Sample: ErasedSerialize {
+pub(super) trait Sample: ErasedSerialize {
     fn encode(&self, encoder: &mut Encoder<'_>) -> Result<(), CodecError>;
 
     /// Decodes another value of the same type from bincode.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Comparison;
 use crate::schema::{
     Effect::{Ignored, Unknown, Works},
-    Field, Presence, Severity, untraced,
+    Field, Presence, untraced,
 };
 
 impl<'s> Comparison<'s> {
@@ -40,22 +40,12 @@ impl<'s> Comparison<'s> {
             }
         }
 
-        let first_change = self.report.changes.len();
         self.compare_fields(
             at,
             &|name| format!("argument `{name}`"),
             (&other_old, Ignored),
             (&other_new, Ignored),
         );
-
-        // A server rejects an unknown value in the place of a missing argument, whatever their types are.
-        if self.report.changes[first_change..].iter().all(|change| change.severity != Severity::Breaking) {
-            for (gap, before) in unmatched(old, new).filter(|(_, field)| other_old.contains(field)) {
-                if let Some((_, after)) = unmatched(new, old).find(|(other, _)| *other == gap) {
-                    self.compare_renamed_argument(at, before, after);
-                }
-            }
-        }
     }
 
     fn compare_renamed_argument(&mut self, at: &str, before: &'s Field, after: &'s Field) {
@@ -80,13 +70,6 @@ impl<'s> Comparison<'s> {
 
 fn reads(receiver: &Field, sender: &Field) -> bool {
     receiver.name == sender.name || receiver.aliases.contains(&sender.name)
-}
-
-/// Returns the arguments that the other version lacks, each with the number of common ones before it.
-fn unmatched<'s>(own: &'s [Field], others: &[Field]) -> impl Iterator<Item = (usize, &'s Field)> {
-    let is_common = |field| others.iter().any(|other| reads(field, other) || reads(other, field));
-    let unmatched = own.iter().enumerate().filter(move |(_, field)| !is_common(field));
-    unmatched.enumerate().map(|(earlier, (index, field))| (index - earlier, field))
 }
 
 fn has_other_partner(field: &Field, fields: &[Field], paired: &Field) -> bool {

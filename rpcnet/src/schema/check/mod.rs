@@ -36,10 +36,7 @@ pub fn check(old: &Schema, new: &Schema) -> Report {
             report.advice.0 =
                 Some("write both files with `Schema::to_detailed_json`, or use `#[rpc_trait(schemars)]`");
         } else if !found.unchecked.is_empty() && described.is_none() {
-            report
-                .advice
-                .0
-                .get_or_insert("sample values were compared; `#[rpc_trait(schemars)]` can show more");
+            report.advice.0.get_or_insert("use `#[rpc_trait(schemars)]`");
         }
 
         if is_detailed

@@ -33,7 +33,7 @@ impl ServiceSchema {
         described.unwrap_or_else(|| traced::convert(self)).finish()
     }
 
-    /// Like [`plain`](Self::plain), with the format [`Shape::INFERRED`] for each unknown type that writes only strings, as a decimal does.
+    /// Like [`plain`](Self::plain), with an [inferred](Shape::is_inferred) string for each unknown type that writes only strings, as a decimal does.
     #[doc(hidden)]
     pub fn plain_with_inferred_strings(&self) -> PlainService {
         let mut plain = self.plain();
@@ -214,8 +214,12 @@ impl Form {
 }
 
 impl Shape {
-    /// The format of a type that has written a string for each sample value. It can accept other values too.
-    pub const INFERRED: &str = "inferred";
+    const INFERRED: &str = "inferred";
+
+    /// Returns whether this type has written a string for each sample value. It can accept other values too.
+    pub fn is_inferred(&self) -> bool {
+        matches!(self, Shape::Text(Some(format)) if format == Self::INFERRED)
+    }
 
     fn adopt_strings((shape, detailed): (&mut Shape, &mut Shape)) {
         if *shape == Shape::Any && matches!(detailed.without_null(), Shape::Text(_)) {
