@@ -203,6 +203,37 @@ async fn a_further_rollout_restores_the_quorum_if_the_staying_workers_never_retu
 }
 
 #[tokio::test(start_paused = true)]
+async fn replacements_that_wait_for_a_silent_one_log_a_remedy_that_works() {
+    let (network, warnings) = (TestNetwork::new(), Warnings::capture());
+    let mut old = start_cluster(&network, &[1, 2, 3]).await;
+    for pod in &mut old {
+        pod.terminate(&network).await;
+    }
+
+    let mut waiting = Vec::new();
+    for host in 7..=9 {
+        waiting.push(Pod::start(&network, host, &[1, 2, 3]).await);
+    }
+    sleep(SECOND).await;
+    network.0.partition(&[TestNetwork::ip(9)], &[1, 2, 3, 7, 8, 10, 11].map(TestNetwork::ip));
+    for pod in old {
+        pod.node.leave().await;
+    }
+
+    sleep(60 * SECOND).await;
+    assert!(!waiting.iter().any(Pod::may_write));
+    assert!((2..=3).contains(&warnings.text().matches("restart each node that logs this").count()));
+
+    let mut pods = Vec::new();
+    for pod in &mut waiting[..2] {
+        pods.push(Pod::start(&network, pod.host + 3, &[7, 8, 10, 11]).await);
+        pod.app.take().unwrap().stop().await;
+    }
+    sleep(20 * SECOND).await;
+    assert!(pods.iter().all(Pod::may_write));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pod_of_another_cluster_at_a_former_seed_address_merges_nothing() {
     for (is_killed, delay) in [(true, 0), (true, 1), (true, 10), (false, 1), (false, 10)] {
         let case = format!("killed: {is_killed}, reused after {delay} s");

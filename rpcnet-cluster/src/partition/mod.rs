@@ -93,11 +93,11 @@ pub(crate) struct PartitionDetector {
     late_news: LateNews,
     /// The witnesses of this node, once it has announced its shutdown; see `shutdown`.
     witnesses: Option<BTreeSet<NodeId>>,
-    has_met_leaving: bool,
-    /// The staying nodes that have gone silent since then, while this node has no baseline.
-    silent_peers: BTreeSet<NodeId>,
+    /// The staying nodes that have gone silent since this node, without a baseline, first met a leaving one. `None` before that.
+    silent_peers: Option<BTreeSet<NodeId>>,
     /// A staying node has gone silent during a shutdown, and no node with the quorum has sent a message since.
     has_lost_witness: bool,
+    has_logged_wait: bool,
     started_at: Option<Instant>,
     formed_at: Option<Instant>,
     is_established: bool,
@@ -267,6 +267,9 @@ impl PartitionDetector {
         // Must happen before the baseline is formed, even if members come and go all the time.
         if (stable_for >= JOINED_AFTER || has_expired) && std::mem::take(&mut self.joins_running_cluster) {
             self.outputs.push_back(PartitionOutput::BecomeYoungest);
+        }
+        if has_expired {
+            self.log_wait_for_witness();
         }
         let is_stable = stable_for >= STABLE_AFTER || has_expired;
         if !is_stable || view.is_isolated || !self.peer_reports.are_fresh(now, view.observed) {

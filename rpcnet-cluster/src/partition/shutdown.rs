@@ -11,7 +11,7 @@
 //!
 //! Nodes of earlier releases make no such announcement, so they always count as staying.
 
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 use super::{MemberChange, PartitionDetector, PartitionOutput, STABLE_AFTER, ViewSnapshot, elapsed_since};
 use crate::base::{NodeId, NodeState};
@@ -31,14 +31,15 @@ impl PartitionDetector {
         let went_silent =
             was_visible && change.current == NodeState::Failed && !change.crashed && !change.is_leaving;
 
-        if !self.baseline.is_formed {
-            self.has_met_leaving |= is_visible && change.is_leaving;
-            self.has_lost_witness |= is_visible && change.is_cut_off;
-
-            if self.has_met_leaving && went_silent {
-                self.silent_peers.insert(change.id);
+        if !self.baseline.is_formed && is_visible && change.is_leaving {
+            self.silent_peers.get_or_insert_default();
+            self.has_lost_witness |= change.is_cut_off;
+        }
+        if let Some(silent) = self.silent_peers.as_mut().filter(|_| !self.baseline.is_formed) {
+            if went_silent {
+                silent.insert(change.id);
             } else if is_visible || change.crashed {
-                self.silent_peers.remove(&change.id);
+                silent.remove(&change.id);
             }
         }
         if let Some(witnesses) = &mut self.witnesses
@@ -52,7 +53,7 @@ impl PartitionDetector {
     /// Must be called for each message of a member on the side with the quorum.
     pub(crate) fn handle_contact_with_quorum(&mut self) {
         self.has_lost_witness = false;
-        self.silent_peers.clear();
+        self.silent_peers.iter_mut().for_each(BTreeSet::clear);
     }
 
     /// Returns whether this leaving node must warn its replacements.
@@ -62,11 +63,22 @@ impl PartitionDetector {
 
     /// Returns whether this new node may have joined leaving nodes that are cut off.
     pub(super) fn waits_for_witness(&self) -> bool {
-        let may_lose_witness = self.has_met_leaving
-            && self.baseline.has_unresponsive()
-            && !self.peer_reports.any_from_quorum_side();
-        !self.baseline.is_formed
-            && (self.has_lost_witness || !self.silent_peers.is_empty() || may_lose_witness)
+        let Some(silent) = self.silent_peers.as_ref().filter(|_| !self.baseline.is_formed) else {
+            return false;
+        };
+
+        let may_lose_witness = self.baseline.has_unresponsive() && !self.peer_reports.any_from_quorum_side();
+        self.has_lost_witness || !silent.is_empty() || may_lose_witness
+    }
+
+    /// No timeout can end the wait: the silent nodes can have declared that the leaving ones have left, and hold the quorum.
+    pub(super) fn log_wait_for_witness(&mut self) {
+        if self.waits_for_witness() && !std::mem::replace(&mut self.has_logged_wait, true) {
+            tracing::warn!(
+                "this node has no quorum: nodes that went silent during a deployment may hold it; reconnect the failed nodes of \
+                 `rpcnet members`, or make sure that they have stopped, and then restart each node that logs this"
+            );
+        }
     }
 
     /// Returns whether another side may declare that this node has left.

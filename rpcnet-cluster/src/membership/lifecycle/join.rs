@@ -131,7 +131,7 @@ impl Seeds {
     /// Returns whether this node must not found a cluster, because a seed responds but cannot be joined.
     pub(crate) fn is_founding_blocked(&self, has_baseline: bool) -> bool {
         let blocks = |seed: &Seed| seed.rejected_at.is_some() || seed.has_other_seeds && !seed.was_member;
-        self.is_without_cluster(has_baseline) && self.seeds.iter().any(blocks)
+        self.seeks_cluster(has_baseline) && self.seeds.iter().any(blocks)
     }
 
     /// Replaces the list of seeds. Seeds that are in both lists keep their retry state.
@@ -225,13 +225,13 @@ impl Seeds {
         rng: &mut Rng,
     ) -> Option<MembershipOutput> {
         let jitter = 0.5 + 0.5 * rng.f64();
-        let is_without_cluster = self.is_without_cluster(has_baseline);
+        let seeks_cluster = self.seeks_cluster(has_baseline);
         let seed = self.find(addr)?;
 
         let mut backoff = seed_backoff(seed.failed_attempts);
         seed.record_failure(now, failure);
-        if is_without_cluster && seed.rejected_at.is_some() {
-            // There may be no quorum at all between the end of this seed and the next attempt.
+        if seeks_cluster && seed.rejected_at.is_some() {
+            // If this seed ends, writes can fail on all nodes until the next attempt.
             backoff = backoff.min(SEED_RECHECK_INTERVAL);
         }
 
@@ -244,7 +244,7 @@ impl Seeds {
         Some(MembershipOutput::SeedUnreachable { seed: addr, failure, attempts, retry_in })
     }
 
-    fn is_without_cluster(&self, has_baseline: bool) -> bool {
+    fn seeks_cluster(&self, has_baseline: bool) -> bool {
         !has_baseline && !self.has_found_cluster
     }
 
