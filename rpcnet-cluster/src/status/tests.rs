@@ -280,3 +280,9 @@ fn short_nested_calls_do_not_explain_rare_timeouts() {
     assert!(!own.can_time_out_in(&summary("OK", 100, 94)));
     assert!(own.can_time_out_in(&summary("DEADLINE_EXCEEDED", 990, 6)));
 }
+
+#[test]
+fn a_worker_that_has_left_can_have_been_killed_in_its_drain() {
+    let evidence = Evidence { member: Some(member(1, "shop-1", MemberState::Left)), ..Evidence::default() };
+    assert!(diagnose(&evidence)[0].text.ends_with("after a graceful shutdown, or was killed during one"));
+}

@@ -128,9 +128,12 @@ fn state_problem(member: &Member) -> Option<Problem> {
             "check the network between the sides, for UDP and TCP",
         ),
         "failed" => failed(),
-        "left" => {
-            Problem::warning("left", "has left the cluster after a graceful shutdown", "start it again")
-        }
+        // A node that goes silent after it has announced its shutdown has the same record as one that has completed it.
+        "left" => Problem::warning(
+            "left",
+            "has left the cluster after a graceful shutdown, or was killed during one",
+            "start it again",
+        ),
         "suspect" => Problem::warning(
             "suspect",
             "is suspect: it has missed probes, so clients prefer other workers",
