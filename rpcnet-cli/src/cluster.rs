@@ -1,8 +1,9 @@
 //! Reads a cluster through one of its nodes, without joining it. A server outside of a cluster counts as its only worker.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use clap::{Arg, ArgMatches, arg};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use rpcnet::{
     Address, CallError, CallInvoker, CallOptions, Channel, Codec, ConnectError, Executed, Reason, Status,
 };
@@ -110,7 +111,20 @@ pub(crate) struct View {
     /// The name of that node.
     pub(crate) seen_by: String,
     pub(crate) members: Vec<Member>,
+    cluster: Option<String>,
 }
+
+impl View {
+    /// Returns a description of the conflict if the node is known to be in another cluster.
+    fn conflict_with(&self, expected: Option<&str>) -> Option<String> {
+        let (own, expected) =
+            self.cluster.as_deref().zip(expected).filter(|(own, expected)| own != expected)?;
+        Some(format!("{} belongs to the cluster `{own}`, and not to `{expected}`", self.seen_by))
+    }
+}
+
+/// A channel to a seed, and its view. The error means that the seed is an RPC server which does not provide it.
+type OpenSeed = (Channel, Result<View, String>);
 
 /// A server that a command can call.
 #[derive(Debug, Clone)]
@@ -151,7 +165,7 @@ impl Worker {
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     pub(crate) connector: Connector,
-    seeds: Vec<Address>,
+    pub(crate) seeds: Vec<Address>,
     /// The channel to the node that is read.
     entry: Channel,
     /// The last view, or the reason why the server at the seed provides none.
@@ -165,7 +179,7 @@ impl Cluster {
         Self::connect_to(seeds(arguments)?, Connector::new(arguments)?).await
     }
 
-    /// Uses the first seed that returns the members, or else the first one that is an RPC server.
+    /// Uses the first seed that returns the members of the named cluster, or else of any cluster, or else the first RPC server.
     pub(crate) async fn connect_to(seeds: Vec<Address>, connector: Connector) -> rpcnet::Result<Self> {
         if seeds.is_empty() {
             return Err(
@@ -173,19 +187,25 @@ impl Cluster {
             );
         }
 
-        let (mut found, mut errors) = (None, Vec::new());
+        let (mut found, mut errors) = (Vec::new(), Vec::new());
         for seed in &seeds {
-            match open_any_address(seed, &connector).await {
-                Ok((entry, Ok(view))) => {
-                    found = Some((entry, Ok(view)));
+            match open_any_address(seed, &connector, tokio::net::lookup_host(seed.to_string())).await {
+                Ok(open) if open.1.is_ok() && conflict(&open, &connector).is_none() => {
+                    found = vec![open];
                     break;
                 }
-                Ok(server) => found = found.or(Some(server)),
+                Ok(open) => found.push(open),
                 Err(error) => errors.push(error),
             }
         }
 
-        let (entry, view) = found.ok_or_else(|| errors.join("\n"))?;
+        let best =
+            found.into_iter().min_by_key(|(_, view)| view.is_err()).ok_or_else(|| errors.join("\n"))?;
+        if let Some(conflict) = conflict(&best, &connector) {
+            output::note(format_args!("{conflict}, but the command uses it; check --seeds and --cluster"));
+        }
+
+        let (entry, view) = best;
         let mut cluster = Self { connector, seeds, entry, view, fallback_offset: 0 };
 
         cluster.update_forwarded().await;
@@ -211,8 +231,16 @@ impl Cluster {
 
     /// Reads the view again, from another node if the last one is gone.
     pub(crate) async fn refresh(&mut self) -> Result<(), CallError> {
-        let error = match read_view(&self.entry.with(self.connector.options())).await {
-            Ok(view) => {
+        // A node of another cluster can have got the address.
+        let name = &self.view.as_ref().ok().and_then(|view| view.cluster.clone());
+        let read_own_view = |channel: Channel| async move {
+            let view = read_view(&channel).await?;
+            view.conflict_with(name.as_deref())
+                .map_or(Ok((channel, view)), |conflict| Err(invalid_report(conflict)))
+        };
+
+        let error = match read_own_view(self.entry.with(self.connector.options())).await {
+            Ok((_, view)) => {
                 // Another worker can have taken over the forwarded port.
                 let is_replaced = self.connector.relay_for(view.node).is_some();
                 self.view = Ok(view);
@@ -225,10 +253,8 @@ impl Cluster {
             Err(error) => error,
         };
 
-        let attempts = self
-            .fallback_channels()
-            .into_iter()
-            .map(|channel| Box::pin(async move { read_view(&channel).await.map(|view| (channel, view)) }));
+        let attempts =
+            self.fallback_channels().into_iter().map(read_own_view).map(Box::pin).collect::<Vec<_>>();
         let ((entry, view), _) = futures_util::future::select_ok(attempts).await.map_err(|_| error)?;
 
         (self.entry, self.view) = (entry, Ok(view));
@@ -337,28 +363,42 @@ impl Cluster {
     }
 }
 
-/// A name can lead to a node that starts or drains. Its other addresses are then tried at once.
+fn conflict((_, view): &OpenSeed, connector: &Connector) -> Option<String> {
+    view.as_ref().ok()?.conflict_with(connector.cluster_name.as_deref())
+}
+
+/// A name can lead to a node that starts, drains or belongs to another cluster. Its other addresses are then tried at once.
 async fn open_any_address(
     seed: &Address,
     connector: &Connector,
-) -> Result<(Channel, Result<View, String>), String> {
-    let error = match open(seed, connector).await {
-        Err(error) if seed.host().is_some() && !connector.checks_host_names => error,
-        result => return result,
-    };
-
-    let lookup = tokio::time::timeout(READ_TIMEOUT, tokio::net::lookup_host(seed.to_string())).await;
-    let addrs = Vec::from_iter(lookup.into_iter().flatten().flatten().take(CONCURRENT_READS_MAX));
-    if addrs.len() < 2 {
-        return Err(error);
+    lookup: impl Future<Output = std::io::Result<impl IntoIterator<Item = SocketAddr>>>,
+) -> Result<OpenSeed, String> {
+    let is_wanted = |open: &OpenSeed| conflict(open, connector).is_none();
+    let mut best = open(seed, connector).await;
+    if best.as_ref().is_ok_and(is_wanted) || seed.host().is_none() || connector.checks_host_names {
+        return best;
     }
 
-    let attempts = addrs.into_iter().map(|addr| Box::pin(async move { open(&addr.into(), connector).await }));
-    futures_util::future::select_ok(attempts).await.map(|(found, _)| found).map_err(|_| error)
+    let lookup = tokio::time::timeout(READ_TIMEOUT, lookup).await;
+    let addrs =
+        Vec::from_iter(lookup.into_iter().flatten().flatten().take(CONCURRENT_READS_MAX).map(Address::from));
+    if addrs.len() < 2 {
+        return best;
+    }
+
+    let mut attempts = FuturesUnordered::from_iter(addrs.iter().map(|addr| open(addr, connector)));
+    while let Some(result) = attempts.next().await {
+        match result {
+            Ok(open) if is_wanted(&open) => return Ok(open),
+            Ok(open) => best = Ok(open),
+            Err(_) => {}
+        }
+    }
+    best
 }
 
-/// Connects to a seed and reads its view. The inner error means that the seed is an RPC server which does not provide it.
-async fn open(seed: &Address, connector: &Connector) -> Result<(Channel, Result<View, String>), String> {
+/// Connects to a seed and reads its view.
+async fn open(seed: &Address, connector: &Connector) -> Result<OpenSeed, String> {
     let (channel, is_encrypted_gossip) = connect_to_either_port(seed, connector).await?;
 
     let reason = match read_view(&channel).await {
@@ -455,7 +495,13 @@ async fn read_view(channel: &Channel) -> Result<View, CallError> {
 
         remove_replaced(&mut members);
         members.sort_by_cached_key(|member| (sort_key(&member.name()), member.addr));
-        return Ok(View { node: page.node, is_joined: page.is_joined, seen_by, members });
+        return Ok(View {
+            node: page.node,
+            is_joined: page.is_joined,
+            seen_by,
+            members,
+            cluster: page.cluster,
+        });
     }
     Err(invalid_report(format_args!("the list of members from {} does not end", channel.address())))
 }
@@ -467,4 +513,59 @@ fn sort_key(name: &str) -> (String, usize, String) {
         name.len(),
         name.to_owned(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use rpcnet_cluster::ClusterMembership;
+
+    use super::*;
+
+    /// Returns a node with its RPC address.
+    async fn start(cluster: &str) -> (ClusterMembership, SocketAddr) {
+        let mut server = rpcnet::Server::builder().serve_schema().bind("127.0.0.1:0").await.unwrap();
+        let addr = server.local_addr().socket_addr().unwrap();
+        let node = ClusterMembership::builder().cluster_name(cluster).label(cluster).advertise(addr);
+
+        let node = node.join().await.unwrap();
+        node.serve_status(&mut server).unwrap();
+        tokio::spawn(server.serve());
+        (node, addr)
+    }
+
+    fn connector_for_prod() -> Connector {
+        let command = clap::Command::new("rpcnet").args(arguments());
+        Connector::new(&command.get_matches_from(["rpcnet", "--plaintext", "--cluster", "prod"])).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_name_leads_to_its_best_address() {
+        let ((_prod, prod), (_staging, staging)) = (start("prod").await, start("staging").await);
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = socket.local_addr().unwrap();
+
+        for (addrs, expected) in [
+            ([closed, staging, prod], Some("prod")),
+            ([staging, closed, prod], Some("prod")),
+            ([closed, closed, staging], Some("staging")),
+            ([closed; 3], None),
+        ] {
+            let name = Address::from(format!("localhost:{}", addrs[0].port()));
+            let open = open_any_address(&name, &connector_for_prod(), async { Ok(addrs) }).await;
+            assert_eq!(open.ok().map(|(_, view)| view.unwrap().seen_by).as_deref(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn prefers_the_named_cluster_and_stays_there_when_an_address_is_reused() {
+        let ((_prod, prod), (_staging, staging)) = (start("prod").await, start("staging").await);
+        let mut cluster =
+            Cluster::connect_to(vec![staging.into(), prod.into()], connector_for_prod()).await.unwrap();
+        assert_eq!(cluster.view().unwrap().seen_by, "prod");
+
+        cluster.entry = cluster.connector.channel(&staging.into(), None);
+        cluster.refresh().await.unwrap();
+        assert_eq!(cluster.view().unwrap().seen_by, "prod");
+    }
 }

@@ -45,7 +45,8 @@ pub(crate) struct Connector {
     allows_plaintext: bool,
     /// Whether a certificate must have the name in the address, which an IP address therefore cannot replace.
     pub(crate) checks_host_names: bool,
-    cluster_name: String,
+    /// `None` unless the user has named the cluster.
+    pub(crate) cluster_name: Option<String>,
     options: CallOptions,
     token_file: Option<String>,
     /// The only worker that the command reaches, and its address here.
@@ -62,7 +63,7 @@ impl Connector {
             keyring: security.as_ref().filter(|security| security.has_gossip_key()).map(Security::keyring),
             allows_plaintext: arguments.get_flag("plaintext")
                 || ["true", "yes", "on", "1"].contains(&text::unquote(&variable)),
-            cluster_name: value(arguments, "cluster").unwrap_or("rpcnet").to_owned(),
+            cluster_name: value(arguments, "cluster").map(str::to_owned),
             options: value(arguments, "token-file").map(token_options).transpose()?.unwrap_or_default(),
             token_file: value(arguments, "token-file").map(str::to_owned),
             checks_host_names: arguments.contains_id("ca"),
@@ -120,7 +121,7 @@ impl Connector {
     pub(crate) fn gossip_channel(&self, address: &Address) -> Channel {
         ClusterMembership::gossip_channel(
             address.clone(),
-            &self.cluster_name,
+            self.cluster_name.as_deref().unwrap_or("rpcnet"),
             self.keyring.clone(),
             self.tcp(),
         )

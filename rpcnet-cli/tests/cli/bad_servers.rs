@@ -43,8 +43,9 @@ fn serve(server: ServerBuilder) -> String {
 }
 
 fn serve_members(members: Vec<Member>, is_last: bool) -> String {
-    let page =
-        Codec::Json.encode(&MemberPage { node: members[0].id, is_joined: true, members, is_last }).unwrap();
+    let page = Codec::Json
+        .encode(&MemberPage { node: members[0].id, cluster: None, is_joined: true, members, is_last })
+        .unwrap();
     serve(Server::builder().register(MEMBERS_METHOD, move |_| std::future::ready(Ok(page.clone()))))
 }
 
@@ -172,4 +173,14 @@ The other side: 1 node
 2 alive, 1 failed, as seen by shop-1
 ";
     assert_eq!(output.stdout, expected);
+}
+
+#[test]
+fn an_rpc_port_of_another_cluster_than_the_named_one_causes_a_note() {
+    let mut cluster = TestCluster::new();
+    let worker = cluster.start("shop-1", "worker");
+    let call = |name| cluster.run(&["call", "Orders/worker", "--seeds", &worker.rpc, "--cluster", name]);
+
+    call("prod").expect(0, &["shop-1 belongs to the cluster `rpcnet`, and not to `prod`"]);
+    assert_eq!(call("rpcnet").expect(0, &[]).stderr, "");
 }

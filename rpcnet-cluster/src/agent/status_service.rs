@@ -145,6 +145,7 @@ impl ClusterMembership {
         let cut_off = self.inner.publisher.cut_off_from(self.inner.id);
         MemberPage {
             node: *self.inner.id.as_uuid(),
+            cluster: Some(self.cluster_name().to_owned()),
             is_joined: *self.inner.joined.borrow(),
             members: members
                 .iter()

@@ -48,6 +48,8 @@ pub type Relayed = Result<bytes::Bytes, String>;
 pub struct MemberPage {
     /// The node whose view this is.
     pub node: Uuid,
+    /// The name of its cluster. Releases up to 0.2.2 omit it.
+    pub cluster: Option<String>,
     /// False while the node has not reached any of its seeds.
     pub is_joined: bool,
     /// The members.
