@@ -3,13 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::Read,
-    sync::{Arc, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, arg};
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use rpcnet::{
     Address, AnyChannel, CallError, CallInvoker, CallOptions, Channel, Codec, Executed, Idempotency,
     InvalidMetadata, Reason, Request, Response, Status,
@@ -19,9 +18,8 @@ use rpcnet::{
     },
     schema::{MethodSchema, Schema, ServiceSchema},
 };
-use rpcnet_cluster::{CallReport, ResilientClient, Selector, WorkerRegistry};
+use rpcnet_cluster::{Node, ResilientClient, Selector, WorkerRegistry};
 use serde::de::IgnoredAny;
-use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::{
@@ -38,7 +36,7 @@ pub(crate) const INPUT_BYTES_MAX: u64 = 64 << 20;
 /// The number of workers that are asked for a method's schema at once. Usually the first one has it.
 const CONCURRENT_SCHEMAS_MAX: usize = 3;
 
-/// The time between two reads of the members while a resumable stream runs. A drain takes longer.
+/// The time between two reads of the members while a resumable stream or a benchmark runs. A drain takes longer.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn arguments() -> [Arg; 8] {
@@ -130,6 +128,9 @@ impl Invocation {
         if let Some(timeout) = arguments.get_one::<Duration>("timeout").copied().or(own_timeout) {
             options = options.timeout(timeout);
         }
+        if let Some(method) = &method {
+            options = options.routed(method, &payload).map_err(|status| status.message().to_owned())?;
+        }
 
         let is_direct = arguments.contains_id("worker") || cluster.view().is_err();
         Ok(Self {
@@ -181,12 +182,49 @@ impl Invocation {
     }
 
     /// Returns the selected worker, or the same client that programs use, with its load balancing and retries.
-    pub(crate) fn route(&self) -> Route {
-        if self.is_direct {
-            return Route::Direct(self.workers[0].channel.clone());
+    ///
+    /// With `follows`, the client follows the members. A resumable stream or a benchmark can outlive all workers of its start.
+    pub(crate) fn route(&self, follows: bool) -> Route {
+        let Cluster { connector, seeds, .. } = &self.cluster;
+        let is_routed = self.options.get_route_key().is_some() && !self.arguments.contains_id("worker");
+        if is_routed && (self.is_direct || connector.forwarded.is_some()) {
+            output::note(
+                "the method has a route, but the command can call only its seeds; another worker can have this key",
+            );
         }
 
-        Route::Balanced(balanced_client(&self.workers, &self.cluster))
+        let registry = if !self.is_direct {
+            let views = stream::iter(follows.then(|| self.later_views())).flatten();
+            WorkerRegistry::of_views(nodes_of(&self.workers), views, connector.transport())
+        } else if is_routed && !connector.checks_host_names && seeds.iter().all(|seed| seed.path().is_none())
+        {
+            WorkerRegistry::static_list(seeds.iter().map(Address::to_string))
+                .transport(connector.transport())
+                .build()
+        } else {
+            return Route::Direct(self.workers[0].channel.clone());
+        };
+        Route::Balanced(ResilientClient::new(registry))
+    }
+
+    /// Returns the selected workers after each change of the members.
+    fn later_views(&self) -> impl Stream<Item = Vec<Node>> + use<> {
+        let state = (self.cluster.clone(), self.arguments.clone(), self.name.clone());
+        let members = |cluster: &Cluster| {
+            cluster.view().ok().map(|view| (view.members.clone(), cluster.connector.forwarded))
+        };
+
+        stream::unfold(state, move |(mut cluster, arguments, method)| async move {
+            let before = members(&cluster);
+            while members(&cluster) == before {
+                tokio::time::sleep(REFRESH_INTERVAL).await;
+                // The last view can still have a running worker.
+                let _ = cluster.refresh().await;
+            }
+
+            let workers = select_workers(&cluster, &arguments, &method).unwrap_or_default();
+            Some((nodes_of(&workers), (cluster, arguments, method)))
+        })
     }
 }
 
@@ -205,73 +243,13 @@ pub(crate) fn is_unreadable(status: &Status) -> bool {
         && status.executed() == Executed::No
 }
 
-fn balanced_client(workers: &[Worker], cluster: &Cluster) -> ResilientClient {
+fn nodes_of(workers: &[Worker]) -> Vec<Node> {
     let node_of = |worker: &Worker| {
         let mut node = worker.member.as_ref()?.to_node();
         node.rpc_addr = worker.channel.address().socket_addr();
         Some(node)
     };
-
-    let nodes = workers.iter().filter_map(node_of).collect();
-    ResilientClient::new(WorkerRegistry::of_nodes(nodes, cluster.connector.transport()))
-}
-
-/// Follows the workers of the cluster. A resumable stream can outlive all workers of its start, and all their addresses.
-#[derive(Clone)]
-pub(crate) struct CurrentWorkers {
-    state: Arc<Mutex<(Cluster, Option<ResilientClient>)>>,
-    arguments: ArgMatches,
-    on_report: Option<fn(&CallReport)>,
-}
-
-impl CurrentWorkers {
-    pub(crate) fn new(
-        invocation: &Invocation,
-        first: ResilientClient,
-        on_report: Option<fn(&CallReport)>,
-    ) -> Self {
-        let state = Arc::new(Mutex::new((invocation.cluster.clone(), Some(first))));
-        tokio::spawn(Self::follow(Arc::downgrade(&state)));
-        Self { state, arguments: invocation.arguments.clone(), on_report }
-    }
-
-    /// Learns of new workers while the old ones can still name them.
-    async fn follow(state: Weak<Mutex<(Cluster, Option<ResilientClient>)>>) {
-        loop {
-            tokio::time::sleep(REFRESH_INTERVAL).await;
-            let Some(state) = state.upgrade() else { return };
-
-            // A silent node must not hold the lock.
-            let mut cluster = state.lock().await.0.clone();
-            // After a failure, the copy knows which nodes to ask next.
-            let _ = cluster.refresh().await;
-            state.lock().await.0 = cluster;
-        }
-    }
-
-    async fn client(&self, method: &str) -> rpcnet::Result<ResilientClient> {
-        let (cluster, first) = &mut *self.state.lock().await;
-        if let Some(first) = first.take() {
-            return Ok(first);
-        }
-
-        // The last view can still have a running worker.
-        let _ = cluster.refresh().await;
-        Ok(balanced_client(&select_workers(cluster, &self.arguments, method)?, cluster))
-    }
-}
-
-impl CallInvoker for CurrentWorkers {
-    async fn invoke(&self, request: Request) -> Result<Response, Status> {
-        let client = self.client(&request.name).await;
-        let client =
-            client.map_err(|error| Status::new(Reason::ConnectFailed, Executed::No, error.to_string()))?;
-
-        match self.on_report {
-            Some(on_report) => client.on_call_report(on_report).invoke(request).await,
-            None => client.invoke(request).await,
-        }
-    }
+    workers.iter().filter_map(node_of).collect()
 }
 
 /// A resumable stream can outlive the token of its start.

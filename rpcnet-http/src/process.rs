@@ -88,9 +88,13 @@ impl Process {
 
     /// Returns the client that finds the worker of an idempotency key, or `None` if this process handles all its keyed calls.
     pub(crate) fn client_for_keys(&self) -> Option<ResilientClient> {
+        self.server.get()?.keyed_gauge().has_own_records().then(|| self.client_for_peers())?
+    }
+
+    /// Returns a client for the workers to which this one belongs, or `None` if it is in no cluster.
+    pub(crate) fn client_for_peers(&self) -> Option<ResilientClient> {
         let node = self.node.get().filter(|node| node.has_gossip())?;
-        let has_own_records = self.server.get()?.keyed_gauge().has_own_records();
-        if !has_own_records || self.local_node().is_some_and(|node| node.rpc_addr.is_none()) {
+        if self.local_node().is_some_and(|node| node.rpc_addr.is_none()) {
             return None;
         }
 

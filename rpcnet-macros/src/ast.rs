@@ -192,7 +192,10 @@ impl Method {
 
     /// The argument that `#[rpc(resume)]` names.
     pub(crate) fn resume_argument(&self) -> Option<&Parameter> {
-        let name = self.options.resume.as_ref()?.value();
+        self.argument(&self.options.resume.as_ref()?.value())
+    }
+
+    pub(crate) fn argument(&self, name: &str) -> Option<&Parameter> {
         self.arguments()
             .find(|argument| argument.ident().is_some_and(|ident| names::unraw_name(ident) == name))
     }

@@ -43,6 +43,8 @@ pub(crate) struct MethodOptions {
     pub(crate) resume: Option<LitStr>,
     /// The field of the items that is their position.
     pub(crate) cursor: Option<LitStr>,
+    /// The parameter whose value selects the worker.
+    pub(crate) route: Option<LitStr>,
     /// The timeout of calls whose options set none.
     pub(crate) timeout: Option<Duration>,
     /// The name of the method on the wire. `None` for the name in the trait.
@@ -73,10 +75,11 @@ const METHOD_ARGUMENTS: AttributeArguments = AttributeArguments {
         "priority",
         "resume",
         "cursor",
+        "route",
     ],
     usage: "`read`, `idempotent`, `keyed`, `on_unknown = \"rerun\"`, `timeout = \"2s\"`, `rename = \"…\"`, \
            `alias = \"…\"`, `blocking`, `no_cancel`, `hedge`, `no_backup`, `priority = \"low\"`, `resume = \"…\"`, \
-           `cursor = \"…\"`",
+           `cursor = \"…\"`, `route = \"…\"`",
 };
 
 impl TraitOptions {
@@ -135,6 +138,9 @@ impl MethodOptions {
                 }
                 Some("cursor") => {
                     set_once(&mut self.cursor, parse_identifier(&meta, "field", errors), &meta, errors);
+                }
+                Some("route") => {
+                    set_once(&mut self.route, parse_identifier(&meta, "parameter", errors), &meta, errors);
                 }
                 Some("timeout") => set_once(&mut self.timeout, parse_timeout(&meta, errors), &meta, errors),
                 Some("alias") => self.aliases.extend(parse_wire_name(&meta, errors)),

@@ -49,8 +49,10 @@ fn programs_and_scenarios_in_the_documents_exist() {
         Some(name.split(['/', '.']).next()?.to_owned())
     });
     let programs: BTreeSet<_> = programs.collect();
-    let resilience_scenarios =
-        resilience::SCENARIOS.iter().map(|scenario| scenario.name).chain([resilience::orders::NAME]);
+    let resilience_scenarios = resilience::SCENARIOS
+        .iter()
+        .map(|scenario| scenario.name)
+        .chain([resilience::orders::NAME, resilience::carts::NAME]);
     let scenarios: BTreeSet<_> =
         resilience_scenarios.chain(sim::SCENARIOS.iter().map(|(name, _)| *name)).collect();
     let missing = files_with_extensions(&["md"]).into_iter().flat_map(|file| {

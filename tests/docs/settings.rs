@@ -21,7 +21,7 @@ const TYPES: [(&str, &[&str]); 18] = [
     ("RedisSettings", &[]),
     ("PostgresSettings", &[]),
     ("ChannelBuilder", &["skip_starting_server"]),
-    ("CallOptions", &["new", "or", "origin", "parent", "unverified_name", "resume_mark"]),
+    ("CallOptions", &["new", "or", "origin", "parent", "unverified_name", "resume_mark", "routed"]),
     ("ResilientClient", &["new", "with_own_budgets"]),
     ("Resilience", &[]),
     ("CircuitBreakerBuilder", &[]),

@@ -19,9 +19,9 @@ const KEY_COUNT: usize = 24;
 type Configure = fn(ServerBuilder) -> ServerBuilder;
 
 #[derive(Default)]
-struct TestCluster {
+pub(crate) struct TestCluster {
     workers: Vec<RunningApp>,
-    clients: Vec<ResilientClient>,
+    pub(crate) clients: Vec<ResilientClient>,
     configure: Option<Configure>,
     /// The URL of the store. `{}` stands for the number of the worker.
     store: String,
@@ -29,7 +29,7 @@ struct TestCluster {
 
 impl TestCluster {
     /// Starts a worker, and waits until all workers know each other. Returns its HTTP address.
-    async fn start(
+    pub(crate) async fn start(
         &mut self,
         security: &str,
         trusted: &'static [&str],
@@ -115,7 +115,7 @@ async fn workers_with_certificates_run_a_key_once_with_the_permissions_of_its_ca
 
 impl TestCluster {
     /// Starts a worker with its own certificate in each zone.
-    async fn start_zones(
+    pub(crate) async fn start_zones(
         mut self,
         secrets: &Secrets,
         servers: &str,
@@ -133,7 +133,13 @@ impl TestCluster {
     }
 
     /// Sends a request of a client to the port of a worker. The numbers of the workers wrap around.
-    async fn post(&self, secrets: &Secrets, worker: usize, request: &str, headers: &str) -> String {
+    pub(crate) async fn post(
+        &self,
+        secrets: &Secrets,
+        worker: usize,
+        request: &str,
+        headers: &str,
+    ) -> String {
         let address = &self.workers[worker % self.workers.len()].http;
         secrets.https(address, Some("clients"), request, headers).await
     }

@@ -14,6 +14,7 @@ mod partitions;
 mod platforms;
 mod readiness;
 mod resume;
+mod routes;
 mod separate_builders;
 mod shutdown;
 #[cfg(unix)]

@@ -242,7 +242,7 @@ impl Secrets {
     }
 }
 
-/// Sends a request such as `GET /readyz`, and returns the response from its status on.
+/// Sends a request such as `GET /readyz`, and returns the response from its status on. A body can follow in a second line.
 pub(crate) async fn http(address: &str, request: &str) -> String {
     http_with(address, request, "").await
 }
@@ -252,7 +252,8 @@ pub(crate) async fn http_with(address: &str, request: &str, header: &str) -> Str
 }
 
 async fn exchange(mut stream: impl ByteStream, request: &str, header: &str) -> String {
-    let body = if request.starts_with("POST") { "[]" } else { "" };
+    let default_body = if request.starts_with("POST") { "[]" } else { "" };
+    let (request, body) = request.split_once('\n').unwrap_or((request, default_body));
     let headers =
         format!("Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
     stream

@@ -213,3 +213,26 @@ fn resumes_a_stream_with_the_new_token_of_its_file() {
     std::fs::write(&token, "new").unwrap();
     assert!((0..1000).any(|_| call.wait_for_line(|_| true).contains("Bearer new")));
 }
+
+#[tokio::test]
+async fn a_routed_call_goes_to_the_same_worker_as_that_of_a_program() {
+    use rpcnet_cluster::{ResilientClient, Security, WorkerRegistry};
+
+    let mut cluster = TestCluster::new();
+    let workers = ["a", "b", "c"].map(|label| cluster.start(label, "rooms without status"));
+    let list = workers.each_ref().map(|worker| &*worker.rpc).join(",");
+
+    let tls = Security::from_file(cluster.security_file("client")).unwrap().tls();
+    let registry = WorkerRegistry::static_list([&list]).transport(tls).build();
+    let rooms = crate::node::RoomsClient::new(ResilientClient::new(registry));
+
+    for room in 0..6 {
+        let host = rooms.host(room).await.unwrap();
+        cluster.run(&["call", "Rooms/host", &format!(r#"{{"room": {room}}}"#)]).expect(0, &[&host]);
+        cluster
+            .run(&["call", "Rooms/host", &format!("[{room}]"), "--seeds", &list])
+            .expect(0, &[&host, "only its seeds"]);
+    }
+    cluster.run(&["call", "Rooms/host"]).expect(2, &["`room`"]);
+    cluster.run(&["describe", "Rooms/host"]).expect(0, &["same `room`"]);
+}

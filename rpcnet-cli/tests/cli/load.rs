@@ -30,6 +30,19 @@ fn bench_sends_each_scheduled_call_and_counts_errors_by_kind() {
 }
 
 #[test]
+fn bench_calls_a_worker_that_joins_after_its_start() {
+    let mut cluster = TestCluster::new();
+    let first = cluster.start("a", "rooms");
+
+    let _bench =
+        Running::start(&mut cluster.command(&["bench", "Rooms/greet", "--rate", "50", "--duration", "2m"]));
+    first.process.wait_for_line(|line| line == "hello");
+
+    let second = cluster.start("b", "rooms");
+    second.process.wait_for_line(|line| line == "hello");
+}
+
+#[test]
 fn top_shows_rates_and_follows_a_kill_and_a_restart() {
     let mut cluster = TestCluster::new();
     let _first = cluster.start("shop-1", "worker");

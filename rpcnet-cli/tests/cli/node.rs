@@ -75,6 +75,21 @@ trait Ticks {
     async fn follow(&self, after: Option<(u64, String)>) -> rpcnet::Result<Streaming<(u64, String)>>;
 }
 
+#[rpc_trait]
+pub(crate) trait Rooms {
+    #[rpc(read, route = "room")]
+    async fn host(&self, room: u32) -> rpcnet::Result<String> {
+        Ok(format!("{room} at {}", env::var("RPCNET_LABEL")?))
+    }
+
+    async fn greet(&self) -> rpcnet::Result<()> {
+        println!("hello");
+        Ok(())
+    }
+}
+
+impl Rooms for () {}
+
 /// Has the label of its worker. The ticks of a call with a token have that instead.
 struct Clock(String);
 
@@ -219,6 +234,7 @@ fn server(kind: &str, label: String, security: &Security) -> ServerBuilder {
                 Ok(())
             }))
         }
+        "rooms" | "rooms without status" => secured.serve_schema().service(RoomsServer::new(())),
         "clock" => secured.serve_schema().service(ticks),
         "bare without status" => secured.service(desk),
         "denies all" => secured.serve_schema().service(desk).allow("*", ["spiffe://prod/client/*"]),

@@ -80,9 +80,15 @@ impl Call<'_> {
         bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs_f64(bytes as f64 / RESENT_BYTES_PER_SECOND))
     }
 
-    /// Returns the affinity key if the strategy uses it.
+    /// Returns the key of a method with `#[rpc(route)]`.
+    #[inline]
+    pub(super) fn route_key(&self) -> Option<u64> {
+        self.request.options.get_route_key()
+    }
+
+    /// Returns the key of the route, or the affinity key if the strategy uses it.
     pub(super) fn affinity(&self) -> Option<u64> {
-        self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys())
+        self.route_key().or(self.policy.affinity.filter(|_| self.shared.registry.balancer().uses_keys()))
     }
 
     /// Returns the process that got the first call with this request id. `None` for a new request id, and for a call without one.
@@ -90,13 +96,11 @@ impl Call<'_> {
         self.shared.request_ids.first_target(self.request.tracking_id()?)
     }
 
-    /// Returns the key for load balancing: that of the client, or the hash of the request id.
+    /// Returns the key for load balancing: that of the route or the client, or the hash of the request id.
     pub(super) fn affinity_key(&self) -> Option<u64> {
-        match (self.policy.affinity, self.request.request_id) {
-            (Some(key), _) => Some(key),
-            (None, Some(id)) => Some(hash_key(id.as_bytes())),
-            (None, None) => None,
-        }
+        self.route_key()
+            .or(self.policy.affinity)
+            .or_else(|| Some(hash_key(self.request.request_id?.as_bytes())))
     }
 
     /// Runs `update` on the record of the call's method.
@@ -143,13 +147,13 @@ impl Call<'_> {
             && self.streaming.as_ref().is_none_or(is_replayable)
     }
 
-    /// Returns when the call is hedged, or `None` for calls with streams and calls whose attempts must not overlap.
+    /// Returns when the call is hedged, or `None` for routed calls, calls with streams and calls whose attempts must not overlap.
     pub(super) fn hedge_policy(&self) -> Option<Hedge> {
         let hedge = self
             .policy
             .hedge
             .or(self.request.hedge.then_some(Hedge::AtP95))
             .filter(|hedge| *hedge != Hedge::Never)?;
-        (self.streaming.is_none() && self.permits_overlap()).then_some(hedge)
+        (self.streaming.is_none() && self.route_key().is_none() && self.permits_overlap()).then_some(hedge)
     }
 }

@@ -1,25 +1,26 @@
-//! Waits until the cluster reports the worker of a call as failed, so that a resumable stream or a keyed call continues on another one.
+//! Decides when a resumable stream or a keyed call continues on another worker, mostly because the cluster reports its own as failed.
 //!
 //! The connection can still be open: a worker that is cut off from the cluster may reply to pings, and yet get no further events.
 
 use std::{net::SocketAddr, sync::Arc};
 
-use rpcnet::{Executed, MethodName, Reason, Response, Status};
+use rpcnet::{Executed, Reason, Response, Status};
 
-use super::call::Call;
+use super::{attempt_recorder::now, call::Call};
 use crate::{
     endpoint::Endpoint,
-    registry::{Selector, Snapshot},
+    registry::{Snapshot, Worker},
 };
 
 /// Completes when the worker has failed, and another one can take the call.
 pub(super) fn wait_for_failure(call: &Call<'_>, addr: SocketAddr) -> impl Future<Output = ()> + use<> {
     let mut snapshots = call.shared.registry.watch();
-    let (method, selector) = (call.request.name.clone(), call.shared.selection.selector().cloned());
+    let is_successor = is_successor(call);
 
     async move {
+        // Without another worker, the stream stays: only gossip may have failed.
         let must_move = |snapshot: &Arc<Snapshot>| {
-            has_failed(snapshot, addr) && has_successor(snapshot, &method, selector.as_ref())
+            has_failed(snapshot, addr) && snapshot.workers.iter().any(&is_successor)
         };
         if snapshots.wait_for(must_move).await.is_err() {
             // The source of the registry has ended.
@@ -34,8 +35,7 @@ pub(super) fn end_if_worker_fails(call: &Call<'_>, response: Response, endpoint:
     let has_failed = wait_for_failure(call, endpoint.addr());
 
     if let Some(mark) = call.request.options.get_resume_mark() {
-        let selector = call.shared.selection.selector().cloned();
-        mark.move_when(call.shared.registry.has_better_worker(endpoint.addr(), method.clone(), selector));
+        mark.move_when(has_better_worker(call, endpoint.addr()));
     }
 
     let failure = async move {
@@ -53,11 +53,37 @@ fn has_failed(snapshot: &Snapshot, addr: SocketAddr) -> bool {
         && snapshot.workers.iter().all(|worker| worker.addr != addr)
 }
 
-/// Without another worker, the stream stays: only gossip may have failed.
-fn has_successor(snapshot: &Snapshot, method: &MethodName, selector: Option<&Selector>) -> bool {
-    snapshot.workers.iter().any(|worker| {
+/// Returns a condition that holds while another worker has the key of a routed call. For other calls, it holds while the worker at
+/// `addr` is draining or not ready, and another one is ready.
+fn has_better_worker(call: &Call<'_>, addr: SocketAddr) -> impl Fn() -> bool + Send + use<> {
+    let snapshots = call.shared.registry.watch();
+    let is_successor = is_successor(call);
+    let (method, key) = (call.request.method, call.route_key());
+
+    move || {
+        let workers = &snapshots.borrow().workers;
+        let mut successors = workers.iter().filter(|worker| is_successor(worker));
+
+        if let Some(key) = key {
+            let order = |worker: &&Worker| {
+                (worker.route_status(now()).standing(), worker.endpoint().route_order(key))
+            };
+            let owner = successors.filter(|worker| !worker.endpoint().lacks_method(method)).min_by_key(order);
+            return owner.is_some_and(|owner| owner.addr != addr);
+        }
+
+        // After a restart, the list can have two processes with this address.
+        let own = workers.iter().filter(|worker| worker.addr == addr);
+        own.map(|worker| worker.is_ready() && !worker.is_draining()).max() == Some(false)
+            && successors.any(Worker::is_ready)
+    }
+}
+
+fn is_successor(call: &Call<'_>) -> impl Fn(&Worker) -> bool + use<> {
+    let (method, selector) = (call.request.name.clone(), call.shared.selection.selector().cloned());
+    move |worker| {
         !worker.is_draining()
-            && worker.may_serve(method)
-            && selector.is_none_or(|selector| selector.matches(&worker.tags))
-    })
+            && worker.may_serve(&method)
+            && selector.as_ref().is_none_or(|selector| selector.matches(&worker.tags))
+    }
 }

@@ -1,7 +1,7 @@
 //! The state that a client keeps between calls: one record per method and set of workers, so that the trouble of one does not
 //! affect the others.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, sync::Once, time::Instant};
 
 use parking_lot::Mutex;
 use rpcnet::MethodId;
@@ -19,6 +19,7 @@ pub(crate) struct Methods {
     /// The last workers of each selector, as hashes. A client that `select` creates for one call sees no change itself. Locked
     /// before `records`.
     selectors: Mutex<BTreeMap<u64, u64>>,
+    affinity_warning: Once,
 }
 
 /// Identifies the calls that share a record.
@@ -48,7 +49,18 @@ impl Methods {
     pub(super) const RECORDS_MAX: usize = 4_096;
 
     pub(super) fn new(settings: Resilience) -> Self {
-        Self { settings, records: Mutex::default(), selectors: Mutex::default() }
+        Self {
+            settings,
+            records: Mutex::default(),
+            selectors: Mutex::default(),
+            affinity_warning: Once::new(),
+        }
+    }
+
+    pub(super) fn warn_of_ignored_affinity(&self, cause: &str) {
+        self.affinity_warning.call_once(|| {
+            tracing::warn!("`affinity` is ignored, because {cause}; replace it with `#[rpc(route)]`");
+        });
     }
 
     /// Runs `update` on the record of a method, while the records are locked.

@@ -135,7 +135,8 @@ use crate::{
 /// 8. Workers that slow start does not exclude. The share of a new or recovered worker grows over 10 s.
 ///
 /// The strategy of the registry's [`Balancer`](crate::Balancer) selects one of the rest. A keyed call skips steps 5 to 8, and
-/// its request id selects the worker.
+/// its request id selects the worker. A call with `#[rpc(route = "…")]` goes to the worker of its key, among those of step 1 that
+/// are ready and reachable. Its retries stay there too, and it is never hedged.
 ///
 /// A worker is ejected:
 ///
@@ -267,8 +268,8 @@ impl ResilientClient {
     }
 
     /// Sets the key of the calls, such as a user name. With [`LoadBalancing::Consistent`](crate::LoadBalancing::Consistent), calls
-    /// with the same key go to the same worker while it is healthy and not overloaded. Other strategies ignore it. The key is
-    /// not sent to the worker.
+    /// with the same key go to the same worker while it is healthy and not overloaded. Other strategies ignore it, with one warning.
+    /// The key is not sent to the worker. For state in memory, use `#[rpc(route = "…")]` instead.
     ///
     /// ```
     /// # use rpcnet_cluster::ResilientClient;
@@ -278,6 +279,9 @@ impl ResilientClient {
     /// ```
     #[must_use]
     pub fn affinity(&self, key: impl AsRef<[u8]>) -> Self {
+        if !self.registry().balancer().uses_keys() {
+            self.shared.methods.warn_of_ignored_affinity("the strategy is not `Consistent`");
+        }
         self.with_policy(|policy| policy.affinity = Some(hash_key(key.as_ref())))
     }
 

@@ -41,7 +41,7 @@ use uuid::Uuid;
 
 use self::{missing_methods::MissingMethods, reachability::Reachability};
 use crate::{
-    balance::{Balancer, WorkerLoad},
+    balance::{Balancer, WorkerLoad, route_score},
     base::{CircuitState, Instance, Standing},
     health::{ErrorSummary, HealthChange, HealthKey, HealthTable, HealthUpdate, PeerGroups},
     metrics,
@@ -294,6 +294,17 @@ impl Endpoint {
     /// Returns whether connecting has failed, and the next try is not due.
     pub(crate) fn is_unreachable(&self, now: std::time::Instant) -> bool {
         self.connection_standing(now) == Standing::Unreachable
+    }
+
+    /// Like [`is_unreachable`](Self::is_unreachable), but false during the next try.
+    pub(crate) fn is_backing_off(&self, now: std::time::Instant) -> bool {
+        self.is_unreachable(now) && self.state.lock().reachability.is_waiting(now)
+    }
+
+    /// Returns the position of the worker for the key of a routed call; the lowest is the first. After a restart, two processes can
+    /// have one address.
+    pub(crate) fn route_order(&self, key: u64) -> impl Ord + use<> {
+        std::cmp::Reverse((route_score(key, self.addr), self.instance.generation))
     }
 
     /// Ends the backoff after a failed connection.

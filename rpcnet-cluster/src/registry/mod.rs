@@ -13,7 +13,6 @@ mod source;
 mod state;
 mod static_list;
 mod status;
-mod successor;
 mod task;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use rpcnet::{private::watch, transport::Transport};
 use tokio::time::Instant;
@@ -89,21 +90,33 @@ impl WorkerRegistry {
         view
     }
 
-    /// Creates a registry of these nodes, which never changes. For the command `rpcnet`.
+    /// Creates a registry of these nodes, which never changes.
     #[doc(hidden)]
     pub fn of_nodes(nodes: Vec<Node>, transport: Arc<dyn Transport>) -> Self {
-        Self::from_source(FixedNodes(nodes), transport, Balancer::default())
+        Self::of_views(nodes, stream::empty(), transport)
+    }
+
+    /// Creates a registry of these nodes, which each of the later `views` replaces. For the command `rpcnet`.
+    #[doc(hidden)]
+    pub fn of_views(
+        nodes: Vec<Node>,
+        views: impl Stream<Item = Vec<Node>> + Send + 'static,
+        transport: Arc<dyn Transport>,
+    ) -> Self {
+        let joins = |nodes: Vec<Node>| stream::iter(nodes).map(ClusterEvent::NodeJoined);
+        let changes = views
+            .flat_map(move |nodes| stream::iter([ClusterEvent::Lagged { dropped: 0 }]).chain(joins(nodes)));
+
+        let events = joins(nodes).chain(changes).chain(stream::pending());
+        Self::from_source(Views(events.boxed()), transport, Balancer::default())
     }
 }
 
-struct FixedNodes(Vec<Node>);
+struct Views(stream::BoxStream<'static, ClusterEvent>);
 
-impl EventSource for FixedNodes {
+impl EventSource for Views {
     async fn recv(&mut self) -> Option<SourceEvent> {
-        match self.0.pop() {
-            Some(node) => Some(SourceEvent::Cluster(ClusterEvent::NodeJoined(node))),
-            None => std::future::pending().await,
-        }
+        self.0.next().await.map(SourceEvent::Cluster)
     }
 
     fn report_failure(&mut self, _: NodeId) {}

@@ -1,4 +1,4 @@
-//! Sends a keyed call to the worker that has its record.
+//! Sends a keyed call to the worker that has its record, and a routed call to the worker of its key.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -20,7 +20,9 @@ pub(super) async fn invoke(
     caller_timeout: Option<Duration>,
 ) -> Result<Response, Status> {
     add_caller(&mut request, &caller, KeyRoute::Worker)?;
-    let Some(client) = process.client_for_keys() else {
+    let is_routed = request.options.get_route_key().is_some();
+    let client = if is_routed { process.client_for_peers() } else { process.client_for_keys() };
+    let Some(client) = client else {
         return invoke_here(process, caller, request).await;
     };
 
@@ -39,6 +41,26 @@ pub(super) async fn invoke(
         // The key can have moved away from this worker, for example because it drains.
         Err(status) if status.reason() == Reason::DedupWindowExceeded && keys::is_retry(&request) => {
             invoke_here(process, caller, request).await.or(Err(status))
+        }
+        result => result,
+    }
+}
+
+/// Like [`invoke`], for a method with `route`.
+pub(super) async fn invoke_routed(
+    process: &Process,
+    caller: Caller,
+    request: Request,
+    caller_timeout: Option<Duration>,
+) -> Result<Response, Status> {
+    match invoke(process, caller.clone(), request.clone_without_items(), caller_timeout).await {
+        // While a deployment adds the attribute, the worker of the key can lack it. The call then runs where it did before.
+        Err(status)
+            if request.request_id.is_none()
+                && status.reason() == Reason::IncompatibleMethod
+                && status.executed() == Executed::No =>
+        {
+            local::invoke(process, caller, request).await
         }
         result => result,
     }

@@ -194,6 +194,9 @@ impl Gateway {
 
             // Boxed, so that other calls do not pay for the size of these futures.
             return match (request.request_id, dialect) {
+                _ if method.route.is_some() && process.client_for_peers().is_some() => {
+                    Box::pin(keyed::invoke_routed(process, caller, request, caller_timeout)).await
+                }
                 (None, _) => local::invoke(process, caller, request).await,
                 (_, Dialect::Plain) => {
                     Box::pin(keyed::invoke(process, caller, request, caller_timeout)).await
@@ -289,6 +292,7 @@ fn apply_method(
         Some(method) => {
             (request.streaming, request.idempotency) =
                 (method.kind == CallKind::ServerStreaming, method.idempotency);
+            request.options = std::mem::take(&mut request.options).routed(method, &request.payload)?;
             if let Some(millis) = method.timeout_ms {
                 request.options =
                     request.options.clone().or(&CallOptions::new().timeout(Duration::from_millis(millis)));

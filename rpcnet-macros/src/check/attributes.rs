@@ -1,9 +1,9 @@
 //! Checks that the arguments of `#[rpc(…)]` are compatible with each other and with the signature.
 
-use syn::Path;
+use syn::{Path, Type};
 
 use crate::{
-    ast::{Method, MethodSyntax, ParameterRole},
+    ast::{Method, MethodSyntax, ParameterRole, ungrouped},
     diagnostics::Errors,
 };
 
@@ -15,6 +15,7 @@ pub(super) fn check(method: &mut Method, errors: &mut Errors) {
     check_hedge(method, errors);
     check_no_backup(method, errors);
     check_resume(method, errors);
+    check_route(method, errors);
 }
 
 /// `read`, `idempotent` and keyed exclude each other: each defines another behaviour of retries.
@@ -148,4 +149,36 @@ fn check_resume(method: &mut Method, errors: &mut Errors) {
 
     errors.report(resume, message);
     method.options.resume = None;
+}
+
+fn check_route(method: &Method, errors: &mut Errors) {
+    let Some(route) = &method.options.route else { return };
+    if let Some(hedge) = &method.options.hedge {
+        errors
+            .report(hedge, "a method with `route` cannot be hedged: its key has one worker; remove `hedge`");
+    }
+
+    let name = route.value();
+    let message = match method.argument(&name) {
+        Some(argument) if may_be_key(&argument.ty) => return,
+        Some(_) => format!(
+            "`{name}` cannot select a worker: use a string, an integer, a `Uuid`, or a newtype of these"
+        ),
+        None => format!(
+            "`route` needs an argument `{name}` that is neither a stream nor the request id: add it, or name another one"
+        ),
+    };
+    errors.report(route, message);
+}
+
+/// Any other name can be that of a newtype, which the client checks in each call.
+fn may_be_key(ty: &Type) -> bool {
+    const OTHER_TYPES: [&str; 8] = ["Option", "Vec", "HashMap", "BTreeMap", "Bytes", "bool", "f32", "f64"];
+
+    match ungrouped(ty) {
+        Type::Path(ty) => {
+            ty.path.segments.last().is_none_or(|last| OTHER_TYPES.iter().all(|name| last.ident != name))
+        }
+        other => !matches!(other, Type::Tuple(_) | Type::Array(_)),
+    }
 }

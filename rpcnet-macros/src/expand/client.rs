@@ -169,21 +169,33 @@ impl Expansion<'_> {
         let (arguments, request_id) = (argument_values(method), self.request_id_argument(method));
         let (typed_method, result) = (self.typed_method_call(method), self.call_result(method));
         let call = hygienic_ident("call");
+        let (routing, stub) = self.stub_for(method);
         let start = match method.resume_argument() {
-            None => quote!(#private::Stub::call(&self.stub, #typed_method, #request_id, #arguments)),
+            None => quote!(#private::Stub::call(&#stub, #typed_method, #request_id, #arguments)),
             Some(argument) => {
                 let position = self.position(method, argument);
-                quote!(#private::Stub::call_resumable(&self.stub, #typed_method, #arguments, #position))
+                quote!(#private::Stub::call_resumable(&#stub, #typed_method, #arguments, #position))
             }
         };
         quote! {
             #(#attrs)*
             #docs
             #vis async fn #ident(&self, #(#parameters),*) -> #result {
+                #routing
                 let #call = #start;
                 #call.await
             }
         }
+    }
+
+    /// The stub of a call, and the statement that creates it for a method with `route`.
+    fn stub_for(&self, method: &Method) -> (TokenStream, TokenStream) {
+        let key = method.options.route.as_ref().and_then(|name| method.argument(&name.value())?.ident());
+        let Some(key) = key else { return (TokenStream::new(), quote!(self.stub)) };
+
+        let (private, stub) = (&self.private, hygienic_ident("stub"));
+        let descriptor = names::descriptor_ident(&method.sig.ident);
+        (quote!(let #stub = #private::Stub::routed(&self.stub, &#descriptor, &#key)?;), quote!(#stub))
     }
 
     /// The `Position` of a resumable stream. The compiler reports a wrong type at the type of `argument`.

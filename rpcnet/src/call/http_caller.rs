@@ -1,4 +1,4 @@
-//! The HTTP client for which a node sends a keyed call.
+//! The HTTP client for which a node sends a keyed or routed call.
 //!
 //! It travels as metadata, and counts only with a mark in the head of the call. Any RPC client can send the metadata to a server of
 //! release `92f950c`, whose handler may pass it on with the identity of that server. No handler can pass the mark on.
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::CallOptions;
 use crate::{base::InvalidMetadata, transport::Identity, wire::CallHead};
 
-/// The HTTP client for which a node sends a keyed call. The server verifies it, and finds the same record on each route.
+/// The HTTP client for which a node sends a call. The server verifies it, and finds the same record on each route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpCaller {
     /// The identity that the HTTP port has authenticated.

@@ -10,12 +10,14 @@ use std::{
 use super::{Context, DeadlineOrigin, nested_outcome::StepCalls, peer::origin_of};
 use crate::{
     base::{
-        Attachment, Metadata, OnBehalfOf, Priority, QueueTerms, ResumeMark, Status, TraceContext,
+        Attachment, Executed, Metadata, OnBehalfOf, Priority, QueueTerms, Reason, ResumeMark, Status,
+        TraceContext,
         time::saturating_add,
         trace_state::{TRACE_STATE, TraceParent},
     },
-    codec::Codecs,
+    codec::{Codecs, plain::route_key},
     descriptor::Idempotency,
+    schema::MethodSchema,
     transport::Identity,
 };
 
@@ -57,6 +59,7 @@ struct ExtraOptions {
     origin: Option<NonZeroU32>,
     on_behalf_of: Option<OnBehalfOf>,
     resume_mark: Option<ResumeMark>,
+    route_key: Option<u64>,
     step: Option<Arc<StepCalls>>,
     /// The large `Bytes` of the arguments. A new field in `Request` would break the programs that construct one.
     attachments: Option<Arc<[Attachment]>>,
@@ -82,6 +85,7 @@ impl ExtraOptions {
             origin: self.origin.or(base.origin),
             on_behalf_of: self.on_behalf_of.as_ref().or(base.on_behalf_of.as_ref()).cloned(),
             resume_mark: self.resume_mark.as_ref().or(base.resume_mark.as_ref()).cloned(),
+            route_key: self.route_key.or(base.route_key),
             step: self.step.as_ref().or(base.step.as_ref()).cloned(),
             attachments: self.attachments.as_ref().or(base.attachments.as_ref()).cloned(),
         }
@@ -357,6 +361,31 @@ impl CallOptions {
     #[inline]
     pub fn get_resume_mark(&self) -> Option<&ResumeMark> {
         self.extra.as_ref()?.resume_mark.as_ref()
+    }
+
+    pub(crate) fn route_key(mut self, key: u64) -> Self {
+        self.extra_mut().route_key = Some(key);
+        self
+    }
+
+    /// Adds the key in the JSON `arguments` if the method has `#[rpc(route)]`. For `rpcnet-http` and `rpcnet-cli`.
+    #[doc(hidden)]
+    pub fn routed(self, method: &MethodSchema, arguments: &[u8]) -> Result<Self, Status> {
+        let Some((position, field)) = method.route_argument() else { return Ok(self) };
+
+        let key =
+            route_key::of_argument(arguments, position, |name| field.has_name(name)).map_err(|error| {
+                let message = format!("cannot route by the argument `{}`: {error}", field.name);
+                Status::new(Reason::UndecodableArguments, Executed::No, message)
+            })?;
+        Ok(self.route_key(key))
+    }
+
+    /// Returns the hash of the argument that `#[rpc(route)]` names. For `rpcnet-cluster` and `rpcnet-http`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn get_route_key(&self) -> Option<u64> {
+        self.extra.as_ref()?.route_key
     }
 
     /// Names the client for which a gateway makes the call, so that its clients take turns at the server. For `rpcnet-http`.

@@ -212,6 +212,11 @@ impl Request {
         if let Some(caller) = self.options.get_on_behalf_of() {
             check_on_behalf(caller, &self.name, server, is_query())?;
         }
+        // It would run the call with the permissions of this worker. Routes came with the same release as short queries.
+        if !server.accepts_short_queries && self.request_id.is_none() && self.options.names_http_caller() {
+            let message = "the server runs a release of RpcNet without `route`; upgrade it";
+            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        }
         // Its record would belong to this worker, and another one would run the step again.
         if !server.accepts_steps && self.step_of().is_some() {
             let message = "the server runs a release of RpcNet without steps; upgrade it";
@@ -458,6 +463,16 @@ mod tests {
         request.request_id = Some(id);
         let status = request.adapt_to(&MethodVersions::default(), AttemptTerms::default()).unwrap_err();
         assert_eq!((status.reason(), status.executed()), (Reason::IncompatibleMethod, Executed::No));
+    }
+
+    #[test]
+    fn the_http_client_of_a_routed_call_is_not_sent_to_an_earlier_release() {
+        let mut server = MethodVersions::default();
+        server.accepts_named = true;
+
+        let mut request = Request::untyped("Carts/get", "", CallOptions::new().mark_http_caller());
+        assert!(request.adapt_to(&server, AttemptTerms::default()).is_err());
+        assert!(request.adapt_to(&server.with_short_queries(true), AttemptTerms::default()).is_ok());
     }
 
     #[test]

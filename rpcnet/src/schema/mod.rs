@@ -210,6 +210,9 @@ pub struct MethodSchema {
     /// The method's `#[rpc(cursor)]`: the name in Rust of the field that the client passes in place of each item.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cursor: Option<String>,
+    /// The method's `#[rpc(route)]`: the argument whose value selects the worker.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub route: Option<String>,
     /// The arguments in order, without the request id and the stream.
     pub arguments: Vec<Field>,
     /// The type of the items of the client's stream.
@@ -219,6 +222,14 @@ pub struct MethodSchema {
     pub result: Type,
     /// The type of `Err`.
     pub error: Type,
+}
+
+impl MethodSchema {
+    /// Returns the argument that `route` names, with its position.
+    pub(crate) fn route_argument(&self) -> Option<(usize, &Field)> {
+        let name = self.route.as_ref()?;
+        self.arguments.iter().enumerate().find(|(_, argument)| argument.name == *name)
+    }
 }
 
 /// The source of the [`Inferred`] types of a service.

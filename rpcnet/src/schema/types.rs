@@ -134,6 +134,12 @@ pub struct Field {
     pub(super) role: Option<Role>,
 }
 
+impl Field {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.aliases.iter().any(|alias| alias == name)
+    }
+}
+
 /// The role of a field that its object does not require, although a part of the object does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -433,6 +433,8 @@ impl ServerBuilder {
     /// other authenticated nodes, because they could run twice. Workers of an `App` that do not trust each other run the calls
     /// of their own HTTP ports, and a repeat at another port fails with `OutcomeUnknown`.
     ///
+    /// **The same trust applies to methods with `#[rpc(route)]`.** Without it, their HTTP calls fail at the ports of other workers.
+    ///
     /// [`bind`](Self::bind) fails if a pattern is invalid.
     pub fn trust_gateways<'a>(mut self, nodes: impl IntoIterator<Item = &'a str>) -> Self {
         let patterns = self.parse_patterns("trust_gateways", nodes);

@@ -1,4 +1,5 @@
-//! Verifies the caller that another node names: that of a call on behalf of it, that of a step, and the HTTP client of a keyed call.
+//! Verifies the caller that another node names: that of a call on behalf of it, that of a step, and the HTTP client of a keyed or
+//! routed call.
 //!
 //! One idempotency key can reach a worker through the HTTP ports of many nodes. Its record must therefore belong to the HTTP
 //! client, and not to the node that has sent the call. A node that can name any client can also read its responses, so the
@@ -86,7 +87,7 @@ impl TrustedGateways {
         Err(Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message))
     }
 
-    /// Removes the HTTP client from the metadata of a call, and returns the peer of a keyed call that has one.
+    /// Removes the HTTP client from the metadata of a call, and returns the peer of a call that has one.
     #[inline]
     fn take_http_caller(
         &self,
@@ -99,15 +100,22 @@ impl TrustedGateways {
         };
 
         // The error for an unknown method sends the node to the next worker.
-        let Some(route) = router.find(head.method).filter(|_| head.request_id.is_some()) else {
-            return Ok(None);
-        };
+        let Some(route) = router.find(head.method) else { return Ok(None) };
+
+        // Other nodes are trusted only with the methods whose calls they must pass on.
+        let is_routed = route.method.is_some_and(|method| method.descriptor.route.is_some());
+        if !is_routed && head.request_id.is_none() {
+            let message = "the method has no `route` on the server";
+            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        }
 
         let mut peer = peer.clone();
         if caller.route == KeyRoute::Worker {
             if self.may_act_as(caller.identity.as_ref(), &peer, metadata) {
                 peer.identity.clone_from(&caller.identity);
                 peer.subject = None;
+            } else if is_routed && !head.is_query() {
+                return Err(untrusted_route_error(peer.identity.as_ref()));
             } else if route.idempotency == Idempotency::Keyed && self.may_be_worker(peer.identity.as_ref()) {
                 peer.is_lookup_only = true;
             } else {
@@ -212,6 +220,15 @@ pub(super) fn hidden_record_error() -> Status {
                    was not run again: repeat the request at the port of its first attempt, or add the workers to \
                    `ServerBuilder::trust_gateways`";
     Status::new(Reason::OutcomeUnknown, Executed::Unknown, message)
+}
+
+/// Unlike another keyed call, a routed one cannot return to the worker of its port.
+fn untrusted_route_error(node: Option<&Identity>) -> Status {
+    let node = node.map_or("a node without an identity", Identity::as_str);
+    let message = format!(
+        "call rejected: {node} may not pass on the routed calls of HTTP clients; list all workers in `ServerBuilder::trust_gateways`"
+    );
+    Status::with_code(Code::FailedPrecondition, Reason::PermissionDenied, Executed::No, message)
 }
 
 fn untrusted_error(node: Option<&Identity>) -> Status {

@@ -4,6 +4,7 @@
 //! simulated. A scenario starts a [`LoadTestCluster`], sends calls with a [`LoadGenerator`] while a fault occurs, and compares
 //! the measurements with goals. The module `processes` has some of the scenarios with real processes.
 
+pub mod carts;
 mod cluster;
 mod handler;
 mod load;

@@ -1,5 +1,6 @@
-//! A shop of five processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and retries.
+//! A shop of seven processes. This one is the web tier: it places orders, breaks the deepest service, finds the cause, and retries.
 
+mod carts;
 mod services;
 
 use std::{env, io, process::Stdio, time::Duration};
@@ -10,9 +11,10 @@ use rpcnet_cluster::ResilientClient;
 use tokio::{
     process::{Child, Command},
     task::JoinSet,
-    time::sleep,
+    time::{sleep, timeout},
 };
 
+use carts::{CartsClient, CartsServer, MemoryCarts};
 use services::{
     Cards, CheckoutClient, CheckoutServer, CurrencyClient, CurrencyServer, PaymentClient, PaymentServer,
     Rates, ShippingClient, ShippingServer, Till, Warehouse,
@@ -31,10 +33,32 @@ async fn main() -> rpcnet::Result<()> {
     }
 
     let web = App::from_vars([("RPCNET_LABEL", "web")])?.join().await?;
-    let workers = ["currency", "shipping", "payment", "checkout"].map(|tier| start(tier, &web));
-    let _workers = workers.into_iter().collect::<io::Result<Vec<_>>>()?;
+    let workers =
+        ["currency", "shipping", "payment", "checkout", "carts-1", "carts-2"].map(|tier| start(tier, &web));
+    let workers = workers.into_iter().collect::<io::Result<Vec<_>>>()?;
+
+    // A worker that joined later would take over some users, without their carts.
+    timeout(START_TIME, wait_for_workers(&web, workers.len())).await?;
+    fill_cart(&web).await?;
     place_orders(web.client().ready_timeout(START_TIME)).await
 }
+
+async fn wait_for_workers(web: &App, count: usize) {
+    while web.client().registry().workers().iter().filter(|worker| !worker.is_draining()).count() < count {
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+// ANCHOR: cart
+async fn fill_cart(web: &App) -> rpcnet::Result<()> {
+    let carts = CartsClient::new(web.client());
+    for _ in 0..10 {
+        carts.add("ann".into(), 250).await?;
+    }
+    println!("a cart with ten items: {} cents", carts.total("ann".into()).await?);
+    Ok(())
+}
+// ANCHOR_END: cart
 
 async fn place_orders(client: ResilientClient) -> rpcnet::Result<()> {
     let checkout = CheckoutClient::new(client.clone());
@@ -96,6 +120,7 @@ async fn serve(tier: &str) -> rpcnet::Result<()> {
             payment: PaymentClient::new(client.clone()),
             shipping: ShippingClient::new(client),
         })),
+        "carts-1" | "carts-2" => app.service(CartsServer::new(MemoryCarts::default())),
         "payment" => app.service(PaymentServer::new(Cards::default())),
         "shipping" => app.service(ShippingServer::new(Warehouse(CurrencyClient::new(client)))),
         "currency" => app.service(CurrencyServer::new(Rates::default())),

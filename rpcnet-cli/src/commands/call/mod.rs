@@ -7,7 +7,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{ArgMatches, Command, arg, value_parser};
 use futures_util::{StreamExt, stream};
-use rpcnet::{AnyChannel, CallInvoker, Executed, Reason, Request, Response, ResponseKind, Status};
+use rpcnet::{AnyChannel, Executed, Reason, Request, Response, ResponseKind, Status};
 use rpcnet_cluster::{AttemptEnd, CallReport};
 use serde_json::json;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::{
     cluster::{self, CONCURRENT_READS_MAX, Worker},
     connection::value,
-    invocation::{self, CurrentWorkers, Invocation, Route, error_text, to_json},
+    invocation::{self, Invocation, Route, error_text, to_json},
     output::{self, Text, Tone, json::one_line, plain, units},
 };
 
@@ -74,7 +74,10 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         call.run_on_all(request_id).await
     } else {
         let items = item.map(|item| input::lines_of_stdin(invocation.service.clone(), item));
-        let ending = call.run(invocation.route(), Request { items, ..invocation.request(request_id) }).await;
+        let is_resumable = invocation.method.as_ref().is_some_and(|method| method.resume.is_some());
+        let ending = call
+            .run(invocation.route(is_resumable), Request { items, ..invocation.request(request_id) })
+            .await;
         ending.unwrap_or(Ending::NotExecuted)
     };
     Ok(ExitCode::from(ending as u8))
@@ -140,22 +143,22 @@ impl Call<'_> {
     }
 
     async fn invoke(self, route: Route, request: Request) -> Result<Response, Status> {
-        let on_report = self.is_verbose.then_some(print_attempts as fn(&CallReport));
+        let route = match route {
+            Route::Balanced(client) if self.is_verbose => {
+                Route::Balanced(client.on_call_report(print_attempts))
+            }
+            route => route,
+        };
 
         if let Some(resumption) = self.invocation.method.as_ref().and_then(resume::resumption) {
             let invoker = match route {
                 Route::Direct(channel) => AnyChannel::new(channel),
-                Route::Balanced(client) => {
-                    AnyChannel::new(CurrentWorkers::new(self.invocation, client, on_report))
-                }
+                Route::Balanced(client) => AnyChannel::new(client),
             };
             return resumption.invoke(self.invocation.with_current_token(invoker), request).await;
         }
 
         match route {
-            Route::Balanced(client) if self.is_verbose => {
-                client.on_call_report(print_attempts).invoke(request).await
-            }
             Route::Direct(_) if self.is_verbose => {
                 let started_at = Instant::now();
                 let result = route.invoke(request).await;

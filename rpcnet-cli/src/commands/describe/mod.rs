@@ -87,6 +87,9 @@ fn print_method(service: &str, version: &Version, version_count: usize) {
     if let Some(argument) = &method.resume {
         property("resumable", format!("a broken stream continues at the position in `{argument}`"));
     }
+    if let Some(argument) = &method.route {
+        property("routed", format!("calls with the same `{argument}` go to the same worker"));
+    }
     if !method.aliases.is_empty() {
         property("former names", units::list(&method.aliases));
     }

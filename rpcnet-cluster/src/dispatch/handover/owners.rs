@@ -136,7 +136,10 @@ fn ranking(call: &Call<'_>, turn: &Turn<'_>) -> Vec<Arc<Endpoint>> {
         .filter(|worker| call.shared.selection.serves(worker, call.request))
         .map(|worker| Arc::clone(worker.endpoint()))
         .collect();
-    ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance())));
+    match call.route_key() {
+        Some(key) => ranking.sort_by_cached_key(|worker| worker.route_order(key)),
+        None => ranking.sort_by_cached_key(|worker| Reverse(request_id_score(id, worker.instance()))),
+    }
     ranking
 }
 

@@ -282,7 +282,8 @@ impl<'a> Plan<'a> {
         // Another worker may have capacity. But the query of a handover would wait for this connection too.
         let needs_query =
             self.handover.is_some() && endpoint.last_records().is_some_and(|records| !records.is_shared);
-        self.call.request.wait_for_capacity = !is_first || is_only_worker || needs_query;
+        self.call.request.wait_for_capacity =
+            !is_first || is_only_worker || needs_query || self.call.route_key().is_some();
         self.new_attempt(now, endpoint, None)
     }
 

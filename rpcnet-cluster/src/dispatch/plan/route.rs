@@ -2,6 +2,7 @@
 //!
 //! 1. `selection` keeps the workers that match the client's selector.
 //! 2. This file finds the [`Standing`] of each, and removes those that lack the method or that `load_shedding` finds full.
+//!    A routed call keeps only the worker of its key.
 //! 3. The retry schedule keeps the workers with the best rank: see `crate::endpoint::rank`.
 //! 4. `crate::balance` applies the zone, the subset, slow start and the strategy.
 //!
@@ -10,7 +11,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use rpcnet::{Idempotency, Status};
+use rpcnet::{Idempotency, Reason, Status};
 
 use super::load_shedding::is_below_max_load;
 use crate::{
@@ -40,6 +41,14 @@ pub(super) struct AvailableWorkers<'a> {
     is_subset: bool,
     /// Whether the call is keyed, and its workers are not known to share a store. Otherwise it is balanced like any other.
     pub(super) needs_handover: bool,
+}
+
+impl AvailableWorkers<'_> {
+    fn retain(&mut self, keeps: impl Fn(&EndpointStatus) -> bool) {
+        let mut statuses = self.statuses.iter();
+        self.workers.retain(|_| statuses.next().is_some_and(&keeps));
+        self.statuses.retain(keeps);
+    }
 }
 
 /// Why none of the matching workers can get a call.
@@ -96,7 +105,7 @@ impl Route<'_> {
     /// A keyed call with a shared store needs no particular worker.
     fn can_sample(&self, now: Instant, snapshot: &Arc<Snapshot>) -> bool {
         let Call { shared, request, .. } = self.call;
-        if request.request_id.is_none() {
+        if request.request_id.is_none() || self.call.route_key().is_some() {
             return self.scope() == PickScope::Sample;
         }
 
@@ -107,8 +116,9 @@ impl Route<'_> {
 
     fn scope(&self) -> PickScope {
         match self.call.request.request_id {
-            // All clients must select the same worker for a request id.
+            // All clients must select the same worker for a request id or a route.
             Some(_) => PickScope::All,
+            None if self.call.route_key().is_some() => PickScope::All,
             None => self.call.shared.registry.balancer().scope(self.call.policy.affinity.is_some()),
         }
     }
@@ -117,13 +127,19 @@ impl Route<'_> {
     #[inline]
     fn status(&self, now: Instant, worker: &Worker) -> EndpointStatus {
         let (call, endpoint) = (self.call, worker.endpoint());
-        let status = worker.endpoint_status(now, Some(call.health_key()));
+        let is_routed = call.route_key().is_some();
+        let status = if is_routed {
+            self.route_status(now, worker)
+        } else {
+            worker.endpoint_status(now, Some(call.health_key()))
+        };
         let is_keyed = call.request.idempotency == Idempotency::Keyed;
         let diverts = || endpoint.health().diverts((now, call.random), call.health_key(), || call.affinity());
 
         let service = match status.service {
             _ if !worker.may_serve(&call.request.name) => Standing::LacksService,
             _ if endpoint.lacks_method(call.request.method) => Standing::LacksMethod,
+            standing if is_routed => standing,
             _ if is_keyed && !call.can_move_keyed_call() => Standing::Healthy,
             // A keyed call would ignore anything less.
             Standing::NotReady if is_keyed => Standing::Ejected,
@@ -132,6 +148,32 @@ impl Route<'_> {
             standing => standing,
         };
         EndpointStatus { service, ..status }
+    }
+
+    /// Adds the findings of this call to the status. A list does not show a drain, and a backoff can end before the next attempt.
+    fn route_status(&self, now: Instant, worker: &Worker) -> EndpointStatus {
+        let is_gone = |status: &Status| {
+            status.reason() == Reason::Draining || worker.endpoint().last_connect_error().is_some()
+        };
+
+        let mut status = worker.route_status(now);
+        if self.log.failures().any(|(id, failure)| id == worker.id && is_gone(failure)) {
+            status.connection = Standing::Unreachable;
+        }
+        status
+    }
+
+    /// Keeps the first worker of the key among those with the best standing, and the one that may have run a keyed call. If no worker
+    /// is reachable, the call tries them all.
+    fn keep_worker_of_key(&self, key: u64, available: &mut AvailableWorkers<'_>) {
+        let reachable =
+            available.workers.iter().zip(&available.statuses).filter(|(_, status)| !status.is_disconnected());
+        let owner =
+            reachable.min_by_key(|(worker, status)| (status.service, worker.endpoint().route_order(key)));
+
+        if let Some((_, &owner)) = owner {
+            available.retain(|status| *status == owner || Some(status.instance) == self.schedule.pinned_to());
+        }
     }
 
     /// Returns whether the worker passes all filters and has the best possible rank.
@@ -181,13 +223,12 @@ impl Route<'_> {
         if available.statuses.iter().map(|status| status.service).min() == Some(Standing::LacksMethod) {
             return Err(Unavailable::MissingMethod);
         }
-        if available.statuses.iter().any(|status| status.service >= Standing::LacksMethod) {
-            let all = available.workers.into_iter().zip(available.statuses);
-            (available.workers, available.statuses) =
-                all.filter(|(_, status)| status.service < Standing::LacksMethod).unzip();
-        }
+        available.retain(|status| status.service < Standing::LacksMethod);
 
-        self.ignore_suspicion_if_keyed(now, &mut available);
+        match self.call.route_key() {
+            Some(key) => self.keep_worker_of_key(key, &mut available),
+            None => self.ignore_suspicion_if_keyed(now, &mut available),
+        }
         self.apply_load_max(available)
     }
 
@@ -228,7 +269,18 @@ impl Route<'_> {
             .map(|index| available.workers[*index].candidate(now).for_call(self.call.request))
             .collect();
 
-        let owner = available.needs_handover.then(|| self.pick_owner(&candidates)).flatten();
+        let owner = match self.call.route_key() {
+            Some(key) => (0..indexes.len())
+                .min_by_key(|at| available.workers[indexes[*at]].endpoint().route_order(key)),
+            None => available.needs_handover.then(|| self.pick_owner(&candidates)).flatten(),
+        };
+        if owner.is_some() && self.call.policy.affinity.is_some() {
+            self.call
+                .shared
+                .methods
+                .warn_of_ignored_affinity("the request id or the route selects the worker");
+        }
+
         let picked = owner.unwrap_or_else(|| {
             let picker = &mut self.call.shared.selection.lock().picker;
             if available.is_subset {

@@ -15,6 +15,7 @@ mod output;
 mod passes;
 mod probes;
 mod review;
+pub(crate) mod route_key;
 mod scalar;
 #[cfg(test)]
 mod tests;

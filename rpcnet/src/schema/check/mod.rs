@@ -237,13 +237,31 @@ impl<'s> Comparison<'s> {
     fn compare_resumption(&mut self, at: &str, old: &MethodSchema, new: &MethodSchema) {
         let Some(before) = &old.resume else { return };
         let argument = new.arguments.iter().find(|argument| new.resume.as_ref() == Some(&argument.name));
-        let is_kept =
-            argument.is_some_and(|argument| argument.name == *before || argument.aliases.contains(before));
+        let is_kept = argument.is_some_and(|argument| argument.has_name(before));
 
         if !is_kept || old.cursor != new.cursor {
             let description = "`resume` or `cursor` changed, so a stream cannot move between the versions";
             self.add(at, description.to_owned(), Works, Works).severity = Severity::Warning;
         }
+    }
+
+    /// Compares the arguments that select the worker. Each client routes according to its own version.
+    fn compare_routes(&mut self, at: &str, old: &MethodSchema, new: &MethodSchema) {
+        let verb = match (&old.route, new.route_argument()) {
+            (None, None) => return,
+            (Some(before), Some((_, argument))) if argument.has_name(before) => return,
+            (None, _) => "added",
+            (_, None) => "removed",
+            _ => "changed",
+        };
+
+        let (severity, harm) = if new.idempotency == Idempotency::Keyed {
+            (Severity::Breaking, ", and a request id that both send can run twice; add a new method instead")
+        } else {
+            (Severity::Warning, "")
+        };
+        let description = format!("`route` {verb}, so old and new clients select different workers{harm}");
+        self.add(at, description, Works, Works).severity = severity;
     }
 
     fn compare_methods(&mut self, at: &str, old: &'s MethodSchema, new: &'s MethodSchema) {
@@ -262,6 +280,7 @@ impl<'s> Comparison<'s> {
             self.add(at, description, Works, Works).severity = Severity::Warning;
         }
         self.compare_resumption(at, old, new);
+        self.compare_routes(at, old, new);
         self.compare_arguments(&format!("{at} arguments"), &old.arguments, &new.arguments);
         if let (Some(old), Some(new)) = (&old.request_item, &new.request_item) {
             self.compare_types(&format!("{at} request item"), old, new);

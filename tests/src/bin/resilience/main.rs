@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use args::Args;
 use clap::Parser;
-use rpcnet_tests::resilience::{Report, SCENARIOS, no_harm, orders, run_scenario};
+use rpcnet_tests::resilience::{Report, SCENARIOS, carts, no_harm, orders, run_scenario};
 
 fn main() -> ExitCode {
     let args = Args::parse();
@@ -46,10 +46,19 @@ fn run_simulated(args: &Args) -> Result<bool, String> {
             let report = orders::run_seeds(seeds.clone());
             return Ok(print_report(orders::NAME, "the shops of `no-harm`", seeds.start, &report));
         }
+        if args.scenario.as_deref() == Some(carts::NAME) {
+            let report = carts::run_seeds(seeds.clone());
+            return Ok(print_report(carts::NAME, "the routed methods of `no-harm`", seeds.start, &report));
+        }
 
         let scenario = no_harm::SCENARIO;
         if args.scenario.as_deref() != Some(scenario.name) {
-            return Err(format!("--seeds needs --scenario {} or {}", scenario.name, orders::NAME));
+            return Err(format!(
+                "--seeds needs --scenario {}, {} or {}",
+                scenario.name,
+                orders::NAME,
+                carts::NAME
+            ));
         }
         let report = no_harm::run_seeds(seeds.clone());
         return Ok(print_report(scenario.name, scenario.description, seeds.start, &report));

@@ -69,6 +69,7 @@ pub fn run_seeds(seeds: Range<u64>) -> Report {
     metrics.extend(harm_metrics(&outcomes));
     metrics.extend(compare_with_list(&outcomes, &seeds));
     metrics.push(repeat_metric(&outcomes));
+    metrics.extend(super::carts::run_share_of(&seeds).metrics);
     metrics.extend(super::orders::run_seeds(seeds).metrics);
 
     Report {
