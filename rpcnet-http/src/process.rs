@@ -46,6 +46,7 @@ pub(crate) struct Process {
     own_cluster_client: OnceLock<ResilientClient>,
     /// Set when a keyed call has run here because the worker of its key could not verify the caller.
     pub(crate) has_unrouted_keys: OnceLock<()>,
+    route_warning: OnceLock<()>,
     /// Whether the node has started with a certificate that is only for servers.
     pub(crate) lacks_client_auth: AtomicBool,
     /// The services to which calls are forwarded, or `None` for all.
@@ -89,6 +90,20 @@ impl Process {
     /// Returns the client that finds the worker of an idempotency key, or `None` if this process handles all its keyed calls.
     pub(crate) fn client_for_keys(&self) -> Option<ResilientClient> {
         self.server.get()?.keyed_gauge().has_own_records().then(|| self.client_for_peers())?
+    }
+
+    /// Returns whether a routed call can be passed to the worker of its key. Warns once if a node cannot do so.
+    pub(crate) fn can_route(&self) -> bool {
+        let has_peers = self.client_for_peers().is_some();
+        if !has_peers && self.node.get().is_some() {
+            self.route_warning.get_or_init(|| {
+                tracing::warn!(
+                    "the HTTP port ignores `route`, because this worker is in no cluster; if there are several workers, use gossip, \
+                     or a gateway with their list"
+                );
+            });
+        }
+        has_peers
     }
 
     /// Returns a client for the workers to which this one belongs, or `None` if it is in no cluster.

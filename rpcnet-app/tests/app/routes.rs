@@ -14,6 +14,8 @@ use tokio::{task::JoinSet, time::sleep};
 use crate::{keys, support::*};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// Its stream does not end.
+const OPEN_ROOM: u64 = 1_000;
 
 /// Each method returns the address of its worker.
 #[rpc_trait]
@@ -45,9 +47,15 @@ impl Rooms for Host {
         Ok(self.0.clone())
     }
 
-    async fn follow(&self, _: u64, _: Option<String>) -> rpcnet::Result<Streaming<String>> {
+    async fn follow(&self, room: u64, _: Option<String>) -> rpcnet::Result<Streaming<String>> {
         let (sender, items) = Streaming::channel(1);
         sender.send(self.0.clone()).await?;
+        if room == OPEN_ROOM {
+            tokio::spawn(async move {
+                let _open = sender;
+                std::future::pending::<()>().await;
+            });
+        }
         Ok(items)
     }
 
@@ -77,7 +85,11 @@ fn rooms(app: App) -> App {
 }
 
 async fn worker(settings: AppBuilder) -> rpcnet::Result<App> {
-    Ok(rooms(settings.bind().await?).slots("rooms", 2, ["Rooms/host"]))
+    Ok(rooms(settings.bind().await?).service(InventoryServer::new(Stock(1))).slots(
+        "rooms",
+        2,
+        ["Rooms/host"],
+    ))
 }
 
 async fn start_workers(count: usize) -> (TestCluster, Vec<TestApp>) {
@@ -241,6 +253,58 @@ async fn a_key_that_overloads_its_worker_stays_there_and_spares_the_other_worker
     assert_eq!(BTreeSet::from_iter(calls.join_all().await), [None, Some(hot.clone())].into());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stream_restarts_only_when_its_listed_worker_stops_or_returns() {
+    let (cluster, workers) = start_workers(2).await;
+    let mut starts = RoomsClient::new(list_client(&cluster, &workers)).follow(OPEN_ROOM, None).await.unwrap();
+    let mut next = async || Some(tokio::time::timeout(30 * SECOND, starts.next()).await.ok()??.unwrap());
+
+    let first = next().await.unwrap();
+    let owner = workers.iter().position(|worker| worker.rpc_addr().to_string() == first).unwrap();
+    workers[owner].kill();
+    assert_ne!(next().await.unwrap(), first);
+    assert_eq!(next().await, None);
+
+    cluster.app(&format!("rooms-{owner}")).start(worker).await.unwrap();
+    assert_eq!(next().await, Some(first));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_client_waits_for_a_paused_worker_but_not_for_a_lost_one() {
+    let (cluster, workers) = start_workers(3).await;
+    let read = async || hosts(&list_client(&cluster, &workers), 0..12, 0).await;
+    let before = read().await;
+
+    workers[2].pause();
+    let resume = async {
+        sleep(SECOND * 3 / 2).await;
+        workers[2].resume();
+    };
+    assert_eq!(tokio::join!(read(), resume).0, before);
+
+    workers[2].cut_off();
+    assert_ne!(read().await, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyed_call_of_a_cluster_client_without_the_route_is_rejected() {
+    let (_cluster, workers) = start_workers(2).await;
+    let error = OldRoomsClient::new(workers[0].client()).enter(1).await.unwrap_err();
+    assert_contains(error, &["`route`", "forwarded_services"]);
+}
+
+#[tokio::test]
+async fn a_port_without_gossip_warns_once_that_it_cannot_route() {
+    let other = RunningApp::start(rooms(app(&[]).bind().await.unwrap())).await;
+    let warnings = Warnings::capture();
+    let worker = RunningApp::start(rooms(app(&[("RPCNET_WORKERS", &other.rpc)]).bind().await.unwrap())).await;
+
+    for _ in 0..2 {
+        assert_contains(http(&worker.http, "POST /api/Rooms/host\n[0,7]").await, &["200 OK"]);
+    }
+    assert_eq!(warnings.text().matches("ignores `route`").count(), 1);
+}
+
 #[tokio::test]
 async fn each_http_port_passes_a_call_to_the_worker_of_its_key() {
     let (mut cluster, mut ports) = (keys::TestCluster::default(), Vec::new());
@@ -349,7 +413,7 @@ async fn an_ignored_affinity_warns_once() {
 
         OldRoomsClient::new(client.affinity("ann")).host(0, 1).await.unwrap();
         assert_eq!(count(), after_reads);
-        OldRoomsClient::new(client.affinity("bob")).enter(1).await.unwrap();
+        InventoryClient::new(client.affinity("bob")).reserve(Uuid::new_v4()).await.unwrap();
         assert_eq!(count(), 1);
     }
 }

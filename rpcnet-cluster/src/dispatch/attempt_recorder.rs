@@ -40,7 +40,7 @@ impl Routing {
 
     pub(super) fn of(call: &Call<'_>, is_parallel: bool) -> Self {
         let key = match call.request.request_id {
-            Some(id) => Some(id.as_u64_pair().0 ^ id.as_u64_pair().1),
+            Some(id) => call.route_key().or(Some(id.as_u64_pair().0 ^ id.as_u64_pair().1)),
             None => call.affinity(),
         };
         let preference = Preference { key, has_zone: call.shared.selection.prefers_zone() };

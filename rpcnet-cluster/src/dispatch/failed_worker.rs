@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use rpcnet::{Executed, Reason, Response, Status};
 
-use super::{attempt_recorder::now, call::Call};
+use super::call::Call;
 use crate::{
     endpoint::Endpoint,
     registry::{Snapshot, Worker},
@@ -65,10 +65,12 @@ fn has_better_worker(call: &Call<'_>, addr: SocketAddr) -> impl Fn() -> bool + S
         let mut successors = workers.iter().filter(|worker| is_successor(worker));
 
         if let Some(key) = key {
-            let order = |worker: &&Worker| {
-                (worker.route_status(now()).standing(), worker.endpoint().route_order(key))
+            let can_serve = |worker: &&Worker| {
+                !worker.endpoint().lacks_method(method) && worker.endpoint().probe_if_failed()
             };
-            let owner = successors.filter(|worker| !worker.endpoint().lacks_method(method)).min_by_key(order);
+            let owner = successors
+                .filter(can_serve)
+                .min_by_key(|worker| (!worker.is_ready(), worker.endpoint().route_order(key)));
             return owner.is_some_and(|owner| owner.addr != addr);
         }
 

@@ -479,6 +479,16 @@ impl Endpoint {
         }
     }
 
+    /// Returns false if connecting has failed. Then it starts the next try in the background, if that is due.
+    pub(crate) fn probe_if_failed(self: &Arc<Self>) -> bool {
+        let has_failed = self.state.lock().reachability.has_failed();
+        // A stream can be read outside of a runtime.
+        if has_failed && !self.is_backing_off(now()) && tokio::runtime::Handle::try_current().is_ok() {
+            drop(self.connect_or_join());
+        }
+        !has_failed
+    }
+
     fn connect_error(&self, cause: &str) -> Status {
         Status::new(Reason::ConnectFailed, Executed::No, format!("cannot connect to {}: {cause}", self.addr))
     }

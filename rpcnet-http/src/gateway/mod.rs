@@ -194,7 +194,7 @@ impl Gateway {
 
             // Boxed, so that other calls do not pay for the size of these futures.
             return match (request.request_id, dialect) {
-                _ if method.route.is_some() && process.client_for_peers().is_some() => {
+                _ if method.route.is_some() && process.can_route() => {
                     Box::pin(keyed::invoke_routed(process, caller, request, caller_timeout)).await
                 }
                 (None, _) => local::invoke(process, caller, request).await,

@@ -359,6 +359,7 @@ impl Request {
             items_follow: self.items.is_some(),
             accepts_named: self.accepts_named(),
             names_http_caller: self.options.names_http_caller(),
+            is_routed: self.options.get_route_key().is_some(),
             handover: self.request_id.and(terms.handover).map(Box::new),
             queue: QueueTerms { wait: terms.wait, ..self.options.queue_terms(self.method_priority()) },
             on_behalf_of: self.options.get_on_behalf_of().cloned(),

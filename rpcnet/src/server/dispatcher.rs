@@ -224,6 +224,7 @@ impl RequestDispatcher {
         if route.idempotency != Idempotency::Keyed && request.context.head().request_id.is_some() {
             return Err(not_keyed_error());
         }
+        self.check_routing(route, &request.context)?;
 
         if let Some(&method) = route.admission_index.get() {
             request.permits.server = self.admission.try_admit(method, &request.context);
@@ -233,6 +234,22 @@ impl RequestDispatcher {
             }
         }
         self.start_admitted(route, request)
+    }
+
+    /// Rejects a keyed call whose client has ranked the workers by request id, while other clients rank them by its route. Neither
+    /// handover would find the record of the other.
+    #[inline]
+    fn check_routing(&self, route: &Route, context: &Context) -> Result<(), Status> {
+        let is_unrouted = context.head().handover.is_some() && !context.head().is_routed;
+        if is_unrouted
+            && route.method.is_some_and(|method| method.descriptor.route.is_some())
+            && !self.cache.is_shared()
+        {
+            let message = "call rejected: the client lacks the method's `route`, so the request id could run twice; update its \
+                           trait, the `forwarded_services` of a gateway, or the `--schema` of the command";
+            return Err(Status::new(Reason::IncompatibleMethod, Executed::No, message));
+        }
+        Ok(())
     }
 
     /// Starts a call that cannot start at once. It is not detached and has no record before that, so its client can withdraw it.

@@ -246,6 +246,10 @@ async fn run_shop(seed: u64) -> BTreeMap<Harm, String> {
     for _ in 0..=EVENTS {
         Box::pin(shop.add_worker()).await;
     }
+    // The handover skips the other workers only if the owner is older than all records.
+    if seed.is_multiple_of(10) {
+        sleep(Duration::from_secs(600)).await;
+    }
     Box::pin(shop.add_clients()).await.expect("the clients start");
 
     let mut owners = shop.settled_owners().await;

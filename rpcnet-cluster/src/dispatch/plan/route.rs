@@ -160,6 +160,17 @@ impl Route<'_> {
         if self.log.failures().any(|(id, failure)| id == worker.id && is_gone(failure)) {
             status.connection = Standing::Unreachable;
         }
+
+        // A worker that has just become silent can be paused, and connected clients wait for it. The call keeps time for another one.
+        if status.is_disconnected()
+            && worker
+                .endpoint()
+                .silent_since()
+                .is_some_and(|since| now - since < self.call.policy.ready_timeout)
+            && now - self.call.started_at < self.call.time_left(now)
+        {
+            status.connection = Standing::Healthy;
+        }
         status
     }
 

@@ -256,7 +256,10 @@ impl<'s> Comparison<'s> {
         };
 
         let (severity, harm) = if new.idempotency == Idempotency::Keyed {
-            (Severity::Breaking, ", and a request id that both send can run twice; add a new method instead")
+            (
+                Severity::Breaking,
+                "; without a shared store, calls fail or run twice; add a new method instead",
+            )
         } else {
             (Severity::Warning, "")
         };
