@@ -1,4 +1,4 @@
-//! The names of release `2b7d8f3`, as aliases and forwarders. The page "Migrate from an earlier release" of the book lists them.
+//! The names of release `2b7d8f3`, as aliases and forwarders. Each warning contains the new name.
 //!
 //! The crate re-exports `root`. The aliases of `membership`, `metrics` and `testkit` are in these modules.
 

@@ -121,22 +121,11 @@ use crate::{
 ///
 /// # Selection of the worker
 ///
-/// The client narrows down the workers in this order. Steps 3 to 8 keep all workers if none would remain.
+/// The strategy of the registry's [`Balancer`](crate::Balancer) selects among the workers that match the selector and may have
+/// the method. The client prefers healthy ones that the call has not tried. Without a shared store, the request id of a keyed
+/// call selects its worker. The page "Selection, retries and ejection" of the book has the order of all conditions.
 ///
-/// 1. Workers that match the selector, are not [draining](crate::Worker::is_draining), and may have the method. A worker
-///    that has [announced its services](crate::ClusterMembership::announce_services) gets only calls to these.
-/// 2. Workers below [`load_max`](Self::load_max), if it is set. If there are none, the call fails with
-///    [`Overloaded`](rpcnet::Reason::Overloaded).
-/// 3. Workers that are ready and not ejected.
-/// 4. Workers that the call has tried least often.
-/// 5. Workers that are neither suspected by the cluster nor degraded.
-/// 6. Workers in the [preferred zone](crate::Balancer#zone-aware-routing) that have spare capacity.
-/// 7. In a large cluster: the workers of the client's [subset](crate::Balancer::subset_size).
-/// 8. Workers that slow start does not exclude. The share of a new or recovered worker grows over 10 s.
-///
-/// The strategy of the registry's [`Balancer`](crate::Balancer) selects one of the rest. A keyed call skips steps 5 to 8, and
-/// its request id selects the worker. A call with `#[rpc(route = "…")]` goes to the worker of its key, among those of step 1 that
-/// are ready and reachable. Its retries stay there too, and it is never hedged.
+/// A call with `#[rpc(route = "…")]` goes to the worker of its key. Its retries stay there too, and it is never hedged.
 ///
 /// A worker is ejected:
 ///

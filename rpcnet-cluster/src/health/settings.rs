@@ -42,14 +42,14 @@ impl Ejection {
     /// Sets how many calls must have failed, or must be waiting for a response, before a worker can be ejected; at least 1.
     /// Default: 4.
     ///
-    /// More failures are needed if the other workers fail too.
+    /// Fewer failures can be one user's repeated call. More are needed if the other workers fail too.
     #[must_use]
     pub fn failures_min(self, calls: u32) -> Self {
         Self { failures_min: calls.max(1), ..self }
     }
 
     /// Sets the time after which a single call tests an ejected worker: `base`, doubled after each failed test, at most `max`.
-    /// Default: 1 s and 20 s.
+    /// Default: 1 s, which is long enough for a restart, and 20 s, so that a broken worker costs three tests per minute.
     ///
     /// Before `max`, the test also waits until the other workers have served 200 calls, so that tests cost few failed calls.
     /// It always waits for 10 calls per ejected worker, up to 200.

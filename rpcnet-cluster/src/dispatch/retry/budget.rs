@@ -22,7 +22,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// The lifetime of a deposit in seconds.
+    /// The lifetime of a deposit in seconds. It is short, so that unused retries do not accumulate.
     const SECONDS: usize = 10;
     /// The cost of a retry.
     const RETRY_COST: i64 = 1_000;
