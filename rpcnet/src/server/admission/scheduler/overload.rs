@@ -121,7 +121,7 @@ impl Overload {
     /// the short wait, so the square root of that ratio separates the two.
     fn rejections_max(&self, retries_time: Duration) -> f64 {
         let per_loss = self.timeout.div_duration_f64(retries_time).sqrt();
-        self.expected_rejections * (per_loss / f64::from(SHORT_WAITS_MAX)).max(1.0)
+        self.expected_rejections * per_loss.max(f64::from(TOLERANCE)) / f64::from(SHORT_WAITS_MAX)
     }
 
     /// Starts or ends a pause if that is due. `len` is the number of waiting calls.

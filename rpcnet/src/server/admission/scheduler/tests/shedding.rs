@@ -128,6 +128,27 @@ fn the_retries_of_expired_calls_permit_no_further_early_rejections() {
 }
 
 #[test]
+fn a_batch_job_with_a_short_timeout_ends_the_early_rejections_that_triple_its_losses() {
+    let timeout = 10 * Server::STEP;
+    let ends = |rejections_per_step| {
+        let mut now = Instant::now();
+        let mut overload = Overload::new(now, timeout);
+        for _ in 0..=10 {
+            overload.handle_lost(now, timeout, Server::STEP);
+            now += Server::STEP;
+        }
+
+        (0..30).any(|_| {
+            now += Server::STEP;
+            (0..rejections_per_step)
+                .for_each(|_| overload.handle_rejected_early(now, Server::STEP, Server::STEP));
+            overload.is_over(now)
+        })
+    };
+    assert_eq!([2, 3].map(ends), [false, true]);
+}
+
+#[test]
 fn a_narrow_batch_job_stops_losing_calls_within_one_timeout() {
     let mut server = Server::shedding();
     assert!(server.run_job(3, 200) > 0);
