@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::{
     cache::IdempotencyCache,
-    key::RequestKey,
+    key::{RequestKey, share_owner},
     outcome::{RequestOutcome, StoredResponse},
     pending_claim::now,
     statuses,
@@ -111,7 +111,12 @@ impl StepLog<'_> {
         let owner = Identity::new(OWNER);
         let key = RequestKey { caller: Some(&owner), request_id: self.request.step_id(name), ..self.request };
 
-        let caller = self.cache.secret().caller_id(self.request.caller);
+        // In the caller's own share, its responses would displace the entries. The marks in that share limit the number of its logs.
+        let entries_owner =
+            Identity::new(format!("{OWNER} {}", share_owner(self.request.caller).unwrap_or_default()));
+        let share = if name == MARK { self.request.caller } else { Some(&entries_owner) };
+
+        let caller = self.cache.secret().caller_id(share);
         Claim { caller, rerun_on_unknown: true, ..self.cache.side_claim(key, arguments.as_bytes()) }
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rpcnet::{
     AnyChannel, CacheLimits, Channel, Code, Executed, Identity, Reason, Server, ServerBuilder, Status,
     prelude::*,
-    store::{ClaimedRecord, RequestOutcome, StoredResponse},
+    store::{ClaimedRecord, RedbStore, RequestOutcome, StoredResponse},
     transport::{BoxFuture, memory::MemoryNetwork},
 };
 use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
@@ -279,6 +279,31 @@ async fn each_outer_caller_has_its_own_steps_and_its_own_share() {
     assert_needs_retry(shop.with(tenant("acme")).place(Uuid::from_u128(8)).await);
     shop.with(tenant("globex")).place(ID).await.unwrap();
     assert_eq!(bank.charges(), [1, 2, 1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_responses_of_other_requests_do_not_displace_the_log_of_steps() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut limits = CacheLimits::default();
+    limits.bytes_max = 4_000;
+    let store = RedbStore::open(directory.path().join("records"), limits).unwrap();
+
+    let bank = Bank::failing(&[2; 4]);
+    let [payments] = bank.remote(in_memory(), [""]).await;
+    let shop = checkout(Server::builder().store(store), payments, |ctx, payments| async move {
+        if ctx.request_id() == Some(ID) {
+            two_steps(ctx, payments).await
+        } else {
+            Err("sold out ".repeat(50).into())
+        }
+    });
+    assert_needs_retry(shop.place(ID).await);
+
+    for number in 100..110 {
+        assert!(matches!(shop.place(Uuid::from_u128(number)).await, Err(CallError::App(_))));
+    }
+    shop.place(ID).await.unwrap();
+    assert_eq!(bank.charges(), [1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
