@@ -155,6 +155,9 @@ fn compare_with_list(outcomes: &BTreeMap<u64, Outcome>, seeds: &Range<u64>) -> [
         eprintln!("{}\n  {} (--seeds {seed}..{})", format_line(kind, seeds), harm.description, seed + 1);
         eprintln!("{}  {}\n", Plan::draw(seed), events.join("\n  "));
     }
+    for (kind, seeds) in &found {
+        eprintln!("these fail: {}", format_line(kind, seeds));
+    }
     for (kind, seeds) in &passing {
         eprintln!(
             "these pass now; remove them from known_failures.txt with BLESS=1: {}",
