@@ -35,7 +35,7 @@ type Doubt = (&'static str, &'static str);
 /// The values of the variables. It has no `Debug`, because the token and the URL of the store are secrets.
 pub(crate) struct Environment {
     pub(crate) seeds: Option<String>,
-    rpc_seeds: Option<String>,
+    pub(crate) rpc_seeds: Option<String>,
     pub(crate) workers: Option<String>,
     pub(crate) security_file: Option<String>,
     pub(crate) allow_plaintext: bool,

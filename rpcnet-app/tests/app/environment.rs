@@ -265,4 +265,7 @@ async fn workers_and_callers_can_share_their_variables() {
 
     let caller = app(&vars).connect().await.unwrap();
     assert_eq!(InventoryClient::new(patient(&caller)).count().await.unwrap(), 1);
+
+    let error = app(&[vars[1], ("RPCNET_CLUSTER", "other")]).connect().await.unwrap_err();
+    assert!(error.to_string().contains("RPCNET_RPC_SEEDS"), "{error}");
 }

@@ -233,6 +233,7 @@ async fn a_routed_call_goes_to_the_same_worker_as_that_of_a_program() {
             .run(&["call", "Rooms/host", &format!("[{room}]"), "--seeds", &list])
             .expect(0, &[&host, "only its seeds"]);
     }
+    cluster.run(&["call", "Rooms/host", "[1]", "--all"]).expect(0, &["ignore the route"]);
     cluster.run(&["call", "Rooms/host"]).expect(2, &["`room`"]);
     cluster.run(&["describe", "Rooms/host"]).expect(0, &["same `room`"]);
 }

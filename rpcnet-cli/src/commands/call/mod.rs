@@ -64,6 +64,13 @@ pub(super) async fn run(arguments: &ArgMatches) -> rpcnet::Result<ExitCode> {
         .into());
     }
 
+    let route = invocation.method.as_ref().and_then(|method| method.route.as_ref());
+    if route.is_some() && (arguments.contains_id("worker") || arguments.get_flag("all")) {
+        output::note(
+            "--worker and --all ignore the route, so the call can run on a worker that lacks its key",
+        );
+    }
+
     let call = Call {
         invocation: &invocation,
         is_json: arguments.get_flag("json"),
