@@ -40,7 +40,7 @@ pub use self::{
     trace_context::{InvalidTrace, TraceContext},
 };
 pub(crate) use self::{
-    payload::{Attachment, Payload, PayloadParts},
+    payload::{Attachment, Payload, PayloadParts, READ_CAPACITY_MIN, align_start},
     queue_terms::QueueTerms,
     response_kind::ResponseMark,
     write_batch::WriteBatch,

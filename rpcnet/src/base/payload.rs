@@ -4,9 +4,13 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 
+/// The initial space for a read: enough for a few calls, and small enough for thousands of idle connections. A read into the buffer
+/// of a message also takes this many of the following bytes, so that the next header needs no read of its own.
+pub(crate) const READ_CAPACITY_MIN: usize = 1 << 10;
+
 /// A part of an encoded message that the encoder has not copied.
 ///
-/// Only RpcNet's own channels and servers pass such messages on. Layers, stores and the invokers of users get whole ones.
+/// Stores and the code of users see only whole messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Attachment {
     /// The number of copied bytes in front of it.
@@ -39,6 +43,15 @@ impl Payload<'_> {
         self.copied.len() + self.attachments.iter().map(|attachment| attachment.bytes.len()).sum::<usize>()
     }
 
+    /// Returns the number of bytes in front of the message that align its longest attachment. The decoder copies unaligned `Bytes`.
+    pub(crate) fn padding(self) -> u8 {
+        let longest = self.attachments.iter().enumerate().max_by_key(|(_, part)| part.bytes.len());
+        let Some((index, longest)) = longest else { return 0 };
+
+        let earlier: usize = self.attachments[..index].iter().map(|part| part.bytes.len()).sum();
+        ((longest.position + earlier).wrapping_neg() % align_of::<u128>()) as u8
+    }
+
     /// Returns the parts of the message in their order.
     pub(crate) fn to_parts(self) -> PayloadParts {
         let mut parts = VecDeque::with_capacity(2 * self.attachments.len() + 1);
@@ -58,6 +71,11 @@ impl Payload<'_> {
         self.to_parts().take(self.len(), |_, part| message.extend_from_slice(part));
         message.into()
     }
+}
+
+/// Copies a message whose [padding](Payload::padding) has moved its start, for untyped code that can read it as numbers.
+pub(crate) fn align_start(message: Bytes) -> Bytes {
+    if message.as_ptr().cast::<u128>().is_aligned() { message } else { Bytes::copy_from_slice(&message) }
 }
 
 /// The unsent parts of a message.

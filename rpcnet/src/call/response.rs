@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::nested_outcome::NestedFailures;
 use crate::{
-    base::{AppError, Attachment, CallError, MethodId, ResponseKind, ResponseMark},
+    base::{AppError, Attachment, CallError, MethodId, ResponseKind, ResponseMark, align_start},
     codec::{Codec, named_to_json, plain_json::ErrorDetails},
     descriptor::MethodLayout,
     streaming::Streaming,
@@ -71,7 +71,7 @@ impl Response {
     /// only its size if it is in bincode.
     pub fn into_result(self) -> Result<Bytes, CallError> {
         match self.kind {
-            ResponseKind::Ok => Ok(self.payload),
+            ResponseKind::Ok => Ok(align_start(self.payload)),
             ResponseKind::AppError => Err(CallError::App(
                 Codec::of_message(&self.payload).decode(&self.payload).unwrap_or_else(AppError::from),
             )),

@@ -308,11 +308,24 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
 
     /// Reads once from the transport. Returns the number of received bytes, or `None` if no data is available.
     fn read(&mut self, cx: &mut Context<'_>) -> Option<usize> {
-        if !self.shared.lock().connection.wants_read() {
+        let mut state = self.shared.lock();
+        if !state.connection.wants_read() {
             trace!("reading paused: the peer does not read its responses");
             return None;
         }
-        match self.buffered_io.poll_read(cx) {
+        let lent = state.connection.lend_buffer();
+        drop(state);
+
+        let result = if let Some((mut buffer, missing)) = lent {
+            let before = buffer.len();
+            let result = self.buffered_io.poll_read_into(cx, &mut buffer, missing);
+            let count = buffer.len() - before;
+            self.shared.lock().connection.return_buffer(Instant::now().into_std(), buffer, count);
+            result
+        } else {
+            self.buffered_io.poll_read(cx)
+        };
+        match result {
             Poll::Ready(Ok(0)) => self.handle_transport_closed(None),
             Poll::Ready(Ok(received)) => {
                 self.handle_read_buffer();

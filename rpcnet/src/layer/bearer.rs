@@ -135,13 +135,13 @@ pub struct Bearer<S> {
 impl<S> Bearer<S> {
     fn attach_token(&self, request: &mut ClientRequest) -> Result<(), InvalidMetadata> {
         let token = &self.layer.metadata;
-        match request.request().options.get_metadata() {
+        match request.request.options.get_metadata() {
             Some(metadata) if metadata.get(AUTHORIZATION_KEY).is_some() => Ok(()),
             Some(metadata) if !metadata.is_empty() => request
                 .metadata_mut()
                 .insert(AUTHORIZATION_KEY, token.get(AUTHORIZATION_KEY).unwrap_or_default()),
             _ => {
-                request.request_mut().options.set_metadata(Arc::clone(token));
+                request.options_mut().set_metadata(Arc::clone(token));
                 Ok(())
             }
         }

@@ -1,5 +1,7 @@
 //! A call as the layers of a client see it.
 
+use std::sync::OnceLock;
+
 use tokio::time::Instant;
 
 use crate::{
@@ -14,7 +16,10 @@ use crate::{
 /// on](super#errors-of-layers).
 #[derive(Debug)]
 pub struct ClientRequest {
-    request: Request,
+    /// Can have attachments, which the code of users must not see.
+    pub(super) request: Request,
+    /// A copy without attachments, once a layer has read the request.
+    whole: OnceLock<Box<Request>>,
     deadline: Option<Instant>,
     pub(super) deadline_origin: DeadlineOrigin,
     pub(super) destination: Destination,
@@ -25,27 +30,55 @@ impl ClientRequest {
     /// Determines the deadline, the trace and the priority of the call. They can come from the context of the current task, and a layer may
     /// move the call to another task.
     pub(super) fn new(mut request: Request, defaults: &CallOptions, destination: Destination) -> Self {
+        // A copy would lack the stream.
+        if request.items.is_some() {
+            request.make_contiguous();
+        }
+
         request.options = request.options.or(defaults);
         request.options.capture_trace();
         request.options.capture_queue_terms(request.method_priority());
         let (deadline, deadline_origin) = request.deadline_with_origin(Instant::now().into_std());
         let tracker = ExecutionTracker::new(Some(request.name.clone()));
-        Self { request, deadline: deadline.map(Instant::from_std), deadline_origin, destination, tracker }
+        let deadline = deadline.map(Instant::from_std);
+        Self { request, whole: OnceLock::new(), deadline, deadline_origin, destination, tracker }
     }
 
-    /// Returns the encoded call.
+    /// Returns the encoded call. This copies the large `Bytes` of its arguments once.
     pub fn request(&self) -> &Request {
-        &self.request
+        if self.request.arguments().attachments.is_empty() {
+            return &self.request;
+        }
+
+        self.whole.get_or_init(|| {
+            let mut whole = self.request.clone_without_items();
+            whole.make_contiguous();
+            Box::new(whole)
+        })
     }
 
     /// Returns the encoded call, to change it. A layer can also replace the client's stream.
     pub fn request_mut(&mut self) -> &mut Request {
+        self.keep_whole();
+        self.request.make_contiguous();
         &mut self.request
+    }
+
+    pub(super) fn options_mut(&mut self) -> &mut CallOptions {
+        self.keep_whole();
+        &mut self.request.options
+    }
+
+    /// Continues with the copy that a layer has read, because a change would outdate it.
+    fn keep_whole(&mut self) {
+        if let Some(whole) = self.whole.take() {
+            self.request = *whole;
+        }
     }
 
     /// Returns the metadata that is sent with the call, to change it.
     pub fn metadata_mut(&mut self) -> &mut Metadata {
-        self.request.options.metadata_mut()
+        self.options_mut().metadata_mut()
     }
 
     /// Returns the deadline of the call, or `None` for a call with streams that has no deadline. Changing the options of the
@@ -61,6 +94,7 @@ impl ClientRequest {
         let request = self.request.items.is_none().then(|| self.request.clone_without_items())?;
         Some(Self {
             request,
+            whole: OnceLock::new(),
             deadline: self.deadline,
             deadline_origin: self.deadline_origin,
             destination: self.destination.clone(),

@@ -15,6 +15,7 @@ use crate::{
     client::invoker::CallInvoker,
     codec::Codecs,
     descriptor::MethodLayout,
+    server::layers::hides_messages,
     telemetry::span::Destination,
 };
 
@@ -71,7 +72,10 @@ impl<C: CallInvoker> Service<ClientRequest> for InvokerService<C> {
     fn call(&mut self, request: ClientRequest) -> ResponseFuture {
         let invoker = self.invoker.clone();
         Box::pin(async move {
-            let (request, tracker) = request.into_parts();
+            let (mut request, tracker) = request.into_parts();
+            if !invoker.accepts_attachments() {
+                request.make_contiguous();
+            }
             tracker.track(invoker.invoke(request)).await
         })
     }
@@ -86,17 +90,6 @@ pub struct LayeredInvoker<S> {
     destination: Destination,
     /// Whether no code of the user can read the messages of a call.
     hides_messages: bool,
-}
-
-/// Returns whether a service with this type name consists only of types from RpcNet and tower. A layer or
-/// an invoker of the user has its own type, and so has each closure that it passes to tower.
-fn hides_messages(service: &str) -> bool {
-    let paths = service.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
-    let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));
-
-    // The type of a boxed service or a function pointer does not show its code.
-    let is_erased = ["Box", "Buffer", "fn("].iter().any(|name| service.contains(name));
-    !is_erased && crates.all(|name| ["rpcnet", "rpcnet_cluster", "tower"].contains(&name))
 }
 
 fn deadline_exceeded(tracker: &ExecutionTracker) -> Status {
@@ -136,6 +129,10 @@ where
     fn codecs(&self, _: Option<&MethodLayout>) -> Codecs {
         let named = self.default_options.get_named_codec().unwrap_or(self.hides_messages);
         Codecs { named, ..Codecs::ALL }
+    }
+
+    fn accepts_attachments(&self) -> bool {
+        true
     }
 
     fn destination(&self) -> Destination {

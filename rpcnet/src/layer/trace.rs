@@ -92,8 +92,8 @@ impl sealed::Sealed for ClientRequest {
         if matches!(self.destination, Destination::Cluster) {
             return None;
         }
-        let parent = self.request().options.get_trace();
-        let request = self.request();
+        let parent = self.request.options.get_trace();
+        let request = &self.request;
         let call = CallSpan::at_client("client", request, self.deadline(), || {
             parent.and_then(|_| request.options.current_parent())
         });
@@ -103,7 +103,7 @@ impl sealed::Sealed for ClientRequest {
         if let Destination::Server(address) = &self.destination {
             call.record_server(address);
         }
-        self.request_mut().options.set_trace(call.trace().or(parent));
+        self.options_mut().set_trace(call.trace().or(parent));
         Some(call)
     }
 }

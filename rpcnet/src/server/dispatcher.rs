@@ -57,6 +57,8 @@ pub(crate) struct RequestDispatcher {
     #[cfg(feature = "tower")]
     pub(super) once_layers: Option<RouterService>,
     #[cfg(feature = "tower")]
+    pub(super) layers_can_read_responses: bool,
+    #[cfg(feature = "tower")]
     pub(super) layer_identities: LayerIdentities,
     /// The tasks of calls that run to their end even if the client gives up. They outlive their connection, and are aborted
     /// when the server is dropped.
@@ -85,6 +87,9 @@ impl RequestDispatcher {
             process_id: Uuid::new_v4(),
             node: settings.node.get().cloned(),
             admission: settings.admission(),
+            #[cfg(feature = "tower")]
+            layers_can_read_responses: settings.layers.can_read_responses
+                || settings.once_layers.can_read_responses,
             #[cfg(feature = "tower")]
             layers: settings.layers.build(),
             #[cfg(feature = "tower")]
@@ -183,11 +188,10 @@ impl RequestDispatcher {
         route: &Arc<Route>,
         mut request: ReceivedRequest,
     ) -> Result<HandlerFuture, Status> {
-        // Layers and records need the whole response. A handler that outlives its call would leave attachments in its context.
+        // Records need the whole response. A handler that outlives its call would leave attachments in its context.
         let can_be_cancelled =
             route.method.is_some_and(|method| !route.no_cancel && !method.descriptor.blocking);
-        request.response_codecs.attachments &=
-            can_be_cancelled && !self.has_layers() && route.idempotency != Idempotency::Keyed;
+        request.response_codecs.attachments &= can_be_cancelled && route.idempotency != Idempotency::Keyed;
 
         if request.context.is_lookup_only() {
             return Ok(Box::pin(self.dispatch_lookup(Arc::clone(route), request.context)));

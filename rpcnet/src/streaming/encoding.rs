@@ -11,7 +11,7 @@ use futures_core::Stream;
 
 use super::{ItemSource, PollFill, Streaming, source::BATCH_ITEMS_MAX};
 use crate::{
-    base::{Executed, Reason, Status},
+    base::{Attachment, Executed, Reason, Status},
     codec::{CodecError, Codecs, Layout, SharedMessage, WireValue},
     descriptor::VERSION_ADVICE,
     wire::flow_control::ItemQueue,
@@ -49,8 +49,13 @@ struct ItemEncoder<T> {
 
 impl<T: WireValue> ItemEncoder<T> {
     #[inline]
-    fn encode(&self, item: &T, out: &mut BytesMut) -> Result<(), Status> {
-        self.layout.encode(self.codecs, item, out).map_err(|error| {
+    fn encode(
+        &self,
+        item: &T,
+        out: &mut BytesMut,
+        attachments: Option<&mut Vec<Attachment>>,
+    ) -> Result<(), Status> {
+        self.layout.encode_with_attachments(self.codecs, item, out, attachments).map_err(|error| {
             let message = format!("cannot encode an item of the stream: {error}");
             Status::new(Reason::Unencodable, Executed::Yes, message)
         })
@@ -60,7 +65,7 @@ impl<T: WireValue> ItemEncoder<T> {
 impl<T: WireValue> ItemSource<Bytes> for ItemEncoder<T> {
     fn poll_item(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let (item, mut out) = (ready!(Pin::new(&mut self.items).poll_next(cx)?), BytesMut::new());
-        Poll::Ready(item.map(|item| self.encode(&item, &mut out).map(|()| out.freeze())))
+        Poll::Ready(item.map(|item| self.encode(&item, &mut out, None).map(|()| out.freeze())))
     }
 
     fn poll_fill(
@@ -73,7 +78,7 @@ impl<T: WireValue> ItemSource<Bytes> for ItemEncoder<T> {
             let Some(item) = ready!(Pin::new(&mut self.items).poll_next(cx)?) else {
                 return Poll::Ready(Some(Ok(())));
             };
-            queue.push_with(|out| self.encode(&item, out))?;
+            queue.push_with(|out, attachments| self.encode(&item, out, Some(attachments)))?;
             if queue.byte_len() >= bytes {
                 break;
             }
@@ -102,7 +107,7 @@ impl<T: WireValue> ItemSource<T> for ItemDecoder<T> {
             *end = result;
         }
 
-        let _shared = batch.first_large().and_then(SharedMessage::new);
+        let _shared = batch.first_large().and_then(|(item, _)| SharedMessage::new(item));
         match batch
             .pop_with(|item| layout.decode(item).map_err(|error| undecodable_item::<T>(item.len(), &error)))
         {

@@ -7,11 +7,11 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::BoxStream;
-use crate::base::WriteBatch;
+use crate::base::{READ_CAPACITY_MIN, WriteBatch};
 
 /// A byte stream with its read buffer and its write buffer.
 pub(crate) struct BufferedIo {
@@ -29,9 +29,6 @@ pub(crate) struct BufferedIo {
     /// The free space that is reserved for each read.
     read_capacity: usize,
 }
-
-/// The initial space for a read: enough for a few calls, and small enough for thousands of idle connections.
-const READ_CAPACITY_MIN: usize = 1 << 10;
 
 /// The maximum space for a read. Filling a larger buffer takes longer than the system call that it saves.
 const READ_CAPACITY_MAX: usize = 256 << 10;
@@ -69,13 +66,34 @@ impl BufferedIo {
     /// Reads once and returns the number of bytes, which is 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         self.read_buffer.reserve(self.read_capacity);
-        let count = ready!(pin!(self.stream.read_buf(&mut self.read_buffer)).poll(cx))?;
+        let mut space = (&mut self.read_buffer).limit(2 * self.read_capacity);
+        let count = ready!(pin!(self.stream.read_buf(&mut space)).poll(cx))?;
         if count >= self.read_capacity {
             self.read_capacity = (self.read_capacity * 2).min(READ_CAPACITY_MAX);
             if self.read_capacity == READ_CAPACITY_MAX {
                 raise_trim_threshold();
             }
         }
+        Poll::Ready(Ok(count))
+    }
+
+    /// Like `poll_read`, but appends the first `missing` bytes to `message`.
+    pub(crate) fn poll_read_into(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: &mut Vec<u8>,
+        missing: usize,
+    ) -> Poll<io::Result<usize>> {
+        let end = message.len() + missing;
+        let mut space = message.limit((missing + READ_CAPACITY_MIN).min(2 * READ_CAPACITY_MAX));
+        let count = ready!(pin!(self.stream.read_buf(&mut space)).poll(cx))?;
+
+        self.read_buffer.extend_from_slice(message.get(end..).unwrap_or_default());
+        message.truncate(end);
+
+        // A long ordinary read would take the start of the next large message, which then has to be copied.
+        self.read_capacity = (self.read_capacity / 2).max(READ_CAPACITY_MIN);
+        raise_trim_threshold();
         Poll::Ready(Ok(count))
     }
 
@@ -216,6 +234,17 @@ mod tests {
         let mut received = vec![0; expected.len()];
         tokio::try_join!(write, reader.read_exact(&mut received)).unwrap();
         assert!(received == expected);
+    }
+
+    #[tokio::test]
+    async fn a_read_into_a_message_also_takes_the_next_header() {
+        let mut io = BufferedIo::new(Box::new(tokio::io::join(&b"sageheader"[..], tokio::io::sink())));
+        let mut message = Vec::with_capacity(2 * READ_CAPACITY_MIN);
+        message.extend_from_slice(b"mes");
+
+        poll_fn(|cx| io.poll_read_into(cx, &mut message, 4)).await.unwrap();
+        assert_eq!(message, b"message");
+        assert_eq!(&io.read_buffer()[..], b"header");
     }
 
     #[tokio::test]

@@ -3,9 +3,9 @@
 //! ```text
 //!  0       4     5     6       7     8             12          16            20              24        26
 //! +-------+-----+-----+-------+-----+-------------+-----------+-------------+---------------+---------+-----------+
-//! | magic | min | max | flags | 0   | message max | calls max | streams max | stream window | ext len | extension |
+//! | magic | min | max | flags | more| message max | calls max | streams max | stream window | ext len | extension |
 //! +-------+-----+-----+-------+-----+-------------+-----------+-------------+---------------+---------+-----------+
-//!   "RpcN"  u8    u8    u8            u32           u32         u32           u32             u16
+//!   "RpcN"  u8    u8    u8      u8    u32           u32         u32           u32             u16
 //! ```
 //!
 //! `min` and `max` are the supported protocol versions. Both ends use the highest version that they have in common.
@@ -65,6 +65,9 @@ const SHORT_QUERIES: u8 = 64;
 
 /// The flag of an acceptor that reads the mark of a step.
 const STEPS: u8 = 128;
+
+/// The flag in `more` of an end that reads BULK frames. They are used if both ends set it.
+const BULK: u8 = 1;
 
 /// The maximum size of a hello's extension, in bytes. Small, because it is buffered for peers that are not authenticated yet.
 pub(crate) const EXTENSION_MAX: usize = 4 << 10;
@@ -208,6 +211,8 @@ pub(crate) struct Hello {
     pub(crate) starting: bool,
     /// The flag [`LZ4`].
     pub(crate) offers_compression: bool,
+    /// The flag [`BULK`].
+    pub(crate) offers_bulk: bool,
     pub(crate) message_bytes_max: u32,
     pub(crate) calls_max: u32,
     /// The number of concurrent calls that can have streams.
@@ -226,6 +231,7 @@ impl Hello {
             is_keyed_only: false,
             starting: false,
             offers_compression: false,
+            offers_bulk: true,
             message_bytes_max: limits.message_bytes_max,
             calls_max: limits.calls_max,
             streams_max: limits.streams_max,
@@ -246,7 +252,7 @@ impl Hello {
         let flags = if methods.accepts_steps { flags | STEPS } else { flags };
 
         out.put_slice(&MAGIC);
-        out.put_slice(&[self.versions.0, self.versions.1, flags, 0]);
+        out.put_slice(&[self.versions.0, self.versions.1, flags, if self.offers_bulk { BULK } else { 0 }]);
         out.put_u32_le(self.message_bytes_max);
         out.put_u32_le(self.calls_max);
         out.put_u32_le(self.streams_max);
@@ -273,7 +279,7 @@ impl Hello {
         let Some(fixed) = bytes.get(..FIXED_BYTES) else { return Ok(None) };
         let mut rest = &fixed[MAGIC.len() + 2..];
         let flags = rest.get_u8();
-        rest.advance(1);
+        let more_flags = rest.get_u8();
         let (message_bytes_max, calls_max) = (rest.get_u32_le(), rest.get_u32_le());
         let (streams_max, stream_window) = (rest.get_u32_le(), rest.get_u32_le());
         if stream_window < STREAM_WINDOW_MIN {
@@ -300,6 +306,7 @@ impl Hello {
             is_keyed_only: flags & KEYED_ONLY != 0,
             starting: flags & STARTING != 0,
             offers_compression: flags & LZ4 != 0,
+            offers_bulk: more_flags & BULK != 0,
             message_bytes_max,
             calls_max,
             streams_max,

@@ -124,6 +124,10 @@ impl Limits {
 /// than 1 ms.
 pub(crate) const FRAME_PAYLOAD_MAX: usize = 65 << 10;
 
+/// The minimum number of bytes after a BULK frame. Part of the protocol: a peer has to send them for each buffer that it lets the
+/// receiver allocate. Fewer bytes are also cheaper to copy than to read separately.
+pub(crate) const BULK_BYTES_MIN: usize = 16 << 10;
+
 /// The minimum window of a stream. Part of the protocol: a smaller window would cause many small CREDIT frames.
 pub(crate) const STREAM_WINDOW_MIN: u32 = 4 << 10;
 

@@ -231,6 +231,15 @@ impl OutboundCalls {
         }
     }
 
+    /// Returns the response or the item that the next bytes of a call continue.
+    pub(super) fn partial_message(&mut self, id: StreamId) -> Option<&mut PartialMessage> {
+        match self.slots.get_mut(id.slot()).filter(|slot| slot.is_open(id))? {
+            OutboundSlot::Open(OpenCall { partial_response: Some(partial), .. }) => Some(&mut partial.1),
+            OutboundSlot::Open(call) => call.streams.as_mut()?.receiving.partial_item(),
+            OutboundSlot::Free | OutboundSlot::Done { .. } => None,
+        }
+    }
+
     /// Handles a frame of a response or of the stream that follows it. Ignores frames of calls that have ended.
     pub(super) fn handle_response_frame(
         &mut self,
@@ -444,7 +453,7 @@ impl OpenCall {
         }
         let partial =
             self.partial_response.get_or_insert_with(|| Box::new((head, PartialMessage::default())));
-        partial.1.push(frame.payload, last);
+        partial.1.push(frame);
         let complete = if last { self.partial_response.take() } else { None };
         Ok(complete.map(|partial| (partial.0, partial.1.finish())))
     }

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 
 use super::{
-    frame::{FrameHeader, FrameKind, flags},
+    frame::{BulkHead, FrameHeader, FrameKind, flags},
     head::{CallHead, ReplyHead},
-    limits::{FRAME_PAYLOAD_MAX, WRITE_BYTES_TARGET},
+    limits::{BULK_BYTES_MIN, FRAME_PAYLOAD_MAX, WRITE_BYTES_TARGET},
     stream_id::StreamId,
 };
 use crate::base::{Payload, PayloadParts, Status, WriteBatch};
@@ -21,6 +21,8 @@ use crate::base::{Payload, PayloadParts, Status, WriteBatch};
 /// would all end with the last one, and could all miss their deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
+    /// Whether the hellos have agreed on BULK frames.
+    pub(super) uses_bulk: bool,
     ready_frames: WriteBatch,
     /// The oldest message is the first.
     pending_data: VecDeque<PendingData>,
@@ -47,6 +49,8 @@ struct PendingData {
     remaining: PayloadParts,
     /// The size of the whole message, which stays in memory until its last frame is written.
     message_len: usize,
+    /// The padding of the message, if it is sent in BULK frames.
+    bulk_padding: Option<u8>,
     /// The value of `queued_total` after the latest DATA frame of the message.
     queued_until: u64,
     /// The end of the stream that follows the message. It must be sent after the message.
@@ -95,15 +99,38 @@ impl Outbox {
         self.send_message(header, write_head, payload);
     }
 
-    /// Queues an item of a stream or a part of it.
-    pub(crate) fn send_item_fragment(&mut self, stream: StreamId, part: &[u8], last: bool) {
-        let end = if last { flags::END } else { 0 };
-        let header = FrameHeader {
-            flags: end,
-            payload_len: part.len(),
-            ..FrameHeader::without_body(FrameKind::Data, stream)
-        };
-        self.write_frame(header, |_| (), part);
+    /// Returns whether a message or item of this length is sent in BULK frames. Several shorter ones fit into one read.
+    pub(crate) fn is_bulk(&self, len: usize) -> bool {
+        self.uses_bulk && len > 2 * FRAME_PAYLOAD_MAX
+    }
+
+    /// Returns the maximum length of the next part of a message or item. With `fills_write`, it replaces all DATA frames that would
+    /// fill this write, so a small call waits no longer than behind those.
+    pub(crate) fn fragment_len_max(&self, fills_write: bool) -> usize {
+        let room = if fills_write { WRITE_BYTES_TARGET.saturating_sub(self.ready_frames.len()) } else { 0 };
+        room.max(1).next_multiple_of(FRAME_PAYLOAD_MAX)
+    }
+
+    /// Queues the frame for `len` of the `remaining` bytes of a message or item. The caller must append these bytes.
+    pub(crate) fn start_fragment(
+        &mut self,
+        stream_id: StreamId,
+        len: usize,
+        remaining: usize,
+        bulk_padding: Option<u8>,
+    ) -> FrameKind {
+        let bulk = bulk_padding.filter(|_| len >= BULK_BYTES_MIN).map(|padding| BulkHead {
+            len,
+            remaining,
+            padding,
+        });
+        let (kind, head_len, payload_len) =
+            if bulk.is_some() { (FrameKind::Bulk, BulkHead::BYTES, 0) } else { (FrameKind::Data, 0, len) };
+
+        let flags = if len == remaining { flags::END } else { 0 };
+        let header = FrameHeader { kind, flags, head_len, payload_len, stream_id };
+        self.write_frame(header, |out| bulk.into_iter().for_each(|head| head.encode(out)), &[]);
+        kind
     }
 
     /// Queues several items of a stream, each prefixed with its length.
@@ -258,7 +285,8 @@ impl Outbox {
 
     fn send_message(&mut self, header: FrameHeader, head: impl FnOnce(&mut BytesMut), payload: Payload<'_>) {
         let message_len = payload.len();
-        let payload_len = message_len.min(FRAME_PAYLOAD_MAX);
+        let bulk_padding = self.is_bulk(message_len).then(|| payload.padding());
+        let payload_len = if bulk_padding.is_some() { 0 } else { message_len.min(FRAME_PAYLOAD_MAX) };
         let end = if payload_len == message_len { flags::END } else { 0 };
         self.write_frame(FrameHeader { flags: header.flags | end, payload_len, ..header }, head, &[]);
         self.queued_total += payload_len as u64;
@@ -282,36 +310,25 @@ impl Outbox {
                 stream_id: header.stream_id,
                 remaining,
                 message_len,
+                bulk_padding,
                 queued_until: 0,
                 trailing_frames: BytesMut::new(),
             });
         }
     }
 
-    /// Returns the index of the long message whose turn it is.
-    fn next_turn(&self) -> usize {
-        if !self.is_turn_of_shortest {
-            return 0;
-        }
-
-        let lengths = self.pending_data.iter().map(|pending| pending.remaining.len());
-        lengths.enumerate().min_by_key(|(_, length)| *length).map_or(0, |(index, _)| index)
-    }
-
     /// Queues the next frame of a long message. Returns false if there is none.
     fn send_next_fragment(&mut self) -> bool {
-        let index = self.next_turn();
+        let lengths = self.pending_data.iter().map(|pending| pending.remaining.len());
+        let shortest = lengths.enumerate().min_by_key(|(_, length)| *length).map_or(0, |(index, _)| index);
+        let index = if self.is_turn_of_shortest { shortest } else { 0 };
         let Some(mut pending) = self.pending_data.remove(index) else { return false };
         self.is_turn_of_shortest = !self.is_turn_of_shortest;
 
-        let payload_len = pending.remaining.len().min(FRAME_PAYLOAD_MAX);
-        let end = if payload_len == pending.remaining.len() { flags::END } else { 0 };
-        let header = FrameHeader {
-            flags: end,
-            payload_len,
-            ..FrameHeader::without_body(FrameKind::Data, pending.stream_id)
-        };
-        self.write_frame(header, |_| (), &[]);
+        // A message that is both the oldest and the shortest has all turns.
+        let room = self.fragment_len_max(pending.bulk_padding.is_some() && shortest == 0);
+        let payload_len = pending.remaining.len().min(room);
+        self.start_fragment(pending.stream_id, payload_len, pending.remaining.len(), pending.bulk_padding);
         pending.remaining.take(payload_len, |buffer, part| self.ready_frames.push_slice_of(buffer, part));
         self.queued_total += payload_len as u64;
         pending.queued_until = self.queued_total;

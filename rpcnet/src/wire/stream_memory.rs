@@ -1,6 +1,6 @@
-//! Limits the memory that streams take beyond their initial windows, per connection and in total.
+//! Limits the memory that streams take beyond their initial windows, and that of announced messages, per connection and in total.
 //!
-//! Both totals of the server are separate from its memory for requests. Otherwise clients that only keep streams open could make it
+//! These totals of the server are separate from its memory for requests. Otherwise clients that only keep streams open could make it
 //! reject the calls of other clients.
 
 use std::sync::{
@@ -12,7 +12,7 @@ use super::{
     limits::Limits,
     memory::{ServerMemory, UNCOUNTED_RESPONSE_BYTES},
 };
-use crate::base::{Executed, Reason, Status};
+use crate::base::{Executed, Reason, Status, reserve};
 
 /// A window takes at most a quarter of the free budget of its connection. By default, five windows can have their full size.
 const CONNECTION_SHARES: usize = 4;
@@ -25,6 +25,7 @@ const SERVER_SHARES: usize = 2;
 pub(super) struct StreamTotals {
     pub(super) window_growth: AtomicUsize,
     pub(super) unsent_items: AtomicUsize,
+    pub(super) announced: AtomicUsize,
 }
 
 /// The budgets for the streams of one connection.
@@ -113,6 +114,37 @@ impl WindowGrowth {
 impl Drop for WindowGrowth {
     fn drop(&mut self) {
         self.shrink(self.bytes);
+    }
+}
+
+/// Counts a buffer that was allocated before its bytes have arrived, until it is dropped.
+///
+/// A message that gets none still arrives, with copies. A peer that announces messages and stalls so causes no rejections.
+#[derive(Debug)]
+pub(super) struct AnnouncedBytes {
+    memory: Arc<StreamMemory>,
+    bytes: usize,
+}
+
+impl AnnouncedBytes {
+    pub(super) fn reserve(memory: Arc<StreamMemory>, bytes: usize, limits: &Limits) -> Option<Self> {
+        if bytes > limits.message_bytes_max as usize {
+            return None;
+        }
+
+        let connection = memory.connection.announced.fetch_add(bytes, Relaxed);
+        let server = memory.server.streams.announced.fetch_add(bytes, Relaxed);
+        let fits = connection + bytes <= limits.buffered_bytes_max
+            && server + bytes <= reserve::size(memory.server.max());
+        let reserved = Self { memory, bytes };
+        fits.then_some(reserved)
+    }
+}
+
+impl Drop for AnnouncedBytes {
+    fn drop(&mut self) {
+        self.memory.connection.announced.fetch_sub(self.bytes, Relaxed);
+        self.memory.server.streams.announced.fetch_sub(self.bytes, Relaxed);
     }
 }
 

@@ -124,3 +124,20 @@ async fn the_payloads_of_a_raw_handler_are_aligned() {
         assert_aligned(&channel.call("skip", tensor.planes.remove(0)).await.unwrap());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn raw_code_gets_aligned_payloads_from_typed_code() {
+    let tensor = tensors(LENGTHS[1]).next().unwrap();
+    let echo = |bytes: Bytes| async move {
+        assert_aligned(&bytes);
+        Ok(bytes)
+    };
+    let raw = TestServer::with_settings(|server| server.register("Tensors/echo", echo)).await;
+    // The echoed arguments need not be a valid response.
+    let result = TensorsClient::new(raw.channel().await).echo(tensor.clone()).await;
+    assert_ne!(result.err().and_then(|error| error.reason()), Some(rpcnet::Reason::Panicked));
+
+    let typed = TestServer::with_settings(|server| server.service(TensorsServer::new(Handler))).await;
+    let arguments = Codec::Bincode.encode(&tensor).unwrap();
+    assert_aligned(&typed.channel().await.call("Tensors/echo", arguments).await.unwrap());
+}

@@ -1,4 +1,4 @@
-//! Large `Bytes` are sent from where they are, and are decoded as a slice of their message if that is aligned.
+//! Large `Bytes` are sent from where they are, and are decoded as a slice of their message.
 
 use std::{
     collections::BTreeMap,
@@ -12,12 +12,16 @@ use std::{
 use bytes::Bytes;
 use rpcnet::{
     CallInvoker, Channel, Codec, Executed, Limits, Reason, Request, Response, ServerBuilder, Status,
+    layer::{AuthorizeLayer, ClientRequest, TraceLayer},
     prelude::*,
 };
 use rpcnet_cluster::{ResilientClient, testkit::TestCluster};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use tower::util::MapResponseLayer;
+use tower::{
+    timeout::TimeoutLayer,
+    util::{MapRequestLayer, MapResponseLayer},
+};
 
 use crate::test_server::TestServer;
 
@@ -164,22 +168,57 @@ async fn the_sender_does_not_copy_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_receiver_copies_them_only_to_align_them() {
+async fn the_receiver_does_not_copy_them_at_any_position() {
     let (_server, channel) = start(|server| server).await;
     let images = ImagesClient::new(channel);
-    let mut is_ever_shared = [false; 3];
 
     for name in (0..align_of::<u128>()).map(|length| "x".repeat(length)) {
         let image = Image { name: name.clone(), ..photo() };
-        is_ever_shared[0] |= images.is_shared(image.clone()).await.unwrap();
-        is_ever_shared[1] |= is_slice(images.echo(image.clone()).await.unwrap().pixels);
-        is_ever_shared[2] |=
-            is_slice(images.repeat(image).await.unwrap().next().await.unwrap().unwrap().pixels);
+        assert!(images.is_shared(image.clone()).await.unwrap());
+        assert!(is_slice(images.echo(image.clone()).await.unwrap().pixels));
+        assert!(is_slice(images.repeat(image).await.unwrap().next().await.unwrap().unwrap().pixels));
 
         let part = images.echo(Image { name, ..layered() }).await.unwrap().pixels;
         assert!(!is_slice(part), "a part keeps the message in memory");
     }
-    assert_eq!(is_ever_shared, [true; 3], "arguments, responses and items");
+}
+
+/// Only a sender that has not copied them knows the padding with which they arrive as a slice.
+#[tokio::test(start_paused = true)]
+async fn layers_that_do_not_read_them_cause_no_copy() {
+    let timeout = TimeoutLayer::new(Duration::from_secs(1));
+    let (_server, channel) = start(|server| {
+        server.layer(TraceLayer::new()).layer(timeout).layer_once(AuthorizeLayer::new(|_| Ok(())))
+    })
+    .await;
+    let add_tenant = MapRequestLayer::new(|mut call: ClientRequest| {
+        call.metadata_mut().insert("tenant", "acme").unwrap();
+        call
+    });
+    let channel = channel.layer(add_tenant).layer(TraceLayer::new());
+
+    let images = ImagesClient::new(channel.clone());
+    assert!(images.is_shared(photo()).await.unwrap());
+    assert!(is_slice(images.echo(photo()).await.unwrap().pixels));
+    assert_echoes(channel).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_reads_and_replaces_the_whole_request() {
+    let (_server, channel) = start(|server| server).await;
+
+    for reads_first in [false, true] {
+        let replace = MapRequestLayer::new(move |mut call: ClientRequest| {
+            if reads_first {
+                assert!(call.request().payload == Codec::Bincode.encode(&photo()).unwrap());
+                call.metadata_mut().insert("tenant", "acme").unwrap();
+                assert!(call.request().options.get_metadata().is_some());
+            }
+            call.request_mut().payload = Codec::Bincode.encode(&layered()).unwrap();
+            call
+        });
+        assert!(ImagesClient::new(channel.clone().layer(replace)).echo(photo()).await.unwrap() == layered());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,6 +238,8 @@ async fn an_invoker_of_the_user_gets_the_whole_request() {
     }
 
     let (_server, channel) = start(|server| server).await;
+    let layered = Checking(channel.clone()).layer(TraceLayer::new());
+    assert!(ImagesClient::new(layered).echo(photo()).await.unwrap() == photo());
     assert!(ImagesClient::new(Checking(channel)).echo(photo()).await.unwrap() == photo());
 }
 

@@ -26,7 +26,11 @@ use crate::{
 
 /// The layers of a server that is being built, from the outermost to the innermost.
 #[derive(Default)]
-pub(crate) struct Layers(Vec<Box<dyn FnOnce(RouterService) -> RouterService + Send>>);
+pub(crate) struct Layers {
+    wrappers: Vec<Box<dyn FnOnce(RouterService) -> RouterService + Send>>,
+    /// Whether code of the user gets a [`Response`], whose public `payload` must then be whole.
+    pub(super) can_read_responses: bool,
+}
 
 impl Layers {
     /// Adds a layer inside the existing ones.
@@ -37,29 +41,42 @@ impl Layers {
         <L::Service as Service<ServerRequest>>::Error: Into<BoxError>,
         <L::Service as Service<ServerRequest>>::Future: Send + 'static,
     {
-        self.0.push(Box::new(move |inner| RouterService::from_service(layer.layer(inner))));
+        self.wrappers.push(Box::new(move |inner| RouterService::from_service(layer.layer(inner))));
+        self.can_read_responses |= !hides_messages(std::any::type_name::<L::Service>());
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.wrappers.is_empty()
     }
 
     /// Estimates the memory that a call needs for the futures of the layers. Measured with `TraceLayer` and tower's `TimeoutLayer`.
     pub(crate) fn bytes_per_call(&self) -> usize {
-        if self.0.is_empty() { 0 } else { (3 << 10) + 512 * self.0.len() }
+        if self.wrappers.is_empty() { 0 } else { (3 << 10) + 512 * self.wrappers.len() }
     }
 
     /// Returns the methods of the server wrapped in the layers, or `None` if there are no layers.
     pub(crate) fn build(self) -> Option<RouterService> {
-        let has_layers = !self.0.is_empty();
-        has_layers.then(|| self.0.into_iter().rfold(RouterService::default(), |inner, layer| layer(inner)))
+        let has_layers = !self.wrappers.is_empty();
+        has_layers
+            .then(|| self.wrappers.into_iter().rfold(RouterService::default(), |inner, layer| layer(inner)))
     }
 }
 
 impl fmt::Debug for Layers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Layers").field(&self.0.len()).finish()
+        f.debug_tuple("Layers").field(&self.wrappers.len()).finish()
     }
+}
+
+/// Returns whether a service with this type name consists only of types from RpcNet and tower. A layer or
+/// an invoker of the user has its own type, and so has each closure that it passes to tower.
+pub(crate) fn hides_messages(service: &str) -> bool {
+    let paths = service.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));
+
+    // The type of a boxed service or a function pointer does not show its code.
+    let is_erased = ["Box", "Buffer", "fn("].iter().any(|name| service.contains(name));
+    !is_erased && crates.all(|name| ["rpcnet", "rpcnet_cluster", "tower"].contains(&name))
 }
 
 /// Passes a call to the layers of its server.

@@ -57,6 +57,7 @@ impl ServerRequest {
         mut request: ReceivedRequest,
     ) -> Self {
         let (dispatcher, route) = (Arc::clone(dispatcher), Arc::clone(route));
+        request.response_codecs.attachments &= !dispatcher.layers_can_read_responses;
         let memory = Mutex::new(std::mem::take(&mut request.permits.memory));
         Self {
             dispatcher,

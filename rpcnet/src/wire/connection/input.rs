@@ -55,12 +55,21 @@ impl Connection {
         let mut rest = &bytes[..];
         #[cfg(feature = "lz4")]
         let mut buffer = Vec::new();
-        while !self.is_closed()
-            && let Some(frame) = Frame::decode(&mut rest)?
-        {
+        while !self.is_closed() && !rest.is_empty() {
+            if let Some(header) = self.take_bulk_bytes(rest.len()) {
+                self.handle_frame(now, &Frame { header, head: &[], payload: &rest[..header.payload_len] })?;
+                rest.advance(header.payload_len);
+                continue;
+            }
+
+            let Some(frame) = Frame::decode(&mut rest)? else { break };
             #[cfg(feature = "lz4")]
             let frame = if self.compression { decompress_frame(frame, &mut buffer)? } else { frame };
-            self.handle_frame(now, &frame)?;
+            match frame.header.kind {
+                FrameKind::Bulk if self.outbox.uses_bulk => self.start_bulk(&frame)?,
+                FrameKind::Bulk => {}
+                _ => self.handle_frame(now, &frame)?,
+            }
         }
         bytes.advance(bytes.len() - rest.len());
         Ok(())
@@ -68,6 +77,8 @@ impl Connection {
 
     fn handle_hello(&mut self, now: Instant, hello: Hello, methods: MethodVersions) {
         self.compression &= hello.offers_compression;
+        // Compression needs whole frames.
+        self.outbox.uses_bulk = hello.offers_bulk && !self.compression;
         match self.role {
             Role::Acceptor => self.send_server_hello(),
             Role::Connector => {
@@ -82,8 +93,11 @@ impl Connection {
     }
 
     fn send_server_hello(&mut self) {
-        let hello =
-            Hello { offers_compression: self.compression, ..Hello::new(&self.limits, self.server_ids) };
+        let hello = Hello {
+            offers_compression: self.compression,
+            offers_bulk: self.outbox.uses_bulk,
+            ..Hello::new(&self.limits, self.server_ids)
+        };
         self.outbox.write_with(|out| hello.encode(&self.server_methods, out));
     }
 
@@ -96,7 +110,8 @@ impl Connection {
         reason
     }
 
-    fn handle_frame(&mut self, now: Instant, frame: &Frame<'_>) -> Result<(), CloseReason> {
+    /// Handles a frame. The kind `Bulk` stands for a part of the bytes after such a frame.
+    pub(super) fn handle_frame(&mut self, now: Instant, frame: &Frame<'_>) -> Result<(), CloseReason> {
         let id = frame.header.stream_id;
         let action = match frame.header.kind {
             FrameKind::Call => {
@@ -108,7 +123,9 @@ impl Connection {
                 let admit = !self.draining && (!self.is_keyed_only || frame.header.has_flag(flags::KEYED));
                 self.inbound_calls.handle_call(now, frame, &self.limits, admit)?
             }
-            FrameKind::Data | FrameKind::Pack | FrameKind::Reply if self.outbound_calls.owns(id) => {
+            FrameKind::Data | FrameKind::Bulk | FrameKind::Pack | FrameKind::Reply
+                if self.outbound_calls.owns(id) =>
+            {
                 self.handle_response_frame(frame)?;
                 if frame.header.kind != FrameKind::Reply {
                     self.adapt_window(now, id);
@@ -120,7 +137,7 @@ impl Connection {
                 self.handle_flow_control(frame)?;
                 InboundAction::Nothing
             }
-            FrameKind::Data | FrameKind::Pack => {
+            FrameKind::Data | FrameKind::Bulk | FrameKind::Pack => {
                 let action = self.inbound_calls.handle_data(frame, &self.limits)?;
                 self.adapt_window(now, id);
                 self.grant_credit(id);

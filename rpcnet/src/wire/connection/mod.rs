@@ -1,11 +1,12 @@
 //! The state machine of a connection: its state, timers, output and shutdown.
 //!
-//! `input` processes the received bytes. `calls` and `streams` have the commands, and `peer` the state of the other end.
+//! `input` and `bulk` process the received bytes. `calls` and `streams` have the commands, and `peer` the state of the other end.
 //! `backlog` holds back calls while responses wait.
 
 #[cfg(any(test, fuzzing))]
 mod audit;
 mod backlog;
+mod bulk;
 mod calls;
 mod input;
 mod peer;
@@ -20,7 +21,7 @@ pub(crate) use self::audit::ConnectionUsage;
 pub(crate) use self::streams::WriteStatus;
 use super::{
     flow_control::{LearnedWindow, RoundTrip},
-    frame::FrameKind,
+    frame::{FrameHeader, FrameKind},
     hello::{Hello, MethodVersions, ServerIds},
     inbound_calls::InboundCalls,
     keepalive::{Keepalive, KeepaliveAction, KeepaliveMode},
@@ -65,6 +66,8 @@ pub(crate) struct Connection {
     skips_starting: bool,
     /// This end offers compression. After the handshake: both ends do.
     compression: bool,
+    /// The BULK frame whose bytes are arriving. `payload_len` is the number of missing ones.
+    bulk: Option<FrameHeader>,
     has_received: bool,
     /// The arrival of the last call of the peer, or the start of the connection.
     pub(crate) last_call_at: Instant,
@@ -136,6 +139,7 @@ impl Connection {
             is_keyed_only: false,
             skips_starting: false,
             compression: false,
+            bulk: None,
             has_received: false,
             last_call_at: now,
             pending_pong: None,
@@ -204,7 +208,7 @@ impl Connection {
     /// and `error` is the transport's error, if any.
     pub(crate) fn handle_transport_closed(&mut self, unprocessed: &[u8], error: Option<String>) {
         let incomplete_frame = || "the peer closed it in the middle of a frame".to_owned();
-        let error = error.or_else(|| (!unprocessed.is_empty()).then(incomplete_frame));
+        let error = error.or_else(|| (!unprocessed.is_empty() || self.bulk.is_some()).then(incomplete_frame));
         self.fail(error.map_or(CloseReason::PeerClosed, CloseReason::TransportFailed));
     }
 

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::pack;
+use crate::base::{Attachment, Payload};
 
 /// Items below this size are copied into a shared buffer. Larger items are kept separately to avoid the copy.
 const LARGE_ITEM_BYTES_MIN: usize = 16 << 10;
@@ -24,7 +25,8 @@ pub(crate) struct ItemQueue {
 enum ItemRun {
     /// Small items that occupy this number of bytes in `ItemQueue::small`.
     Small(usize),
-    Large(Bytes),
+    /// An item and its [padding](Payload::padding).
+    Large(Bytes, u8),
 }
 
 impl ItemQueue {
@@ -35,31 +37,46 @@ impl ItemQueue {
             self.small.put_slice(&item);
             self.extend_small_run(pack::ITEM_LENGTH_BYTES + item.len());
         } else {
-            self.byte_len += item.len();
-            self.runs.push_back(ItemRun::Large(item));
+            self.push_large(item, 0);
         }
+    }
+
+    fn push_large(&mut self, item: Bytes, padding: u8) {
+        self.byte_len += item.len();
+        self.runs.push_back(ItemRun::Large(item, padding));
     }
 
     /// Appends the item that `encode` adds to the end of a buffer. A small item is written in place, as a part of its PACK frame.
     #[inline]
     pub(crate) fn push_with<E>(
         &mut self,
-        encode: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+        encode: impl FnOnce(&mut BytesMut, &mut Vec<Attachment>) -> Result<(), E>,
     ) -> Result<(), E> {
         let (prefix_at, item_at) = (self.small.len(), self.small.len() + pack::ITEM_LENGTH_BYTES);
         self.small.extend_from_slice(&[0; pack::ITEM_LENGTH_BYTES]);
-        encode(&mut self.small).inspect_err(|_| self.small.truncate(prefix_at))?;
+        let mut attachments = Vec::new();
+        encode(&mut self.small, &mut attachments).inspect_err(|_| self.small.truncate(prefix_at))?;
         let length = self.small.len() - item_at;
-        if length < LARGE_ITEM_BYTES_MIN {
+
+        if !attachments.is_empty() {
+            attachments.iter_mut().for_each(|attachment| attachment.position -= item_at);
+            let item = Payload { copied: &self.split_off_item(prefix_at), attachments: &attachments };
+            self.push_large(item.to_contiguous(), item.padding());
+        } else if length < LARGE_ITEM_BYTES_MIN {
             self.small[prefix_at..item_at].copy_from_slice(&(length as u16).to_le_bytes());
             self.extend_small_run(pack::ITEM_LENGTH_BYTES + length);
         } else {
-            // The item takes the buffer, so that the queue does not keep its memory.
-            let earlier_items = BytesMut::from(&self.small[..prefix_at]);
-            let buffer = std::mem::replace(&mut self.small, earlier_items);
-            self.push(buffer.freeze().slice(item_at..));
+            let item = self.split_off_item(prefix_at);
+            self.push(item);
         }
         Ok(())
+    }
+
+    /// Removes the last item from `small`. It takes the buffer, so that the queue does not keep its memory.
+    fn split_off_item(&mut self, prefix_at: usize) -> Bytes {
+        let earlier_items = BytesMut::from(&self.small[..prefix_at]);
+        let buffer = std::mem::replace(&mut self.small, earlier_items);
+        buffer.freeze().slice(prefix_at + pack::ITEM_LENGTH_BYTES..)
     }
 
     /// Appends the items of `other`. Large ones are shared, not copied.
@@ -68,7 +85,7 @@ impl ItemQueue {
         for run in &other.runs {
             match run {
                 ItemRun::Small(bytes) => self.extend_small_run(*bytes),
-                ItemRun::Large(item) => self.push(item.clone()),
+                ItemRun::Large(item, padding) => self.push_large(item.clone(), *padding),
             }
         }
     }
@@ -92,7 +109,7 @@ impl ItemQueue {
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
         match self.runs.front()? {
             ItemRun::Small(_) => self.pop_with(Bytes::copy_from_slice),
-            ItemRun::Large(item) => {
+            ItemRun::Large(item, _) => {
                 let item = item.clone();
                 self.pop_with(|_| item)
             }
@@ -105,7 +122,7 @@ impl ItemQueue {
         let length = self.first_len()?;
         let (item, is_small) = match self.runs.front()? {
             ItemRun::Small(_) => (&self.small[pack::ITEM_LENGTH_BYTES..][..length], true),
-            ItemRun::Large(item) => (&item[..], false),
+            ItemRun::Large(item, _) => (&item[..], false),
         };
         let value = read(item);
         if is_small {
@@ -117,12 +134,12 @@ impl ItemQueue {
         Some(value)
     }
 
-    /// Returns the first item, if it has a buffer of its own.
+    /// Returns the first item and its padding, if it has a buffer of its own.
     #[inline]
-    pub(crate) fn first_large(&self) -> Option<&Bytes> {
+    pub(crate) fn first_large(&self) -> Option<(&Bytes, u8)> {
         match self.runs.front()? {
             ItemRun::Small(_) => None,
-            ItemRun::Large(item) => Some(item),
+            ItemRun::Large(item, padding) => Some((item, *padding)),
         }
     }
 
@@ -131,7 +148,7 @@ impl ItemQueue {
     pub(crate) fn first_len(&self) -> Option<usize> {
         match self.runs.front()? {
             ItemRun::Small(_) => pack::first_item_len(&self.small),
-            ItemRun::Large(item) => Some(item.len()),
+            ItemRun::Large(item, _) => Some(item.len()),
         }
     }
 

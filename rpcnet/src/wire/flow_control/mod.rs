@@ -24,7 +24,7 @@ pub(super) use round_trip::RoundTrip;
 pub(crate) use sending_stream::SendingStream;
 pub(super) use window::LearnedWindow;
 
-use super::frame::HEADER_BYTES;
+use super::frame::{FrameKind, HEADER_BYTES};
 
 /// The two streams of a call.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl CallStreams {
     }
 }
 
-/// Returns the credit that a frame with this payload size uses.
-fn credit_cost(payload: usize) -> usize {
-    payload + HEADER_BYTES
+/// Returns the credit that a frame with this payload size uses. The header of BULK is free, because its bytes count as they arrive.
+fn credit_cost(kind: FrameKind, payload: usize) -> usize {
+    if kind == FrameKind::Bulk { payload } else { payload + HEADER_BYTES }
 }

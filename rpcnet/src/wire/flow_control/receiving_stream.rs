@@ -109,22 +109,23 @@ impl ReceivingStream {
             // The peer sent the frame before it learned that this end does not read the stream any more.
             return Ok(None);
         }
-        let (id, payload, cost) = (frame.header.stream_id, frame.payload, credit_cost(frame.payload.len()));
+        let (id, length) = (frame.header.stream_id, frame.header.payload_len);
+        let cost = credit_cost(frame.header.kind, length);
         self.credit = self.credit.checked_sub(cost).ok_or_else(|| credit_exceeded(id))?;
         self.cost_until_probe = self.cost_until_probe.map(|rest| rest.saturating_sub(cost));
         self.window.record_received(cost);
         if !self.items_fit(frame, message_bytes_max as usize)? {
             return Ok(Some(item_too_large(message_bytes_max)));
         }
-        if let Err(status) = self.memory.grow(payload.len()) {
+        if let Err(status) = self.memory.grow(length) {
             return Ok(Some(status.with_executed(Executed::Yes)));
         }
         if frame.header.kind == FrameKind::Pack {
-            self.batch_with_room(cost, payload.len()).push_pack(payload);
+            self.batch_with_room(cost, length).push_pack(frame.payload);
             return Ok(None);
         }
         self.partial_cost += cost;
-        self.partial_item.push(payload, frame.header.has_flag(flags::END));
+        self.partial_item.push(frame);
         if frame.header.has_flag(flags::END) {
             let (item, cost) =
                 (std::mem::take(&mut self.partial_item), std::mem::take(&mut self.partial_cost));
@@ -139,7 +140,7 @@ impl ReceivingStream {
     fn items_fit(&self, frame: &Frame<'_>, max: usize) -> Result<bool, CloseReason> {
         let id = frame.header.stream_id;
         if frame.header.kind != FrameKind::Pack {
-            return Ok(self.partial_item.len() + frame.payload.len() <= max);
+            return Ok(self.partial_item.len() + frame.header.payload_len <= max);
         }
         if self.has_partial_item() {
             return Err(CloseReason::violation(format_args!("PACK within an item of stream {id:?}")));
@@ -152,8 +153,12 @@ impl ReceivingStream {
         }
     }
 
+    pub(in crate::wire) fn partial_item(&mut self) -> Option<&mut PartialMessage> {
+        self.is_open().then_some(&mut self.partial_item)
+    }
+
     fn has_partial_item(&self) -> bool {
-        self.partial_cost > 0 || !self.partial_item.is_empty()
+        self.partial_cost > 0 || self.partial_item.len() > 0
     }
 
     /// Returns the batch to which new items of this cost must be added.

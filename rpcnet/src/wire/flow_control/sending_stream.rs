@@ -4,7 +4,11 @@ use bytes::{Buf, Bytes};
 
 use super::{credit_cost, item_queue::ItemQueue, pack};
 use crate::wire::{
-    frame::HEADER_BYTES, limits::FRAME_PAYLOAD_MAX, outbox::Outbox, output::CloseReason, stream_id::StreamId,
+    frame::{FrameKind, HEADER_BYTES},
+    limits::FRAME_PAYLOAD_MAX,
+    outbox::Outbox,
+    output::CloseReason,
+    stream_id::StreamId,
     stream_memory::UnsentItems,
 };
 
@@ -23,6 +27,8 @@ pub(crate) struct SendingStream {
     credit: usize,
     /// The unsent rest of the current item.
     unsent_fragment: Option<Bytes>,
+    /// The padding of the current item, if it is sent in BULK frames.
+    bulk_padding: Option<u8>,
     /// Present while the writer of a response stream waits with items.
     pub(in crate::wire) unsent_items: Option<UnsentItems>,
 }
@@ -38,7 +44,7 @@ impl SendingStream {
 
     /// Returns whether the next item can be sent now.
     pub(crate) fn can_start_item(&self) -> bool {
-        self.open && self.unsent_fragment.is_none() && self.credit >= credit_cost(FRAGMENT_BYTES_MIN)
+        self.open && self.unsent_fragment.is_none() && self.credit >= HEADER_BYTES + FRAGMENT_BYTES_MIN
     }
 
     /// Returns whether no item is partially sent.
@@ -66,9 +72,11 @@ impl SendingStream {
         let (length, first) = (pack.len(), pack::first_item_len(pack));
         if first.is_some_and(|first| length > pack::ITEM_LENGTH_BYTES + first) {
             outbox.send_pack(id, pack);
-            self.credit -= credit_cost(length);
+            self.credit -= credit_cost(FrameKind::Pack, length);
             items.skip_small_bytes(length);
         } else {
+            let large = items.first_large().filter(|(item, _)| outbox.is_bulk(item.len()));
+            self.bulk_padding = large.map(|(_, padding)| padding);
             self.unsent_fragment = items.pop();
         }
     }
@@ -87,15 +95,17 @@ impl SendingStream {
     /// Sends as much of the current item as the credit and the outbox allow.
     pub(crate) fn continue_item(&mut self, id: StreamId, outbox: &mut Outbox) {
         while let Some(rest) = &mut self.unsent_fragment {
-            if outbox.is_full() || self.credit < credit_cost(rest.len().min(FRAGMENT_BYTES_MIN)) {
+            if outbox.is_full() || self.credit < HEADER_BYTES + rest.len().min(FRAGMENT_BYTES_MIN) {
                 return;
             }
-            let length = rest.len().min(FRAME_PAYLOAD_MAX).min(self.credit - HEADER_BYTES);
-            let last = length == rest.len();
-            outbox.send_item_fragment(id, &rest[..length], last);
-            self.credit -= credit_cost(length);
+            let room = outbox.fragment_len_max(self.bulk_padding.is_some());
+            let length = rest.len().min(room).min(self.credit - HEADER_BYTES);
+            let kind = outbox.start_fragment(id, length, rest.len(), self.bulk_padding);
+            outbox.write_with(|out| out.extend_from_slice(&rest[..length]));
+
+            self.credit -= credit_cost(kind, length);
             rest.advance(length);
-            if last {
+            if rest.is_empty() {
                 self.unsent_fragment = None;
             }
         }

@@ -143,7 +143,8 @@ impl InboundCalls {
         if end {
             return Ok(self.start_call(call, limits));
         }
-        self.slots[id.slot()] = InboundSlot::Receiving(Box::new(call), PartialMessage::new(frame.payload));
+        self.slots[id.slot()] =
+            InboundSlot::Receiving(Box::new(call), PartialMessage::new(frame.payload).into());
         self.schedule_stall_check(now);
         Ok(InboundAction::Nothing)
     }
@@ -157,14 +158,14 @@ impl InboundCalls {
         let (id, end) = (frame.header.stream_id, frame.header.has_flag(flags::END));
         match self.slots.get_mut(id.slot()) {
             Some(InboundSlot::Receiving(call, arguments))
-                if call.id == id && frame.header.kind == FrameKind::Data =>
+                if call.id == id && frame.header.kind != FrameKind::Pack =>
             {
-                let fits = check_arguments_len(arguments.len() + frame.payload.len(), limits);
-                if let Err(status) = fits.and_then(|()| call.memory.grow(frame.payload.len())) {
+                let fits = check_arguments_len(arguments.len() + frame.header.payload_len, limits);
+                if let Err(status) = fits.and_then(|()| call.memory.grow(frame.header.payload_len)) {
                     return Ok(self.reject_call(id, end, status));
                 }
-                arguments.push(frame.payload, end);
-                self.record_progress(frame.payload.len());
+                arguments.push(frame);
+                self.record_progress(frame.header.payload_len);
                 if end
                     && let InboundSlot::Receiving(call, arguments) =
                         std::mem::replace(&mut self.slots[id.slot()], InboundSlot::Free)
@@ -226,6 +227,15 @@ impl InboundCalls {
         match self.slots.get_mut(id.slot())? {
             InboundSlot::Running(running) if running.id == id => running.streams.as_deref_mut(),
             _ => None,
+        }
+    }
+
+    /// Returns the arguments or the item that the next bytes of a call continue.
+    pub(super) fn partial_message(&mut self, id: StreamId) -> Option<&mut PartialMessage> {
+        match self.slots.get_mut(id.slot()).filter(|slot| slot.has_id(id))? {
+            InboundSlot::Receiving(_, arguments) => Some(arguments),
+            InboundSlot::Running(call) => call.streams.as_mut()?.receiving.partial_item(),
+            InboundSlot::Free | InboundSlot::Discarding(_) => None,
         }
     }
 

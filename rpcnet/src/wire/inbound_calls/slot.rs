@@ -14,7 +14,7 @@ use crate::{
 pub(super) enum InboundSlot {
     Free,
     /// The call and the received part of its arguments. Boxed because most calls have a single frame and are never in this state.
-    Receiving(Box<IncomingCall>, PartialMessage),
+    Receiving(Box<IncomingCall>, Box<PartialMessage>),
     Running(RunningCall),
     Discarding(StreamId),
 }

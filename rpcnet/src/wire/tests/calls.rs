@@ -295,6 +295,8 @@ fn attachments_are_sent_in_the_same_frames_as_a_contiguous_message() {
 
         let [sent, expected] = [payload, Payload::from(&payload.to_contiguous())].map(|payload| {
             let mut pair = ConnectionPair::new();
+            // BULK frames differ in their padding.
+            pair.client.connection.outbox.uses_bulk = false;
             pair.client.connection.open_call(pair.now, &call_head(None), payload).unwrap();
             pair.client.transmit()
         });

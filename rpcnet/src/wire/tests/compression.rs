@@ -118,7 +118,10 @@ fn a_connection_for_keyed_calls_compresses_too() {
 #[test]
 fn small_and_random_payloads_stay_as_they_are() {
     for payload in [vec![7; 1023], noise(200_000, 1)] {
-        assert_eq!(echo(&mut compressing_pair(), &payload), echo(&mut ConnectionPair::new(), &payload));
+        let mut plain = ConnectionPair::new();
+        plain.client.connection.outbox.uses_bulk = false;
+        plain.server.connection.outbox.uses_bulk = false;
+        assert_eq!(echo(&mut compressing_pair(), &payload), echo(&mut plain, &payload));
     }
 }
 

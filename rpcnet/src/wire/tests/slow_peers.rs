@@ -97,7 +97,7 @@ fn one_connection_leaves_a_quarter_of_the_memory_for_the_responses_of_others() {
     unread.exchange();
     let (kept, discarded): (Vec<_>, Vec<_>) =
         unread.client.take_responses().into_iter().partition(|(_, result)| result.is_ok());
-    assert_eq!((kept.len(), discarded.len()), (12, 18));
+    assert_eq!((kept.len(), discarded.len()), (13, 17));
     assert_eq!(failure_reason(&discarded[0].1), (Reason::Overloaded, Executed::Yes));
 }
 
