@@ -26,8 +26,8 @@ impl Admission {
         let Some((grace, deadline)) = grace.zip(context.deadline()) else { return false };
 
         let time_left = deadline.min(grace.returns_at.into_std()).saturating_duration_since(now());
-        let scheduler = &self.state.lock().scheduler;
-        let is_at_limit = scheduler.slots_of(method).is_none() && !scheduler.has_place(method);
+        let scheduler = &self.lock().scheduler;
+        let is_at_limit = self.method(method).slots.is_none() && !scheduler.has_place(method);
         is_at_limit && wait + scheduler.call_time(method) < time_left
     }
 
@@ -38,7 +38,7 @@ impl Admission {
 
         // Each poll reads the time again: the call that makes room for this one can be the first that is measured.
         let mut timer = pin!(sleep_until(end));
-        poll_fn(|cx| match end.checked_sub(self.state.lock().scheduler.call_time(method)) {
+        poll_fn(|cx| match end.checked_sub(self.lock().scheduler.call_time(method)) {
             Some(last_start) if Instant::now() < last_start => {
                 timer.as_mut().reset(last_start);
                 timer.as_mut().poll(cx)

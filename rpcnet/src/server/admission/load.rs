@@ -59,12 +59,12 @@ pub struct MethodLoad {
 impl ServerLoad {
     /// Returns the number of running calls.
     pub fn running(&self) -> usize {
-        self.0.state.lock().scheduler.running
+        self.0.lock().scheduler.running
     }
 
     /// Returns the number of calls that are waiting in the queue.
     pub fn queued(&self) -> usize {
-        self.0.state.lock().scheduler.queued
+        self.0.lock().scheduler.queued
     }
 
     /// Returns the number of connections.
@@ -86,13 +86,13 @@ impl ServerLoad {
     ///
     /// Its rate is the signal to scale on: near 0 while the server has room, and 1 while it is overloaded.
     pub fn saturated_time(&self) -> Duration {
-        self.0.state.lock().scheduler.waiting_time(now())
+        self.0.lock().scheduler.waiting_time(now())
     }
 
     /// Returns the load of each method, sorted by name. Empty until the server serves.
     pub fn methods(&self) -> Vec<MethodLoad> {
-        let state = self.0.state.lock();
-        let loads = state.methods.iter().enumerate().map(|(index, method)| {
+        let state = self.0.lock();
+        let loads = self.0.methods.get().into_iter().flatten().enumerate().map(|(index, method)| {
             let (counts, queued, limit) = state.scheduler.method_load(now(), index);
             MethodLoad {
                 method: method.name.clone(),

@@ -1,7 +1,8 @@
 //! Admission control: starts each call of a server when its method has room, and rejects those that cannot finish.
 //!
-//! `scheduler` decides. This file gives it the time, and wakes the calls that wait.
+//! `scheduler` decides. This file gives it the time, and wakes the calls that wait. `deferred` keeps calls from waiting for its lock.
 
+mod deferred;
 mod drain;
 mod load;
 mod permit;
@@ -9,12 +10,14 @@ mod refusal;
 mod scheduler;
 mod slots;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
-        atomic::{AtomicU64, AtomicUsize},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -26,11 +29,12 @@ use tokio::{
 };
 
 pub use self::load::{MethodLoad, ServerLoad};
-pub(crate) use self::{permit::RunPermit, slots::SlotGroup};
 use self::{
+    deferred::{Event, EventReceiver, EventSender},
     scheduler::{Call, Ceilings, Ending, Gate, Refusal, Run, Scheduler, Ticket},
     stream::SlotStreams,
 };
+pub(crate) use self::{permit::RunPermit, slots::SlotGroup};
 use super::{builder::Server, method_limits::LimitKind, router::Router};
 use crate::{
     base::{ResumeMark, Status, WaitLimit},
@@ -46,7 +50,11 @@ pub(crate) struct Admission {
     pub(super) connections: AtomicUsize,
     /// The number of connections since the server was created.
     pub(super) connections_opened: AtomicU64,
+    /// By their index in the scheduler. Set when the server starts to serve.
+    methods: OnceLock<Vec<AdmittedMethod>>,
+    /// Use [`lock`](Self::lock), which applies the `events`.
     state: Mutex<State>,
+    events: EventSender,
     slot_streams: SlotStreams,
     /// Wakes the task of the timer.
     timer_changed: Notify,
@@ -55,21 +63,24 @@ pub(crate) struct Admission {
 #[derive(Debug)]
 struct State {
     scheduler: Scheduler,
-    /// By their index in the scheduler.
-    methods: Vec<AdmittedMethod>,
+    events: EventReceiver,
     waiters: HashMap<Ticket, oneshot::Sender<Result<Run, Refusal>>>,
     /// `None` without a task for the timer. The inner value is the time for which it waits.
     #[expect(clippy::option_option, reason = "the task also exists while no timer is set")]
     timer: Option<Option<std::time::Instant>>,
 }
 
+/// The data of a method that calls read without the lock.
 #[derive(Debug)]
 struct AdmittedMethod {
     name: MethodName,
+    gate: Gate,
     /// The name of its slots.
     slots: Option<Arc<str>>,
     /// Whether its last handler has kept its thread busy from start to end.
-    computes: bool,
+    computes: AtomicBool,
+    /// The last result of [`Scheduler::is_unlimited`].
+    is_unlimited: AtomicBool,
 }
 
 impl Admission {
@@ -89,17 +100,16 @@ impl Admission {
             hanging_max: running_max.min(calls_max as usize) / 2,
         };
 
-        let state = State {
-            scheduler: Scheduler::new(ceilings),
-            methods: Vec::new(),
-            waiters: HashMap::new(),
-            timer: None,
-        };
+        let (sender, events) = deferred::buffer(running_max);
+        let state =
+            State { scheduler: Scheduler::new(ceilings), events, waiters: HashMap::new(), timer: None };
         Arc::new(Self {
             memory,
             connections: AtomicUsize::new(0),
             connections_opened: AtomicU64::new(0),
+            methods: OnceLock::new(),
             state: Mutex::new(state),
+            events: sender,
             slot_streams: SlotStreams::default(),
             timer_changed: Notify::new(),
         })
@@ -107,22 +117,29 @@ impl Admission {
 
     /// Gives each method of the program its limit. Those of RpcNet have none, so that a full server can still be examined.
     pub(super) fn add_methods(&self, router: &Router) {
-        let State { scheduler, methods, .. } = &mut *self.state.lock();
+        let scheduler = &mut self.lock().scheduler;
         let groups: Vec<_> = router.slots.iter().map(|group| scheduler.add_slots(group.count)).collect();
 
-        for route in router.own_routes() {
-            route.admission_index.get_or_init(|| {
-                let (gate, slots) = match router.limit_kind(route) {
-                    LimitKind::Automatic => (Gate::Automatic, None),
-                    LimitKind::Slots(group) => (Gate::Slots(groups[group]), Some(&router.slots[group].name)),
-                    LimitKind::Off => (Gate::None, None),
-                };
+        // A method with aliases has several entries.
+        let routes = router.own_routes().filter(|route| route.admission_index.get().is_none());
+        let methods = routes.map(|route| {
+            let (gate, slots) = match router.limit_kind(route) {
+                LimitKind::Automatic => (Gate::Automatic, None),
+                LimitKind::Slots(group) => (Gate::Slots(groups[group]), Some(&router.slots[group].name)),
+                LimitKind::Off => (Gate::None, None),
+            };
 
-                let slots = slots.cloned();
-                methods.push(AdmittedMethod { name: route.name.clone(), slots, computes: false });
-                scheduler.add_method(gate)
-            });
-        }
+            let index = *route.admission_index.get_or_init(|| scheduler.add_method(gate));
+            let is_unlimited = scheduler.is_unlimited(now(), index).into();
+            let slots = slots.cloned();
+            AdmittedMethod { name: route.name.clone(), gate, slots, computes: false.into(), is_unlimited }
+        });
+        self.methods.get_or_init(|| methods.collect());
+    }
+
+    #[inline]
+    fn method(&self, index: usize) -> &AdmittedMethod {
+        &self.methods.get().expect("the index is from `add_methods`")[index]
     }
 
     /// Admits a call to a method if it need not wait.
@@ -131,7 +148,17 @@ impl Admission {
         let now = now();
         let deadline = context.deadline();
         let waited = context.waited();
-        let mut state = self.state.lock();
+
+        let state = self.try_lock();
+        if state.is_none() && self.method(method).is_unlimited.load(Relaxed) {
+            let run = Run::new(now, method, self.method(method).gate, deadline, waited);
+            let counted = Arc::default();
+
+            if self.events.try_send(Event::Started { run, counted: Arc::clone(&counted) }) {
+                return Some(RunPermit::new(self, run, Some(counted)));
+            }
+        }
+        let mut state = state.unwrap_or_else(|| self.lock());
 
         // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
         if context.request_id().is_some()
@@ -141,7 +168,9 @@ impl Admission {
         }
 
         let run = state.scheduler.try_start(now, method, deadline, waited)?;
-        Some(RunPermit::new(self, &state, run))
+        self.open_or_close_buffer(&mut state);
+        drop(state);
+        Some(RunPermit::new(self, run, None))
     }
 
     /// Waits until the call may run. Dropping the future removes it from the queue.
@@ -179,12 +208,8 @@ impl Admission {
             }
         };
 
-        let mut permit = {
-            let state = self.state.lock();
-            let run = decision.map_err(|refusal| state.refusal_status(method, refusal))?;
-            RunPermit::new(self, &state, run)
-        };
-
+        let run = decision.map_err(|refusal| self.refusal_status(method, refusal))?;
+        let mut permit = RunPermit::new(self, run, None);
         permit.let_runtime_read().await;
         Ok(permit)
     }
@@ -195,25 +220,30 @@ impl Admission {
 
         impl Drop for Abandoned<'_> {
             fn drop(&mut self) {
-                let state = &mut *self.0.state.lock();
-                state.scheduler.handle_abandoned(now(), self.1, -1);
+                let state = &mut *self.0.lock();
+                self.0.handle_abandoned(state, self.1, -1);
                 self.0.flush(state);
             }
         }
 
-        self.state.lock().scheduler.handle_abandoned(now(), method, 1);
+        self.handle_abandoned(&mut self.lock(), method, 1);
         Abandoned(self, method)
+    }
+
+    fn handle_abandoned(&self, state: &mut State, method: usize, change: isize) {
+        state.scheduler.handle_abandoned(now(), method, change);
+        set_flag(&self.method(method).is_unlimited, state.scheduler.is_unlimited(now(), method));
     }
 
     /// Returns the number of calls that are running or queued.
     pub(crate) fn in_flight(&self) -> usize {
-        let state = self.state.lock();
+        let state = self.lock();
         state.scheduler.running + state.scheduler.queued
     }
 
     fn enqueue(self: &Arc<Self>, method: usize, call: Call) -> Waiter<'_> {
         let (sender, decision) = oneshot::channel();
-        let mut state = self.state.lock();
+        let mut state = self.lock();
 
         let ticket = state.scheduler.enqueue(now(), method, call);
         state.waiters.insert(ticket, sender);
@@ -230,6 +260,8 @@ impl Admission {
     /// Passes the decisions of the scheduler to their calls, and moves the timer.
     #[inline]
     fn flush(&self, state: &mut State) {
+        self.open_or_close_buffer(state);
+
         while let Some((ticket, decision)) = state.scheduler.poll_output() {
             // This cannot fail: a waiter removes its sender before its receiver is dropped.
             let _ = state.waiters.remove(&ticket).map(|sender| sender.send(decision));
@@ -255,7 +287,7 @@ impl Timer {
     async fn run(mut self) {
         while let Some(admission) = self.0.clone() {
             let timeout = {
-                let mut state = admission.state.lock();
+                let mut state = admission.lock();
                 state.scheduler.handle_timeout(now());
 
                 state.timer = None;
@@ -281,7 +313,7 @@ impl Timer {
 impl Drop for Timer {
     /// A channel in the same process can be used again in another runtime.
     fn drop(&mut self) {
-        self.0.iter().for_each(|admission| admission.state.lock().timer = None);
+        self.0.iter().for_each(|admission| admission.lock().timer = None);
     }
 }
 
@@ -299,7 +331,7 @@ impl Drop for Waiter<'_> {
             return;
         }
 
-        let (now, state) = (now(), &mut *self.admission.state.lock());
+        let (now, state) = (now(), &mut *self.admission.lock());
         state.scheduler.handle_cancelled(now, self.method, self.ticket);
         state.waiters.remove(&self.ticket);
 
@@ -308,6 +340,14 @@ impl Drop for Waiter<'_> {
             state.scheduler.handle_released(now, run, Ending::Unused);
         }
         self.admission.flush(state);
+    }
+}
+
+/// Writes only a change, so that the flag stays in the caches of all cores.
+#[inline]
+fn set_flag(flag: &AtomicBool, value: bool) {
+    if flag.load(Relaxed) != value {
+        flag.store(value, Relaxed);
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    State, now,
-    scheduler::{Ceilings, Refusal},
+    Admission, now,
+    scheduler::{Ceilings, Refusal, Scheduler},
 };
 use crate::base::{Code, Executed, FULL, Reason, Status};
 
@@ -12,24 +12,25 @@ use crate::base::{Code, Executed, FULL, Reason, Status};
 /// load in more than a few seconds cannot be predicted.
 const RETRY_AFTER_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(5));
 
-impl State {
+impl Admission {
     pub(super) fn refusal_status(&self, method: usize, refusal: Refusal) -> Status {
-        let (counts, queued, _) = self.scheduler.method_load(now(), method);
-        let Ceilings { running_max, queued_max, .. } = self.scheduler.ceilings;
+        let scheduler = &self.lock().scheduler;
+        let (counts, queued, _) = scheduler.method_load(now(), method);
+        let Ceilings { running_max, queued_max, .. } = scheduler.ceilings;
 
         let message = match refusal {
             Refusal::Full { expected_wait } => return full_status(expected_wait),
-            Refusal::QueueFull if self.scheduler.is_at_ceiling() => format!(
+            Refusal::QueueFull if scheduler.is_at_ceiling() => format!(
                 "call rejected: {running_max} calls are running and {queued_max} are queued on the server (limits: \
                  `ServerBuilder::concurrent_calls_max`, `queued_calls_max`); retry later"
             ),
             Refusal::QueueFull => format!(
                 "call rejected: {}, and the queue is full (limit: `ServerBuilder::queued_calls_max`); retry later",
-                self.describe_limit(method)
+                self.describe_limit(scheduler, method)
             ),
             Refusal::Expired | Refusal::Shed => format!(
                 "call rejected: it would not finish before its deadline, because {}; retry later or add workers",
-                self.describe_limit(method)
+                self.describe_limit(scheduler, method)
             ),
             Refusal::Hanging => format!(
                 "call rejected: {} handlers of the method are running, many of them after their callers gave up; find out \
@@ -39,17 +40,17 @@ impl State {
         };
 
         let (min, max) = RETRY_AFTER_RANGE;
-        let retry_after = self.scheduler.expected_wait(method, queued).clamp(min, max);
+        let retry_after = scheduler.expected_wait(method, queued).clamp(min, max);
         Status::new(Reason::Overloaded, Executed::No, message).with_retry_after(retry_after)
     }
 
-    fn describe_limit(&self, method: usize) -> String {
-        let (counts, _, limit) = self.scheduler.method_load(now(), method);
+    fn describe_limit(&self, scheduler: &Scheduler, method: usize) -> String {
+        let (counts, _, limit) = scheduler.method_load(now(), method);
         let limit = limit.unwrap_or(counts.running);
-        let running = self.scheduler.running;
+        let running = scheduler.running;
 
-        match &self.methods[method].slots {
-            _ if self.scheduler.is_at_ceiling() => {
+        match &self.method(method).slots {
+            _ if scheduler.is_at_ceiling() => {
                 format!("{running} calls are running (limit: `ServerBuilder::concurrent_calls_max`)")
             }
             Some(name) => format!("the {limit} slots `{name}` are in use"),

@@ -67,11 +67,11 @@ struct AdmittedItems {
 impl RunPermit {
     /// Ends the handler, but lets the stream of its response keep the place.
     pub(crate) fn pass_place_to(mut self, response: &mut Response, context: &Context) {
-        let Some(items) = response.items.take_if(|_| self.run.has_place) else { return };
+        let Some(items) = response.items.take_if(|_| self.call.run.has_place) else { return };
         self.handle_stream_started();
 
         let admission = Arc::clone(&self.admission);
-        let slots = admission.state.lock().scheduler.slots_of(self.run.method);
+        let slots = admission.method(self.call.run.method).gate.slots();
         let source = Arc::new(Mutex::new(Some(Source { items, permit: self, paused_at: Some(now()) })));
 
         let entry = slots.map(|slots| {
@@ -91,7 +91,7 @@ impl RunPermit {
 impl Admission {
     /// Ends paused streams of other callers, from when a call has waited for their slots for half of its time.
     pub(super) async fn reclaim_slots(&self, method: usize, call: Call) -> Infallible {
-        let Some(slots) = self.state.lock().scheduler.slots_of(method) else {
+        let Some(slots) = self.method(method).gate.slots() else {
             return std::future::pending().await;
         };
 
@@ -99,7 +99,7 @@ impl Admission {
         sleep(patience.saturating_sub(call.waited)).await;
 
         loop {
-            let has_place = self.state.lock().scheduler.has_place(method);
+            let has_place = self.lock().scheduler.has_place(method);
             let paused = if has_place { None } else { self.slot_streams.longest_paused(slots, &call) };
 
             if let Some((paused_at, source)) = paused {
@@ -111,7 +111,7 @@ impl Admission {
                 let Some(mut source) = source.upgrade().and_then(take) else { continue };
 
                 // As a call time, its pause would make this call seem too late to start.
-                source.permit.ending = Ending::Unused;
+                source.permit.call.ending = Ending::Unused;
 
                 // Its destructors are code of the user, which must neither delay nor fail this call.
                 tokio::spawn(async move { drop(source) });
@@ -149,7 +149,7 @@ impl Source {
     fn handle_polled(&mut self, has_items: bool, has_ended: bool) {
         self.paused_at = (has_items || has_ended).then(now);
         if has_ended {
-            self.permit.ending = Ending::Returned;
+            self.permit.call.ending = Ending::Returned;
         }
     }
 }

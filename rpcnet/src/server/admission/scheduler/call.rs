@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::Gate;
 use crate::base::Priority;
 
 /// Identifies a waiting call.
@@ -36,7 +37,35 @@ pub(crate) struct Run {
     /// The number of calls of the method that had returned before its start.
     pub(super) returned_before: u64,
     /// The calls that were running at its start, including itself.
-    pub(super) concurrency: usize,
+    pub(super) concurrency: u32,
+}
+
+impl Run {
+    /// Creates a run that the scheduler has not counted yet.
+    #[inline]
+    pub(crate) fn new(
+        started_at: Instant,
+        method: usize,
+        gate: Gate,
+        deadline: Option<Instant>,
+        waited: Duration,
+    ) -> Self {
+        let has_place = gate.applies_to(deadline);
+        Self {
+            method,
+            started_at,
+            deadline,
+            waited,
+            nested_time: Duration::ZERO,
+            has_place,
+            returned_before: 0,
+            concurrency: 0,
+        }
+    }
+
+    pub(crate) fn copy_counts(&mut self, counted: &Self) {
+        *self = Self { nested_time: self.nested_time, ..*counted };
+    }
 }
 
 /// How a call has ended, including its response stream.

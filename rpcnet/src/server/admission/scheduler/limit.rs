@@ -135,7 +135,7 @@ impl Limit {
         self.postpone_stall(now, call);
 
         // The limit is rounded up, so it can stay one above its floor.
-        if calls_wait && call.run.concurrency <= self.floor + 1 && !call.has_timed_out() {
+        if calls_wait && call.run.concurrency as usize <= self.floor + 1 && !call.has_timed_out() {
             self.handle_call_at_floor(call.duration);
         }
     }

@@ -85,7 +85,15 @@ const DEVIATIONS: f64 = 2.0;
 impl Line {
     /// Returns the duration up to which calls are on time.
     pub(super) fn target(&self) -> Option<Duration> {
-        Some(Duration::from_secs_f64(self.usual?.seconds * SLOWDOWN_MAX).max(NOISE_TIME))
+        // The conversion is slow, and fast methods do not need it.
+        let seconds = self.usual?.seconds * SLOWDOWN_MAX;
+        Some(if seconds > NOISE_TIME.as_secs_f64() { Duration::from_secs_f64(seconds) } else { NOISE_TIME })
+    }
+
+    /// Returns whether any number of running calls has an expected delay or a possible duration.
+    #[inline]
+    pub(super) fn can_delay(&self, now: Instant) -> bool {
+        self.delay.is_some_and(|delay| now < delay.ends_at) || self.is_possible()
     }
 
     /// Returns by how much a call would be late behind `running` others.
@@ -98,14 +106,19 @@ impl Line {
     /// Returns how long a call would take behind `running` others, if calls are late and a line is the cause.
     pub(super) fn possible_duration(&self, running: usize) -> Option<Duration> {
         let Sample { concurrency, seconds } = self.growth.at_last_step;
-        let is_late = self.growth.current_steps() > 0 && seconds > self.target()?.as_secs_f64();
-        (is_late && self.is_in_order())
-            .then(|| Duration::from_secs_f64(running as f64 * seconds / concurrency))
+        self.is_possible().then(|| Duration::from_secs_f64(running as f64 * seconds / concurrency))
     }
 
     #[inline]
-    pub(super) fn handle_started(&mut self, waited: Duration, time_left: Duration) {
-        let share = if waited.is_zero() { 0.0 } else { waited.div_duration_f64(waited + time_left) };
+    fn is_possible(&self) -> bool {
+        let is_late = |target: Duration| self.growth.at_last_step.seconds > target.as_secs_f64();
+        self.growth.current_steps() > 0 && self.target().is_some_and(is_late) && self.is_in_order()
+    }
+
+    #[inline]
+    pub(super) fn handle_started(&mut self, now: Instant, waited: Duration, deadline: Instant) {
+        let timeout = || waited + deadline.saturating_duration_since(now);
+        let share = if waited.is_zero() { 0.0 } else { waited.div_duration_f64(timeout()) };
         self.backlog_share += (share - self.backlog_share) / f64::from(RECENT_CALLS);
     }
 
@@ -164,13 +177,14 @@ impl Line {
         let target = self.target().unwrap_or_default();
 
         // A call that is on time has also passed if it ends before half of the others.
-        let waited_share = call.returned_meanwhile as f64 / call.run.concurrency as f64;
+        let waited_share = call.returned_meanwhile as f64 / f64::from(call.run.concurrency);
         let tolerance = if call.duration <= target { TOLERANCE } else { 1 };
         let has_passed = waited_share < PASSING_WAIT_MAX * f64::from(tolerance);
         self.passing_share += (f64::from(has_passed) - self.passing_share) / f64::from(RECENT_CALLS);
 
         let sample = self.growth.add(call);
-        let has_waited_here = call.run.nested_time <= half_of(call.duration);
+        let has_waited_here =
+            call.run.nested_time.is_zero() || call.run.nested_time <= half_of(call.duration);
         let is_in_order = has_waited_here && self.is_in_order();
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
@@ -197,7 +211,7 @@ impl Line {
 
     /// Returns whether calls time out if the line grows once more by as much as during this call.
     fn will_time_out(&self, call: EndedCall, running: usize, steps: u32) -> bool {
-        let throughput = call.returned_meanwhile.max(call.run.concurrency) as f64 / call.seconds();
+        let throughput = call.returned_meanwhile.max(call.run.concurrency as usize) as f64 / call.seconds();
         let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
 
         // Without steps, further calls show only that this worker has a larger part of a shared line.
@@ -224,7 +238,7 @@ impl Growth {
     /// Returns the sample that this call completes.
     #[inline]
     fn add(&mut self, call: EndedCall) -> Option<Sample> {
-        self.sample.concurrency += call.run.concurrency as f64 / f64::from(SAMPLE_CALLS);
+        self.sample.concurrency += f64::from(call.run.concurrency) / f64::from(SAMPLE_CALLS);
         self.sample.seconds += call.seconds() / f64::from(SAMPLE_CALLS);
 
         self.calls_since_step = self.calls_since_step.wrapping_add(1);

@@ -27,7 +27,7 @@ use self::{
 
 /// The limit that applies to a method, besides that of the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gate {
+pub(crate) enum Gate {
     Automatic,
     /// The group of slots with this index.
     Slots(usize),
@@ -35,6 +35,10 @@ pub(super) enum Gate {
 }
 
 impl Gate {
+    pub(super) fn slots(self) -> Option<usize> {
+        if let Self::Slots(slots) = self { Some(slots) } else { None }
+    }
+
     /// A call without a deadline, such as a subscription, cannot be too late. An automatic limit could only harm it.
     #[inline]
     fn applies_to(self, deadline: Option<Instant>) -> bool {
@@ -172,7 +176,7 @@ impl Scheduler {
         if let Some(limit) = self.methods[method].limit.as_mut().filter(|_| needs_place) {
             limit.handle_started(now);
         }
-        Some(self.start(now, method, deadline, waited))
+        Some(self.handle_started(Run::new(now, method, self.methods[method].gate, deadline, waited)))
     }
 
     /// Records that a handler has ended. Its call keeps its place until [`handle_released`](Self::handle_released).
@@ -224,9 +228,11 @@ impl Scheduler {
         (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
-    /// Returns the index of the slots of a method.
-    pub(super) fn slots_of(&self, method: usize) -> Option<usize> {
-        if let Gate::Slots(slots) = self.methods[method].gate { Some(slots) } else { None }
+    /// Returns whether only the ceiling can keep a call of a method from starting, until one of its calls ends or is abandoned.
+    #[inline]
+    pub(super) fn is_unlimited(&self, now: Instant, method: usize) -> bool {
+        let Method { gate, limit, line, abandoned, .. } = &self.methods[method];
+        gate.slots().is_none() && limit.is_none() && *abandoned < ABANDONED_MIN && !line.can_delay(now)
     }
 
     /// Returns the time in which any call was waiting.
@@ -296,30 +302,21 @@ impl Scheduler {
         method.abandoned >= ABANDONED_MIN && method.counts.running >= self.ceilings.hanging_max
     }
 
+    /// Counts a call that has started, and returns it with the counts of its method.
     #[inline]
-    fn start(&mut self, now: Instant, index: usize, deadline: Option<Instant>, waited: Duration) -> Run {
-        let method = &mut self.methods[index];
-        if let Some(deadline) = deadline {
-            method.line.handle_started(waited, deadline.saturating_duration_since(now));
+    pub(super) fn handle_started(&mut self, run: Run) -> Run {
+        let method = &mut self.methods[run.method];
+        if let Some(deadline) = run.deadline {
+            method.line.handle_started(run.started_at, run.waited, deadline);
         }
 
-        let has_place = method.gate.applies_to(deadline);
-        method.places += usize::from(has_place);
+        method.places += usize::from(run.has_place);
         method.counts.running += 1;
 
         self.running += 1;
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
         }
-        Run {
-            method: index,
-            started_at: now,
-            deadline,
-            waited,
-            nested_time: Duration::ZERO,
-            has_place,
-            concurrency: method.places,
-            returned_before: method.returned,
-        }
+        Run { concurrency: method.places as u32, returned_before: method.returned, ..run }
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Ceilings, Gate, Refusal, Scheduler, TOLERANCE, Ticket};
+use super::{Call, Ceilings, Gate, Refusal, Run, Scheduler, TOLERANCE, Ticket};
 
 impl Scheduler {
     /// Adds a call that has not started at once. [`poll_output`](Self::poll_output) returns its ticket with the decision.
@@ -158,7 +158,8 @@ impl Scheduler {
                 method.counts.waits += 1;
                 method.counts.wait_time += now.saturating_duration_since(waiter.arrived_at);
 
-                let run = self.start(now, index, waiter.call.deadline, waiter.call.waited);
+                let run = Run::new(now, index, method.gate, waiter.call.deadline, waiter.call.waited);
+                let run = self.handle_started(run);
                 self.outputs.push_back((ticket, Ok(run)));
             }
             Err(refusal) => self.refuse(index, ticket, refusal),
