@@ -16,6 +16,7 @@ pub mod reserve;
 mod response_kind;
 mod resume_mark;
 mod sentence;
+pub(crate) mod shard;
 mod status;
 pub mod text;
 pub(crate) mod time;

@@ -28,7 +28,7 @@ use super::{
     settings::ServerSettings,
 };
 use crate::{
-    base::{Executed, MethodId, Reason, ResponseKind, Status},
+    base::{Executed, MethodId, Reason, ResponseKind, Status, shard},
     call::{Context, MethodName, Response},
     codec::plain_json::{self, ErrorDetails},
     descriptor::{Idempotency, MethodLayout},
@@ -62,7 +62,7 @@ pub(crate) struct RequestDispatcher {
     pub(super) layer_identities: LayerIdentities,
     /// The tasks of calls that run to their end even if the client gives up. They outlive their connection, and are aborted
     /// when the server is dropped.
-    detached: Mutex<JoinSet<()>>,
+    detached: [Mutex<JoinSet<()>>; shard::COUNT],
     /// Set by the first keyed call.
     pub(super) has_keyed_calls: OnceLock<()>,
 }
@@ -97,7 +97,7 @@ impl RequestDispatcher {
             #[cfg(feature = "tower")]
             layer_identities: LayerIdentities::default(),
             gateways: settings.gateways,
-            detached: Mutex::default(),
+            detached: Default::default(),
             has_keyed_calls: OnceLock::new(),
         })
     }
@@ -334,7 +334,7 @@ impl RequestDispatcher {
             drop(sender.send(result));
         };
 
-        let mut detached = self.detached.lock();
+        let mut detached = shard::of_thread(&self.detached).lock();
         // Removes finished tasks.
         while detached.try_join_next().is_some() {}
         detached.spawn(call.in_current_span());
@@ -349,8 +349,9 @@ impl RequestDispatcher {
 
     /// Waits until all detached calls have finished.
     pub(crate) async fn join_detached(&self) {
-        let mut detached = std::mem::take(&mut *self.detached.lock());
-        while detached.join_next().await.is_some() {}
+        for mut tasks in self.detached.each_ref().map(|tasks| std::mem::take(&mut *tasks.lock())) {
+            while tasks.join_next().await.is_some() {}
+        }
     }
 }
 

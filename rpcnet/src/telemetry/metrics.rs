@@ -24,7 +24,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use super::errors;
 use crate::{
-    base::{Code, FULL, HandoverNote, MethodId, Reason, ResponseKind, Status},
+    base::{Code, FULL, HandoverNote, MethodId, Reason, ResponseKind, Status, shard},
     call::{Context, MethodName, Request, Response},
     codec::{Codec, FallbackReason},
     descriptor::MethodLayout,
@@ -52,20 +52,12 @@ pub const OTHER_METHOD: &str = "_OTHER";
 /// the clients of a gateway.
 const HISTOGRAMS_MAX: usize = 1_024;
 
-/// Threads record into different shards, so that they do not compete for a lock or a cache line.
-const SHARD_COUNT: usize = 16;
-
 /// The share of its time after which a dropped call has timed out. A client cancels at its own deadline, and that of the server is
 /// later by the delay of the request.
 const TIMED_OUT_SHARE: f64 = 0.9;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
-static SHARDS: [Shard; SHARD_COUNT] = [const { Shard(Mutex::new(BTreeMap::new())) }; SHARD_COUNT];
-static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
-
-thread_local! {
-    static SHARD: &'static Shard = &SHARDS[NEXT_SHARD.fetch_add(1, Relaxed) % SHARD_COUNT];
-}
+static SHARDS: [Shard; shard::COUNT] = [const { Shard(Mutex::new(BTreeMap::new())) }; shard::COUNT];
 
 /// Starts to measure calls. At both ends together, this adds about 3 % to the processor time of a call of 64 bytes.
 pub fn enable() {
@@ -272,7 +264,7 @@ impl CallTimer {
             && call.timeout().is_some_and(|timeout| elapsed >= timeout);
         key.outcome = if is_late { Outcome::Failed(Code::DeadlineExceeded) } else { Outcome::of(result) };
         key.method.take_if(|_| result.is_err_and(|status| status.reason() == Reason::UnknownMethod));
-        SHARD.with(|shard| shard.record(key, &call.name, elapsed));
+        shard::of_thread(&SHARDS).record(key, &call.name, elapsed);
 
         if key.handler.is_some() && key.outcome != Outcome::Ok {
             errors::handle_nested_failure(key.method, &call.name);
@@ -289,7 +281,7 @@ impl Drop for CallTimer {
         if call.timeout().is_some_and(|timeout| elapsed >= timeout.mul_f64(TIMED_OUT_SHARE)) {
             call.key.outcome = Outcome::Failed(Code::DeadlineExceeded);
         }
-        SHARD.with(|shard| shard.record(call.key, &call.name, elapsed));
+        shard::of_thread(&SHARDS).record(call.key, &call.name, elapsed);
     }
 }
 
