@@ -77,6 +77,14 @@ impl IdempotencyCache {
         self.state.lock().notes.handle_missed(saturating_add(now, lifetime));
     }
 
+    /// Records that the node was absent `age` ago. Each keyed call reports the last absence, so an old one must not take the lock.
+    pub(crate) fn handle_absence(&self, now: Instant, age: Duration) {
+        let lifetime = Handover::record_lifetime(self.limits.window, Handover::UNVERIFIED_TIMEOUT_MAX);
+        if let Some(time_left) = lifetime.checked_sub(age) {
+            self.state.lock().notes.handle_missed(saturating_add(now, time_left));
+        }
+    }
+
     /// Notes where a request goes, and returns the future of the reply.
     ///
     /// The note is written before the record is read. A call that starts in between therefore finds the note.

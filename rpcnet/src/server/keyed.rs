@@ -259,8 +259,8 @@ impl RequestDispatcher {
     fn check_absence(&self) {
         let Some(node) = self.node.as_ref().filter(|_| !self.cache.is_shared()) else { return };
 
-        if let Some(absent_at) = node.time_since_absence().and_then(|time| Instant::now().checked_sub(time)) {
-            self.cache.handle_missed(absent_at.into_std(), Some(Handover::UNVERIFIED_TIMEOUT_MAX));
+        if let Some(age) = node.time_since_absence() {
+            self.cache.handle_absence(Instant::now().into_std(), age);
         }
     }
 
