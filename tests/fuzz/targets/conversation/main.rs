@@ -71,7 +71,7 @@ impl Hello {
     }
 
     fn encode(&self) -> BytesMut {
-        let mut bytes = BytesMut::from(&b"RpcN\x02\x02\x01\0"[..]);
+        let mut bytes = BytesMut::from(&b"RpcN\x02\x02\x01\x01"[..]);
         bytes[6] |= if self.offers_compression() { 4 } else { 0 };
         let limits = [self.message_bytes_max, self.calls_max.into(), self.streams_max.into()];
         limits.iter().for_each(|limit| bytes.extend_from_slice(&limit.to_le_bytes()));
@@ -122,7 +122,8 @@ impl ConnectionHarness {
         match step {
             Step::SendRaw(bytes) => self.in_flight.extend_from_slice(bytes),
             Step::SendFrame(frame) => {
-                let mut bytes = BytesMut::from(&frame.encode(&mut self.last_sequence, !self.connects)[..]);
+                let encoded = frame.encode(&mut self.last_sequence, !self.connects, !self.compresses);
+                let mut bytes = BytesMut::from(&encoded[..]);
                 if self.compresses {
                     compress_frames(&mut bytes);
                     frame.corrupt_payload(&mut bytes);

@@ -95,15 +95,20 @@ impl Frame<'_> {
     ///
     /// `last_sequence` is the sequence number of the peer's last call. `by_acceptor` is the lowest bit of the peer's stream
     /// ids.
-    pub(crate) fn encode(&self, last_sequence: &mut u64, by_acceptor: bool) -> Vec<u8> {
-        // 1 to 12 are the known kinds.
+    pub(crate) fn encode(&self, last_sequence: &mut u64, by_acceptor: bool, uses_bulk: bool) -> Vec<u8> {
+        // 1 to 13 are the known kinds.
         let kind = self.kind % 14;
+        let is_bulk = uses_bulk && kind == 13;
         let head = match self.head {
             Head::None => Vec::new(),
+            Head::Valid(number) if is_bulk => {
+                let count = u32::from(self.payload);
+                [&count.to_le_bytes()[..], &(count + (number >> 15)).to_le_bytes(), &[number as u8]].concat()
+            }
             Head::Valid(number) => valid_head(kind, self.flags, number),
             Head::Raw(bytes) => bytes[..bytes.len().min(1000)].to_vec(),
         };
-        let length = (head.len() + usize::from(self.payload)) as u32;
+        let length = (head.len() + if is_bulk { 0 } else { usize::from(self.payload) }) as u32;
         let mut bytes = length.to_le_bytes().to_vec();
         bytes.extend([kind, self.flags]);
         bytes.extend((head.len() as u16).to_le_bytes());
