@@ -32,6 +32,8 @@ pub struct Response {
     /// Whether the method returned `Ok` or an error.
     pub kind: ResponseKind,
     /// The encoded value. Empty if the method returned a stream.
+    ///
+    /// If a typed method returns large `Bytes`, those are aligned in memory instead of the start of the payload.
     pub payload: Bytes,
     /// The encoded items of the stream, if the method returned one.
     pub items: Option<Streaming<Bytes>>,

@@ -91,7 +91,8 @@ impl ClientRequest {
     ///
     /// Before a retry, check [`Request::idempotency`] and [`Status::executed`](crate::Status::executed).
     pub fn try_clone(&self) -> Option<Self> {
-        let request = self.request.items.is_none().then(|| self.request.clone_without_items())?;
+        let request = self.whole.get().map_or(&self.request, Box::as_ref);
+        let request = request.items.is_none().then(|| request.clone_without_items())?;
         Some(Self {
             request,
             whole: OnceLock::new(),

@@ -134,8 +134,9 @@ impl AnnouncedBytes {
 
         let connection = memory.connection.announced.fetch_add(bytes, Relaxed);
         let server = memory.server.streams.announced.fetch_add(bytes, Relaxed);
-        let fits = connection + bytes <= limits.buffered_bytes_max
-            && server + bytes <= reserve::size(memory.server.max());
+        let free = reserve::size(memory.server.max()).saturating_sub(server);
+        let fits =
+            connection + bytes <= limits.buffered_bytes_max && reserve::admits(connection, bytes, free);
         let reserved = Self { memory, bytes };
         fits.then_some(reserved)
     }

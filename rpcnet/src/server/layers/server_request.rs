@@ -13,7 +13,7 @@ use super::{
     queries::{QueryTrail, omitted_arguments_error},
 };
 use crate::{
-    base::{Code, Executed, Reason, Status, time::saturating_add},
+    base::{Code, Executed, Reason, Status, align_start, time::saturating_add},
     call::{Context, ExecutionTracker, Response},
     codec::Codec,
     descriptor::{CallKind, Idempotency, MethodDescriptor},
@@ -40,7 +40,7 @@ pub struct ServerRequest {
     /// The memory of `request`, to which [`payload`](Self::payload) can add.
     memory: Mutex<Reservation>,
     /// Set when a layer reads the arguments. Contains their JSON if they are in the named codec.
-    shown_payload: OnceLock<Option<Box<Result<Bytes, Status>>>>,
+    shown_payload: OnceLock<Box<Result<Bytes, Status>>>,
     credentials_expire_at: Option<Instant>,
     pub(crate) tracker: ExecutionTracker,
     /// The number of times that the layers have set the identity.
@@ -162,23 +162,25 @@ impl ServerRequest {
     pub fn payload(&self) -> &Bytes {
         static INVALID_JSON: Bytes = Bytes::from_static(Codec::JSON_PREFIX);
 
-        match self.shown_payload.get_or_init(|| self.convert_payload()).as_deref() {
-            Some(converted) => converted.as_ref().unwrap_or(&INVALID_JSON),
-            None => &self.request.payload,
-        }
+        let shown = &**self.shown_payload.get_or_init(|| self.convert_payload());
+        shown.as_ref().unwrap_or(&INVALID_JSON)
     }
 
-    fn convert_payload(&self) -> Option<Box<Result<Bytes, Status>>> {
+    fn convert_payload(&self) -> Box<Result<Bytes, Status>> {
         let ReceivedRequest { context, payload, .. } = &self.request;
         if let Some(trail) = self.query_trail.as_ref().filter(|_| payload == Codec::JSON_PREFIX) {
             trail.lock().lacks_arguments = true;
-            return Some(Box::new(Err(omitted_arguments_error())));
+            return Box::new(Err(omitted_arguments_error()));
         }
 
         let has_codec = self.route.method.is_some() || context.head().fingerprint != 0;
 
         let is_named = has_codec && Codec::of_message(payload) == Codec::Named;
-        is_named.then(|| Box::new(arguments_as_json(payload, &mut self.memory.lock())))
+        Box::new(if is_named {
+            arguments_as_json(payload, &mut self.memory.lock())
+        } else {
+            Ok(align_start(payload.clone()))
+        })
     }
 
     /// Returns the codec of the [payload](Self::payload).
@@ -210,7 +212,7 @@ impl ServerRequest {
 
         request.permits.memory = memory.into_inner();
         if let Some(converted) = shown_payload.into_inner() {
-            converted.map(|converted| *converted).transpose()?;
+            (*converted)?;
             request.response_codecs.named = false;
         }
 

@@ -105,3 +105,22 @@ async fn calls_wait_while_the_responses_of_a_reading_client_fill_the_queue() {
     let held = start_exports(&channel, 20, 2 * MINUTE);
     assert_eq!((count_successes(running).await, count_successes(held).await), (40, 20));
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_bulk_frame_can_take_longer_than_the_keepalive() {
+    let network = MemoryNetwork::new(1);
+    network.set_latency(Duration::from_millis(100));
+    network.set_stream_buffer(500);
+
+    let server = Server::builder()
+        .transport(network.host([10, 0, 0, 1]))
+        .register("echo", |payload| async { Ok(payload) });
+    tokio::spawn(server.bind("10.0.0.1:80").await.unwrap().serve());
+    let channel =
+        Channel::builder("10.0.0.1:80").transport(network.host([10, 0, 0, 2])).connect().await.unwrap();
+    let channel = channel.with(CallOptions::new().timeout(10 * MINUTE));
+
+    let start = Instant::now();
+    assert!(channel.call("echo", vec![7; 250_000]).await.unwrap() == vec![7; 250_000]);
+    assert!(start.elapsed() > MINUTE);
+}

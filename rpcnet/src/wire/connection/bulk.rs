@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use super::Connection;
+use super::{Connection, ConnectionState};
 use crate::wire::{
     frame::{BulkHead, Frame, FrameHeader},
     output::CloseReason,
@@ -39,6 +39,14 @@ impl Connection {
 
     /// Handles a BULK frame. Without room for the announced message, its buffer grows with the received bytes.
     pub(super) fn start_bulk(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
+        // For any other peer, the kind is an unknown one.
+        if !matches!(self.state, ConnectionState::Open(peer) if peer.hello.offers_bulk) {
+            return Ok(());
+        }
+        if !self.outbox.uses_bulk || !frame.payload.is_empty() {
+            return Err(CloseReason::violation(format_args!("BULK with a payload or with compression")));
+        }
+
         let head = BulkHead::decode(frame.head)?;
         self.bulk = Some(FrameHeader { head_len: 0, payload_len: head.len, ..frame.header });
 

@@ -66,8 +66,7 @@ impl Connection {
             #[cfg(feature = "lz4")]
             let frame = if self.compression { decompress_frame(frame, &mut buffer)? } else { frame };
             match frame.header.kind {
-                FrameKind::Bulk if self.outbox.uses_bulk => self.start_bulk(&frame)?,
-                FrameKind::Bulk => {}
+                FrameKind::Bulk => self.start_bulk(&frame)?,
                 _ => self.handle_frame(now, &frame)?,
             }
         }

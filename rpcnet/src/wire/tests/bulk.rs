@@ -189,8 +189,10 @@ fn stalled_announcements_are_limited_and_reject_no_other_call() {
 
 #[test]
 fn announcements_stay_within_the_limits_of_their_connection() {
-    for (length, allocated) in [(16 * MIB, 64 * MIB), (16 * MIB + 1, 0)] {
-        let memory = ServerMemory::new(usize::MAX);
+    for (server_max, length, allocated) in
+        [(usize::MAX, 16 * MIB, 64 * MIB), (usize::MAX, 16 * MIB + 1, 0), (256 * MIB, 16 * MIB, 32 * MIB)]
+    {
+        let memory = ServerMemory::new(server_max);
         let mut pair = connect(&memory);
         for _ in 0..6 {
             let id = start_call(&mut pair);
@@ -225,4 +227,14 @@ fn an_invalid_count_closes_the_connection() {
         pair.server.receive(pair.now, &bulk_frame(id, 0, len, MIB));
         assert!(pair.server.take_close_reason().unwrap().to_string().contains("BULK"));
     }
+}
+
+#[test]
+fn a_payload_closes_the_connection() {
+    let mut pair = ConnectionPair::new();
+    let mut frame = bulk_frame(start_call(&mut pair), 0, MIB, MIB);
+    frame[0] += 1;
+    frame.extend_from_slice(&[7]);
+    pair.server.receive(pair.now, &frame);
+    assert!(pair.server.take_close_reason().unwrap().to_string().contains("BULK"));
 }
