@@ -4,10 +4,11 @@
 //! it gets the response of another one.
 
 use std::{
+    future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
     sync::{Arc, OnceLock},
-    task::{Context as TaskContext, Poll},
+    task::{Context as TaskContext, Poll, ready},
 };
 
 use parking_lot::Mutex;
@@ -19,7 +20,7 @@ use uuid::Uuid;
 use super::layers::{self, LayerIdentities, RouterService, ServerRequest};
 use super::{
     admission::{Admission, RunPermit},
-    execution::{Execution, catch_panic},
+    execution::{Execution, catch_panic, poll_or_catch_panic},
     gateways::TrustedGateways,
     handler::{HandlerFuture, ReceivedRequest},
     keyed::not_keyed_error,
@@ -141,25 +142,33 @@ impl RequestDispatcher {
     pub(super) fn dispatch(
         self: &Arc<Self>,
         mut request: ReceivedRequest,
-    ) -> Result<impl Future<Output = Result<Response, Status>> + Send + use<>, Status> {
+    ) -> Result<impl Future<Output = Result<Response, Status>> + Send + Unpin + use<>, Status> {
         self.handle_missed(&request.context)?;
         let route = Arc::clone(self.find_route(&request.context)?);
         request.context.set_method_priority(route.method.and_then(|method| method.descriptor.priority));
         let plain_call = request.payload.starts_with(plain_json::PREFIX).then(|| request.context.clone());
-        let dispatcher = Arc::clone(self);
 
-        // Borrowed, because each future that owned the request would have room for another copy of it.
-        let mut request = Some(request);
-        Ok(async move {
-            let call =
-                async { dispatcher.start(&route, request.take().expect("the call starts once"))?.await };
-            let mut response = catch_panic(&route.name, call).await?;
+        // An `async` block would have room for several copies of the request, and tokio copies the future of a task about eight times.
+        let mut received = Some((Arc::clone(self), request));
+        let mut handler = None;
 
-            if let (Some(context), Some(layout)) = (plain_call, route.method) {
-                add_error_details(&mut response, layout, &context);
+        Ok(poll_fn(move |cx| {
+            let mut response = ready!(poll_or_catch_panic(&route.name, || {
+                let mut running = match received.take() {
+                    Some((dispatcher, request)) => dispatcher.start(&route, request)?,
+                    None => handler.take().expect("the call is not polled after its end"),
+                };
+
+                let poll = running.as_mut().poll(cx);
+                handler = poll.is_pending().then_some(running);
+                poll
+            }))?;
+
+            if let (Some(context), Some(layout)) = (&plain_call, route.method) {
+                add_error_details(&mut response, layout, context);
             }
-            Ok(response)
-        })
+            Poll::Ready(Ok(response))
+        }))
     }
 
     /// See [`Route::handover`].

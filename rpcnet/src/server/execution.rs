@@ -178,12 +178,15 @@ pub(super) async fn catch_panic(
     call: impl Future<Output = Result<Response, Status>>,
 ) -> Result<Response, Status> {
     let mut call = pin!(call);
+    poll_fn(|cx| poll_or_catch_panic(method, || call.as_mut().poll(cx))).await
+}
 
-    poll_fn(|cx| {
-        let poll = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx)));
-        poll.unwrap_or_else(|panic| Poll::Ready(Err(panicked_status(method, panic))))
-    })
-    .await
+#[inline]
+pub(super) fn poll_or_catch_panic(
+    method: &str,
+    poll: impl FnOnce() -> Poll<Result<Response, Status>>,
+) -> Poll<Result<Response, Status>> {
+    catch_unwind(AssertUnwindSafe(poll)).map_err(|panic| panicked_status(method, panic))?
 }
 
 fn panicked_status(method: &str, panic: Box<dyn Any + Send>) -> Status {
