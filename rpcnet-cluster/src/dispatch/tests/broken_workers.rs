@@ -115,7 +115,6 @@ async fn start_with(
     balancer: impl Into<Balancer>,
     customize: impl Fn(u8, ServerBuilder) -> ServerBuilder,
 ) -> (TestWorkers, Broken) {
-    fastrand::seed(1);
     let (workers, broken) = (TestWorkers::with_workers([], balancer).await, Broken::default());
 
     for number in 1..=4 {

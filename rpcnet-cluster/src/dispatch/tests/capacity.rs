@@ -57,8 +57,7 @@ async fn an_overload_leaves_no_backlog_in_front_of_a_full_connection() {
 }
 
 async fn count_fast_calls_late_in_an_overload(seed: u64) -> usize {
-    fastrand::seed(seed);
-    let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
+    let workers = TestWorkers::with_seed(seed, [], LoadBalancing::RoundRobin).await;
     let mut limits = Limits::default();
     limits.calls_max = 8;
     let server = workers.server_builder(1).limits(limits).slots("pool", 1, ["work"]);

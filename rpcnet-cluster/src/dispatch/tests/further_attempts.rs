@@ -109,7 +109,6 @@ struct TestDocuments {
 impl TestDocuments {
     /// Starts two workers that the client has not called yet.
     async fn start() -> Self {
-        fastrand::seed(1);
         let workers = TestWorkers::with_workers([], LoadBalancing::RoundRobin).await;
         let database = Arc::default();
         let mut servers = Vec::new();

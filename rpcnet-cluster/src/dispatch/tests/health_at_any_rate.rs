@@ -32,7 +32,6 @@ struct ShopState {
 
 impl Shop {
     async fn start(worker_count: u8, call_millis: u64, balancer: impl Into<Balancer>) -> Self {
-        fastrand::seed(1);
         let workers = TestWorkers::with_workers([], balancer).await;
         let state = Arc::<Mutex<ShopState>>::default();
 

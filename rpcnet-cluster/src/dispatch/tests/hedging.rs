@@ -46,7 +46,6 @@ pub(super) async fn start_workers(
     behaviour: impl Fn(usize, u8) -> HandlerBehaviour + Copy + Send + Sync + 'static,
 ) -> (TestWorkers, Executions) {
     // The times of probes and backoffs have a jitter.
-    fastrand::seed(1);
 
     let (workers, executions) =
         (TestWorkers::with_workers([], LoadBalancing::RoundRobin).await, Executions::default());

@@ -24,7 +24,6 @@ struct TestShop {
 
 impl TestShop {
     async fn start(worker_count: u8, balancing: LoadBalancing) -> Self {
-        fastrand::seed(1);
         let balancer = Balancer::new(balancing).ejection(Ejection::default().share_max(0.0));
         let workers = TestWorkers::with_workers([], balancer).await;
 

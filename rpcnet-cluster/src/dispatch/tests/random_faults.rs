@@ -90,9 +90,9 @@ async fn call(orders: OrdersClient<ResilientClient>, order: u64) -> Result<(), C
 }
 
 async fn run_with_faults(seed: u64) {
-    fastrand::seed(seed);
     let (mut rng, executions) = (Rng::with_seed(seed), Executions::default());
-    let workers = TestWorkers::with_workers([], Balancer::new(LoadBalancing::PeakEwma).subset_size(2)).await;
+    let workers =
+        TestWorkers::with_seed(seed, [], Balancer::new(LoadBalancing::PeakEwma).subset_size(2)).await;
     let (mut servers, mut calls) = (BTreeMap::new(), JoinSet::new());
     for number in 1..=WORKERS {
         servers.insert(number, start_worker(&workers, number, &executions, &mut rng).await);

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rpcnet::{CallOptions, prelude::*};
+use rpcnet::{CallOptions, MethodId, prelude::*};
 
 use super::{
     generated_client::{LedgerClient, start_ledger},
@@ -16,6 +16,7 @@ use crate::{
     Balancer, LoadBalancing, ResilientClient,
     balance::pick_by_request_id,
     base::Node,
+    dispatch::{attempt_recorder::now, methods::Methods, selection::WorkerSelection, settings::Resilience},
     membership::ClusterEvent::{NodeJoined, NodeSuspected},
     registry::testing::node,
 };
@@ -33,6 +34,16 @@ async fn used_workers(client: &ResilientClient) -> BTreeSet<u8> {
 async fn workers_of_concurrent_calls(client: &ResilientClient, method: &str, calls: usize) -> usize {
     let responses = join_all((0..calls).map(|_| client.call(method, ""))).await;
     BTreeSet::from_iter(responses.into_iter().map(|response| response.expect("a worker responds"))).len()
+}
+
+/// Returns the workers among which the clients select at this moment.
+fn subset(workers: &TestWorkers) -> BTreeSet<u8> {
+    let methods = Arc::new(Methods::new(Resilience::default()));
+    let selection = WorkerSelection::new(workers.registry.clone(), None, methods);
+    let snapshot = workers.registry.snapshot();
+
+    let indexes = selection.subset_indexes(now(), &snapshot, MethodId::from_name("work"), |_| true).unwrap();
+    indexes.iter().map(|index| snapshot.workers[*index].id.as_uuid().as_u128() as u8).collect()
 }
 
 fn connection_count(workers: &TestWorkers) -> usize {
@@ -71,22 +82,29 @@ async fn members_with_the_same_role_divide_the_workers_among_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_subset_of_stopped_and_suspected_workers_is_replaced() {
-    let workers = TestWorkers::with_workers(1..=60, LoadBalancing::PeakEwma).await;
-    let client = workers.client();
-    let before = used_workers(&client).await;
-    before.iter().take(8).for_each(|number| workers.kill(*number));
-    for number in before.iter().skip(8) {
-        workers.membership.send(NodeSuspected { node: node(*number, 1), phi: 9.0 });
+    for seed in 0..40 {
+        let workers = TestWorkers::with_seed(seed, 1..=60, LoadBalancing::PeakEwma).await;
+        let client = workers.client();
+        let before = used_workers(&client).await;
+        before.iter().take(8).for_each(|number| workers.kill(*number));
+        for number in before.iter().skip(8) {
+            workers.membership.send(NodeSuspected { node: node(*number, 1), phi: 9.0 });
+        }
+        let_tasks_run().await;
+        assert!(used_workers(&client).await.is_disjoint(&before));
+
+        // A stopped worker has its place again whenever it is due for a probe, so all of them are probed first.
+        for number in before.iter().take(8) {
+            workers.worker(*number).call("whoami", "").await.unwrap_err();
+        }
+        let after = subset(&workers);
+        assert!(after.is_disjoint(&before) && after.len() == 16, "{before:?}, then {after:?}");
     }
-    let_tasks_run().await;
-    let after = used_workers(&client).await;
-    assert!(after.is_disjoint(&before) && after.len() == 16, "{before:?}, then {after:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_subset_grows_under_load_and_its_idle_connections_close_afterwards() {
     let workers = TestWorkers::with_workers(1..=100, LoadBalancing::PeakEwma).await;
-    fastrand::seed(1);
     assert!(workers_of_concurrent_calls(&workers.client(), "work", 100).await >= 60);
     tokio::time::sleep(ms(121_000)).await;
     assert_eq!(connection_count(&workers), 16);

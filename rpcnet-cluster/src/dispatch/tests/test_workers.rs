@@ -51,6 +51,17 @@ impl TestWorkers {
         workers: impl IntoIterator<Item = u8>,
         balancing: impl Into<Balancer>,
     ) -> Self {
+        Self::with_seed(1, workers, balancing).await
+    }
+
+    /// The same, with another seed for the random decisions of clients.
+    pub(super) async fn with_seed(
+        seed: u64,
+        workers: impl IntoIterator<Item = u8>,
+        balancing: impl Into<Balancer>,
+    ) -> Self {
+        fastrand::seed(seed);
+
         let (network, connect_count) = (MemoryNetwork::new(1), Arc::default());
         let transport =
             CountingTransport { host: network.host(CLIENT_IP), connect_count: Arc::clone(&connect_count) };

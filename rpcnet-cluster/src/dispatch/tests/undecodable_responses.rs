@@ -69,7 +69,6 @@ async fn assert_new_worker_is_ejected<F>(call: impl Fn(ParcelsClient<ResilientCl
 where
     F: Future<Output = bool> + Send + 'static,
 {
-    fastrand::seed(1);
     let workers = TestWorkers::with_workers([], LoadBalancing::default()).await;
     for number in 1..=4 {
         let server = match number {
