@@ -140,7 +140,7 @@ async fn send_query(
 
     let _in_flight = worker.track_in_flight();
     let process_id = worker.connected_process();
-    let result = worker.channel().invoke_attempt(request, query.into()).await.map(drop);
+    let result = worker.channel().invoke_attempt(&mut request, query.into()).await.map(drop);
     result.inspect_err(|failure| record_fault(worker, call.request.method, process_id, failure))
 }
 

@@ -43,7 +43,7 @@ pub(super) struct Plan<'a> {
     /// The last failure that has decided about a retry.
     last_failure: Option<Status>,
     /// The last error that a method has marked as not executed. It is the result of the call if no later attempt runs.
-    not_executed_error: Option<Response>,
+    not_executed_error: Option<Box<Response>>,
     /// The turn in which a keyed call may run.
     handover: Option<Handover>,
     /// The longest burst that the first attempt can join.
@@ -208,7 +208,7 @@ impl<'a> Plan<'a> {
 
         // The error would end a stream that another worker may accept later.
         let refusal = self.resumes_stream().then(|| self.log.failed_attempts().passing_refusal());
-        Step::Finish(refusal.flatten().map_or(Ok(error), Err))
+        Step::Finish(refusal.flatten().map_or(Ok(*error), Err))
     }
 
     fn resumes_stream(&self) -> bool {
@@ -462,7 +462,7 @@ impl<'a> Plan<'a> {
             self.call.streaming.as_ref().is_some_and(|streams| !streams.request_body.reclaim());
 
         if let FailureKind::NotExecuted(error) = ended.kind {
-            self.not_executed_error = Some(*error);
+            self.not_executed_error = Some(error);
             if self.call.request.request_id.is_some() && !self.call.can_move_keyed_call() {
                 failure.verdict.retry = Retry::Never;
             }

@@ -1,6 +1,6 @@
 //! One call of a channel: selects the connection, waits for it if necessary, and awaits the response.
 
-use std::{sync::Arc, task::Poll, time::Duration};
+use std::{borrow::BorrowMut, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -102,10 +102,10 @@ impl Channel {
     #[inline]
     pub fn invoke_attempt(
         &self,
-        mut request: Request,
+        mut request: impl BorrowMut<Request> + Send,
         terms: AttemptTerms,
     ) -> impl Future<Output = Result<Reply, Failure>> + Send {
-        request.measure = false;
+        request.borrow_mut().measure = false;
         self.send(request, terms, |outcome, _, _| outcome)
     }
 
@@ -117,18 +117,19 @@ impl Channel {
     #[inline]
     fn send<T>(
         &self,
-        mut request: Request,
+        mut request: impl BorrowMut<Request> + Send,
         terms: AttemptTerms,
         finish: impl FnOnce(Result<Reply, Failure>, CallTimer, DeadlineOrigin) -> T + Send,
     ) -> impl Future<Output = T> + Send {
         async move {
+            let request: &mut Request = request.borrow_mut();
             let now = Instant::now();
-            let timer = CallTimer::start(&mut request, now);
+            let timer = CallTimer::start(request, now);
             request.options = std::mem::take(&mut request.options).or(&self.options);
             let (deadline, origin) = request.deadline_with_origin(now.into_std());
             let mut call = ChannelCall {
                 channel: self,
-                request: &mut request,
+                request,
                 terms,
                 deadline: deadline.map(Instant::from_std),
                 is_first_attempt: false,
@@ -170,8 +171,11 @@ impl Channel {
                 result.as_ref().err().map(|failure| &failure.status),
             );
 
-            let explain =
-                |Failure { kind, status }| Failure { kind, status: call.handle_failure(now, status) };
+            let explain = |failure: Failure| match failure.kind {
+                // This is the usual reply to a query, and its text is never shown.
+                FailureKind::Note(_) if terms.handover.is_some_and(|handover| handover.is_query()) => failure,
+                kind => Failure { kind, status: call.handle_failure(now, failure.status) },
+            };
             finish(result.map_err(explain), timer, origin)
         }
     }

@@ -60,10 +60,12 @@ impl ReconnectingConnection {
     /// it closes after its last call.
     pub(super) fn current_if_usable(&self) -> Option<Arc<ClientConnection>> {
         let mut current = self.current.lock();
-        if current.as_ref().is_some_and(|connection| !connection.is_open()) {
-            *current = None;
+        if current.as_ref()?.is_usable() {
+            return current.clone();
         }
-        current.clone().filter(|connection| connection.is_responsive())
+
+        current.take_if(|connection| !connection.is_open());
+        None
     }
 
     /// Removes the connection, which stays open for its calls.

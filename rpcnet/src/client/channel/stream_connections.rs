@@ -25,7 +25,7 @@ impl StreamConnections {
     /// Returns a connection with room for a stream. Returns `None` if there are too many, or if the server accepts no further one.
     pub(super) async fn find_room(&self) -> Option<Arc<ClientConnection>> {
         let mut usable = self.all();
-        usable.retain(|connection| connection.is_open() && connection.is_responsive());
+        usable.retain(|connection| connection.is_usable());
 
         if let Some(connection) = usable.iter().find(|connection| !connection.needs_room_for_streams()) {
             return Some(Arc::clone(connection));
