@@ -98,7 +98,7 @@ impl Workload {
         let patterns = [&[Pattern::Waiting][..], &echoes, &streams, &rest].concat();
 
         let plain = |pattern| Self { is_cluster: false, has_tls: false, pattern, types: Types::Plain };
-        let clusters = [Pattern::Waiting, echoes[0], echoes[1], echoes[3]]
+        let clusters = [Pattern::Waiting, echoes[0], echoes[1], echoes[3], Pattern::Keyed]
             .map(|pattern| Self { is_cluster: true, ..plain(pattern) });
         let with_tls = Self { has_tls: true, ..clusters[3] };
         let others = echoes.into_iter().flat_map(|pattern| {
@@ -128,7 +128,7 @@ impl Workload {
                 let has_stream = matches!(self.pattern, Pattern::Stream { .. } | Pattern::Files);
                 self.types == Types::Plain && !has_stream && !self.has_tls
             }
-            Framework::Volo => self.is_cluster && !self.has_tls,
+            Framework::Volo => self.is_cluster && !self.has_tls && self.pattern != Pattern::Keyed,
             _ => true,
         };
         is_supported.then_some(Self { types: Types::Plain, ..self })
