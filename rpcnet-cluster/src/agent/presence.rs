@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use rpcnet::private::ServerNode;
 use uuid::Uuid;
 
@@ -34,7 +34,7 @@ impl Presence {
 #[derive(Debug)]
 pub(super) struct LocalNode {
     pub(super) id: NodeId,
-    pub(super) presence: Arc<Mutex<Presence>>,
+    pub(super) presence: Arc<RwLock<Presence>>,
 }
 
 impl ServerNode for LocalNode {
@@ -44,7 +44,7 @@ impl ServerNode for LocalNode {
 
     fn time_since_absence(&self) -> Option<Duration> {
         let now = now();
-        Some(now - self.presence.lock().absent_at(now)?)
+        Some(now - self.presence.read().absent_at(now)?)
     }
 }
 

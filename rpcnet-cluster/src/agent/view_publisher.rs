@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::presence::Presence;
@@ -29,7 +29,7 @@ pub(super) struct ViewPublisher {
     quorum: watch::Sender<Quorum>,
     /// When the quorum expires. Separate from `quorum`, so that a renewal does not wake the receivers.
     quorum_expires_at: Mutex<Option<Instant>>,
-    pub(super) presence: Arc<Mutex<Presence>>,
+    pub(super) presence: Arc<RwLock<Presence>>,
     /// The minority and the majority of the current network partition.
     partition: Mutex<Option<[Vec<NodeId>; 2]>>,
 }
@@ -71,7 +71,7 @@ impl ViewPublisher {
     pub(super) fn close(&self) {
         self.view.close();
         // The server can go on without its node.
-        self.presence.lock().renew(super::clock::now(), None);
+        self.presence.write().renew(super::clock::now(), None);
         // A node that has left the cluster must not accept writes, and reaches no other node.
         self.quorum.send_modify(|quorum| *quorum = Quorum { epoch: quorum.epoch + 1, ..Quorum::default() });
     }
@@ -98,7 +98,7 @@ impl ViewPublisher {
     pub(super) fn renew_presence(&self, now: Instant, stalled_at: Option<Instant>, is_isolated: bool) {
         // A single silent peer can as well have crashed. Each keyed call of the survivor would then wait for it.
         let is_cut_off = is_isolated && self.view.read(|nodes| nodes.len() > 2);
-        self.presence.lock().renew(now, if is_cut_off { Some(now) } else { stalled_at });
+        self.presence.write().renew(now, if is_cut_off { Some(now) } else { stalled_at });
     }
 
     /// Returns the quorum, and whether it is still valid at the time `now`. It expires if the driver did not run, for example
