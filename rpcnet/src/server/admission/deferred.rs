@@ -2,6 +2,7 @@
 //!
 //! Such a call leaves an event, which the next holder of the lock applies first, as with the write buffer of Caffeine. The scheduler
 //! thus counts and measures each call. The buffer is closed while an end could start a waiting call, or its starts could exceed the ceiling.
+//! An automatic limit can therefore begin up to one buffer late.
 
 use std::{
     sync::{

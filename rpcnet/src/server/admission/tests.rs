@@ -198,7 +198,7 @@ async fn many_threads_keep_the_ceiling_and_the_slots_and_wake_each_call() {
             });
         }
 
-        callers.join_all().await;
+        tokio::time::timeout(Duration::from_secs(60), callers.join_all()).await.expect("each call is woken");
         assert_eq!(admission.in_flight(), 0);
     }
 }
