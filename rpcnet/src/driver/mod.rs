@@ -249,7 +249,8 @@ impl<H: ConnectionHandler> ConnectionDriver<H> {
     /// Yields once if several calls are in flight. Returns true if the task has to yield.
     ///
     /// The scheduler runs a newly woken task before tasks that were woken earlier. Without yielding, the first of many
-    /// callers or handlers would cause a system call for its message alone.
+    /// callers or handlers would cause a system call for its message alone. The task also yields if it has nothing to
+    /// write yet: without that, a busy connection causes twice as many context switches.
     fn yield_once(&mut self, cx: &mut Context<'_>) -> bool {
         let mut state = self.shared.lock();
         // The task is running, so new messages need not wake it. `register_wakeups` looks for them before it waits again.

@@ -412,3 +412,24 @@ pub(super) fn remove_deadline(request: &mut ReceivedRequest) -> Context {
     request.context = request.context.fork(None);
     request.context.clone()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::CallHead;
+
+    fn size_of_result<A, B, T>(_: impl Fn(&A, B) -> Result<T, Status>) -> usize {
+        size_of::<T>()
+    }
+
+    #[test]
+    fn the_values_of_a_call_stay_small() {
+        let sizes = [
+            ("head", size_of::<CallHead>(), 120),
+            ("context", size_of::<Context>(), 32),
+            ("request", size_of::<ReceivedRequest>(), 280),
+            ("future", size_of_result(RequestDispatcher::dispatch), 344),
+        ];
+        assert!(sizes.iter().all(|(_, bytes, bytes_max)| bytes <= bytes_max), "{sizes:?}");
+    }
+}

@@ -21,6 +21,7 @@ mod pooling;
 mod random_faults;
 mod reporting;
 mod shedding;
+mod sizes;
 mod subsetting;
 mod test_workers;
 mod undecodable_responses;

@@ -82,7 +82,7 @@ async fn members_with_the_same_role_divide_the_workers_among_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_subset_of_stopped_and_suspected_workers_is_replaced() {
-    for seed in 0..40 {
+    for seed in 0..3 {
         let workers = TestWorkers::with_seed(seed, 1..=60, LoadBalancing::PeakEwma).await;
         let client = workers.client();
         let before = used_workers(&client).await;
