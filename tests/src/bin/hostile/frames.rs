@@ -11,6 +11,7 @@ pub(crate) const FINISH: u8 = 8;
 pub(crate) const RESET: u8 = 9;
 pub(crate) const STOP: u8 = 10;
 pub(crate) const CREDIT: u8 = 11;
+const BULK: u8 = 13;
 /// A kind that no version of the protocol defines.
 pub(crate) const UNKNOWN: u8 = 200;
 
@@ -22,7 +23,9 @@ pub(crate) const METADATA: u8 = 32;
 pub(crate) const COMPRESSED: u8 = 128;
 
 /// The flag of a hello that offers compression.
-pub(crate) const HELLO_LZ4: u8 = 4;
+pub(crate) const HELLO_LZ4: u16 = 4;
+/// The same for bulk transfer, in the second byte of the flags.
+pub(crate) const HELLO_BULK: u16 = 1 << 8;
 
 const HEADER_BYTES: usize = 16;
 const REPLY: u8 = 3;
@@ -89,6 +92,13 @@ pub(crate) fn put_long_call(out: &mut Vec<u8>, method: &str, id: u64, arguments:
         put_frame(out, DATA, 0, id, &[], part);
     }
     put_frame(out, DATA, END, id, &[], &[]);
+}
+
+/// Announces a message of `length` bytes, and appends its first part.
+pub(crate) fn put_bulk(out: &mut Vec<u8>, id: u64, length: usize, part: &[u8]) {
+    let head = [&(part.len() as u32).to_le_bytes()[..], &(length as u32).to_le_bytes(), &[0]].concat();
+    put_frame(out, BULK, 0, id, &head, &[]);
+    out.extend_from_slice(part);
 }
 
 /// Appends a call with a request id.

@@ -77,10 +77,10 @@ impl RawConnection {
     pub(crate) async fn connect_with_flags(
         target: &Target,
         reading: ReadMode,
-        flags: u8,
+        flags: u16,
     ) -> io::Result<Self> {
         let mut hello = HELLO;
-        hello[6] = flags;
+        hello[6..8].copy_from_slice(&flags.to_le_bytes());
 
         let mut stream = TcpStream::connect(target.addr).await?;
         stream.write_all(&hello).await?;

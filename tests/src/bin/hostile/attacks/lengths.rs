@@ -5,7 +5,8 @@ use std::{io, time::Duration};
 use super::{Attack, Target, attack, server_limits};
 use crate::{
     frames,
-    raw_connection::{AttackProgress, ReadMode, flood},
+    raw_connection::{AttackProgress, BATCH_INTERVAL, RawConnection, ReadMode, flood},
+    serve::REQUEST_BYTES_MAX,
 };
 
 const BATCH_CALLS: u64 = 100;
@@ -23,6 +24,8 @@ pub(super) fn attacks() -> Vec<Attack> {
     vec![
         attack!("announced-frame", "headers", announced_frame),
         attack!("announced-lengths", "calls", announced_lengths),
+        attack!("announced-messages", "calls", announced_messages)
+            .with_memory_bound(REQUEST_BYTES_MAX / 4, "a quarter of `request_bytes_max`"),
         attack!("deep-nesting", "calls", deep_nesting),
         attack!("list-of-enums", "calls", list_of_enums)
             .with_memory_bound(
@@ -39,6 +42,31 @@ async fn announced_frame(target: Target) -> io::Result<AttackProgress> {
         frames::put_header(out, frames::DATA, 0, frames::call_id(1, 0), u32::MAX as usize, 0);
     })
     .await
+}
+
+/// Announces 2 GiB in messages of 8 MiB, and sends only the start of each.
+async fn announced_messages(target: Target) -> io::Result<AttackProgress> {
+    const CONNECTIONS: u64 = 32;
+    const CALLS_PER_CONNECTION: u64 = 8;
+
+    let mut bytes = Vec::new();
+    for slot in 0..CALLS_PER_CONNECTION {
+        let id = frames::call_id(slot + 1, slot);
+        frames::put_call_start(&mut bytes, "hold_bytes", id);
+        frames::put_bulk(&mut bytes, id, 8 << 20, &[7; 16 << 10]);
+    }
+
+    let mut connections = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let mut connection =
+            RawConnection::connect_with_flags(&target, ReadMode::All, frames::HELLO_BULK).await?;
+        connection.send(&bytes, target.deadline).await?;
+        connections.push(connection);
+        tokio::time::sleep(BATCH_INTERVAL).await;
+    }
+
+    tokio::time::sleep_until(target.deadline).await;
+    Ok(AttackProgress { sent: CONNECTIONS * CALLS_PER_CONNECTION, connections: CONNECTIONS })
 }
 
 /// Encodes a length that does not fit into 32 bits as bincode does, with too few bytes after it.
