@@ -100,7 +100,7 @@ impl MethodLayout {
                 // The types differ too. A required argument cannot be new, unless the client has an optional one in its place.
                 Placement::Taken { .. } => has_version(Some(*index)),
                 Placement::Ignored if fingerprint != 0 => true,
-                // Other clients can leave out an `Option`, and send members that are no arguments.
+                // Other clients can leave out an `Option`, and send members that match no argument.
                 Placement::Ignored => {
                     self.warned_of_ignored.call_once(|| {
                         let method = self.descriptor.path;
