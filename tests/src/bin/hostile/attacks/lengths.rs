@@ -32,7 +32,7 @@ pub(super) fn attacks() -> Vec<Attack> {
                 DECODED_BYTES_PER_BYTE * LIST_ELEMENTS as usize + server_limits().buffered_bytes_max,
                 "64 times a message of 15 MiB, `buffered_bytes_max`",
             )
-            // A single connection, whose calls are decoded one after the other.
+            // A single connection, whose calls are decoded by each thread of the server at once.
             .with_duration_min(Duration::from_secs(2)),
     ]
 }
