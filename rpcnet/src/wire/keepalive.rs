@@ -148,6 +148,12 @@ impl Keepalive {
             KeepaliveMode::Idle | KeepaliveMode::IfAwaitingReply => self.interval,
         };
         Some(match self.ping_sent_at {
+            // The early ping of an impatient call must not shorten the pause that the other calls survive. The interval can be endless.
+            Some(sent_at) if mode == KeepaliveMode::Active => {
+                let due_at =
+                    saturating_add(self.last_activity, interval.min(Limits::default().keepalive_interval));
+                saturating_add(sent_at.max(due_at), self.timeout)
+            }
             Some(sent_at) => saturating_add(sent_at, self.timeout),
             None => saturating_add(self.last_activity, interval),
         })
@@ -171,6 +177,16 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn an_early_ping_closes_a_connection_early_only_without_calls() {
+        let start = Instant::now();
+        let mut keepalive = Keepalive::new(start, &Limits::default());
+        assert!(keepalive.start_ping_if_silent_since(start + SECOND, start));
+
+        assert_eq!(keepalive.next_timeout(KeepaliveMode::Active), Some(start + 15 * SECOND));
+        assert_eq!(keepalive.next_timeout(KeepaliveMode::IfAwaitingReply), Some(start + 6 * SECOND));
+    }
 
     #[test]
     fn a_blocked_transport_delivers_for_as_long_as_the_peer_confirms_receipts() {

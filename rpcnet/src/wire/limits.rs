@@ -86,6 +86,9 @@ pub struct Limits {
     /// client without calls, after six times this interval. Zero turns the pings off.
     pub keepalive_interval: Duration,
     /// The time without any data after a ping, before the connection is closed. Zero turns this off.
+    ///
+    /// A client also sends a ping when a call times out. While other calls run, this time then starts only after a silence of
+    /// `keepalive_interval`, or of 10 s if that is shorter.
     pub keepalive_timeout: Duration,
 }
 
