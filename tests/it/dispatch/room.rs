@@ -116,6 +116,34 @@ async fn waiting_keyed_calls_return_to_a_worker_that_has_reported_too_long_a_wai
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_keyed_calls_do_not_move_to_a_worker_that_has_few_calls_because_it_sheds_them() {
+    let fixture = job_cluster(2).await;
+    fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(100))));
+    let client = fixture.client().attempts_max(1).with(CallOptions::new().timeout(ms(3_000)));
+
+    let flooded = ComputeHandler::new(HandlerBehavior::Responds(ms(100)));
+    let _node = worker_node(&fixture.cluster, "x", &flooded).tag("pool", "hot").serve(one_slot).start().await;
+    fixture.cluster.converged().await;
+
+    let flood = ComputeClient::new(client.select("pool=hot").unwrap().with_own_budgets());
+    tokio::spawn(async move {
+        for id in 1_000.. {
+            let flood = flood.clone();
+            tokio::spawn(async move { flood.charge(Uuid::from_u128(id)).await });
+            sleep(ms(50)).await;
+        }
+    });
+    sleep(ms(40_000)).await;
+
+    let compute = ComputeClient::new(client);
+    let charge_later = async |id| {
+        sleep(ms(15) * id as u32).await;
+        compute.charge(Uuid::from_u128(id)).await.unwrap();
+    };
+    futures_util::future::join_all((1..=55).map(charge_later)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_gets_no_backup_while_it_waits_for_room() {
     let fixture = job_cluster(2).await;
     fixture.handlers.iter().for_each(|handler| handler.set_behavior(HandlerBehavior::Responds(ms(100))));

@@ -34,6 +34,9 @@ const SPARE_TIME_MIN: Duration = Duration::from_millis(250);
 /// The wait that is expected of a worker that was not asked.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 
+/// The wait at a worker that would shed the call. Such a worker has few calls, but no room.
+const SHED_WAIT: Duration = Duration::MAX;
+
 /// The search of one call.
 #[derive(Debug, Default)]
 pub(super) struct RoomSearch {
@@ -158,7 +161,7 @@ impl RoomSearch {
         worker: Instance,
         status: &Status,
     ) {
-        let wait = status.retry_after().unwrap_or(Duration::MAX);
+        let wait = status.retry_after().unwrap_or(SHED_WAIT);
         let cost = SearchBudget::cost(wait);
         self.waiting_since.get_or_insert(started_at);
 
@@ -224,7 +227,7 @@ impl RoomSearch {
                 let estimated = add_clamped(now, wait_per_call.saturating_mul(calls(index)));
 
                 let is_old = at < *search_started_at && now - at > patience / 2;
-                (index, if is_old { reported.min(estimated) } else { reported })
+                (index, if is_old && wait != SHED_WAIT { reported.min(estimated) } else { reported })
             });
             let (best, starts_at) = starts.min_by_key(|(_, at)| *at)?;
 
