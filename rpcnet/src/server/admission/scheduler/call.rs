@@ -35,9 +35,11 @@ pub(crate) struct Run {
     /// Whether it counts towards the slots or the automatic limit of its method.
     pub(crate) has_place: bool,
     /// The number of calls of the method that had returned before its start.
-    pub(super) returned_before: u64,
+    pub(super) returned_before: u32,
     /// The calls that were running at its start, including itself.
     pub(super) concurrency: u32,
+    /// The server's calls at its start, apart from the running ones of its method.
+    pub(super) other_calls: u32,
 }
 
 impl Run {
@@ -60,6 +62,7 @@ impl Run {
             has_place,
             returned_before: 0,
             concurrency: 0,
+            other_calls: 0,
         }
     }
 
@@ -90,6 +93,8 @@ pub(super) struct EndedCall {
     pub(super) timeout: Duration,
     /// The calls that have returned since its start, including itself.
     pub(super) returned_meanwhile: usize,
+    /// By how much `other_calls` has fallen since its start.
+    pub(super) fewer_other_calls: u32,
 }
 
 impl EndedCall {

@@ -212,10 +212,18 @@ impl Line {
     /// Returns whether calls time out if the line grows once more by as much as during this call.
     fn will_time_out(&self, call: EndedCall, running: usize, steps: u32) -> bool {
         let throughput = call.returned_meanwhile.max(call.run.concurrency as usize) as f64 / call.seconds();
-        let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
+
+        // On a shared pool, calls that have only replaced those of another method do not make the line longer.
+        let calls = running as f64 - f64::from(call.fewer_other_calls);
+        let seconds = (calls - DEVIATIONS * (running as f64).sqrt()) / throughput;
+
+        // The steps show nothing about a call with a much lower throughput. It has waited for another method, such as a batch job.
+        let step = self.growth.at_last_step;
+        let has_steps =
+            steps >= STEPS_MIN && THROUGHPUT_CHANGE_MAX * throughput > step.concurrency / step.seconds;
 
         // Without steps, further calls show only that this worker has a larger part of a shared line.
-        let own_growth = if steps >= STEPS_MIN { seconds - call.seconds() } else { 0.0 };
+        let own_growth = if has_steps { seconds - call.seconds() } else { 0.0 };
         let backlog = self.backlog_share * (call.run.waited + call.timeout).as_secs_f64();
         let growth = own_growth + backlog - call.run.waited.as_secs_f64();
 

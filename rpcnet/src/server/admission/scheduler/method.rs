@@ -21,10 +21,11 @@ pub(super) struct Method {
     pub(super) places: usize,
     /// The running handlers whose callers have given up.
     pub(super) abandoned: usize,
-    /// The calls that have returned. Recorded responses do not count, because they would raise the measured throughput.
-    pub(super) returned: u64,
-    /// The moving average of the time for which calls have held their place, and the number of calls in it.
+    /// The wrapping count of returned calls. Recorded responses do not count, because they would raise the measured throughput.
+    pub(super) returned: u32,
+    /// The moving average of the time for which calls have held their place, its mean deviation, and the number of calls in it.
     mean_seconds: f64,
+    deviation_seconds: f64,
     pub(super) measured_calls: u32,
     /// When a waiting call last started.
     pub(super) served_at: Option<Instant>,
@@ -46,12 +47,13 @@ impl Method {
             gate,
             line: Line::default(),
             limit: None,
-            queue: Queue::default(),
+            queue: Queue::new(gate),
             counts: Counts::default(),
             places: 0,
             abandoned: 0,
             returned: 0,
             mean_seconds: 0.0,
+            deviation_seconds: 0.0,
             measured_calls: 0,
             served_at: None,
         }
@@ -65,6 +67,10 @@ impl Method {
 
         let longest = TOLERANCE * limit.target;
         if limit.computes { longest } else { mean.clamp(limit.target, longest) }
+    }
+
+    pub(super) fn deviation(&self) -> Duration {
+        Duration::from_secs_f64(self.deviation_seconds)
     }
 
     /// Returns whether a flow that loses calls under its limit starts the newest one first. Otherwise that order only harms a burst.
@@ -95,10 +101,10 @@ impl Method {
 
     /// Records a call that has run, and has freed its place.
     #[inline]
-    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending) {
+    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending, other_calls: u32) {
         let duration = now.saturating_duration_since(run.started_at);
         let has_returned = ending != Ending::Dropped;
-        self.returned += u64::from(has_returned && run.has_place);
+        self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
         // Under a limit, calls from before it and timeouts show the old line instead of the next call.
         let is_typical = match &self.limit {
@@ -107,8 +113,10 @@ impl Method {
         };
         if is_typical {
             self.measured_calls = RECENT_CALLS.min(self.measured_calls + 1);
-            self.mean_seconds +=
-                (duration.as_secs_f64() - self.mean_seconds) / f64::from(self.measured_calls);
+
+            let error = duration.as_secs_f64() - self.mean_seconds;
+            self.mean_seconds += error / f64::from(self.measured_calls);
+            self.deviation_seconds += (error.abs() - self.deviation_seconds) / f64::from(self.measured_calls);
         }
 
         let Some(deadline) = run.deadline.filter(|_| self.gate == Gate::Automatic) else { return };
@@ -116,8 +124,12 @@ impl Method {
 
         // A client cancels its call slightly before the deadline of the server.
         if has_returned || duration > most_of(timeout) {
-            let returned_meanwhile = (self.returned - run.returned_before) as usize;
-            self.adjust_limit(now, EndedCall { run, ending, duration, timeout, returned_meanwhile });
+            let returned_meanwhile = self.returned.wrapping_sub(run.returned_before) as usize;
+            let fewer_other_calls = run.other_calls.saturating_sub(other_calls);
+            self.adjust_limit(
+                now,
+                EndedCall { run, ending, duration, timeout, returned_meanwhile, fewer_other_calls },
+            );
         }
     }
 

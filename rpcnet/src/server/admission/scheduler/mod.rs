@@ -197,7 +197,7 @@ impl Scheduler {
         }
 
         if ending != Ending::Unused {
-            method.measure(now, run, ending);
+            method.measure(now, run, ending, (self.running + self.queued - method.counts.running) as u32);
         }
         if method.limit.is_some() {
             self.aim_limit(now, run.method);
@@ -317,6 +317,8 @@ impl Scheduler {
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
         }
-        Run { concurrency: method.places as u32, returned_before: method.returned, ..run }
+
+        let other_calls = (self.running + self.queued - method.counts.running) as u32;
+        Run { concurrency: method.places as u32, other_calls, returned_before: method.returned, ..run }
     }
 }

@@ -1,23 +1,26 @@
 //! A period in which a queue loses calls, and the part of it in which the queue rejects calls early.
 //!
 //! ```text
-//!          losses for one timeout              from time to time
+//!              the losses last                 from time to time
 //! Losing ──────────────────────────► Shedding ───────────────────► Paused
-//!                                        ▲      the queue grows       │
-//!                                        └────────────────────────────┘
+//!   ▲       the calls multiply         │  ▲      the queue grows      │
+//!   └──────────────────────────────────┘  └───────────────────────────┘
 //! ```
 //!
 //! A batch job replaces each rejected call at once, so early rejections would use up its input. They therefore end if they multiply
-//! the calls. A job that is too small for that shows in a pause: its queue does not grow.
+//! the calls. Each such trial costs the job some calls, so the next one needs losses for twice as long. A job that is too small to
+//! multiply the calls shows in a pause: its queue does not grow.
 
 use std::time::{Duration, Instant};
 
-use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of, most_of};
+use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of};
 
 #[derive(Debug)]
 pub(super) struct Overload {
     /// The timeout of the first lost call.
     timeout: Duration,
+    has_slots: bool,
+    /// The start of the first phase, and after it that of the early rejections.
     started_at: Instant,
     /// When it is over, unless a further call is lost.
     ends_at: Instant,
@@ -26,6 +29,8 @@ pub(super) struct Overload {
     /// The early rejections beyond their permitted rate, as in a leaky bucket, and the time of the last one.
     excess_rejections: f64,
     rejected_at: Instant,
+    /// The number of timeouts for which the first phase lasts.
+    backoff: u32,
     phase: Phase,
 }
 
@@ -36,7 +41,7 @@ enum Phase {
     Paused { len_max: usize },
 }
 
-/// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, or if the early rejections are
+/// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, and early rejections end if they are
 /// this far ahead of their rate.
 const PERIOD_SHARE: f64 = 0.1;
 
@@ -46,15 +51,28 @@ const CALL_TIMES_MIN: u32 = 32;
 /// The short waits, and thus the early rejections, that one lost call can have with its retries.
 const SHORT_WAITS_MAX: u32 = 4;
 
+/// A real overload can follow a batch job without a gap, and its calls are slow until the next trial.
+const BACKOFF_MAX: u32 = 8;
+
 impl Overload {
-    pub(super) fn new(now: Instant, timeout: Duration) -> Self {
+    pub(super) fn new(now: Instant, timeout: Duration, call_time: Duration, has_slots: bool) -> Self {
+        // With few call times per timeout, a trial costs a batch job as many calls as it loses in several timeouts. An automatic limit
+        // can wait less than slots, because more of its calls time out in their handlers meanwhile.
+        let backoff = match has_slots {
+            true if call_time * CALL_TIMES_MIN > timeout => BACKOFF_MAX,
+            false if call_time * SHORT_WAITS_MAX > timeout => BACKOFF_MAX / 2,
+            _ => 1,
+        };
+
         Self {
             timeout,
+            has_slots,
             started_at: now,
             ends_at: now,
             expected_rejections: 1.0,
             excess_rejections: 0.0,
             rejected_at: now,
+            backoff,
             phase: Phase::Losing,
         }
     }
@@ -64,53 +82,76 @@ impl Overload {
         timeout / TOLERANCE <= self.timeout
     }
 
-    fn age(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.started_at)
-    }
-
     pub(super) fn is_lasting(&self) -> bool {
         self.phase != Phase::Losing
     }
 
     /// Returns whether a call is rejected early. The calls from before the shedding keep their time, because it can end at once.
     pub(super) fn sheds(&self, waits_since: Instant, timeout: Duration) -> bool {
-        self.is_shedding() && self.applies_to(timeout) && self.age(waits_since) >= self.timeout
+        self.is_shedding() && self.applies_to(timeout) && waits_since >= self.started_at
+    }
+
+    /// Returns the wait after which a call is rejected early.
+    ///
+    /// Slots would be idle with less than a call time. Under an automatic limit, the line in the handlers prevents that, and a wait for
+    /// much of the timeout would hide a batch job.
+    pub(super) fn short_wait(&self, call_time: Duration) -> Duration {
+        let wait = if self.has_slots { call_time } else { call_time.min(self.timeout.mul_f64(PERIOD_SHARE)) };
+        wait.max(NOISE_TIME)
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        let by_chance = PERIOD_SHARE * self.expected_rejections + f64::from(SAMPLE_CALLS);
-        now > self.ends_at || self.excess_rejections > by_chance
+        now > self.ends_at
     }
 
     /// A short wait loses about one of these calls per sample by chance.
     pub(super) fn handle_started(&mut self) {
-        if !self.is_lasting() {
-            self.expected_rejections += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
-        }
+        self.expect_rejections(f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS));
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
-    ///
-    /// A call that had too little `time_at_arrival` has expired before, and must not permit further rejections with each retry.
-    pub(super) fn handle_lost(&mut self, now: Instant, time_at_arrival: Duration, call_time: Duration) {
-        if !self.is_lasting() && time_at_arrival > most_of(self.timeout).min(TOLERANCE * call_time) {
-            self.expected_rejections += f64::from(SHORT_WAITS_MAX);
-        }
-        if !self.is_shedding() && self.age(now) >= self.timeout {
-            self.shed(now, call_time);
+    pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
+        self.expect_rejections(SHORT_WAITS_MAX.into());
+
+        let timeouts = self.timeouts_since(now, self.started_at);
+        match self.phase {
+            Phase::Losing if timeouts >= f64::from(self.backoff) => {
+                self.expected_rejections /= timeouts;
+                self.started_at = now;
+                self.shed(now, call_time);
+            }
+            Phase::Paused { .. } => self.shed(now, call_time),
+            _ => {}
         }
         self.extend(now, call_time);
     }
 
+    fn expect_rejections(&mut self, count: f64) {
+        if !self.is_lasting() {
+            self.expected_rejections += count;
+        }
+    }
+
+    fn timeouts_since(&self, now: Instant, since: Instant) -> f64 {
+        now.saturating_duration_since(since).div_duration_f64(self.timeout)
+    }
+
     /// A backlog is rejected faster than it was made, so only new calls count towards the rate.
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
-        let retries_time = call_time.max(NOISE_TIME) * SHORT_WAITS_MAX;
+        let retries_time = self.short_wait(call_time) * SHORT_WAITS_MAX;
         if waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time) {
-            let timeouts = now.saturating_duration_since(self.rejected_at).div_duration_f64(self.timeout);
-            let permitted = timeouts * self.rejections_max(retries_time);
+            let permitted = self.timeouts_since(now, self.rejected_at) * self.rejections_max(retries_time);
 
             self.excess_rejections = (self.excess_rejections - permitted).max(0.0) + 1.0;
             self.rejected_at = now;
+        }
+
+        let by_chance = PERIOD_SHARE * self.expected_rejections + f64::from(SAMPLE_CALLS);
+        if self.excess_rejections > by_chance {
+            // The calls of the job are new now, so its next loss takes a timeout.
+            let ends_at = now + TOLERANCE * self.timeout;
+            let backoff = BACKOFF_MAX.min(2 * self.backoff);
+            *self = Self { backoff, ends_at, ..Self::new(now, self.timeout, call_time, self.has_slots) };
         }
         self.extend(now, call_time);
     }
@@ -150,6 +191,10 @@ impl Overload {
         let calm = self.timeout.mul_f64(PERIOD_SHARE).max(call_time * CALL_TIMES_MIN);
 
         // A batch job that starts its calls at once loses them in waves, about one timeout apart.
-        self.ends_at = now + if self.is_lasting() { calm } else { calm.min(half_of(self.timeout)) };
+        self.ends_at = if self.is_lasting() {
+            now + calm
+        } else {
+            self.ends_at.max(now + calm.min(half_of(self.timeout)))
+        };
     }
 }

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | normal | oldest first | until the call can no longer finish |
 //! | the flow has lost a call under an automatic limit, and calls are late or the queue is long | newest first | the same |
-//! | the queue has lost calls for one timeout, also of this flow | newest first | about one call time |
+//! | the queue has lost calls for at least one timeout, also of this flow | newest first | at most about one call time |
 //!
 //! A burst or a batch job that fits its deadline therefore loses nothing. A lasting `overload` fails quickly, but only for the flows that
 //! get less than they ask for. Newest first is from Ben Maurer, "Fail at Scale", ACM Queue 13 (2015).
@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, NOISE_TIME, Refusal, TOLERANCE, Ticket, half_of, most_of, overload::Overload};
+use super::{Call, Gate, Refusal, TOLERANCE, Ticket, half_of, most_of, overload::Overload};
 use crate::base::Priority;
 
 #[derive(Debug, Default)]
@@ -33,6 +33,7 @@ pub(super) struct Queue {
     turn: u64,
     /// The number of flows at which the idle ones are removed.
     flows_max: usize,
+    has_slots: bool,
     overload: Option<Overload>,
     /// Whether the timers are set for early rejections.
     is_shedding: bool,
@@ -70,6 +71,10 @@ const SAVED_TURNS_MAX: u64 = 32;
 const IDLE_FLOWS_MAX: usize = 1_024;
 
 impl Queue {
+    pub(super) fn new(gate: Gate) -> Self {
+        Self { has_slots: gate.slots().is_some(), ..Self::default() }
+    }
+
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.waiters.len()
@@ -133,12 +138,13 @@ impl Queue {
         &mut self,
         now: Instant,
         call_time: Duration,
+        deviation: Duration,
         prefers_newest: bool,
     ) -> Option<(Ticket, Result<Waiter, Refusal>)> {
         self.review_overload(now, call_time);
 
         let (next, newest) = self.next_and_newest(prefers_newest)?;
-        let is_tight = |ticket| self.is_tight(now, &self.waiters[&ticket], call_time);
+        let is_tight = |ticket| self.is_tight(now, &self.waiters[&ticket], call_time, deviation);
 
         // At the end of a burst, no call with more time could use the place.
         let (ticket, is_too_late) = if self.order.len() == 1 && is_tight(newest) && is_tight(next) {
@@ -221,12 +227,15 @@ impl Queue {
     }
 
     /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
-    fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration) -> bool {
+    ///
+    /// The margin leaves most of the possible wait, unless the durations vary much. A large one keeps up the losses of a batch job.
+    fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration, deviation: Duration) -> bool {
         let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost);
-        let needed =
-            timeout.map_or(call_time, |timeout| most_of(timeout).clamp(call_time, TOLERANCE * call_time));
+        let wait_max = timeout.unwrap_or_default().saturating_sub(call_time);
+        let margin_min = wait_max.saturating_sub(most_of(wait_max));
+        let margin = (TOLERANCE * deviation).clamp(margin_min, half_of(wait_max)).min(call_time);
 
-        waiter.expires_at(needed).is_some_and(|at| at <= now)
+        waiter.expires_at(call_time + margin).is_some_and(|at| at <= now)
     }
 
     fn take_turn(&mut self, id: FlowId) {
@@ -245,7 +254,8 @@ impl Queue {
     fn due(&self, ticket: Ticket, call_time: Duration) -> Option<(Instant, Option<Refusal>)> {
         let waiter = &self.waiters[&ticket];
         let is_shed = self.is_shed(waiter);
-        let short_wait = is_shed.then(|| call_time.max(NOISE_TIME));
+        let short_wait =
+            self.overload.as_ref().filter(|_| is_shed).map(|overload| overload.short_wait(call_time));
 
         let ends = [
             (waiter.expires_at(call_time), Some(Refusal::Expired)),
@@ -282,8 +292,9 @@ impl Queue {
         // The losses of an impatient caller do not count for a patient one, once that has waited longer.
         self.overload.take_if(|overload| !overload.applies_to(waiter.waited(now)));
 
-        let overload = self.overload.get_or_insert_with(|| Overload::new(now, timeout));
-        overload.handle_lost(now, timeout.saturating_sub(waiter.call.waited), call_time);
+        let overload =
+            self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.has_slots));
+        overload.handle_lost(now, call_time);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
             flow.has_lost = true;

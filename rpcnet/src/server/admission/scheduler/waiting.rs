@@ -149,7 +149,9 @@ impl Scheduler {
 
         let method = &mut self.methods[index];
         let prefers_newest = method.prefers_newest(self.ceilings.queued_max);
-        let Some((ticket, result)) = method.queue.pop(now, method.call_time(), prefers_newest) else {
+        let Some((ticket, result)) =
+            method.queue.pop(now, method.call_time(), method.deviation(), prefers_newest)
+        else {
             return false;
         };
         match result {

@@ -65,6 +65,18 @@ fn the_long_earlier_wait_of_a_patient_call_causes_no_limit() {
 }
 
 #[test]
+fn bursts_behind_the_line_of_another_method_cause_no_limit() {
+    // Method 1 keeps a line of 5 s from 3 s on, and each burst adds 0.5 s.
+    let call = job(0, 0.01, 10.0);
+    let other = Job { method: 1, ..call };
+    let line = evenly(500, 3.0..3.0, other).chain(evenly(2_000, 3.0..23.0, other));
+    let bursts = [0.0, 4.0, 12.0, 20.0].into_iter().flat_map(|at| evenly(50, at..at, call));
+
+    let jobs = simulate(&[1], line.chain(bursts).collect());
+    assert!(jobs.iter().all(|job| job.latency.is_some() && job.waited == 0.0));
+}
+
+#[test]
 fn a_caller_with_too_short_a_timeout_causes_no_limit() {
     let losses = [2.0, 30.0].map(|at| {
         // No other call ends between its timeouts.

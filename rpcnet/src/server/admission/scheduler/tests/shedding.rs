@@ -110,21 +110,31 @@ fn a_wide_batch_job_ends_the_early_rejections_at_once() {
 }
 
 #[test]
-fn the_retries_of_expired_calls_permit_no_further_early_rejections() {
-    let timeout = 10 * Server::STEP;
-    let permitted_rejections = |retries| {
-        let now = Instant::now();
-        let mut overload = Overload::new(now, timeout);
-        (0..100).for_each(|_| overload.handle_lost(now, timeout, Server::STEP));
-        (0..retries).for_each(|_| overload.handle_lost(now, Server::STEP, Server::STEP));
+fn a_batch_job_that_exceeds_its_timeout_meets_early_rejections_ever_less_often() {
+    let mut server = Server::new();
+    // A job that starts at once would lose its calls in separate waves.
+    (1..300).for_each(|width| _ = server.run_job(width, 3));
+    let losses = server.run_job(300, 20_000);
 
-        (0..1_000).position(|_| {
-            overload.handle_rejected_early(now, Server::STEP, Server::STEP);
-            overload.is_over(now)
+    let early = server.refusals.values().filter(|refusal| **refusal == Refusal::Shed).count();
+    assert!(early > 0 && early < losses / 5, "{early} of {losses}");
+}
+
+#[test]
+fn early_rejections_start_later_with_few_call_times_per_timeout() {
+    let timeouts_until_shedding = |(steps, has_slots)| {
+        let mut now = Instant::now();
+        let mut overload = Overload::new(now, steps * Server::STEP, Server::STEP, has_slots);
+
+        (1..20).find(|_| {
+            now += steps * Server::STEP;
+            overload.handle_lost(now, Server::STEP);
+            overload.is_shedding()
         })
     };
 
-    assert_eq!(permitted_rejections(200).unwrap(), permitted_rejections(0).unwrap());
+    let cases = [(100, true), (10, true), (10, false), (3, false)];
+    assert_eq!(cases.map(timeouts_until_shedding), [1, 8, 1, 4].map(Some));
 }
 
 #[test]
@@ -132,9 +142,9 @@ fn a_batch_job_with_a_short_timeout_ends_the_early_rejections_that_triple_its_lo
     let timeout = 10 * Server::STEP;
     let ends = |rejections_per_step| {
         let mut now = Instant::now();
-        let mut overload = Overload::new(now, timeout);
-        for _ in 0..=10 {
-            overload.handle_lost(now, timeout, Server::STEP);
+        let mut overload = Overload::new(now, timeout, Server::STEP, true);
+        while !overload.is_shedding() {
+            overload.handle_lost(now, Server::STEP);
             now += Server::STEP;
         }
 
@@ -142,7 +152,7 @@ fn a_batch_job_with_a_short_timeout_ends_the_early_rejections_that_triple_its_lo
             now += Server::STEP;
             (0..rejections_per_step)
                 .for_each(|_| overload.handle_rejected_early(now, Server::STEP, Server::STEP));
-            overload.is_over(now)
+            !overload.is_shedding()
         })
     };
     assert_eq!([2, 3].map(ends), [false, true]);
@@ -280,17 +290,17 @@ fn short_calls_are_still_shed_with_the_excess_of_other_workers_but_not_for_a_bat
     let timeout = 1_000 * Server::STEP;
     let ends = |rejections_per_step| {
         let mut now = Instant::now();
-        let mut overload = Overload::new(now, timeout);
+        let mut overload = Overload::new(now, timeout, Server::STEP, true);
         for _ in 0..1_000 {
             now += Server::STEP;
-            overload.handle_lost(now, timeout, Server::STEP);
+            overload.handle_lost(now, Server::STEP);
         }
 
         (0..1_000).any(|_| {
             now += Server::STEP;
             (0..rejections_per_step)
                 .for_each(|_| overload.handle_rejected_early(now, Server::STEP, Server::STEP));
-            overload.is_over(now)
+            !overload.is_shedding()
         })
     };
     assert_eq!([9, 25].map(ends), [false, true]);
