@@ -214,7 +214,8 @@ impl Line {
         let throughput = call.returned_meanwhile.max(call.run.concurrency as usize) as f64 / call.seconds();
 
         // On a shared pool, calls that have only replaced those of another method do not make the line longer.
-        let calls = running as f64 - f64::from(call.fewer_other_calls);
+        let further_calls = running.saturating_sub(call.run.concurrency as usize);
+        let calls = (running - further_calls.min(call.fewer_other_calls as usize)) as f64;
         let seconds = (calls - DEVIATIONS * (running as f64).sqrt()) / throughput;
 
         // The steps show nothing about a call with a much lower throughput. It has waited for another method, such as a batch job.

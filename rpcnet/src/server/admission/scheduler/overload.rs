@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A batch job replaces each rejected call at once, so early rejections would use up its input. They therefore end if they multiply
-//! the calls. Each such trial costs the job some calls, so the next one needs losses for twice as long. A job that is too small to
+//! the calls. Each such trial costs the job some calls, so the next one needs losses for up to twice as long. A job that is too small to
 //! multiply the calls shows in a pause: its queue does not grow.
 
 use std::time::{Duration, Instant};
