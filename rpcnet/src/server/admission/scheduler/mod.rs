@@ -190,6 +190,7 @@ impl Scheduler {
     /// Frees the place of a call whose handler and response stream have ended.
     #[inline]
     pub(super) fn handle_released(&mut self, now: Instant, run: Run, ending: Ending) {
+        let other_calls = self.other_calls(run.method);
         let method = &mut self.methods[run.method];
         method.places -= usize::from(run.has_place);
         if let Gate::Slots(slots) = method.gate {
@@ -197,7 +198,7 @@ impl Scheduler {
         }
 
         if ending != Ending::Unused {
-            method.measure(now, run, ending, (self.running + self.queued - method.counts.running) as u32);
+            method.measure(now, run, ending, other_calls);
         }
         if method.limit.is_some() {
             self.aim_limit(now, run.method);
@@ -302,9 +303,16 @@ impl Scheduler {
         method.abandoned >= ABANDONED_MIN && method.counts.running >= self.ceilings.hanging_max
     }
 
+    /// Returns the number of all waiting calls, plus the running calls of the other methods.
+    #[inline]
+    fn other_calls(&self, method: usize) -> u32 {
+        (self.running + self.queued - self.methods[method].counts.running) as u32
+    }
+
     /// Counts a call that has started, and returns it with the counts of its method.
     #[inline]
     pub(super) fn handle_started(&mut self, run: Run) -> Run {
+        let other_calls = self.other_calls(run.method);
         let method = &mut self.methods[run.method];
         if let Some(deadline) = run.deadline {
             method.line.handle_started(run.started_at, run.waited, deadline);
@@ -317,8 +325,6 @@ impl Scheduler {
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
         }
-
-        let other_calls = (self.running + self.queued - method.counts.running) as u32;
         Run { concurrency: method.places as u32, other_calls, returned_before: method.returned, ..run }
     }
 }

@@ -51,7 +51,7 @@ const CALL_TIMES_MIN: u32 = 32;
 /// The short waits, and thus the early rejections, that one lost call can have with its retries.
 const SHORT_WAITS_MAX: u32 = 4;
 
-/// A real overload can follow a batch job without a gap, and its calls are slow until the next trial.
+/// The most timeouts between two trials. A real overload can follow a batch job without a gap, and its calls are slow until the next trial.
 const BACKOFF_MAX: u32 = 8;
 
 impl Overload {

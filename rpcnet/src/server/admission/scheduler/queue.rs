@@ -228,7 +228,7 @@ impl Queue {
 
     /// A flow that loses calls starts each one at the last moment. With only the mean time left, half of them would time out.
     ///
-    /// The margin leaves most of the possible wait, unless the durations vary much. A large one keeps up the losses of a batch job.
+    /// The margin leaves most of the possible wait, unless the durations vary much. With a large one, a batch job keeps losing calls.
     fn is_tight(&self, now: Instant, waiter: &Waiter, call_time: Duration, deviation: Duration) -> bool {
         let timeout = waiter.timeout().filter(|_| self.flows[&waiter.call.flow()].has_lost);
         let wait_max = timeout.unwrap_or_default().saturating_sub(call_time);
