@@ -219,19 +219,11 @@ impl ServerHandle {
     /// The channel has its own connection in memory, to which all limits, layers and access rules apply. The server treats
     /// `identity` as authenticated.
     pub fn channel_for(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
-        self.channel_for_keyed_calls(peer, identity).filter(|_| self.is_serving())
-    }
-
-    /// Like [`channel_for`](Self::channel_for), but also returns a channel while the server answers retries during its shutdown.
-    #[doc(hidden)]
-    pub fn channel_for_keyed_calls(&self, peer: Peer, identity: Option<Identity>) -> Option<Channel> {
         let server = self.channel.local_connections.get().filter(|server| !server.is_closed())?.clone();
+        let transport = LocalTransport { server, peer, identity };
+
         // The transport ignores the address.
-        Some(
-            Channel::builder("unix:@this-process")
-                .transport(LocalTransport { server, peer, identity })
-                .connect_lazy(),
-        )
+        self.is_serving().then(|| Channel::builder("unix:@this-process").transport(transport).connect_lazy())
     }
 
     /// Calls the server on behalf of another client, without a connection. For `rpcnet-http`.
