@@ -59,11 +59,11 @@ enum OutboundSlot {
 }
 
 #[derive(Debug)]
-struct OpenCall {
-    id: StreamId,
+pub(super) struct OpenCall {
+    pub(super) id: StreamId,
     origin: Origin,
     deadline: Option<Instant>,
-    queued_at: OutboxPosition,
+    pub(super) queued_at: OutboxPosition,
     /// The bytes with which the call counts towards the server's `buffered_bytes_max`.
     large_size: usize,
     /// The received part of a response with several frames. Boxed because most responses have a single frame.
@@ -305,7 +305,7 @@ impl OutboundCalls {
         if self.earliest_deadline.is_none_or(|earliest| now < earliest) {
             return Vec::new();
         }
-        let expired = self.fail_calls_where(|call| {
+        let expired = self.fail_calls(|call| {
             call.deadline.filter(|deadline| *deadline <= now)?;
             let message = if call.response_received {
                 "the deadline passed before the stream was complete"
@@ -321,9 +321,11 @@ impl OutboundCalls {
     /// Ends each open call for which `status_for` returns a status.
     pub(super) fn fail_calls(
         &mut self,
-        mut status_for: impl FnMut(StreamId, OutboxPosition) -> Option<Status>,
+        mut status_for: impl FnMut(&OpenCall) -> Option<Status>,
     ) -> Vec<EndedCall> {
-        self.fail_calls_where(|call| status_for(call.id, call.queued_at))
+        let failed: Vec<_> =
+            self.open_calls().filter_map(|call| Some((call.id, status_for(call)?))).collect();
+        failed.into_iter().map(|(id, status)| self.fail_call(id, status)).collect()
     }
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
@@ -335,15 +337,6 @@ impl OutboundCalls {
             OutboundSlot::Open(call) => Some(call),
             OutboundSlot::Free | OutboundSlot::Done { .. } => None,
         })
-    }
-
-    fn fail_calls_where(
-        &mut self,
-        mut status_for: impl FnMut(&OpenCall) -> Option<Status>,
-    ) -> Vec<EndedCall> {
-        let failed: Vec<_> =
-            self.open_calls().filter_map(|call| Some((call.id, status_for(call)?))).collect();
-        failed.into_iter().map(|(id, status)| self.fail_call(id, status)).collect()
     }
 
     fn fail_call(&mut self, id: StreamId, status: Status) -> EndedCall {

@@ -224,8 +224,8 @@ impl Connection {
             peer.draining = true;
         }
         let reason = String::from_utf8_lossy(&reason[..reason.len().min(GO_AWAY_REASON_MAX)]);
-        let rejected = self.outbound_calls.fail_calls(|id, _| {
-            (id.sequence() > last_accepted.sequence()).then(|| {
+        let rejected = self.outbound_calls.fail_calls(|call| {
+            (call.id.sequence() > last_accepted.sequence()).then(|| {
                 let message = format!("the server is draining and accepts no new calls: {reason}");
                 Status::new(Reason::Draining, Executed::No, message)
             })

@@ -398,8 +398,8 @@ impl Connection {
         self.state = ConnectionState::Closed;
         self.parked_writers.clear();
         let outbox = &self.outbox;
-        let ended = self.outbound_calls.fail_calls(|_, queued_at| {
-            let executed = if outbox.is_unsent(queued_at) { Executed::No } else { Executed::Unknown };
+        let ended = self.outbound_calls.fail_calls(|call| {
+            let executed = if outbox.is_unsent(call.queued_at) { Executed::No } else { Executed::Unknown };
             Some(Status::new(Reason::ConnectionLost, executed, reason.to_string()).caused_by(reason.clone()))
         });
         if self.role == Role::Connector {

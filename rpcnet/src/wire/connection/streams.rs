@@ -114,11 +114,7 @@ impl Connection {
         if status != WriteStatus::Done {
             return status;
         }
-        let ping = *ping.get_or_insert_with(|| {
-            self.ping_number += 1;
-            self.outbox.send_control_frame(FrameKind::Ping, StreamId::from_bits(self.ping_number));
-            self.ping_number
-        });
+        let ping = *ping.get_or_insert_with(|| self.send_numbered_ping());
         if self.pong_number >= ping {
             return WriteStatus::Done;
         }
