@@ -74,9 +74,6 @@ impl Expansion<'_> {
         let (private, server) = (&self.private, &self.server);
         let mut generics = self.generics_with_first(self.bounded_service_param());
         self.add_wire_bounds(&mut generics);
-        if !self.valid {
-            generics.make_where_clause();
-        }
         let (impl_generics, args, where_clause) = generics.split_for_impl();
         let (service, routes) = (hygienic_ident("service"), hygienic_ident("routes"));
         let method_routes =
