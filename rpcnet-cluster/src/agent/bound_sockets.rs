@@ -27,7 +27,7 @@ pub(super) struct BoundSockets {
 
 impl BoundSockets {
     pub(super) async fn bind(
-        network: &dyn Network,
+        network: &Network,
         gossip_transport: &GossipTransport,
         addr: SocketAddr,
     ) -> Result<Self, JoinError> {
@@ -43,7 +43,7 @@ impl BoundSockets {
     }
 
     async fn try_bind(
-        network: &dyn Network,
+        network: &Network,
         gossip_transport: &GossipTransport,
         addr: SocketAddr,
     ) -> Result<Self, JoinError> {
@@ -55,8 +55,7 @@ impl BoundSockets {
         })?;
         let port = server.local_addr().socket_addr().map_or(addr.port(), |addr| addr.port());
         let addr = with_port(addr, port);
-        let datagram_socket =
-            network.bind_datagram_socket(addr).await.map_err(|cause| bind_error(addr, cause))?;
+        let datagram_socket = network.bind_datagram_socket(addr).map_err(|cause| bind_error(addr, cause))?;
         Ok(Self { addr, datagram_socket, server, requests })
     }
 }

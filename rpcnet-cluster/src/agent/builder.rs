@@ -24,7 +24,7 @@ use super::{
     reconciler::ReconcileFn,
     seeds::Seeds,
     self_check,
-    socket::{Network, SystemNetwork},
+    socket::Network,
     state_file::{PersistedState, StateFile, StatePersister, warn_write_failed},
 };
 use crate::{
@@ -370,7 +370,7 @@ impl ClusterMembershipBuilder {
         let counters = Arc::default();
         let gossip_transport = encryption
             .wrap_transport(network.stream_transport(is_encrypted), count_stream_decode_errors(&counters));
-        let bound = BoundSockets::bind(network.as_ref(), &gossip_transport, bind).await?;
+        let bound = BoundSockets::bind(&network, &gossip_transport, bind).await?;
         let addr = self.advertised_addr(bound.addr).await?;
         let rpc_addr = rpc_addr.map(|rpc_addr| advertised_rpc_addr(rpc_addr, addr)).transpose()?;
         // The state file is updated only after the port is bound. Otherwise a second process with the same settings would
@@ -412,10 +412,10 @@ impl ClusterMembershipBuilder {
         Ok(Driver::start(local_addr, membership, parts, Seeds::new(self.seeds), state_persister))
     }
 
-    fn network(&self) -> Arc<dyn Network> {
+    fn network(&self) -> Network {
         match &self.memory_host {
-            Some(host) => Arc::new(host.clone()),
-            None => Arc::new(SystemNetwork { allow_plaintext: self.allow_plaintext }),
+            Some(host) => Network::Memory(host.clone()),
+            None => Network::System { allow_plaintext: self.allow_plaintext },
         }
     }
 

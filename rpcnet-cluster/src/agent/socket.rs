@@ -11,18 +11,41 @@ use rpcnet::transport::{BoxFuture, Tcp, Transport};
 use super::udp::Udp;
 
 /// A network that provides stream transports and datagram sockets.
-pub(super) trait Network: fmt::Debug + Send + Sync + 'static {
+pub(super) enum Network {
+    System { allow_plaintext: bool },
+    Memory(MemoryHost),
+}
+
+impl Network {
     /// Returns the default transport for calls to workers.
-    fn call_transport(&self) -> Arc<dyn Transport>;
+    pub(super) fn call_transport(&self) -> Arc<dyn Transport> {
+        match self {
+            Self::System { allow_plaintext: true } => Arc::new(Tcp::plaintext()),
+            Self::System { allow_plaintext: false } => Arc::new(Tcp::loopback()),
+            Self::Memory(host) => Arc::new(host.clone()),
+        }
+    }
 
     /// Returns the transport for gossip streams. `is_encrypted` is whether the node encrypts them itself.
-    fn stream_transport(&self, is_encrypted: bool) -> Arc<dyn Transport>;
+    pub(super) fn stream_transport(&self, is_encrypted: bool) -> Arc<dyn Transport> {
+        match self {
+            Self::System { .. } if is_encrypted => Arc::new(Tcp::plaintext()),
+            _ => self.call_transport(),
+        }
+    }
 
     /// Binds a datagram socket to exactly this address.
-    fn bind_datagram_socket(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn DatagramSocket>>>;
+    pub(super) fn bind_datagram_socket(&self, addr: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
+        Ok(match self {
+            Self::System { .. } => Arc::new(Udp::bind(addr)?),
+            Self::Memory(host) => Arc::new(host.bind_datagram_socket(addr.port())?),
+        })
+    }
 
     /// Returns whether other hosts are unable to read and forge unencrypted traffic of this address.
-    fn is_plaintext_safe(&self, addr: SocketAddr) -> bool;
+    pub(super) fn is_plaintext_safe(&self, addr: SocketAddr) -> bool {
+        matches!(self, Self::Memory(_)) || addr.ip().is_loopback()
+    }
 }
 
 /// A socket that sends and receives datagrams.
@@ -38,50 +61,6 @@ pub(super) trait DatagramSocket: fmt::Debug + Send + Sync + 'static {
     /// Never completes on systems without such reports. The future may be dropped.
     fn next_unreachable(self: Arc<Self>) -> BoxFuture<'static, SocketAddr> {
         Box::pin(std::future::pending())
-    }
-}
-
-/// The network of the operating system.
-#[derive(Debug)]
-pub(super) struct SystemNetwork {
-    pub(super) allow_plaintext: bool,
-}
-
-impl Network for SystemNetwork {
-    fn call_transport(&self) -> Arc<dyn Transport> {
-        Arc::new(if self.allow_plaintext { Tcp::plaintext() } else { Tcp::loopback() })
-    }
-
-    fn stream_transport(&self, is_encrypted: bool) -> Arc<dyn Transport> {
-        if is_encrypted { Arc::new(Tcp::plaintext()) } else { self.call_transport() }
-    }
-
-    fn bind_datagram_socket(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn DatagramSocket>>> {
-        Box::pin(async move { Ok(Arc::new(Udp::bind(addr)?) as Arc<dyn DatagramSocket>) })
-    }
-
-    fn is_plaintext_safe(&self, addr: SocketAddr) -> bool {
-        addr.ip().is_loopback()
-    }
-}
-
-impl Network for MemoryHost {
-    fn call_transport(&self) -> Arc<dyn Transport> {
-        Arc::new(self.clone())
-    }
-
-    fn stream_transport(&self, _: bool) -> Arc<dyn Transport> {
-        self.call_transport()
-    }
-
-    fn bind_datagram_socket(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn DatagramSocket>>> {
-        Box::pin(
-            async move { Ok(Arc::new(self.bind_datagram_socket(addr.port())?) as Arc<dyn DatagramSocket>) },
-        )
-    }
-
-    fn is_plaintext_safe(&self, _: SocketAddr) -> bool {
-        true
     }
 }
 
