@@ -288,14 +288,7 @@ impl TestCluster {
 
     /// Returns the labels of the nodes that each running node sees.
     fn views(&self) -> BTreeMap<String, Vec<String>> {
-        let mut views = BTreeMap::new();
-        for (label, membership) in self.members() {
-            let mut visible: Vec<_> =
-                membership.visible_nodes().into_iter().map(|node| node.label.to_string()).collect();
-            visible.sort_unstable();
-            views.insert(label, visible);
-        }
-        views
+        self.members().into_iter().map(|(label, membership)| (label, visible_labels(&membership))).collect()
     }
 
     fn members(&self) -> BTreeMap<String, ClusterMembership> {
@@ -317,4 +310,11 @@ impl TestCluster {
             })
             .collect()
     }
+}
+
+/// Returns the labels of the nodes that a node sees, sorted.
+fn visible_labels(membership: &ClusterMembership) -> Vec<String> {
+    let mut labels: Vec<_> = membership.visible_nodes().iter().map(|node| node.label.to_string()).collect();
+    labels.sort_unstable();
+    labels
 }

@@ -12,6 +12,7 @@ use super::{
     CONVERGENCE_TIMEOUT, GOSSIP_PORT, RPC_PORT, TestCluster,
     event_recorder::{EventRecorder, RecordedEvent},
     lease_store::LEASE_STORE_IP,
+    visible_labels,
 };
 use crate::{
     Balancer, ClusterMembership, ClusterMembershipBuilder, Keyring, LoadBalancing, NodeId, QuorumRule,
@@ -35,12 +36,9 @@ pub struct TestNodeBuilder {
     cluster: TestCluster,
     label: String,
     ip: IpAddr,
-    tags: Vec<(String, String)>,
-    capacity: u32,
     server: Option<ServerBuilder>,
     balancing: Balancer,
     membership_builder: ClusterMembershipBuilder,
-    keyring: Option<Keyring>,
 }
 
 /// The running parts of a node. Dropping it stops the node's server.
@@ -94,28 +92,18 @@ impl TestNodeBuilder {
     pub(super) fn new(cluster: TestCluster, label: &str, ip: IpAddr, id: NodeId) -> Self {
         let (label, balancing) = (label.to_owned(), LoadBalancing::RoundRobin.into());
         let membership_builder = ClusterMembership::builder().node_id(id);
-        Self {
-            cluster,
-            label,
-            ip,
-            tags: Vec::new(),
-            capacity: 0,
-            server: None,
-            balancing,
-            membership_builder,
-            keyring: None,
-        }
+        Self { cluster, label, ip, server: None, balancing, membership_builder }
     }
 
     /// Adds a tag, such as `role` = `worker`.
     pub fn tag(mut self, key: &str, value: &str) -> Self {
-        self.tags.push((key.to_owned(), value.to_owned()));
+        self.membership_builder = self.membership_builder.tag(key, value);
         self
     }
 
     /// Sets the number of concurrent calls that the node advertises to load balancers.
     pub fn capacity(mut self, calls: u32) -> Self {
-        self.capacity = calls;
+        self.membership_builder = self.membership_builder.capacity(calls);
         self
     }
 
@@ -127,7 +115,7 @@ impl TestNodeBuilder {
 
     /// Encrypts the node's gossip; see [`ClusterMembershipBuilder::keyring`].
     pub fn keyring(mut self, keyring: impl Into<Keyring>) -> Self {
-        self.keyring = Some(keyring.into());
+        self.membership_builder = self.membership_builder.keyring(keyring);
         self
     }
 
@@ -169,8 +157,7 @@ impl TestNodeBuilder {
     ///
     /// Panics if a node with this label is already running, or if its server cannot be started.
     pub async fn start(self) -> TestNode {
-        let Self { cluster, label, ip, tags, capacity, server, balancing, membership_builder, keyring } =
-            self;
+        let Self { cluster, label, ip, server, balancing, membership_builder } = self;
         cluster.assert_is_stopped(&label);
         let host = cluster.network.host(ip);
         let leases = cluster.leases(&label);
@@ -179,14 +166,7 @@ impl TestNodeBuilder {
             .start_time(cluster.next_start_time())
             .bind_addr(SocketAddr::new(ip, GOSSIP_PORT))
             .seeds(cluster.seed_addrs())
-            .label(&label)
-            .capacity(capacity);
-        if let Some(keyring) = keyring {
-            builder = builder.keyring(keyring);
-        }
-        for (key, value) in tags {
-            builder = builder.tag(key, value);
-        }
+            .label(&label);
         let (mut server_task, mut shutdown_signal, mut server_handle) = (None, None, None);
         if let Some(server) = server {
             let server = server.transport(host).bind(SocketAddr::new(ip, RPC_PORT)).await;
@@ -260,7 +240,7 @@ impl TestNode {
         expected.sort_unstable();
         let mut events = self.membership.subscribe();
         let reached = async {
-            while self.visible_labels().await != expected {
+            while visible_labels(&self.membership) != expected {
                 if events.recv().await.is_none() {
                     // The node has ended, so its view does not change any more.
                     std::future::pending::<()>().await;
@@ -268,19 +248,12 @@ impl TestNode {
             }
         };
         if tokio::time::timeout(CONVERGENCE_TIMEOUT, reached).await.is_err() {
-            let visible = self.visible_labels().await;
+            let visible = visible_labels(&self.membership);
             panic!(
                 "after {CONVERGENCE_TIMEOUT:?}, node {} sees {visible:?} instead of {expected:?}",
                 self.label
             );
         }
-    }
-
-    async fn visible_labels(&self) -> Vec<String> {
-        let nodes = self.membership.visible_nodes();
-        let mut labels: Vec<_> = nodes.iter().map(|node| node.label.to_string()).collect();
-        labels.sort_unstable();
-        labels
     }
 
     /// Reports the node as not ready; see [`ClusterMembership::set_not_ready`]. The other nodes follow within about a second.
