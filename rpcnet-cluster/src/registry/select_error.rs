@@ -23,7 +23,7 @@ pub enum SelectError {
     #[error(transparent)]
     InvalidSelector(#[from] SelectorError),
     /// No worker matches at the moment. The message lists the tags of the workers.
-    #[error("no worker matches{}; workers in the registry: {workers}{}", QuotedSelector(selector.as_ref()), selector.as_ref().map_or("", Selector::mismatch))]
+    #[error("no worker matches{}; workers in the registry: {workers}{}", quoted(selector.as_ref()), selector.as_ref().map_or("", Selector::mismatch))]
     NoWorkers {
         /// The selector; `None` for any worker.
         selector: Option<Selector>,
@@ -32,13 +32,6 @@ pub enum SelectError {
     },
 }
 
-struct QuotedSelector<'a>(Option<&'a Selector>);
-
-impl std::fmt::Display for QuotedSelector<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.0 {
-            Some(selector) => write!(f, " `{}`", Printable(selector)),
-            None => Ok(()),
-        }
-    }
+fn quoted(selector: Option<&Selector>) -> String {
+    selector.map(|selector| format!(" `{}`", Printable(selector))).unwrap_or_default()
 }

@@ -25,8 +25,8 @@ pub(crate) trait EventSource: Send + 'static {
     /// Returns the next event, or `None` if there are no more. The first events announce the current nodes. Cancel-safe.
     fn recv(&mut self) -> impl Future<Output = Option<SourceEvent>> + Send;
 
-    /// Reports that this process could not reach a node, so that it is probed.
-    fn report_failure(&mut self, node: NodeId);
+    /// Reports that this process could not reach a node, so that it is probed. Sources that only follow others ignore it.
+    fn report_failure(&mut self, _node: NodeId) {}
 
     /// Reports which server process a connection to the node leads to. Only sources that do not know the processes use it.
     fn handle_connected(&mut self, _node: NodeId, _process_id: Uuid) {}
@@ -89,8 +89,6 @@ impl EventSource for NodeEvents {
             }
         }
     }
-
-    fn report_failure(&mut self, _: NodeId) {}
 }
 
 /// The events of this process's own node. Keeps the node running, and passes failure reports to it.

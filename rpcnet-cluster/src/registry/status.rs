@@ -118,6 +118,4 @@ impl EventSource for Views {
     async fn recv(&mut self) -> Option<SourceEvent> {
         self.0.next().await.map(SourceEvent::Cluster)
     }
-
-    fn report_failure(&mut self, _: NodeId) {}
 }

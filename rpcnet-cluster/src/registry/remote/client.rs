@@ -97,9 +97,6 @@ impl EventSource for RemoteSource {
     async fn recv(&mut self) -> Option<SourceEvent> {
         self.events.recv().await
     }
-
-    /// Only members can suspect a worker.
-    fn report_failure(&mut self, _: NodeId) {}
 }
 
 /// The search for a node that sees more workers than the followed one, which can be cut off from its cluster.
