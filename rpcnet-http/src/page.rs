@@ -20,7 +20,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rpcnet::metrics::{BUCKET_BOUNDS_MICROS, CallDurations, Side, call_durations};
 use rpcnet_cluster::{
-    CircuitState, Health, NodeId, WorkerHealth,
+    Health, NodeId, WorkerHealth,
     status::{Member, MemberState, QueueStatus, Severity, remove_replaced},
 };
 use serde_json::{Value, json};
@@ -176,11 +176,6 @@ fn member_row(member: &Member, replaced: &[Member]) -> Value {
 }
 
 fn worker_row(worker: &WorkerHealth) -> Value {
-    let circuit = worker.circuit.map(|state| match state {
-        CircuitState::Closed => "closed",
-        CircuitState::HalfOpen => "half-open",
-        CircuitState::Open => "open",
-    });
     let ejected = Vec::from_iter(worker.ejected_methods.iter().map(ToString::to_string)).join("; ");
     json!({
         "id": worker.id.to_string(),
@@ -192,7 +187,7 @@ fn worker_row(worker: &WorkerHealth) -> Value {
         "inFlight": worker.in_flight,
         "capacity": worker.capacity,
         "latencyMicros": worker.latency.map(|latency| latency.as_secs_f64() * 1e6),
-        "circuit": circuit,
+        "circuit": worker.circuit.map(|state| state.to_string()),
         "reason": worker.reason,
         "lastError": if ejected.is_empty() { worker.last_error.as_deref() } else { Some(&*ejected) },
     })

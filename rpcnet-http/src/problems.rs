@@ -9,7 +9,7 @@ use rpcnet_cluster::{
 };
 use serde_json::{Value, json};
 
-use crate::{access::Insight, event_log::display_name, process::Process};
+use crate::{access::Insight, process::Process};
 
 /// The maximum number of workers that a problem names.
 const NAMES_MAX: usize = 5;
@@ -90,13 +90,8 @@ fn add_client_views(
     let Some(client) = process.client.lock().clone() else { return };
 
     for worker in workers {
-        let name = || {
-            if worker.label.is_empty() {
-                worker.addr.to_string()
-            } else {
-                display_name(&worker.label, worker.id)
-            }
-        };
+        let name =
+            || if worker.label.is_empty() { worker.addr.to_string() } else { worker.label.to_string() };
         let (_, evidence) = subjects.entry(Some(worker.id)).or_insert_with(|| (name(), Evidence::default()));
 
         let mut view = client.registry().client_view(worker.id);

@@ -113,7 +113,9 @@ impl Routes {
         };
 
         let name = plain_method_name(&head.uri).expect("the path was checked above");
-        self.gateway.call(caller, name, Dialect::Plain, &head.headers, body, source.shutdown()).await
+        let response =
+            self.gateway.call(caller, name, Dialect::Plain, &head.headers, body, source.shutdown()).await;
+        response.unwrap_or_else(|failure| failure.into_response(Dialect::Plain))
     }
 }
 

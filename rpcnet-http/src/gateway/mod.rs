@@ -56,9 +56,9 @@ pub(crate) async fn call(
 ) -> Response {
     match path {
         Ok(Path((service, method))) => {
-            gateway
-                .call(caller, &format!("{service}/{method}"), dialect, &headers, body, source.shutdown())
-                .await
+            let name = format!("{service}/{method}");
+            let response = gateway.call(caller, &name, dialect, &headers, body, source.shutdown()).await;
+            response.unwrap_or_else(|failure| failure.into_response(dialect))
         }
         Err(rejection) if dialect == Dialect::Connect => rejection.into_response(),
         Err(rejection) => {
@@ -74,19 +74,6 @@ impl Gateway {
 
     /// Calls the method `name` with the arguments in `body`.
     pub(crate) async fn call(
-        &self,
-        caller: Caller,
-        name: &str,
-        dialect: Dialect,
-        headers: &HeaderMap,
-        body: Body,
-        shutdown: &ShutdownSignal,
-    ) -> Response {
-        let response = self.respond(caller, name, dialect, headers, body, shutdown).await;
-        response.unwrap_or_else(|failure| failure.into_response(dialect))
-    }
-
-    async fn respond(
         &self,
         caller: Caller,
         name: &str,
