@@ -25,7 +25,7 @@ pub(crate) trait EventSource: Send + 'static {
     /// Returns the next event, or `None` if there are no more. The first events announce the current nodes. Cancel-safe.
     fn recv(&mut self) -> impl Future<Output = Option<SourceEvent>> + Send;
 
-    /// Reports that this process could not reach a node, so that it is probed. Sources that only follow others ignore it.
+    /// Reports that this process could not reach a node, so that it is probed. Only a member can probe, so the default does nothing.
     fn report_failure(&mut self, _node: NodeId) {}
 
     /// Reports which server process a connection to the node leads to. Only sources that do not know the processes use it.
