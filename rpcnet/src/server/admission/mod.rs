@@ -150,7 +150,7 @@ impl Admission {
         let waited = context.waited();
 
         let state = self.try_lock();
-        if state.is_none() && self.method(method).is_unlimited.load(Relaxed) {
+        if state.is_none() && waited.is_zero() && self.method(method).is_unlimited.load(Relaxed) {
             let run = Run::new(now, method, self.method(method).gate, deadline, waited);
             let counted = Arc::default();
 
@@ -161,9 +161,7 @@ impl Admission {
         let mut state = state.unwrap_or_else(|| self.lock());
 
         // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
-        if context.request_id().is_some()
-            && state.scheduler.wait_in_line(now, method, deadline, waited).is_some()
-        {
+        if context.request_id().is_some() && state.scheduler.wait_in_line(now, method, waited).is_some() {
             return None;
         }
 

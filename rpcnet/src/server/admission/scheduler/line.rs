@@ -90,29 +90,31 @@ impl Line {
         Some(if seconds > NOISE_TIME.as_secs_f64() { Duration::from_secs_f64(seconds) } else { NOISE_TIME })
     }
 
-    /// Returns whether any number of running calls has an expected delay or a possible duration.
+    /// Returns whether a line has recently delayed the calls.
     #[inline]
-    pub(super) fn can_delay(&self, now: Instant) -> bool {
-        self.delay.is_some_and(|delay| now < delay.ends_at) || self.is_possible()
+    pub(super) fn is_proven(&self, now: Instant) -> bool {
+        self.delay.is_some_and(|delay| now < delay.ends_at)
     }
 
-    /// Returns by how much a call would be late behind `running` others.
+    /// Returns by how much a call would be late behind `running` others, if a line is proven.
     #[inline]
     pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
-        let delay = self.delay.filter(|delay| now < delay.ends_at)?;
-        Duration::from_secs_f64(running as f64 * delay.seconds_per_call).checked_sub(self.target()?)
+        let delay = self.delay.filter(|_| self.is_proven(now))?;
+        self.lateness(running, delay.seconds_per_call)
     }
 
-    /// Returns how long a call would take behind `running` others, if calls are late and a line is the cause.
-    pub(super) fn possible_duration(&self, running: usize) -> Option<Duration> {
+    /// Returns by how much a call would be late behind `running` others, if the recent throughput is the capacity.
+    ///
+    /// For a method with room, this is too high until its next sample shows the higher throughput.
+    pub(super) fn possible_delay(&self, running: usize) -> Option<Duration> {
         let Sample { concurrency, seconds } = self.growth.at_last_step;
-        self.is_possible().then(|| Duration::from_secs_f64(running as f64 * seconds / concurrency))
+        let may_be_line = running >= SAMPLE_CALLS as usize && concurrency > 0.0 && self.is_in_order();
+        may_be_line.then(|| self.lateness(running, seconds / concurrency))?
     }
 
     #[inline]
-    fn is_possible(&self) -> bool {
-        let is_late = |target: Duration| self.growth.at_last_step.seconds > target.as_secs_f64();
-        self.growth.current_steps() > 0 && self.target().is_some_and(is_late) && self.is_in_order()
+    fn lateness(&self, running: usize, seconds_per_call: f64) -> Option<Duration> {
+        Duration::from_secs_f64(running as f64 * seconds_per_call).checked_sub(self.target()?)
     }
 
     #[inline]
@@ -188,8 +190,7 @@ impl Line {
         let is_in_order = has_waited_here && self.is_in_order();
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
-        let is_line =
-            steps >= STEPS_MIN || is_in_order && self.delay.is_some_and(|delay| now < delay.ends_at);
+        let is_line = steps >= STEPS_MIN || is_in_order && self.is_proven(now);
         if let Some(sample) = sample.filter(|sample| is_line && sample.seconds > target.as_secs_f64()) {
             let seconds_per_call = sample.seconds / sample.concurrency;
             self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });

@@ -135,23 +135,13 @@ impl Scheduler {
 
     /// Returns how long a call would wait inside the handlers of a method, if they have a line but no limit.
     ///
-    /// A call that has `waited` elsewhere moves on only if it may time out here. That needs no proof of a line: the last worker to find
-    /// one would take the excess of all others, and could not return it.
+    /// A call that has `waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
-    pub(super) fn wait_in_line(
-        &self,
-        now: Instant,
-        method: usize,
-        deadline: Option<Instant>,
-        waited: Duration,
-    ) -> Option<Duration> {
-        let method = &self.methods[method];
-        if waited.is_zero() {
-            return method.line.expected_delay(now, method.places);
-        }
+    pub(super) fn wait_in_line(&self, now: Instant, method: usize, waited: Duration) -> Option<Duration> {
+        let Method { line, places, .. } = &self.methods[method];
 
-        let time_left = deadline?.saturating_duration_since(now);
-        method.line.possible_duration(method.places).filter(|duration| *duration > time_left)
+        let proven = line.expected_delay(now, *places);
+        if waited.is_zero() { proven } else { proven.or_else(|| line.possible_delay(*places)) }
     }
 
     /// Starts a call if it need not wait. `waited` is its wait before its arrival.
@@ -229,11 +219,11 @@ impl Scheduler {
         (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
-    /// Returns whether only the ceiling can keep a call of a method from starting, until one of its calls ends or is abandoned.
+    /// Returns whether only the ceiling can keep a call that has not waited from starting, until a call of its method ends or is abandoned.
     #[inline]
     pub(super) fn is_unlimited(&self, now: Instant, method: usize) -> bool {
         let Method { gate, limit, line, abandoned, .. } = &self.methods[method];
-        gate.slots().is_none() && limit.is_none() && *abandoned < ABANDONED_MIN && !line.can_delay(now)
+        gate.slots().is_none() && limit.is_none() && *abandoned < ABANDONED_MIN && !line.is_proven(now)
     }
 
     /// Returns the time in which any call was waiting.

@@ -260,29 +260,43 @@ fn the_expected_wait_includes_the_line_from_before_the_limit() {
     );
 }
 
-#[test]
-fn a_call_from_a_full_worker_does_not_join_a_possible_line_that_exceeds_its_time() {
+/// Returns the wait in line of a new call, and of one from a full worker, in steps.
+///
+/// After calls that run alone, each round starts calls at once, and the first ones return: `at_once` of them per step.
+fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
     let mut scheduler = Scheduler::new(DEFAULTS);
     scheduler.add_method(Gate::Automatic);
     let mut now = Instant::now();
 
-    // The last 8 calls that return are too few to prove the line of 500.
-    for (started, returned) in [vec![(1, 1); 64], vec![(500, 8)]].concat() {
+    for &(started, returned) in [(1, 1); 64].iter().chain(rounds) {
         let deadline = Some(now + 400 * Server::STEP);
         let line = Vec::from_iter(
             (0..started).filter_map(|_| scheduler.try_start(now, 0, deadline, Duration::ZERO)),
         );
 
-        for run in line.into_iter().take(returned) {
+        for runs in line[..returned].chunks(at_once) {
             now += Server::STEP;
-            scheduler.handle_ended(now, run);
-            scheduler.handle_released(now, run, Ending::Returned);
+            for run in runs {
+                scheduler.handle_ended(now, *run);
+                scheduler.handle_released(now, *run, Ending::Returned);
+            }
         }
     }
 
-    let moves_on =
-        |steps| scheduler.wait_in_line(now, 0, Some(now + Server::STEP * steps), Server::STEP).is_some();
-    assert_eq!([400, 600].map(moves_on), [true, false]);
+    let steps = |wait: Duration| wait.as_millis() / Server::STEP.as_millis();
+    [Duration::ZERO, Server::STEP].map(|waited| scheduler.wait_in_line(now, 0, waited).map(steps))
+}
+
+#[test]
+fn a_call_from_a_full_worker_learns_the_wait_of_a_line_that_is_not_proven() {
+    assert_eq!(waits_after(&[(40, 0)], 1), [None, Some(37)]);
+    assert_eq!(waits_after(&[(500, 8)], 1), [None, Some(489)]);
+}
+
+#[test]
+fn a_call_from_a_full_worker_starts_beside_few_calls_or_after_a_sample_with_room() {
+    assert_eq!(waits_after(&[(7, 0)], 1), [None; 2]);
+    assert_eq!(waits_after(&[(40, 40), (40, 0)], 40), [None; 2]);
 }
 
 #[test]
