@@ -568,6 +568,21 @@ async fn a_worker_that_has_not_known_the_caller_does_not_run_the_request_ids_tha
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeat_that_its_first_worker_denies_finds_its_record_at_a_worker_that_is_not_ready() {
+    let cluster = Cluster::configured(1..3, |server, gate| authenticate(gate(server))).await;
+    *cluster.bank.rejection.lock() = Some(Reason::PermissionDenied);
+
+    // Too few to eject worker 1.
+    let process = cluster.process(1, 1..3).await;
+    assert_eq!(process.try_pay(1..5).await, [Some(2); 4]);
+    assert_eq!(cluster.process(2, 1..3).await.try_pay(5..9).await, [Some(2); 4]);
+
+    process.tag(2, NOT_READY_TAG).await;
+    assert_eq!(process.try_pay(5..9).await, [Some(2); 4]);
+    cluster.assert_paid_once(8);
+}
+
+#[tokio::test(start_paused = true)]
 async fn workers_that_one_client_could_not_reach_do_not_run_its_request_ids_for_another_one() {
     for is_reported_as_failed in [false, true] {
         let cluster = Cluster::with_old_workers(1..5).await;
