@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     CHANGE_NOTICED, Checker, FEWER_ITEMS, Harm, LESS_WORK, LOST_MORE, Violation,
-    excuses::{BEYOND_DRAIN, HIT_BY_FAULT, NO_ROOM, NOISE},
+    excuses::{BEYOND_DRAIN, CHANCE, HIT_BY_FAULT, NO_ROOM, NOISE},
 };
 use crate::resilience::no_harm::history::{EndedCall, History};
 
@@ -16,6 +16,8 @@ const LOSS_MAX: f64 = 0.001;
 const NOISE_SHARE: f64 = 0.02;
 /// Standard deviations of the plain run's losses, taken as a Poisson count.
 const DEVIATIONS: f64 = 3.0;
+/// The further plain runs before a violation. A run that loses more than each of them is significant at the level of 5 %.
+const FURTHER_PLAIN_RUNS: u64 = 19;
 /// The number of failed calls that a violation shows.
 const EXAMPLES: usize = 3;
 
@@ -56,8 +58,19 @@ impl Checker<'_> {
         self.violation(CHANGE_NOTICED, &failed, 0)
     }
 
-    /// Checks that the defaults do no worse than the `plain` run. A run without losses needs no comparison.
-    pub(in super::super) fn check_against_plain(&self, plain: impl FnOnce() -> History) -> Option<Violation> {
+    /// Checks that the defaults do no worse than the `plain` run. Its argument selects the random numbers; those of this run are 0.
+    ///
+    /// One pair of runs can differ by chance, even with the same settings: each selects other workers, and so meets other faults.
+    pub(in super::super) fn check_against_plain(&self, plain: impl Fn(u64) -> History) -> Option<Violation> {
+        let violation = self.compare_losses(|| plain(0))?;
+
+        let losses = self.history.failed_calls().count();
+        let is_chance = (1..=FURTHER_PLAIN_RUNS).any(|run| plain(run).failed_calls().count() >= losses);
+        (!self.excuse(CHANCE, is_chance)).then_some(violation)
+    }
+
+    /// A run without losses needs no comparison.
+    fn compare_losses(&self, plain: impl FnOnce() -> History) -> Option<Violation> {
         let mut failed = Vec::from_iter(self.history.failed_calls());
         if failed.is_empty() {
             return None;

@@ -27,6 +27,7 @@ excuses! {
     NO_TOKEN = "no_token", 250, "a keyed call failed before its token was accepted";
     NO_HANDOVER = "no_handover", 2, "request ids stayed with a broken worker of an earlier release";
     DISCONNECTED = "disconnected", 30, "a call lost contact with its attempt in a kill, a pause or an outage of the network";
+    AT_DEADLINE = "at_deadline", 1, "a write reached its deadline before its other attempt was confirmed as cancelled";
     UNHEALTHY_WORKER = "unhealthy_worker", 2, "a call of the usual length got a backup on a worker with a fault";
     PASSED_ON_ERROR = "passed_on_error", 4, "a worker was ejected for the errors of the next tier or of the database";
     LIMITED_CAPACITY = "limited_capacity", 4_000, "a keyed call failed in a system, where only rules 17 and 18 judge it";
@@ -34,4 +35,5 @@ excuses! {
     BEYOND_DRAIN = "beyond_drain", 10, "a call was longer than the drain time";
     HIT_BY_FAULT = "hit_by_fault", 5, "a kill or the database failed a call, and by chance none of the plain run";
     NOISE = "noise", 14, "a run did less useful work than its plain run, within the tolerance";
+    CHANCE = "chance", 1, "a run lost more than its plain run, but no more than a plain run with other random numbers";
 }

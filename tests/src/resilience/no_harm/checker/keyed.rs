@@ -152,9 +152,9 @@ impl Checker<'_> {
         });
         let error = ended.response.as_ref().err().map_or("", String::as_str);
 
-        // With a shared store, a repeat is balanced like a new call.
+        // With a shared store, a repeat is balanced like a new call. A record that appears during the call can miss its queries.
         let has_owner = self.plan.records != Records::SharedStore
-            && executions.iter().any(|execution| execution.started_at <= ended.ended_at);
+            && executions.iter().any(|execution| execution.started_at <= ended.call.at);
         // A client throttles its calls if the records of all workers are full.
         let is_table_full = error.contains("entries_max") || error.contains("throttled");
 

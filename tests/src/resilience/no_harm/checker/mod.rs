@@ -146,6 +146,7 @@ impl<'a> Checker<'a> {
             executions.iter().any(|execution| {
                 execution.ended_at > ended.ended_at
                     && !self.excuse(DISCONNECTED, self.was_unreachable(execution.worker, ended))
+                    && !self.excuse(AT_DEADLINE, has_ended_with_deadline(execution, ended))
             })
         };
 
@@ -243,4 +244,10 @@ impl<'a> Checker<'a> {
 /// Returns whether the response of the execution can reach the caller `margin` before its deadline.
 fn is_in_time(execution: &Execution, margin: Duration, ended: &EndedCall) -> bool {
     execution.due_at + RESPONSE_TIME + margin <= ended.call.at + ended.call.timeout
+}
+
+/// Returns whether the call has waited until its deadline, and the execution has ended within the delay of the network after it.
+fn has_ended_with_deadline(execution: &Execution, ended: &EndedCall) -> bool {
+    let deadline = ended.call.at + ended.call.timeout;
+    ended.ended_at >= deadline && execution.ended_at <= deadline + RESPONSE_TIME
 }

@@ -137,6 +137,17 @@ fn a_refusal_may_end_a_new_keyed_call_only_if_another_worker_is_broken_too() {
 }
 
 #[test]
+fn a_denial_may_end_a_keyed_call_only_if_no_record_is_older_than_the_call() {
+    let harms = |started_at| {
+        let script = Script::new().fault(Cause::Denies(0), 0..900).fault(Cause::NotReady(1), 0..900);
+        script.execution(1, started_at..90, Ok(0)).call(Method::Pay, 50..80, error()).harms()
+    };
+
+    assert_eq!(harms(60), []);
+    assert_eq!(harms(40), [KEYED_FAILED]);
+}
+
+#[test]
 fn new_request_ids_leave_the_only_broken_worker() {
     let fail =
         |script: Script| script.execution(0, 3_001..3_001, error()).call(Method::Pay, 3_000..3_002, error());
@@ -175,6 +186,19 @@ fn no_execution_of_a_write_outlives_its_call() {
     assert_eq!(harms(Method::Put, 6_004), [WRITE_OUTLIVED]);
     assert_eq!(harms(Method::PutNoCancel, 11_000), [NO_CANCEL_OUTLIVED]);
     assert_eq!(harms(Method::Render, 6_004), []);
+}
+
+#[test]
+fn a_write_waits_for_its_other_attempt_only_until_the_deadline() {
+    let harms = |call_end, backup_end| {
+        let script = Script::new().execution(0, 1..9_940, Ok(0));
+        let script = script.execution(1, 5_001..11_000, Ok(1)).cancelled_at(backup_end);
+        script.call(Method::Put, 0..call_end, Ok(0)).harms()
+    };
+
+    assert_eq!(harms(10_000, 10_002), []);
+    assert_eq!(harms(9_999, 10_002), [WRITE_OUTLIVED]);
+    assert_eq!(harms(10_000, 10_100), [WRITE_OUTLIVED]);
 }
 
 #[test]
@@ -268,11 +292,21 @@ fn a_planned_change_may_refuse_a_repeat_only_if_its_record_has_ended() {
 #[test]
 fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
     let harm = |losses, plain| {
-        losing(losses).checker().check_against_plain(|| losing(plain).history).map(|found| found.harm)
+        losing(losses).checker().check_against_plain(|_| losing(plain).history).map(|found| found.harm)
     };
 
     assert_eq!([harm(2, 0), harm(3, 0)], [None, Some(LOST_MORE)]);
     assert_eq!([harm(170, 100), harm(171, 100)], [None, Some(LESS_WORK)]);
+}
+
+#[test]
+fn a_loss_is_chance_only_if_another_plain_run_loses_as_much() {
+    let harm = |losses_of_third_run| {
+        let plain = |run| losing(if run == 2 { losses_of_third_run } else { 0 }).history;
+        losing(5).checker().check_against_plain(plain).map(|found| found.harm)
+    };
+
+    assert_eq!([harm(4), harm(5)], [Some(LOST_MORE), None]);
 }
 
 #[test]
