@@ -149,8 +149,12 @@ impl Admission {
         let deadline = context.deadline();
         let waited = context.waited();
 
+        // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
+        let avoids_lines = context.request_id().is_some();
+        let needs_estimate = avoids_lines && !waited.is_zero();
+
         let state = self.try_lock();
-        if state.is_none() && waited.is_zero() && self.method(method).is_unlimited.load(Relaxed) {
+        if state.is_none() && !needs_estimate && self.method(method).is_unlimited.load(Relaxed) {
             let run = Run::new(now, method, self.method(method).gate, deadline, waited);
             let counted = Arc::default();
 
@@ -160,8 +164,7 @@ impl Admission {
         }
         let mut state = state.unwrap_or_else(|| self.lock());
 
-        // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
-        if context.request_id().is_some() && state.scheduler.wait_in_line(now, method, waited).is_some() {
+        if avoids_lines && state.scheduler.wait_in_line(now, method, waited).is_some() {
             return None;
         }
 

@@ -25,6 +25,8 @@ pub(super) struct Line {
     /// The timeouts since then, less the calls that have returned between them.
     timeouts: u32,
     delay: Option<Delay>,
+    /// The time between two returns in the last sample, if its calls were in order.
+    last_seconds_per_call: Option<f64>,
     /// The share of their timeouts that the recent calls have waited before their arrival, as they do for a full connection.
     backlog_share: f64,
 }
@@ -103,13 +105,12 @@ impl Line {
         self.lateness(running, delay.seconds_per_call)
     }
 
-    /// Returns by how much a call would be late behind `running` others, if the recent throughput is the capacity.
+    /// Returns by how much a call would be late behind `running` others, if the throughput of the last sample is the capacity.
     ///
-    /// For a method with room, this is too high until its next sample shows the higher throughput.
+    /// For a method with room, this is too high from a rise of the load until the next sample.
     pub(super) fn possible_delay(&self, running: usize) -> Option<Duration> {
-        let Sample { concurrency, seconds } = self.growth.at_last_step;
-        let may_be_line = running >= SAMPLE_CALLS as usize && concurrency > 0.0 && self.is_in_order();
-        may_be_line.then(|| self.lateness(running, seconds / concurrency))?
+        let seconds_per_call = self.last_seconds_per_call.filter(|_| running >= SAMPLE_CALLS as usize)?;
+        self.lateness(running, seconds_per_call)
     }
 
     #[inline]
@@ -191,9 +192,13 @@ impl Line {
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
         let is_line = steps >= STEPS_MIN || is_in_order && self.is_proven(now);
-        if let Some(sample) = sample.filter(|sample| is_line && sample.seconds > target.as_secs_f64()) {
-            let seconds_per_call = sample.seconds / sample.concurrency;
-            self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
+        if let Some(Sample { concurrency, seconds }) = sample {
+            let seconds_per_call = seconds / concurrency;
+            self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
+
+            if is_line && seconds > target.as_secs_f64() {
+                self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
+            }
         }
 
         // Handlers that compute keep the runtime from reading its sockets, where the rest of their line would be invisible.

@@ -288,7 +288,7 @@ fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
 }
 
 #[test]
-fn a_call_from_a_full_worker_learns_the_wait_of_a_line_that_is_not_proven() {
+fn a_call_from_a_full_worker_gets_the_wait_of_a_line_that_is_not_proven() {
     assert_eq!(waits_after(&[(40, 0)], 1), [None, Some(37)]);
     assert_eq!(waits_after(&[(500, 8)], 1), [None, Some(489)]);
 }
@@ -297,6 +297,10 @@ fn a_call_from_a_full_worker_learns_the_wait_of_a_line_that_is_not_proven() {
 fn a_call_from_a_full_worker_starts_beside_few_calls_or_after_a_sample_with_room() {
     assert_eq!(waits_after(&[(7, 0)], 1), [None; 2]);
     assert_eq!(waits_after(&[(40, 40), (40, 0)], 40), [None; 2]);
+
+    // This rise of the load is too small for a step.
+    let rounds = [vec![(8, 8); 4], vec![(22, 22); 4], vec![(22, 0)]].concat();
+    assert_eq!(waits_after(&rounds, 22), [None; 2]);
 }
 
 #[test]
