@@ -17,7 +17,7 @@ use crate::{
 /// The number of skipped workers up to which a search continues behind those that were missed. After a partition, all have been.
 const SKIPPED_MAX: usize = 8;
 
-/// The time for which a client remembers that a worker was missed. The worker then rejects one more attempt, if this still holds.
+/// The time for which a client remembers that a worker was missed. The next attempt there shows whether this still holds.
 const MISSED_DURATION: Duration = Duration::from_secs(60);
 
 /// One try to hand the request id over. The sets of numbers contain the names of workers.

@@ -112,7 +112,7 @@ impl<'a> HandoverRun<'a> {
             && (has_response || self.plan.schedule().executed() != Executed::No)
             && let Some(records) = worker.channel().server_records()
         {
-            // Such a worker denies the next attempt too, before it can reply that it was missed.
+            // A worker that has denied a query denies the next attempt too, before it can reply that it was missed.
             let snapshot = self.call.shared.registry.snapshot();
             for worker in snapshot.workers.iter().filter(|worker| denied.contains(&worker.id)) {
                 worker.endpoint().handle_missed(now());

@@ -1,6 +1,6 @@
 //! The rules that compare a run with another run of the same traffic.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, iter::zip, time::Duration};
 
 use super::{
     CHANGE_NOTICED, Checker, FEWER_ITEMS, Harm, LESS_WORK, LOST_MORE, Violation,
@@ -64,8 +64,14 @@ impl Checker<'_> {
     pub(in super::super) fn check_against_plain(&self, plain: impl Fn(u64) -> History) -> Option<Violation> {
         let violation = self.compare_losses(|| plain(0))?;
 
-        let losses = self.history.failed_calls().count();
-        let is_chance = (1..=FURTHER_PLAIN_RUNS).any(|run| plain(run).failed_calls().count() >= losses);
+        let losses = |history: &History| {
+            let of_symptom = history.failed_calls().filter(|ended| ended.symptom == violation.symptom);
+            [history.failed_calls().count(), of_symptom.count()]
+        };
+        let loses_as_much =
+            |other: History| zip(losses(&other), losses(self.history)).all(|(other, own)| other >= own);
+
+        let is_chance = (1..=FURTHER_PLAIN_RUNS).map(plain).any(loses_as_much);
         (!self.excuse(CHANCE, is_chance)).then_some(violation)
     }
 

@@ -152,9 +152,10 @@ impl Checker<'_> {
         });
         let error = ended.response.as_ref().err().map_or("", String::as_str);
 
-        // With a shared store, a repeat is balanced like a new call. A record that appears during the call can miss its queries.
+        // With a shared store, a repeat is balanced like a new call. A simultaneous call can create its record after the queries of this one.
+        let asked_at = if ended.has_not_run && self.has_twin(ended) { ended.call.at } else { ended.ended_at };
         let has_owner = self.plan.records != Records::SharedStore
-            && executions.iter().any(|execution| execution.started_at <= ended.call.at);
+            && executions.iter().any(|execution| execution.started_at <= asked_at);
         // A client throttles its calls if the records of all workers are full.
         let is_table_full = error.contains("entries_max") || error.contains("throttled");
 
@@ -172,6 +173,16 @@ impl Checker<'_> {
             Cause::Sheds(_) | Cause::Denies(_) => is_combined && !has_owner,
             _ => false,
         }) || is_table_full && self.plan.entries_max.as_ref().is_some_and(|(workers, _)| workers.contains(&0))
+    }
+
+    /// Returns whether another call with the same request id has overlapped with this one.
+    fn has_twin(&self, ended: &EndedCall) -> bool {
+        self.history.calls.iter().any(|other| {
+            other.call.task.key == ended.call.task.key
+                && !std::ptr::eq(other, ended)
+                && other.call.at <= ended.ended_at
+                && ended.call.at <= other.ended_at
+        })
     }
 
     /// Returns whether a worker has refused the call, and another one may be ejected or not ready.

@@ -138,13 +138,18 @@ fn a_refusal_may_end_a_new_keyed_call_only_if_another_worker_is_broken_too() {
 
 #[test]
 fn a_denial_may_end_a_keyed_call_only_if_no_record_is_older_than_the_call() {
-    let harms = |started_at| {
+    let denied = |started_at| {
         let script = Script::new().fault(Cause::Denies(0), 0..900).fault(Cause::NotReady(1), 0..900);
-        script.execution(1, started_at..90, Ok(0)).call(Method::Pay, 50..80, error()).harms()
+        script.execution(1, started_at..90, Ok(0)).call(Method::Pay, 50..80, error())
+    };
+    let with_twin = |mut script: Script| {
+        script.history.calls[0].has_not_run = true;
+        script.call(Method::Pay, 30..91, Ok(0))
     };
 
-    assert_eq!(harms(60), []);
-    assert_eq!(harms(40), [KEYED_FAILED]);
+    assert_eq!(with_twin(denied(60)).harms(), []);
+    assert_eq!(with_twin(denied(40)).harms(), [KEYED_FAILED]);
+    assert_eq!(denied(60).harms(), [KEYED_FAILED], "the execution is its own");
 }
 
 #[test]
@@ -300,13 +305,18 @@ fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
 }
 
 #[test]
-fn a_loss_is_chance_only_if_another_plain_run_loses_as_much() {
-    let harm = |losses_of_third_run| {
-        let plain = |run| losing(if run == 2 { losses_of_third_run } else { 0 }).history;
+fn a_loss_is_chance_only_if_another_plain_run_loses_as_much_in_the_same_way() {
+    let harm = |losses_of_third_run, symptom: &str| {
+        let plain = |run| {
+            let mut history = losing(if run == 2 { losses_of_third_run } else { 0 }).history;
+            history.calls.iter_mut().for_each(|ended| symptom.clone_into(&mut ended.symptom));
+            history
+        };
         losing(5).checker().check_against_plain(plain).map(|found| found.harm)
     };
 
-    assert_eq!([harm(4), harm(5)], [Some(LOST_MORE), None]);
+    assert_eq!([harm(4, ""), harm(5, "")], [Some(LOST_MORE), None]);
+    assert_eq!(harm(9, "ConnectionLost"), Some(LOST_MORE));
 }
 
 #[test]
