@@ -81,7 +81,9 @@ impl IdempotencyCache {
     pub(crate) fn handle_absence(&self, now: Instant, age: Duration) {
         let lifetime = Handover::record_lifetime(self.limits.window, Handover::UNVERIFIED_TIMEOUT_MAX);
         if let Some(time_left) = lifetime.checked_sub(age) {
-            self.state.lock().notes.handle_missed(saturating_add(now, time_left));
+            let notes = &mut self.state.lock().notes;
+            notes.handle_missed(saturating_add(now, time_left));
+            notes.handle_absence(now, age);
         }
     }
 

@@ -2,7 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Instant,
+    ops::Range,
+    time::{Duration, Instant},
 };
 
 use super::{
@@ -20,12 +21,15 @@ pub(super) struct NoteTable {
     by_caller: BTreeMap<CallerId, BTreeSet<(Instant, RecordId)>>,
     /// Until when other servers can have the records of requests that have no note here.
     missed_until: Option<Instant>,
+    /// The time in which calls can arrive that were sent before the last absence of the node, or during it.
+    backlog: Option<Range<Instant>>,
 }
 
 #[derive(Debug)]
 struct Note {
     caller: CallerId,
     turn: u64,
+    queried_at: Instant,
     /// The name of each target, and until when it can have a record.
     targets: Box<[(u64, Instant)]>,
 }
@@ -60,10 +64,12 @@ pub(super) enum NoteLimit {
 impl NoteTable {
     /// The maximum number of expired notes that one call removes. A call adds at most one, so the table still shrinks.
     const EXPIRED_PER_CALL_MAX: usize = 16;
+    /// The time after an absence in which the connections deliver the calls that have waited in them.
+    const BACKLOG_TIME: Duration = Duration::from_secs(10);
 
     pub(super) fn new(limits: CacheLimits) -> Self {
         let (notes, by_expiry, by_caller) = Default::default();
-        Self { limits, notes, by_expiry, by_caller, missed_until: None }
+        Self { limits, notes, by_expiry, by_caller, missed_until: None, backlog: None }
     }
 
     /// Notes where a request goes, unless a later turn was accepted.
@@ -84,7 +90,7 @@ impl NoteTable {
         }
 
         self.remove(record);
-        let note = Note { caller, turn, targets: targets.into() };
+        let note = Note { caller, turn, queried_at: now, targets: targets.into() };
         self.by_expiry.insert((note.expires_at(), record));
         self.by_caller.entry(caller).or_default().insert((note.expires_at(), record));
         self.notes.insert(record, note);
@@ -105,6 +111,24 @@ impl NoteTable {
     /// Records that requests without a note here can have records on other servers until this time.
     pub(super) fn handle_missed(&mut self, until: Instant) {
         self.missed_until = self.missed_until.max(Some(until));
+    }
+
+    /// Records that the node was absent `age` ago.
+    pub(super) fn handle_absence(&mut self, now: Instant, age: Duration) {
+        let Some(time_left) = Self::BACKLOG_TIME.checked_sub(age) else { return };
+
+        let current = self.backlog.as_ref().filter(|backlog| backlog.contains(&now));
+        self.backlog = Some(current.map_or(now, |backlog| backlog.start)..now + time_left);
+    }
+
+    /// Returns whether the search of a call can be older than an absence, in which another server has run the request.
+    ///
+    /// A query since then shows that the call is new.
+    fn may_be_stale(&self, now: Instant, record: RecordId) -> bool {
+        let Some(backlog) = self.backlog.as_ref().filter(|backlog| backlog.contains(&now)) else {
+            return false;
+        };
+        self.notes.get(&record).is_none_or(|note| note.queried_at < backlog.start)
     }
 
     /// Returns the note of a request. If it has none, the reply has this `turn` and no targets.
@@ -129,7 +153,10 @@ impl NoteTable {
 
         let note = self.reply(now, record, turn.map_or(0, |turn| turn.number));
         let is_blocked = match turn {
-            Some(turn) => turn.number != note.turn || note.was_missed && !turn.has_searched,
+            Some(turn) => {
+                let needs_search = note.was_missed && !turn.has_searched;
+                turn.number != note.turn || needs_search || self.may_be_stale(now, record)
+            }
             None => !note.targets.is_empty(),
         };
         is_blocked.then_some(note)
