@@ -38,6 +38,8 @@ pub(super) struct Turn<'a> {
     /// The workers that have returned a note, or need none.
     reached: BTreeSet<NodeId>,
     denied: BTreeSet<NodeId>,
+    /// Whether a worker that rejects the call has its record. The turn still goes on, because the note of the target would block it.
+    has_hidden_record: bool,
     /// Whether the workers after the target can omit their notes: all clients know the target, and no other turn has shown up.
     pub(super) allows_optional_notes: bool,
     has_optional_notes: bool,
@@ -131,6 +133,7 @@ impl<'a> Turn<'a> {
             preceding: BTreeSet::new(),
             reached: BTreeSet::new(),
             denied: BTreeSet::new(),
+            has_hidden_record: false,
             has_optional_notes: false,
             has_searched: target.missed_at().is_some_and(|at| now < at + MISSED_DURATION),
         }
@@ -197,7 +200,10 @@ impl<'a> Turn<'a> {
         }
 
         match reply {
-            Reply::Note(note) if note.has_record && rejects_call => Some(TurnEnd::Untraceable),
+            Reply::Note(note) if note.has_record && rejects_call => {
+                self.has_hidden_record = true;
+                None
+            }
             Reply::Note(note) if note.has_record => Some(TurnEnd::Found(worker)),
             Reply::Note(note) => {
                 if note.was_missed && self.skipped.len() < SKIPPED_MAX {
@@ -222,9 +228,9 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Ends a turn in which no worker has had the record.
+    /// Ends a turn in which no worker that accepts the call has had the record.
     pub(super) fn end(&self, snapshot: &Snapshot) -> TurnEnd {
-        if self.names_unknown_worker(snapshot) {
+        if self.has_hidden_record || self.names_unknown_worker(snapshot) {
             return TurnEnd::Untraceable;
         }
         // The call of another turn can be on its way to a worker that has omitted its note.

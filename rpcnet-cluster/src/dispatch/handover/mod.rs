@@ -74,7 +74,7 @@ impl<'a> HandoverRun<'a> {
         loop {
             // The first conflict is usually with a turn that has ended.
             if conflicts > 1 {
-                tokio::time::sleep(conflict_pause(conflicts)).await;
+                tokio::time::sleep(conflict_pause(conflicts).min(self.call.time_left(now()))).await;
             }
 
             match self.take_turn(&target, turn, conflicts == 0).await? {
@@ -194,7 +194,6 @@ impl<'a> HandoverRun<'a> {
                 .map(|reply| turn.handle_reply(Arc::clone(&worker), reply, rejects_call, &snapshot))
             {
                 Ok(found @ Some(TurnEnd::Found(_))) => return Ok(found),
-                Ok(untraceable @ Some(TurnEnd::Untraceable)) => Ok(untraceable),
                 Ok(other) => end.map(|end| end.or(other)),
                 Err(status) => Err((worker, status)),
             };

@@ -4,7 +4,16 @@ mod lists;
 mod orders;
 mod states;
 
-use std::{collections::BTreeSet, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -24,6 +33,7 @@ use super::test_workers::{let_tasks_run, ms, worker_ip};
 use crate::{
     LoadBalancing, ResilientClient, WorkerRegistry,
     base::{ClusterEvent, DRAINING_TAG, NOT_READY_TAG, Node},
+    dispatch::turn::name_of,
     registry::testing::{TestSource, TestSourceHandle, node},
 };
 
@@ -580,6 +590,64 @@ async fn a_repeat_that_its_first_worker_denies_finds_its_record_at_a_worker_that
     process.tag(2, NOT_READY_TAG).await;
     assert_eq!(process.try_pay(5..9).await, [Some(2); 4]);
     cluster.assert_paid_once(8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_whose_record_is_behind_a_denying_layer_ends_at_once_with_an_unknown_outcome() {
+    let cluster = Cluster::with_old_workers(2..3).await;
+    let denies = Arc::new(AtomicBool::new(false));
+    let layer = AuthorizeLayer::new({
+        let denies = Arc::clone(&denies);
+        move |_| {
+            let denial = Status::new(Reason::PermissionDenied, Executed::No, "rejected by the layer");
+            if denies.load(Ordering::Relaxed) { Err(denial) } else { Ok(()) }
+        }
+    });
+
+    // The new worker asks the old one, which then has a note of each request id.
+    let service = PaymentsServer::new(PaymentService(1, Arc::clone(&cluster.bank)));
+    let server = Server::builder().transport(cluster.network.host(worker_ip(1))).service(service);
+    spawn(server.layer_once(layer).bind(SocketAddr::new(worker_ip(1), 80)).await.unwrap());
+    let workers = cluster.process(1, 1..3).await.pay(1..11).await;
+    let (id, _) = (1..11).zip(workers).find(|(_, worker)| *worker == 1).unwrap();
+
+    denies.store(true, Ordering::Relaxed);
+    let process = cluster.process(2, 1..3).await;
+    let error = process.payments.pay(Uuid::from_u128(id), 10).await.unwrap_err();
+
+    assert_eq!((error.reason(), error.executed()), (Some(Reason::DedupWindowExceeded), Executed::Unknown));
+    cluster.assert_paid_once(10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_loses_each_turn_ends_at_its_deadline() {
+    let cluster = Cluster::with_old_workers(1..2).await;
+    cluster.network.set_latency(ms(5));
+    let channel =
+        Channel::builder(SocketAddr::new(worker_ip(1), 80)).transport(cluster.network.host(worker_ip(203)));
+    let channel = channel.connect().await.unwrap();
+
+    tokio::spawn(async move {
+        for number in 1.. {
+            let mut request = rpcnet::Request::untyped("Payments/pay", "", CallOptions::new());
+            request.request_id = Some(Uuid::from_u128(1));
+            let step = HandoverStep::Query { target: name_of(node(1, 1).id), is_note_optional: false };
+
+            let query = Handover { turn: number << 40, step };
+            let channel = channel.clone();
+            tokio::spawn(async move { channel.invoke_attempt(request, query.into()).await.is_ok() });
+            sleep(ms(2)).await;
+        }
+    });
+
+    let process = cluster.process(1, 1..2).await;
+    for timeout in [1_000, 1_100, 1_200].map(ms) {
+        let started_at = tokio::time::Instant::now();
+        let payments = process.payments.with(CallOptions::new().timeout(timeout));
+        let error = payments.pay(Uuid::from_u128(1), 10).await.unwrap_err();
+
+        assert_eq!((error.reason(), started_at.elapsed()), (Some(Reason::DeadlineExceeded), timeout));
+    }
 }
 
 #[tokio::test(start_paused = true)]
