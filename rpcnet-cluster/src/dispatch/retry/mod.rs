@@ -15,7 +15,7 @@
 //! The status of the workers, the time and random numbers are arguments.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -86,9 +86,9 @@ pub(crate) struct RetrySchedule {
     not_before: AttemptNotBefore,
     /// Whether the last attempt reached its worker, or another worker is known to be reachable.
     reached_worker: bool,
-    /// The workers whose last attempt failed for lack of capacity. They are reachable.
-    at_capacity: BTreeSet<Instance>,
-    /// Whether the last worker has refused the call. Only an untried worker can then have another result.
+    /// The cost of the last failure on each worker.
+    last_costs: BTreeMap<Instance, Cost>,
+    /// Whether the last worker has refused the call. Only an untried worker or one with a passing failure can then have another result.
     was_refused: bool,
     /// Since when there is no worker, or none of the tried workers can be reached.
     unavailable_since: Option<Instant>,
@@ -127,7 +127,7 @@ impl RetrySchedule {
             executed: Executed::No,
             not_before: AttemptNotBefore { untried_worker: now, tried_worker: now },
             reached_worker: false,
-            at_capacity: BTreeSet::new(),
+            last_costs: BTreeMap::new(),
             was_refused: false,
             unavailable_since: None,
             had_no_workers: false,
@@ -196,11 +196,12 @@ impl RetrySchedule {
         if eligible.indexes.is_empty() {
             self.wait_for_workers(now)
         } else if eligible.all_tried && self.was_refused {
-            self.give_up(GiveUpReason::NotRetryable)
+            self.retry_after_refusal(now, statuses, eligible.indexes)
         } else if eligible.all_tried {
+            // A worker without capacity is reachable.
             self.reached_worker |= statuses
                 .iter()
-                .any(|status| !status.is_disconnected() && self.at_capacity.contains(&status.instance));
+                .any(|status| !status.is_disconnected() && self.last_cost(status) == Some(Cost::AtCapacity));
             self.retry_tried_workers(now, eligible.indexes)
         } else {
             self.attempt_or_wait(now, self.not_before.untried_worker, eligible.indexes)
@@ -236,6 +237,24 @@ impl RetrySchedule {
     /// Starts no further attempt. The running ones can still succeed, and an earlier reason stays.
     pub(crate) fn prevent_retry(&mut self, reason: GiveUpReason) {
         self.give_up_reason.get_or_insert(reason);
+    }
+
+    fn last_cost(&self, status: &EndpointStatus) -> Option<Cost> {
+        self.last_costs.get(&status.instance).copied()
+    }
+
+    /// Returns to those of the tried workers that have accepted the caller, but could not run the call then.
+    fn retry_after_refusal(
+        &mut self,
+        now: Instant,
+        statuses: &[EndpointStatus],
+        mut indexes: Vec<usize>,
+    ) -> RetryDecision {
+        indexes.retain(|index| self.last_cost(&statuses[*index]) == Some(Cost::Budget));
+        if indexes.is_empty() {
+            return self.give_up(GiveUpReason::NotRetryable);
+        }
+        self.retry_tried_workers(now, indexes)
     }
 
     /// Retries on workers that were tried before: after a delay, and only for a limited time if none could be reached.
@@ -290,7 +309,7 @@ impl RetrySchedule {
     ) {
         self.executed = combine_executed(self.executed, failure.executed);
         self.in_flight = self.in_flight.saturating_sub(1);
-        self.at_capacity.remove(&instance);
+        self.last_costs.insert(instance, failure.verdict.cost);
         self.was_refused = failure.verdict.cost == Cost::Refusal;
 
         let is_keyed = self.idempotency == Idempotency::Keyed;
@@ -357,7 +376,6 @@ impl RetrySchedule {
         // The call can wait for capacity until its deadline, but only `wait_for_ready` for an unreachable worker.
         self.reached_worker = cost == Cost::AtCapacity;
         if self.reached_worker {
-            self.at_capacity.insert(instance);
             self.unavailable_since = None;
         }
         let earlier_attempts = self.attempt_counts.get(instance).saturating_sub(1);

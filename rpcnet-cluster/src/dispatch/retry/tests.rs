@@ -202,6 +202,15 @@ fn a_refused_call_goes_to_untried_workers_without_a_delay_or_the_budget() {
 }
 
 #[test]
+fn a_refused_call_returns_to_a_worker_that_was_overloaded() {
+    let script = [(Reason::Overloaded, No), (Reason::PermissionDenied, No), (Reason::Overloaded, No)];
+    assert_eq!(
+        TestCall::with_workers(2, AtMostOnce).run_script(&script),
+        ["0ns try [0, 1]", "1ms try [1]", "2ms wait 24ms", "26ms try [0]", "27ms give up: AttemptsExhausted"]
+    );
+}
+
+#[test]
 fn a_refused_keyed_retry_does_not_leave_its_process() {
     assert_eq!(
         TestCall::with_workers(2, Keyed).run_script(&[CONNECTION_LOST, (Reason::PermissionDenied, No)]),
