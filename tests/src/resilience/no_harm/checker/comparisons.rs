@@ -65,8 +65,9 @@ impl Checker<'_> {
         let violation = self.compare_losses(|| plain(0))?;
 
         let losses = |history: &History| {
-            let of_symptom = history.failed_calls().filter(|ended| ended.symptom == violation.symptom);
-            [history.failed_calls().count(), of_symptom.count()]
+            let checker = Checker::new(self.plan, history);
+            let avoidable = history.failed_calls().filter(|ended| !checker.was_hit_by_fault(ended));
+            [history.failed_calls().count(), avoidable.count()]
         };
         let loses_as_much =
             |other: History| zip(losses(&other), losses(self.history)).all(|(other, own)| other >= own);

@@ -305,7 +305,7 @@ fn the_defaults_may_lose_more_than_the_plain_run_only_within_the_tolerance() {
 }
 
 #[test]
-fn a_loss_is_chance_only_if_another_plain_run_loses_as_much_in_the_same_way() {
+fn a_loss_is_chance_only_if_another_plain_run_loses_as_much_without_a_fault() {
     let harm = |losses_of_third_run, symptom: &str| {
         let plain = |run| {
             let mut history = losing(if run == 2 { losses_of_third_run } else { 0 }).history;
@@ -316,7 +316,7 @@ fn a_loss_is_chance_only_if_another_plain_run_loses_as_much_in_the_same_way() {
     };
 
     assert_eq!([harm(4, ""), harm(5, "")], [Some(LOST_MORE), None]);
-    assert_eq!(harm(9, "ConnectionLost"), Some(LOST_MORE));
+    assert_eq!(harm(9, "Database"), Some(LOST_MORE));
 }
 
 #[test]
