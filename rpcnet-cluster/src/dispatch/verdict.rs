@@ -55,7 +55,7 @@ pub(crate) enum Cost {
     Unsent,
     /// Like `Unsent`, but the worker is reachable, so the call can wait for it until its deadline.
     AtCapacity,
-    /// One of `attempts_max`. Only an untried worker, with another version or configuration, can have another result.
+    /// One of `attempts_max`. Only another worker, with another version or configuration, can have another result.
     Refusal,
     /// One of `attempts_max`, and one retry of the budget.
     Budget,

@@ -88,7 +88,7 @@ pub(crate) struct RetrySchedule {
     reached_worker: bool,
     /// The cost of the last failure on each worker.
     last_costs: BTreeMap<Instance, Cost>,
-    /// Whether the last worker has refused the call. Only an untried worker or one with a passing failure can then have another result.
+    /// Whether the last worker has refused the call.
     was_refused: bool,
     /// Since when there is no worker, or none of the tried workers can be reached.
     unavailable_since: Option<Instant>,
@@ -195,14 +195,8 @@ impl RetrySchedule {
         }
         if eligible.indexes.is_empty() {
             self.wait_for_workers(now)
-        } else if eligible.all_tried && self.was_refused {
-            self.retry_after_refusal(now, statuses, eligible.indexes)
         } else if eligible.all_tried {
-            // A worker without capacity is reachable.
-            self.reached_worker |= statuses
-                .iter()
-                .any(|status| !status.is_disconnected() && self.last_cost(status) == Some(Cost::AtCapacity));
-            self.retry_tried_workers(now, eligible.indexes)
+            self.retry_tried_workers(now, statuses, eligible.indexes)
         } else {
             self.attempt_or_wait(now, self.not_before.untried_worker, eligible.indexes)
         }
@@ -239,29 +233,34 @@ impl RetrySchedule {
         self.give_up_reason.get_or_insert(reason);
     }
 
-    fn last_cost(&self, status: &EndpointStatus) -> Option<Cost> {
-        self.last_costs.get(&status.instance).copied()
-    }
-
-    /// Returns to those of the tried workers that have accepted the caller, but could not run the call then.
-    fn retry_after_refusal(
+    /// Retries on workers that were tried before: after a delay, and only for a limited time if none could be reached.
+    fn retry_tried_workers(
         &mut self,
         now: Instant,
         statuses: &[EndpointStatus],
-        mut indexes: Vec<usize>,
+        indexes: Vec<usize>,
     ) -> RetryDecision {
-        indexes.retain(|index| self.last_cost(&statuses[*index]) == Some(Cost::Budget));
-        if indexes.is_empty() {
+        let last_cost = |status: &EndpointStatus| self.last_costs.get(&status.instance).copied();
+        let may_accept = |index: &usize| match last_cost(&statuses[*index]) {
+            Some(Cost::Refusal) => false,
+            Some(Cost::Budget) => true,
+            // After a refusal, a wait for a connection would only delay the error of a wrong call.
+            _ => !self.was_refused,
+        };
+
+        let promising = Vec::from_iter(indexes.iter().copied().filter(may_accept));
+        if promising.is_empty() && self.was_refused {
             return self.give_up(GiveUpReason::NotRetryable);
         }
-        self.retry_tried_workers(now, indexes)
-    }
 
-    /// Retries on workers that were tried before: after a delay, and only for a limited time if none could be reached.
-    fn retry_tried_workers(&mut self, now: Instant, indexes: Vec<usize>) -> RetryDecision {
+        self.reached_worker |= statuses
+            .iter()
+            .any(|status| !status.is_disconnected() && last_cost(status) == Some(Cost::AtCapacity));
         if !self.reached_worker && now >= self.ready_deadline(now) {
             return self.give_up(GiveUpReason::NoWorkers);
         }
+
+        let indexes = if promising.is_empty() { indexes } else { promising };
         self.attempt_or_wait(now, self.not_before.tried_worker, indexes)
     }
 

@@ -208,6 +208,10 @@ fn a_refused_call_returns_to_a_worker_that_was_overloaded() {
         TestCall::with_workers(2, AtMostOnce).run_script(&script),
         ["0ns try [0, 1]", "1ms try [1]", "2ms wait 24ms", "26ms try [0]", "27ms give up: AttemptsExhausted"]
     );
+
+    let script = [(Reason::PermissionDenied, No), (Reason::Overloaded, No), (Reason::Overloaded, No)];
+    let steps = TestCall::with_workers(2, AtMostOnce).run_script(&script);
+    assert!(steps[3].ends_with("try [1]"), "{steps:?}");
 }
 
 #[test]
