@@ -187,6 +187,12 @@ impl Context {
         self.inner.peer.is_replay_only
     }
 
+    /// Returns false for a call in the same process, and for one from the HTTP port of this server.
+    #[inline]
+    pub(crate) fn has_connection(&self) -> bool {
+        !self.inner.peer.connection.0.is_nil()
+    }
+
     pub(crate) fn is_in_process(&self) -> bool {
         self.inner.peer.accepted_at.is_none()
     }

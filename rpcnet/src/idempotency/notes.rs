@@ -52,6 +52,8 @@ pub(crate) struct Turn {
     pub(crate) number: u64,
     /// Whether the client knows that this server was missed, and has asked the servers after it.
     pub(crate) has_searched: bool,
+    /// Whether the call has come through a connection, in which it can have waited.
+    pub(crate) is_remote: bool,
 }
 
 /// The limit that keeps a move from being noted.
@@ -121,14 +123,17 @@ impl NoteTable {
         self.backlog = Some(current.map_or(now, |backlog| backlog.start)..now + time_left);
     }
 
-    /// Returns whether the search of a call can be older than an absence, in which another server has run the request.
+    /// Returns whether a call can be older than an absence, in which another server has run its request.
     ///
-    /// A query since then shows that the call is new.
+    /// Its client must then send a query, which a client that has given up does not. That query needs a note, so this applies only while
+    /// the table has much room: a node can stay cut off from gossip, and must still serve calls.
     fn may_be_stale(&self, now: Instant, record: RecordId) -> bool {
         let Some(backlog) = self.backlog.as_ref().filter(|backlog| backlog.contains(&now)) else {
             return false;
         };
-        self.notes.get(&record).is_none_or(|note| note.queried_at < backlog.start)
+
+        let has_room = self.notes.len() < self.limits.caller_share(self.limits.entries_max) / 2;
+        has_room && self.notes.get(&record).is_none_or(|note| note.queried_at < backlog.start)
     }
 
     /// Returns the note of a request. If it has none, the reply has this `turn` and no targets.
@@ -155,7 +160,7 @@ impl NoteTable {
         let is_blocked = match turn {
             Some(turn) => {
                 let needs_search = note.was_missed && !turn.has_searched;
-                turn.number != note.turn || needs_search || self.may_be_stale(now, record)
+                turn.number != note.turn || needs_search || turn.is_remote && self.may_be_stale(now, record)
             }
             None => !note.targets.is_empty(),
         };
@@ -220,7 +225,7 @@ mod tests {
     }
 
     fn turn(number: u64, has_searched: bool) -> Turn {
-        Turn { number, has_searched }
+        Turn { number, has_searched, is_remote: true }
     }
 
     #[test]
@@ -248,6 +253,21 @@ mod tests {
         for turn in [None, Some(turn(4, true)), Some(turn(6, true))] {
             assert!(table.find_blocking(now, RECORD, turn).is_some(), "{turn:?}");
         }
+    }
+
+    #[test]
+    fn an_absence_blocks_neither_a_local_call_nor_one_whose_query_may_lack_room() {
+        let (mut table, now, moved) = start();
+        table.handle_absence(now, Duration::ZERO);
+
+        let remote = turn(5, true);
+        assert!(table.find_blocking(now, RECORD, Some(remote)).is_some());
+        assert_eq!(table.find_blocking(now, RECORD, Some(Turn { is_remote: false, ..remote })), None);
+
+        for number in 2..4 {
+            table.handle_query(now, Move { record: RecordId([number, 1]), ..moved }).unwrap();
+        }
+        assert_eq!(table.find_blocking(now, RECORD, Some(remote)), None);
     }
 
     #[test]

@@ -99,7 +99,7 @@ async fn query(cache: &Arc<IdempotencyCache>, id: u128, turn: u64) -> HandoverNo
 }
 
 fn call_in_turn(id: u128, number: u64) -> KeyedCall<'static> {
-    KeyedCall { turn: Some(Turn { number, has_searched: false }), ..keyed_call(id, b"5") }
+    KeyedCall { turn: Some(Turn { number, has_searched: false, is_remote: true }), ..keyed_call(id, b"5") }
 }
 
 async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
@@ -133,7 +133,7 @@ async fn check_handover(store: Option<Arc<dyn RecordStore>>) {
         panic!("expected a note")
     };
     assert!(HandoverNote::of(&status).unwrap().was_missed);
-    let turn = Some(Turn { number: 2, has_searched: true });
+    let turn = Some(Turn { number: 2, has_searched: true, is_remote: true });
     drop(begin_execution(&cache, &KeyedCall { turn, ..keyed_call(3, b"5") }).await);
 }
 

@@ -296,6 +296,7 @@ fn turn_of(context: &Context) -> Option<Turn> {
     Some(Turn {
         number: handover.turn,
         has_searched: handover.step == HandoverStep::Run { has_searched: true },
+        is_remote: context.has_connection(),
     })
 }
 
