@@ -90,6 +90,8 @@ pub(crate) struct RetrySchedule {
     last_costs: BTreeMap<Instance, Cost>,
     /// Whether the last worker has refused the call.
     was_refused: bool,
+    /// Whether the next retry is free, because it was meant for a worker that is not overloaded.
+    is_retry_free: bool,
     /// Since when there is no worker, or none of the tried workers can be reached.
     unavailable_since: Option<Instant>,
     /// Whether there was no worker at the last decision. The first workers to appear then get the full waiting time.
@@ -129,6 +131,7 @@ impl RetrySchedule {
             reached_worker: false,
             last_costs: BTreeMap::new(),
             was_refused: false,
+            is_retry_free: false,
             unavailable_since: None,
             had_no_workers: false,
             give_up_reason: None,
@@ -243,7 +246,7 @@ impl RetrySchedule {
         let last_cost = |status: &EndpointStatus| self.last_costs.get(&status.instance).copied();
         let may_accept = |index: &usize| match last_cost(&statuses[*index]) {
             Some(Cost::Refusal) => false,
-            Some(Cost::Budget) => true,
+            Some(Cost::Budget) => !(self.was_refused && self.is_retry_free),
             // After a refusal, a wait for a connection would only delay the error of a wrong call.
             _ => !self.was_refused,
         };
@@ -324,7 +327,11 @@ impl RetrySchedule {
 
         match failure.verdict.cost {
             _ if failure.stream_consumed => self.stop(GiveUpReason::StreamConsumed),
-            Cost::Refusal => self.handle_refusal(now, failure.is_refusal_common),
+            Cost::Refusal => {
+                // The call can now return to the overloaded worker.
+                self.is_retry_free = self.is_retry_free && !budget.withdraw(now);
+                self.handle_refusal(now, failure.is_refusal_common);
+            }
             Cost::Budget => self.handle_sent_failure(now, failure, budget, random),
             cost @ (Cost::Unsent | Cost::AtCapacity) => {
                 self.handle_unsent_failure(now, instance, cost, random);
@@ -345,6 +352,7 @@ impl RetrySchedule {
         random: f64,
     ) {
         (self.reached_worker, self.unavailable_since) = (true, None);
+        self.is_retry_free = is_retry_free;
         let delay = self.policy.backoff.delay(self.sent_failures, random);
         self.sent_failures += 1;
         self.not_before.untried_worker = if self.sent_failures == 1 { now } else { now + delay };

@@ -215,6 +215,23 @@ fn a_refused_call_returns_to_a_worker_that_was_overloaded() {
 }
 
 #[test]
+fn a_free_retry_returns_to_the_overloaded_worker_only_within_the_budget() {
+    let last_step = |has_budget: bool| {
+        let mut call = TestCall::with_workers(2, AtMostOnce);
+        while !has_budget && call.budget.withdraw(call.now) {}
+
+        for (reason, is_retry_free) in [(Reason::Overloaded, true), (Reason::PermissionDenied, false)] {
+            call.next_step();
+            let failure = AttemptFailure { is_retry_free, ..(&Status::new(reason, No, "")).into() };
+            call.schedule.handle_failure(call.now, call.in_flight.remove(0), failure, &mut call.budget, 0.5);
+        }
+        call.next_step()
+    };
+
+    assert_eq!([true, false].map(last_step), ["0ns wait 25ms", "0ns give up: NotRetryable"]);
+}
+
+#[test]
 fn a_refused_keyed_retry_does_not_leave_its_process() {
     assert_eq!(
         TestCall::with_workers(2, Keyed).run_script(&[CONNECTION_LOST, (Reason::PermissionDenied, No)]),
