@@ -29,7 +29,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// The number of runs in which each cell has its turn. It is prime, so that each run has different call times and sizes.
-const ROTATION_PARTS: usize = 13;
+const ROTATION_PARTS: usize = 37;
 
 const CASES: [Case; 14] = [
     Case::Kill,
