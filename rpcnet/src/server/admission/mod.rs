@@ -149,9 +149,10 @@ impl Admission {
         let deadline = context.deadline();
         let waited = context.waited();
 
-        // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
-        let avoids_lines = context.request_id().is_some();
-        let needs_estimate = avoids_lines && !waited.is_zero();
+        // A client balances calls by their latency, but sends a keyed one to the worker of its request id, and one that has found a full
+        // worker to any other one.
+        let needs_estimate = !waited.is_zero();
+        let avoids_lines = needs_estimate || context.request_id().is_some();
 
         let state = self.try_lock();
         if state.is_none() && !needs_estimate && self.method(method).is_unlimited.load(Relaxed) {

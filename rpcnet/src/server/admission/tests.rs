@@ -202,3 +202,22 @@ async fn many_threads_keep_the_ceiling_and_the_slots_and_wake_each_call() {
         assert_eq!(admission.in_flight(), 0);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_from_a_full_worker_does_not_join_a_long_line_at_once() {
+    let (admission, get, _) = admission(10_000);
+    let deadline = Some(now() + 1_000 * STEP);
+    for _ in 0..64 {
+        let mut permit = admission.try_admit(get, &context(deadline)).unwrap();
+        advance(STEP).await;
+        permit.handle_started();
+    }
+    let _line = Vec::from_iter((0..40).map(|_| admission.try_admit(get, &context(deadline)).unwrap()));
+
+    let mut head = CallHead::plain("get");
+    head.queue.wait = Some(WaitLimit::new(Duration::ZERO, STEP));
+    let searching = Context::new(head, deadline, &Arc::default());
+
+    assert!(admission.try_admit(get, &searching).is_none());
+    assert!(admission.try_admit(get, &context(deadline)).is_some());
+}
