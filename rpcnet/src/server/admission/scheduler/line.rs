@@ -2,7 +2,7 @@
 //!
 //! In a line, calls get slower and more numerous together, and hardly any call passes the others. A provider that gets slower, a surge,
 //! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only if it
-//! outgrows the timeout.
+//! outgrows the timeout, which either its growth predicts or timeouts show.
 //!
 //! A wait in nested calls is the line of the next tier. A second limit before that tier would leave it idle at times, and the workers
 //! without a limit would displace those with one.
@@ -24,6 +24,8 @@ pub(super) struct Line {
     last_in_line: Option<EndedCall>,
     /// The timeouts since then, less the calls that have returned between them.
     timeouts: u32,
+    /// The number of running calls in the last sample that was not close to its timeout.
+    concurrency_in_time: f64,
     delay: Option<Delay>,
     /// The time between two returns in the last sample, if its calls were in order.
     last_seconds_per_call: Option<f64>,
@@ -98,6 +100,11 @@ impl Line {
         self.delay.is_some_and(|delay| now < delay.ends_at)
     }
 
+    /// Returns whether a part of the line is in the clients, or in an outer tier.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.backlog_share * f64::from(RECENT_CALLS) > 1.0
+    }
+
     /// Returns by how much a call would be late behind `running` others, if a line is proven.
     #[inline]
     pub(super) fn expected_delay(&self, now: Instant, running: usize) -> Option<Duration> {
@@ -146,7 +153,7 @@ impl Line {
         running: usize,
     ) -> Option<EndedCall> {
         let needs_limit = if call.has_timed_out() {
-            self.handle_timed_out(call)
+            self.handle_timed_out(call, running)
         } else {
             self.handle_returned(now, call, running)
         };
@@ -154,8 +161,7 @@ impl Line {
             return None;
         }
 
-        // If the limit ends and still no call returns, timeouts start it again.
-        *self = Self { usual: self.usual, last_in_line: self.last_in_line, ..Self::default() };
+        self.timeouts = 0;
         self.last_in_line
     }
 
@@ -165,14 +171,20 @@ impl Line {
     }
 
     /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
-    fn handle_timed_out(&mut self, call: EndedCall) -> bool {
+    ///
+    /// They also count only if more calls run than before. A batch job that meets a slow database has no further calls, and would
+    /// replace each one that a limit rejects.
+    fn handle_timed_out(&mut self, call: EndedCall, running: usize) -> bool {
         let had_time = |last: EndedCall| call.timeout > most_of(last.timeout);
-        if !self.last_in_line.is_some_and(had_time) {
+        let has_grown = running as f64 > CLEAR_RATIO * self.concurrency_in_time;
+        if !has_grown || !self.last_in_line.is_some_and(had_time) {
             return false;
         }
 
+        // The calls of one burst time out together, after the line has stopped growing.
+        let is_growing = running > call.run.concurrency as usize + running.isqrt();
         self.timeouts += 1;
-        self.timeouts >= SAMPLE_CALLS
+        self.timeouts >= if is_growing { SAMPLE_CALLS } else { RECENT_CALLS }
     }
 
     #[inline]
@@ -196,6 +208,9 @@ impl Line {
             let seconds_per_call = seconds / concurrency;
             self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
 
+            if seconds <= most_of(call.timeout).as_secs_f64() {
+                self.concurrency_in_time = concurrency;
+            }
             if is_line && seconds > target.as_secs_f64() {
                 self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
             }

@@ -4,6 +4,7 @@
 //! Otherwise `waiting` puts it into the `queue` of its method. A method gets a limit only if `line` finds that its calls wait for each other.
 
 mod call;
+mod demand;
 mod limit;
 mod line;
 mod method;
@@ -138,7 +139,7 @@ impl Scheduler {
     /// A call that has `waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
     pub(super) fn wait_in_line(&self, now: Instant, method: usize, waited: Duration) -> Option<Duration> {
-        let Method { line, places, .. } = &self.methods[method];
+        let Method { line, limit: None, places, .. } = &self.methods[method] else { return None };
 
         let proven = line.expected_delay(now, *places);
         if waited.is_zero() { proven } else { proven.or_else(|| line.possible_delay(*places)) }
@@ -253,7 +254,13 @@ impl Scheduler {
 
         // The line from before a limit has to drain first.
         let beyond_limit = method.limit.as_ref().map_or(0, |_| method.places.saturating_sub(at_once));
-        call_time.mul_f64((beyond_limit + calls_ahead + 1) as f64 / at_once.max(1) as f64)
+        let calls = beyond_limit + calls_ahead + 1;
+
+        // Clients compare this wait with the lines of other workers, and the value of a new limit varies too much for that.
+        match method.limit.as_ref().filter(|_| !method.has_call_time()) {
+            Some(limit) => limit.time_in_line(calls),
+            None => call_time.mul_f64(calls as f64 / at_once.max(1) as f64),
+        }
     }
 
     /// Returns whether the server as a whole runs as many calls as it may.
