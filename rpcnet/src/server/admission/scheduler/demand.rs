@@ -1,4 +1,4 @@
-//! Shows whether the calls of a method increase. Those of a batch job do not, and those of a burst only until its end.
+//! Shows whether the number of calls of a method still rises. It is constant during a batch job, and falls after a burst.
 
 use std::time::Instant;
 

@@ -10,7 +10,8 @@
 //! 7. The limit ends if its target or its calls take more than half of the timeout.
 //! 8. It ends if no call returns for too long, because handlers can wait for further calls.
 //! 9. It also ends when no call has reached it for two timeouts.
-//! 10. In its first two timeouts, a limit from a prediction ends if its calls stop increasing, all fit their timeout, and none is being lost.
+//! 10. In its first two timeouts, a limit from a prediction also ends if its calls all fit their timeout, their number has stopped
+//!     rising, and its queue loses none.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,8 @@ pub(super) struct Limit {
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
     pub(super) computes: bool,
-    /// Whether rule 10 applies. It does not after timeouts, or if a part of the line is in clients or sockets, where it is not counted.
+    /// Whether rule 10 applies. False if timeouts have started the limit, or if a part of the line is not counted: a backlog in the
+    /// clients, or the calls in the sockets of a runtime that computes.
     is_tentative: bool,
     /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
     is_crowded: bool,

@@ -66,6 +66,7 @@ struct Growth {
 struct Sample {
     concurrency: f64,
     seconds: f64,
+    shortest_timeout: Option<Duration>,
 }
 
 /// The number of steps that show a line. A sudden slowdown of a provider makes up to two.
@@ -151,12 +152,19 @@ impl Line {
         now: Instant,
         call: EndedCall,
         running: usize,
+        has_limit: bool,
     ) -> Option<EndedCall> {
+        let earlier_in_line = self.last_in_line;
         let needs_limit = if call.has_timed_out() {
             self.handle_timed_out(call, running)
         } else {
             self.handle_returned(now, call, running)
         };
+
+        // If a limit ends and still no call returns, timeouts start it again.
+        if has_limit {
+            self.last_in_line = earlier_in_line;
+        }
         if !needs_limit {
             return None;
         }
@@ -181,7 +189,7 @@ impl Line {
             return false;
         }
 
-        // The calls of one burst time out together, after the line has stopped growing.
+        // The calls of a burst time out together, after the line has stopped growing. A few of them show no overload.
         let is_growing = running > call.run.concurrency as usize + running.isqrt();
         self.timeouts += 1;
         self.timeouts >= if is_growing { SAMPLE_CALLS } else { RECENT_CALLS }
@@ -204,11 +212,11 @@ impl Line {
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
         let is_line = steps >= STEPS_MIN || is_in_order && self.is_proven(now);
-        if let Some(Sample { concurrency, seconds }) = sample {
+        if let Some(Sample { concurrency, seconds, shortest_timeout }) = sample {
             let seconds_per_call = seconds / concurrency;
             self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
 
-            if seconds <= most_of(call.timeout).as_secs_f64() {
+            if shortest_timeout.is_some_and(|timeout| seconds <= most_of(timeout).as_secs_f64()) {
                 self.concurrency_in_time = concurrency;
             }
             if is_line && seconds > target.as_secs_f64() {
@@ -270,6 +278,8 @@ impl Growth {
     fn add(&mut self, call: EndedCall) -> Option<Sample> {
         self.sample.concurrency += f64::from(call.run.concurrency) / f64::from(SAMPLE_CALLS);
         self.sample.seconds += call.seconds() / f64::from(SAMPLE_CALLS);
+        self.sample.shortest_timeout =
+            Some(self.sample.shortest_timeout.unwrap_or(call.timeout).min(call.timeout));
 
         self.calls_since_step = self.calls_since_step.wrapping_add(1);
         if !self.calls_since_step.is_multiple_of(SAMPLE_CALLS) {

@@ -143,8 +143,8 @@ impl Method {
             self.line.handle_mean(mean);
         }
 
-        // The line is also watched under a limit. If that ends too early, the next call can so start it again.
-        let last_in_line = self.line.handle_ended(now, call, self.places);
+        // The line is also watched under a limit. If that ends too early, the next call can then start it again.
+        let last_in_line = self.line.handle_ended(now, call, self.places, self.limit.is_some());
         let calls = self.places + self.queue.len();
         let is_steady = self.demand.handle_ended(now, calls);
 

@@ -136,13 +136,13 @@ impl Scheduler {
 
     /// Returns how long a call would wait inside the handlers of a method, if they have a line but no limit.
     ///
-    /// A call that has `waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
+    /// A call that `has_waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
-    pub(super) fn wait_in_line(&self, now: Instant, method: usize, waited: Duration) -> Option<Duration> {
+    pub(super) fn wait_in_line(&self, now: Instant, method: usize, has_waited: bool) -> Option<Duration> {
         let Method { line, limit: None, places, .. } = &self.methods[method] else { return None };
 
         let proven = line.expected_delay(now, *places);
-        if waited.is_zero() { proven } else { proven.or_else(|| line.possible_delay(*places)) }
+        if has_waited { proven.or_else(|| line.possible_delay(*places)) } else { proven }
     }
 
     /// Starts a call if it need not wait. `waited` is its wait before its arrival.
@@ -220,7 +220,8 @@ impl Scheduler {
         (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
-    /// Returns whether only the ceiling can keep a call that has not waited from starting, until a call of its method ends or is abandoned.
+    /// Returns whether only the ceiling can keep a call from starting, until a call of its method ends or is abandoned. This ignores
+    /// unproven lines.
     #[inline]
     pub(super) fn is_unlimited(&self, now: Instant, method: usize) -> bool {
         let Method { gate, limit, line, abandoned, .. } = &self.methods[method];
@@ -311,7 +312,9 @@ impl Scheduler {
     pub(super) fn handle_started(&mut self, run: Run) -> Run {
         let other_calls = self.other_calls(run.method);
         let method = &mut self.methods[run.method];
-        if let Some(deadline) = run.deadline {
+
+        // Calls from this queue would look like a backlog in their clients.
+        if let Some(deadline) = run.deadline.filter(|_| method.queue.len() == 0) {
             method.line.handle_started(run.started_at, run.waited, deadline);
         }
 

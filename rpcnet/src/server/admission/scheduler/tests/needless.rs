@@ -105,7 +105,7 @@ fn an_equal_rate_of_calls_gets_a_limit_at_a_slow_database() {
 }
 
 #[test]
-fn the_timeouts_of_one_burst_cause_no_limit() {
+fn a_burst_that_slightly_exceeds_its_timeout_causes_no_limit() {
     let mut pool = Pool::with_job(60);
     pool.step(55, true);
     (0..300).for_each(|step| pool.step(usize::from(step % 5 < 4), true));
@@ -115,12 +115,14 @@ fn the_timeouts_of_one_burst_cause_no_limit() {
 
 #[test]
 fn calls_that_return_together_do_not_hide_an_increase() {
-    let (mut demand, start) = (Demand::default(), Instant::now());
-
-    // Each group commit serves 50 calls, while 60 arrive.
-    for commit in 1..10 {
-        let now = start + commit * TIMEOUT;
-        let calls = 100 + 10 * commit as usize;
-        assert!((0..50).all(|returned| !demand.handle_ended(now, calls - returned)), "commit {commit}");
-    }
+    // Each group commit serves 50 calls, while this number of further calls arrives.
+    let steady_commits = [10, 0].map(|further| {
+        let (mut demand, start) = (Demand::default(), Instant::now());
+        let mut commit = |number: u32| {
+            let calls = 100 + further * number as usize;
+            (0..50).filter(|returned| demand.handle_ended(start + number * TIMEOUT, calls - returned)).count()
+        };
+        (1..10).filter(|number| commit(*number) > 0).count()
+    });
+    assert_eq!(steady_commits, [0, 7]);
 }
