@@ -149,11 +149,9 @@ impl Admission {
         let deadline = context.deadline();
         let waited = context.waited();
 
-        // A client balances calls by their latency, but sends a keyed one to the worker of its request id, and one that has waited to
-        // any worker with room. Only keyed calls avoid an unproven line: nested calls inherit a wait, and would often search in vain.
-        let is_keyed = context.request_id().is_some();
-        let avoids_lines = is_keyed || !waited.is_zero();
-        let needs_estimate = is_keyed && !waited.is_zero();
+        // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
+        let avoids_lines = context.request_id().is_some();
+        let needs_estimate = avoids_lines && !waited.is_zero();
 
         let state = self.try_lock();
         if state.is_none() && !needs_estimate && self.method(method).is_unlimited.load(Relaxed) {
@@ -166,7 +164,7 @@ impl Admission {
         }
         let mut state = state.unwrap_or_else(|| self.lock());
 
-        if avoids_lines && state.scheduler.wait_in_line(now, method, needs_estimate).is_some() {
+        if avoids_lines && state.scheduler.wait_in_line(now, method, waited).is_some() {
             return None;
         }
 

@@ -202,26 +202,3 @@ async fn many_threads_keep_the_ceiling_and_the_slots_and_wake_each_call() {
         assert_eq!(admission.in_flight(), 0);
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_call_from_a_full_worker_gets_the_wait_of_a_line_instead_of_joining_it() {
-    let (admission, get, _) = admission(10_000);
-    let deadline = Some(now() + 10_000 * STEP);
-
-    let mut line = VecDeque::new();
-    for arrivals in [[1; 200], [2; 200]].concat() {
-        line.extend((0..arrivals).map(|_| admission.try_admit(get, &context(deadline)).unwrap()));
-        advance(STEP).await;
-        line.pop_front().unwrap().handle_started();
-    }
-
-    let limit = WaitLimit::new(Duration::ZERO, STEP);
-    let mut head = CallHead::plain("get");
-    head.queue.wait = Some(limit);
-    let searching = Context::new(head, deadline, &Arc::default());
-    assert!(admission.try_admit(get, &searching).is_none());
-
-    let refusal = admission.admit(get, &searching, Some(limit)).await.map(drop).unwrap_err();
-    assert!((150 * STEP..250 * STEP).contains(&refusal.retry_after().unwrap()), "{refusal:?}");
-    assert!(admission.try_admit(get, &context(deadline)).is_some(), "a new call starts");
-}

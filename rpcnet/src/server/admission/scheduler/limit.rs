@@ -10,8 +10,6 @@
 //! 7. The limit ends if its target or its calls take more than half of the timeout.
 //! 8. It ends if no call returns for too long, because handlers can wait for further calls.
 //! 9. It also ends when no call has reached it for two timeouts.
-//! 10. In its first two timeouts, a limit from a prediction also ends if its calls all fit their timeout, their number has stopped
-//!     rising, and its queue loses none.
 
 use std::time::{Duration, Instant};
 
@@ -24,9 +22,6 @@ pub(super) struct Limit {
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
     pub(super) computes: bool,
-    /// Whether rule 10 applies. False if timeouts have started the limit, or if a part of the line is not counted: a backlog in the
-    /// clients, or the calls in the sockets of a runtime that computes.
-    is_tentative: bool,
     /// Whether a limited method of the server keeps its throughput. On a shared pool, its calls delay these by up to the target.
     is_crowded: bool,
     /// The moving average of the returned calls per second.
@@ -59,12 +54,12 @@ const WINDOW_TARGETS: f64 = 2.0;
 const FLOOR_CALLS: usize = 16;
 const FLOOR_SLOWDOWN: u32 = 3;
 
-/// The timeouts that a line can need to drain, in the rules 8 to 10. Other workers at the same database can start their limits later.
+/// The timeouts that a line can need to drain, in the rules 8 and 9. Other workers at the same database can start their limits later.
 const DRAIN_TIMEOUTS: u32 = 2;
 
 impl Limit {
     /// `last` is the last call that has passed the line. A new method has no `target` yet.
-    pub(super) fn new(now: Instant, last: EndedCall, target: Option<Duration>, is_tentative: bool) -> Self {
+    pub(super) fn new(now: Instant, last: EndedCall, target: Option<Duration>) -> Self {
         let timeout = last.timeout;
         let computes = last.ending == Ending::Computed;
 
@@ -83,7 +78,6 @@ impl Limit {
             timeout,
             target: if computes { computing_target } else { need },
             computes,
-            is_tentative: is_tentative && !computes,
             is_crowded: false,
             throughput,
             measured_at: now,
@@ -103,22 +97,6 @@ impl Limit {
 
     pub(super) fn is_useless(&self, mean_seconds: f64) -> bool {
         mean_seconds.max(self.target.as_secs_f64()) > half_of(self.timeout).as_secs_f64()
-    }
-
-    /// Returns whether rule 10 applies, and this number of calls would return in time without the limit.
-    ///
-    /// The limit would then only harm: other methods on the pool pass its queue, and the calls in it lose a part of their time.
-    pub(super) fn is_needless(&self, now: Instant, calls: usize) -> bool {
-        // In a lasting overload, the calls of one worker vary with the share that the other workers take.
-        let is_new = now < self.started_at + DRAIN_TIMEOUTS * self.timeout;
-
-        let throughput = self.throughput.min(self.throughput_before);
-        self.is_tentative && is_new && (calls as f64) < throughput * self.timeout.as_secs_f64()
-    }
-
-    /// Returns the time that the line from before the limit needs for this number of calls.
-    pub(super) fn time_in_line(&self, calls: usize) -> Duration {
-        Duration::from_secs_f64(calls as f64 / self.throughput_before)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 //!
 //! In a line, calls get slower and more numerous together, and hardly any call passes the others. A provider that gets slower, a surge,
 //! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only if it
-//! outgrows the timeout, which either its growth predicts or timeouts show.
+//! outgrows the timeout.
 //!
 //! A wait in nested calls is the line of the next tier. A second limit before that tier would leave it idle at times, and the workers
 //! without a limit would displace those with one.
@@ -24,8 +24,6 @@ pub(super) struct Line {
     last_in_line: Option<EndedCall>,
     /// The timeouts since then, less the calls that have returned between them.
     timeouts: u32,
-    /// The number of running calls in the last sample that was not close to its timeout.
-    concurrency_in_time: f64,
     delay: Option<Delay>,
     /// The time between two returns in the last sample, if its calls were in order.
     last_seconds_per_call: Option<f64>,
@@ -66,7 +64,6 @@ struct Growth {
 struct Sample {
     concurrency: f64,
     seconds: f64,
-    shortest_timeout: Option<Duration>,
 }
 
 /// The number of steps that show a line. A sudden slowdown of a provider makes up to two.
@@ -99,11 +96,6 @@ impl Line {
     #[inline]
     pub(super) fn is_proven(&self, now: Instant) -> bool {
         self.delay.is_some_and(|delay| now < delay.ends_at)
-    }
-
-    /// Returns whether a part of the line is in the clients, or in an outer tier.
-    pub(super) fn has_backlog(&self) -> bool {
-        self.backlog_share * f64::from(RECENT_CALLS) > 1.0
     }
 
     /// Returns by how much a call would be late behind `running` others, if a line is proven.
@@ -152,24 +144,18 @@ impl Line {
         now: Instant,
         call: EndedCall,
         running: usize,
-        has_limit: bool,
     ) -> Option<EndedCall> {
-        let earlier_in_line = self.last_in_line;
         let needs_limit = if call.has_timed_out() {
-            self.handle_timed_out(call, running)
+            self.handle_timed_out(call)
         } else {
             self.handle_returned(now, call, running)
         };
-
-        // If a limit ends and still no call returns, timeouts start it again.
-        if has_limit {
-            self.last_in_line = earlier_in_line;
-        }
         if !needs_limit {
             return None;
         }
 
-        self.timeouts = 0;
+        // If the limit ends and still no call returns, timeouts start it again.
+        *self = Self { usual: self.usual, last_in_line: self.last_in_line, ..Self::default() };
         self.last_in_line
     }
 
@@ -179,20 +165,14 @@ impl Line {
     }
 
     /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
-    ///
-    /// They also count only if more calls run than before. A batch job that meets a slow database has no further calls, and would
-    /// replace each one that a limit rejects.
-    fn handle_timed_out(&mut self, call: EndedCall, running: usize) -> bool {
+    fn handle_timed_out(&mut self, call: EndedCall) -> bool {
         let had_time = |last: EndedCall| call.timeout > most_of(last.timeout);
-        let has_grown = running as f64 > CLEAR_RATIO * self.concurrency_in_time;
-        if !has_grown || !self.last_in_line.is_some_and(had_time) {
+        if !self.last_in_line.is_some_and(had_time) {
             return false;
         }
 
-        // The calls of a burst time out together, after the line has stopped growing. A few of them show no overload.
-        let is_growing = running > call.run.concurrency as usize + running.isqrt();
         self.timeouts += 1;
-        self.timeouts >= if is_growing { SAMPLE_CALLS } else { RECENT_CALLS }
+        self.timeouts >= SAMPLE_CALLS
     }
 
     #[inline]
@@ -212,13 +192,10 @@ impl Line {
         let steps = if is_in_order { self.growth.current_steps() } else { 0 };
 
         let is_line = steps >= STEPS_MIN || is_in_order && self.is_proven(now);
-        if let Some(Sample { concurrency, seconds, shortest_timeout }) = sample {
+        if let Some(Sample { concurrency, seconds }) = sample {
             let seconds_per_call = seconds / concurrency;
             self.last_seconds_per_call = is_in_order.then_some(seconds_per_call);
 
-            if shortest_timeout.is_some_and(|timeout| seconds <= most_of(timeout).as_secs_f64()) {
-                self.concurrency_in_time = concurrency;
-            }
             if is_line && seconds > target.as_secs_f64() {
                 self.delay = Some(Delay { ends_at: now + call.timeout, seconds_per_call });
             }
@@ -278,8 +255,6 @@ impl Growth {
     fn add(&mut self, call: EndedCall) -> Option<Sample> {
         self.sample.concurrency += f64::from(call.run.concurrency) / f64::from(SAMPLE_CALLS);
         self.sample.seconds += call.seconds() / f64::from(SAMPLE_CALLS);
-        self.sample.shortest_timeout =
-            Some(self.sample.shortest_timeout.unwrap_or(call.timeout).min(call.timeout));
 
         self.calls_since_step = self.calls_since_step.wrapping_add(1);
         if !self.calls_since_step.is_multiple_of(SAMPLE_CALLS) {

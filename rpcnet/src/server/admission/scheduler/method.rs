@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use super::{
     Ending, Gate, RECENT_CALLS, Run, SAMPLE_CALLS, TOLERANCE,
     call::{EndedCall, most_of},
-    demand::Demand,
     limit::Limit,
     line::Line,
     queue::Queue,
@@ -15,7 +14,6 @@ use super::{
 pub(super) struct Method {
     pub(super) gate: Gate,
     pub(super) line: Line,
-    demand: Demand,
     pub(super) limit: Option<Limit>,
     pub(super) queue: Queue,
     pub(super) counts: Counts,
@@ -48,7 +46,6 @@ impl Method {
         Self {
             gate,
             line: Line::default(),
-            demand: Demand::default(),
             limit: None,
             queue: Queue::new(gate),
             counts: Counts::default(),
@@ -143,21 +140,11 @@ impl Method {
             self.line.handle_mean(mean);
         }
 
-        // The line is also watched under a limit. If that ends too early, the next call can then start it again.
-        let last_in_line = self.line.handle_ended(now, call, self.places, self.limit.is_some());
-        let calls = self.places + self.queue.len();
-        let is_steady = self.demand.handle_ended(now, calls);
-
         if let Some(limit) = &mut self.limit {
-            let calls_wait = self.queue.len() > 0;
-            let is_needless =
-                calls_wait && is_steady && !self.queue.is_losing(now) && limit.is_needless(now, calls);
-
-            limit.handle_ended(now, call, calls_wait);
-            self.limit.take_if(|limit| is_needless || mean.is_some_and(|mean| limit.is_useless(mean)));
-        } else if let Some(last) = last_in_line {
-            let is_tentative = !call.has_timed_out() && !self.line.has_backlog();
-            self.limit = Some(Limit::new(now, last, self.line.target(), is_tentative));
+            limit.handle_ended(now, call, self.queue.len() > 0);
+            self.limit.take_if(|limit| mean.is_some_and(|mean| limit.is_useless(mean)));
+        } else if let Some(last) = self.line.handle_ended(now, call, self.places) {
+            self.limit = Some(Limit::new(now, last, self.line.target()));
             self.mean_seconds = 0.0;
             self.measured_calls = 0;
         }

@@ -4,7 +4,6 @@
 //! Otherwise `waiting` puts it into the `queue` of its method. A method gets a limit only if `line` finds that its calls wait for each other.
 
 mod call;
-mod demand;
 mod limit;
 mod line;
 mod method;
@@ -136,13 +135,13 @@ impl Scheduler {
 
     /// Returns how long a call would wait inside the handlers of a method, if they have a line but no limit.
     ///
-    /// A call that `has_waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
+    /// A call that has `waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
-    pub(super) fn wait_in_line(&self, now: Instant, method: usize, has_waited: bool) -> Option<Duration> {
-        let Method { line, limit: None, places, .. } = &self.methods[method] else { return None };
+    pub(super) fn wait_in_line(&self, now: Instant, method: usize, waited: Duration) -> Option<Duration> {
+        let Method { line, places, .. } = &self.methods[method];
 
         let proven = line.expected_delay(now, *places);
-        if has_waited { proven.or_else(|| line.possible_delay(*places)) } else { proven }
+        if waited.is_zero() { proven } else { proven.or_else(|| line.possible_delay(*places)) }
     }
 
     /// Starts a call if it need not wait. `waited` is its wait before its arrival.
@@ -220,8 +219,7 @@ impl Scheduler {
         (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
-    /// Returns whether only the ceiling can keep a call from starting, until a call of its method ends or is abandoned. This ignores
-    /// unproven lines.
+    /// Returns whether only the ceiling can keep a call that has not waited from starting, until a call of its method ends or is abandoned.
     #[inline]
     pub(super) fn is_unlimited(&self, now: Instant, method: usize) -> bool {
         let Method { gate, limit, line, abandoned, .. } = &self.methods[method];
@@ -255,13 +253,7 @@ impl Scheduler {
 
         // The line from before a limit has to drain first.
         let beyond_limit = method.limit.as_ref().map_or(0, |_| method.places.saturating_sub(at_once));
-        let calls = beyond_limit + calls_ahead + 1;
-
-        // Clients compare this wait with the lines of other workers, and the value of a new limit varies too much for that.
-        match method.limit.as_ref().filter(|_| !method.has_call_time()) {
-            Some(limit) => limit.time_in_line(calls),
-            None => call_time.mul_f64(calls as f64 / at_once.max(1) as f64),
-        }
+        call_time.mul_f64((beyond_limit + calls_ahead + 1) as f64 / at_once.max(1) as f64)
     }
 
     /// Returns whether the server as a whole runs as many calls as it may.
@@ -312,9 +304,7 @@ impl Scheduler {
     pub(super) fn handle_started(&mut self, run: Run) -> Run {
         let other_calls = self.other_calls(run.method);
         let method = &mut self.methods[run.method];
-
-        // Calls from this queue would look like a backlog in their clients.
-        if let Some(deadline) = run.deadline.filter(|_| method.queue.len() == 0) {
+        if let Some(deadline) = run.deadline {
             method.line.handle_started(run.started_at, run.waited, deadline);
         }
 

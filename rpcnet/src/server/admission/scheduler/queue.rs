@@ -80,10 +80,6 @@ impl Queue {
         self.waiters.len()
     }
 
-    pub(super) fn is_losing(&self, now: Instant) -> bool {
-        self.overload.as_ref().is_some_and(|overload| !overload.is_over(now))
-    }
-
     pub(super) fn next_priority(&self) -> Option<Priority> {
         self.order.first_key_value().map(|(_, ((priority, _), _))| *priority)
     }

@@ -14,7 +14,7 @@ impl Scheduler {
         self.next_ticket += 1;
 
         // Another worker can have room.
-        let expected_wait = self.wait_in_line(now, method, !call.waited.is_zero());
+        let expected_wait = self.wait_in_line(now, method, call.waited);
         if expected_wait.is_some() && call.wait_max == Some(Duration::ZERO) {
             self.refuse(method, ticket, Refusal::Full { expected_wait });
             return ticket;

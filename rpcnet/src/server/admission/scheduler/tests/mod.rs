@@ -2,7 +2,6 @@
 
 mod harmless;
 mod model;
-mod needless;
 mod shedding;
 
 use std::time::{Duration, Instant};
@@ -466,18 +465,4 @@ fn a_small_pool_mostly_keeps_its_limit_when_long_calls_get_three_times_slower() 
         useful.push(useful_work(&simulate(&[4], jobs.collect()), 4, 60.0..300.0).0);
     }
     assert!(useful.iter().sum::<f64>() / useful.len() as f64 > 0.95, "{useful:.2?}");
-}
-
-#[test]
-fn a_limit_returns_after_its_pool_has_hung_for_several_timeouts() {
-    let useful = [0, 1, 2, 3].map(|seed| {
-        let rng = &mut Rng::with_seed(seed);
-        let times = arrivals(rng, &[(10.0, 20.0), (40.0, 400.0)]);
-        let mut jobs = Vec::from_iter(times.into_iter().map(|at| Job::new(at, gamma(rng, 0.2), 10.0)));
-
-        // Those of these calls that start hold all connections.
-        jobs.iter_mut().filter(|job| (100.0..100.5).contains(&job.at)).for_each(|job| job.work = 12.0);
-        useful_work(&simulate(&[4], jobs), 4, 300.0..400.0).0
-    });
-    assert!(useful.iter().all(|share| *share > 0.9), "{useful:.2?}");
 }

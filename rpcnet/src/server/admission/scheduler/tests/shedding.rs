@@ -284,7 +284,7 @@ fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
     }
 
     let steps = |wait: Duration| wait.as_millis() / Server::STEP.as_millis();
-    [false, true].map(|has_waited| scheduler.wait_in_line(now, 0, has_waited).map(steps))
+    [Duration::ZERO, Server::STEP].map(|waited| scheduler.wait_in_line(now, 0, waited).map(steps))
 }
 
 #[test]
