@@ -257,6 +257,27 @@ async fn an_overload_that_fits_its_deadline_gets_no_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_overload_rejects_no_call_long_before_its_deadline() {
+    let media = MediaFixture::start(|server| server).await;
+    media.overload_pool(0).await;
+
+    let waits = Arc::new(Mutex::new(Vec::new()));
+    overload(5, || {
+        let (client, waits) = (media.client.with(CallOptions::new().timeout(3 * SECOND)), Arc::clone(&waits));
+        async move {
+            let started_at = Instant::now();
+            if client.query(200, false).await.is_err_and(|error| error.executed() == Executed::No) {
+                waits.lock().push(started_at.elapsed());
+            }
+        }
+    })
+    .await;
+
+    let shortest = waits.lock().iter().copied().min().unwrap();
+    assert!(shortest >= 3 * SECOND * 9 / 10, "{shortest:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn response_streams_get_a_limit_only_if_they_have_a_deadline() {
     for (options, gets_limit) in
         [(CallOptions::new().timeout(10 * SECOND), true), (CallOptions::new(), false)]

@@ -149,9 +149,11 @@ impl Admission {
         let deadline = context.deadline();
         let waited = context.waited();
 
-        // A client balances other calls by their latency, but sends a keyed one to the worker of its request id.
-        let avoids_lines = context.request_id().is_some();
-        let needs_estimate = avoids_lines && !waited.is_zero();
+        // A client balances calls by their latency, but sends a keyed one to the worker of its request id, and one that has waited to
+        // any worker with room. Only keyed calls avoid an unproven line: nested calls inherit a wait, and would often search in vain.
+        let is_keyed = context.request_id().is_some();
+        let avoids_lines = is_keyed || !waited.is_zero();
+        let needs_estimate = is_keyed && !waited.is_zero();
 
         let state = self.try_lock();
         if state.is_none() && !needs_estimate && self.method(method).is_unlimited.load(Relaxed) {
@@ -164,7 +166,7 @@ impl Admission {
         }
         let mut state = state.unwrap_or_else(|| self.lock());
 
-        if avoids_lines && state.scheduler.wait_in_line(now, method, waited).is_some() {
+        if avoids_lines && state.scheduler.wait_in_line(now, method, needs_estimate).is_some() {
             return None;
         }
 
@@ -190,12 +192,14 @@ impl Admission {
             waited: limit.map_or(Duration::ZERO, WaitLimit::waited),
         };
 
+        let rejection_time = call.rejection_time(now());
+
         let decision = loop {
             let mut waiter = self.enqueue(method, call);
             let decision = tokio::select! {
                 biased;
                 status = self.too_late_in_drain(method, context) => return Err(status),
-                decision = &mut waiter.decision => decision.expect("the sender stays until the waiter is dropped"),
+                decision = waiter.decided(rejection_time) => decision,
                 never = self.reclaim_slots(method, call) => match never {},
             };
 
@@ -324,6 +328,16 @@ struct Waiter<'a> {
     method: usize,
     ticket: Ticket,
     decision: oneshot::Receiver<Result<Run, Refusal>>,
+}
+
+impl Waiter<'_> {
+    async fn decided(&mut self, rejection_time: Option<std::time::Instant>) -> Result<Run, Refusal> {
+        let decision = (&mut self.decision).await.expect("the sender stays until the waiter is dropped");
+        if let (Err(Refusal::Postponed), Some(at)) = (decision, rejection_time) {
+            sleep_until(at.into()).await;
+        }
+        decision
+    }
 }
 
 impl Drop for Waiter<'_> {

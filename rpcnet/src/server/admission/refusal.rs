@@ -28,7 +28,7 @@ impl Admission {
                 "call rejected: {}, and the queue is full (limit: `ServerBuilder::queued_calls_max`); retry later",
                 self.describe_limit(scheduler, method)
             ),
-            Refusal::Expired | Refusal::Shed => format!(
+            Refusal::Expired | Refusal::Postponed | Refusal::Shed => format!(
                 "call rejected: it would not finish before its deadline, because {}; retry later or add workers",
                 self.describe_limit(scheduler, method)
             ),

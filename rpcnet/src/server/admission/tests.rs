@@ -166,6 +166,23 @@ async fn calls_without_the_lock_lead_to_the_same_limit() {
     assert!(!admission.lock().scheduler.has_place(*get));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_call_that_has_waited_elsewhere_does_not_enter_a_proven_line() {
+    let (admission, get, _) = admission(10_000);
+    let deadline = || Some(now() + 4_000 * STEP);
+
+    let mut line = VecDeque::new();
+    for arrivals in [[1; 100], [2; 100]].concat() {
+        line.pop_front().iter_mut().for_each(RunPermit::handle_started);
+        line.extend((0..arrivals).map(|_| admission.try_admit(get, &context(deadline())).unwrap()));
+        advance(STEP).await;
+    }
+
+    let mut head = CallHead::plain("get");
+    head.queue.wait = Some(WaitLimit::new(Duration::ZERO, STEP));
+    assert!(admission.try_admit(get, &Context::new(head, deadline(), &Arc::default())).is_none());
+}
+
 /// The calls have no deadline, so a lost wake-up leaves one in the queue at the end of a round.
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn many_threads_keep_the_ceiling_and_the_slots_and_wake_each_call() {

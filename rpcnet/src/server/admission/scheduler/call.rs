@@ -38,8 +38,6 @@ pub(crate) struct Run {
     pub(super) returned_before: u32,
     /// The calls that were running at its start, including itself.
     pub(super) concurrency: u32,
-    /// The server's calls at its start, apart from the running ones of its method.
-    pub(super) other_calls: u32,
 }
 
 impl Run {
@@ -62,7 +60,6 @@ impl Run {
             has_place,
             returned_before: 0,
             concurrency: 0,
-            other_calls: 0,
         }
     }
 
@@ -93,8 +90,6 @@ pub(super) struct EndedCall {
     pub(super) timeout: Duration,
     /// The calls that have returned since its start, including itself.
     pub(super) returned_meanwhile: usize,
-    /// By how much `other_calls` has fallen since its start.
-    pub(super) fewer_other_calls: u32,
 }
 
 impl EndedCall {
@@ -134,6 +129,9 @@ pub(crate) enum Refusal {
     QueueFull,
     /// The call can no longer finish before its deadline.
     Expired,
+    /// The call has expired under an automatic limit, and its rejection waits for [`Call::rejection_time`]. A batch job replaces each
+    /// rejected call, and would otherwise lose calls faster than without the limit.
+    Postponed,
     /// Other calls of its flow have expired.
     Shed,
     /// Too many handlers of the method continue without a caller.

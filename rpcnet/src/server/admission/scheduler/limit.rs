@@ -1,8 +1,9 @@
 //! The automatic limit of an overloaded method.
 //!
 //! 1. A method has no limit until its calls wait in a `line` that outgrows their timeout, or blocks the runtime.
-//! 2. Then as many calls run as return within a target time, but at least the *floor*: about as many as the line has served at once.
-//! 3. By Little's law, the limit thus rises while calls are faster than the target, and falls while they are slower.
+//! 2. At first, it keeps a *long line* of three quarters of the timeout: other methods on the pool would pass the calls in its queue.
+//! 3. Once a call is lost or would be, or calls wait for a second limit, as many calls run as return within a target time, but at least the
+//!    *floor*: about as many as the line has served at once. By Little's law, the limit thus rises while calls are faster than the target.
 //! 4. A method needs a target of 2.5 times its usual duration, or down to half of that to stay within a third of the timeout. Handlers
 //!    that compute need a tenth of the timeout, because their responses also wait in the runtime.
 //! 5. All limited methods of a server aim at the highest of their needs, because they can share a pool.
@@ -13,11 +14,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::{CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of};
+use super::{
+    CLEAR_RATIO, EndedCall, Ending, RECENT_CALLS, SAMPLE_CALLS, SLOWDOWN_MAX, TOLERANCE, half_of, most_of,
+};
 
 #[derive(Debug)]
 pub(super) struct Limit {
-    pub(super) started_at: Instant,
+    /// The end of the long line. Handlers that compute never get one, because it would block the runtime.
+    pub(super) shortened_at: Option<Instant>,
     timeout: Duration,
     pub(super) target: Duration,
     /// Whether the handlers block the runtime. Calls and responses then also wait in the sockets, where they are not measured.
@@ -74,7 +78,7 @@ impl Limit {
         let computing_target = timeout.mul_f64(COMPUTING_SHARE).clamp(need, SAMPLE_CALLS * need);
 
         Self {
-            started_at: now,
+            shortened_at: computes.then_some(now),
             timeout,
             target: if computes { computing_target } else { need },
             computes,
@@ -92,7 +96,23 @@ impl Limit {
     /// Returns the number of calls that can run now.
     #[inline]
     pub(super) fn value(&self) -> usize {
-        ((self.throughput * self.target.as_secs_f64()).ceil() as usize).max(self.floor)
+        let time = self.long_line().unwrap_or(self.target);
+        ((self.throughput * time.as_secs_f64()).ceil() as usize).max(self.floor)
+    }
+
+    /// Returns the time that a call needs in the long line, if the limit still keeps one.
+    #[inline]
+    pub(super) fn long_line(&self) -> Option<Duration> {
+        self.shortened_at.is_none().then(|| most_of(self.timeout))
+    }
+
+    /// Returns the time until a call returns behind this number of others, if the limit still keeps its long line.
+    pub(super) fn time_in_long_line(&self, calls: usize) -> Option<Duration> {
+        Some(self.long_line()?.mul_f64((calls + 1) as f64 / self.value() as f64))
+    }
+
+    pub(super) fn shorten_line(&mut self, now: Instant) {
+        self.shortened_at.get_or_insert(now);
     }
 
     pub(super) fn is_useless(&self, mean_seconds: f64) -> bool {
@@ -125,7 +145,13 @@ impl Limit {
     }
 
     pub(super) fn handle_ended(&mut self, now: Instant, call: EndedCall, calls_wait: bool) {
-        let window = WINDOW_TARGETS * self.target.as_secs_f64();
+        if call.has_timed_out() {
+            self.shorten_line(now);
+        }
+
+        // The noise of a short window would make calls time out in a long line.
+        let long_window = self.long_line().map_or(Duration::ZERO, half_of);
+        let window = self.target.mul_f64(WINDOW_TARGETS).max(long_window).as_secs_f64();
         let elapsed = now.saturating_duration_since(self.measured_at).as_secs_f64();
         self.measured_at = now;
 

@@ -2,7 +2,7 @@
 //!
 //! In a line, calls get slower and more numerous together, and hardly any call passes the others. A provider that gets slower, a surge,
 //! a cache and long polls each lack one of these signs. A line alone does no harm: a batch job has one too. It needs a limit only if it
-//! outgrows the timeout.
+//! outgrows the timeout. A burst makes it longer only once, so neither its growth nor its timeouts count.
 //!
 //! A wait in nested calls is the line of the next tier. A second limit before that tier would leave it idle at times, and the workers
 //! without a limit would displace those with one.
@@ -29,6 +29,10 @@ pub(super) struct Line {
     last_seconds_per_call: Option<f64>,
     /// The share of their timeouts that the recent calls have waited before their arrival, as they do for a full connection.
     backlog_share: f64,
+    /// The time until which calls count as simultaneous, and the number of running calls before them.
+    arrivals: Option<(Instant, usize)>,
+    /// When such calls last made the line clearly longer.
+    burst_at: Option<Instant>,
 }
 
 /// The duration of calls that do not wait, in seconds.
@@ -78,9 +82,6 @@ const GENERATIONS_PER_STEP_MAX: f64 = 2.0;
 /// A call has passed the others if it has waited for less than this share of them. Small calls on shared processors wait for more.
 const PASSING_WAIT_MAX: f64 = 0.25;
 
-/// The predicted duration at which a limit starts, in timeouts. With 1, calls that only come close to their deadline would get one.
-const PREDICTED_TIMEOUTS_MAX: f64 = 1.1;
-
 /// The number of standard deviations by which the number of running calls varies by chance.
 const DEVIATIONS: f64 = 2.0;
 
@@ -118,8 +119,21 @@ impl Line {
         Duration::from_secs_f64(running as f64 * seconds_per_call).checked_sub(self.target()?)
     }
 
+    /// Records a call that starts behind `running` others.
     #[inline]
-    pub(super) fn handle_started(&mut self, now: Instant, waited: Duration, deadline: Instant) {
+    pub(super) fn handle_started(
+        &mut self,
+        now: Instant,
+        waited: Duration,
+        deadline: Instant,
+        running: usize,
+    ) {
+        self.arrivals.take_if(|(until, _)| now > *until);
+        let (_, before) = *self.arrivals.get_or_insert_with(|| (now + NOISE_TIME, running));
+        if running >= before + SAMPLE_CALLS as usize && running as f64 > CLEAR_RATIO * before as f64 {
+            self.burst_at = Some(now);
+        }
+
         let timeout = || waited + deadline.saturating_duration_since(now);
         let share = if waited.is_zero() { 0.0 } else { waited.div_duration_f64(timeout()) };
         self.backlog_share += (share - self.backlog_share) / f64::from(RECENT_CALLS);
@@ -164,10 +178,16 @@ impl Line {
         self.passing_share * f64::from(SAMPLE_CALLS) < 1.0
     }
 
+    /// Returns whether a burst has arrived with this call or since. If no call has returned meanwhile, more than a burst is ahead of it.
+    #[inline]
+    fn has_met_burst(&self, call: EndedCall) -> bool {
+        call.returned_meanwhile > 0 && self.burst_at.is_some_and(|at| at >= call.run.started_at)
+    }
+
     /// Timeouts alone show nothing: a provider can hang, a long poll can lack an event, and one caller can be impatient.
     fn handle_timed_out(&mut self, call: EndedCall) -> bool {
         let had_time = |last: EndedCall| call.timeout > most_of(last.timeout);
-        if !self.last_in_line.is_some_and(had_time) {
+        if !self.last_in_line.is_some_and(had_time) || self.has_met_burst(call) {
             return false;
         }
 
@@ -218,11 +238,7 @@ impl Line {
     /// Returns whether calls time out if the line grows once more by as much as during this call.
     fn will_time_out(&self, call: EndedCall, running: usize, steps: u32) -> bool {
         let throughput = call.returned_meanwhile.max(call.run.concurrency as usize) as f64 / call.seconds();
-
-        // On a shared pool, calls that have only replaced those of another method do not make the line longer.
-        let further_calls = running.saturating_sub(call.run.concurrency as usize);
-        let calls = (running - further_calls.min(call.fewer_other_calls as usize)) as f64;
-        let seconds = (calls - DEVIATIONS * (running as f64).sqrt()) / throughput;
+        let seconds = (running as f64 - DEVIATIONS * (running as f64).sqrt()) / throughput;
 
         // The steps show nothing about a call with a much lower throughput. It has waited for another method, such as a batch job.
         let step = self.growth.at_last_step;
@@ -230,12 +246,12 @@ impl Line {
             steps >= STEPS_MIN && THROUGHPUT_CHANGE_MAX * throughput > step.concurrency / step.seconds;
 
         // Without steps, further calls show only that this worker has a larger part of a shared line.
-        let own_growth = if has_steps { seconds - call.seconds() } else { 0.0 };
+        let own_growth = if has_steps && !self.has_met_burst(call) { seconds - call.seconds() } else { 0.0 };
         let backlog = self.backlog_share * (call.run.waited + call.timeout).as_secs_f64();
         let growth = own_growth + backlog - call.run.waited.as_secs_f64();
 
         let seconds_now = call.seconds() + growth;
-        seconds_now + growth > PREDICTED_TIMEOUTS_MAX * call.timeout.as_secs_f64()
+        seconds_now + growth > call.timeout.as_secs_f64()
     }
 }
 

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    Ending, Gate, RECENT_CALLS, Run, SAMPLE_CALLS, TOLERANCE,
+    Ending, Gate, RECENT_CALLS, Refusal, Run, SAMPLE_CALLS, TOLERANCE,
     call::{EndedCall, most_of},
     limit::Limit,
     line::Line,
+    overload::Cause,
     queue::Queue,
 };
 
@@ -59,7 +60,7 @@ impl Method {
         }
     }
 
-    /// Returns the expected duration of a call that starts after a wait.
+    /// Returns the expected duration of a call that starts after a wait. A long line does not count, because it can be shortened.
     #[inline]
     pub(super) fn call_time(&self) -> Duration {
         let mean = Duration::from_secs_f64(self.mean_seconds);
@@ -93,6 +94,33 @@ impl Method {
         self.limit.as_ref().filter(|limit| self.places >= limit.value()).map(|limit| limit.stalls_at)
     }
 
+    /// Records a call that does not start, and returns the refusal for its client.
+    pub(super) fn handle_refused(&mut self, now: Instant, refusal: Refusal) -> Refusal {
+        if matches!(refusal, Refusal::Full { .. }) {
+            return refusal;
+        }
+
+        self.counts.shed += 1;
+        let Some(limit) = &mut self.limit else { return refusal };
+        limit.shorten_line(now);
+
+        // If handlers compute, a postponed rejection would wait in the runtime beyond its deadline.
+        if refusal == Refusal::Expired && !limit.computes { Refusal::Postponed } else { refusal }
+    }
+
+    /// Shortens a long line if the next waiting call would time out in it. Returns whether it has done so.
+    pub(super) fn shorten_line_for_next(&mut self, now: Instant) -> bool {
+        let Some(limit) = &mut self.limit else { return false };
+        let ends_at = limit.long_line().map(|time| now + time);
+
+        let would_time_out =
+            ends_at.zip(self.queue.next_deadline()).is_some_and(|(end, deadline)| end > deadline);
+        if would_time_out {
+            limit.shorten_line(now);
+        }
+        would_time_out
+    }
+
     /// Returns the limit, unless it has become unused since the last call.
     #[inline]
     pub(super) fn limit_at(&self, now: Instant) -> Option<&Limit> {
@@ -101,14 +129,16 @@ impl Method {
 
     /// Records a call that has run, and has freed its place.
     #[inline]
-    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending, other_calls: u32) {
+    pub(super) fn measure(&mut self, now: Instant, run: Run, ending: Ending) {
         let duration = now.saturating_duration_since(run.started_at);
         let has_returned = ending != Ending::Dropped;
         self.returned = self.returned.wrapping_add((has_returned && run.has_place).into());
 
-        // Under a limit, calls from before it and timeouts show the old line instead of the next call.
+        // Under a limit, timeouts and the calls from before its short line show the old line instead of the next call.
         let is_typical = match &self.limit {
-            Some(limit) => has_returned && run.has_place && run.started_at > limit.started_at,
+            Some(limit) => {
+                has_returned && run.has_place && limit.shortened_at.is_some_and(|at| run.started_at > at)
+            }
             None => has_returned && run.has_place || self.gate != Gate::Automatic,
         };
         if is_typical {
@@ -125,11 +155,7 @@ impl Method {
         // A client cancels its call slightly before the deadline of the server.
         if has_returned || duration > most_of(timeout) {
             let returned_meanwhile = self.returned.wrapping_sub(run.returned_before) as usize;
-            let fewer_other_calls = run.other_calls.saturating_sub(other_calls);
-            self.adjust_limit(
-                now,
-                EndedCall { run, ending, duration, timeout, returned_meanwhile, fewer_other_calls },
-            );
+            self.adjust_limit(now, EndedCall { run, ending, duration, timeout, returned_meanwhile });
         }
     }
 
@@ -145,6 +171,7 @@ impl Method {
             self.limit.take_if(|limit| mean.is_some_and(|mean| limit.is_useless(mean)));
         } else if let Some(last) = self.line.handle_ended(now, call, self.places) {
             self.limit = Some(Limit::new(now, last, self.line.target()));
+            self.queue.cause = if call.has_timed_out() { Cause::Timeouts } else { Cause::Growth };
             self.mean_seconds = 0.0;
             self.measured_calls = 0;
         }

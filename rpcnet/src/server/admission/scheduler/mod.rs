@@ -133,15 +133,18 @@ impl Scheduler {
         self.methods.len() - 1
     }
 
-    /// Returns how long a call would wait inside the handlers of a method, if they have a line but no limit.
+    /// Returns how long a call would wait inside the handlers of a method, if they have a line that no limit keeps short.
     ///
-    /// A call that has `waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
+    /// A call that `has_waited` elsewhere needs no proof of a line: the last worker to find one would take the excess of all others.
     #[inline]
-    pub(super) fn wait_in_line(&self, now: Instant, method: usize, waited: Duration) -> Option<Duration> {
-        let Method { line, places, .. } = &self.methods[method];
+    pub(super) fn wait_in_line(&self, now: Instant, method: usize, has_waited: bool) -> Option<Duration> {
+        let Method { line, limit, places, .. } = &self.methods[method];
+        if let Some(limit) = limit.as_ref().filter(|_| self.has_place(method)) {
+            return limit.time_in_long_line(*places)?.checked_sub(limit.target);
+        }
 
         let proven = line.expected_delay(now, *places);
-        if waited.is_zero() { proven } else { proven.or_else(|| line.possible_delay(*places)) }
+        if has_waited { proven.or_else(|| line.possible_delay(*places)) } else { proven }
     }
 
     /// Starts a call if it need not wait. `waited` is its wait before its arrival.
@@ -180,7 +183,6 @@ impl Scheduler {
     /// Frees the place of a call whose handler and response stream have ended.
     #[inline]
     pub(super) fn handle_released(&mut self, now: Instant, run: Run, ending: Ending) {
-        let other_calls = self.other_calls(run.method);
         let method = &mut self.methods[run.method];
         method.places -= usize::from(run.has_place);
         if let Gate::Slots(slots) = method.gate {
@@ -188,7 +190,7 @@ impl Scheduler {
         }
 
         if ending != Ending::Unused {
-            method.measure(now, run, ending, other_calls);
+            method.measure(now, run, ending);
         }
         if method.limit.is_some() {
             self.aim_limit(now, run.method);
@@ -219,7 +221,7 @@ impl Scheduler {
         (Counts { running, ..method.counts }, method.queue.len(), limit)
     }
 
-    /// Returns whether only the ceiling can keep a call that has not waited from starting, until a call of its method ends or is abandoned.
+    /// Returns whether only the ceiling or an unproven line can keep a call from starting, until a call of its method ends or is abandoned.
     #[inline]
     pub(super) fn is_unlimited(&self, now: Instant, method: usize) -> bool {
         let Method { gate, limit, line, abandoned, .. } = &self.methods[method];
@@ -237,12 +239,23 @@ impl Scheduler {
         self.methods[method].call_time()
     }
 
+    /// Returns the duration of a call that starts after a wait, including a long line.
+    pub(super) fn run_time(&self, method: usize) -> Duration {
+        let method = &self.methods[method];
+        method.limit.as_ref().and_then(Limit::long_line).unwrap_or_else(|| method.call_time())
+    }
+
     /// Estimates how long a call waits behind this number of calls.
     pub(super) fn expected_wait(&self, method: usize, calls_ahead: usize) -> Duration {
         /// The duration that is assumed before the first call has ended.
         const UNKNOWN_CALL_TIME: Duration = Duration::from_secs(1);
 
         let method = &self.methods[method];
+        let calls = method.places + calls_ahead;
+        if let Some(time) = method.limit.as_ref().and_then(|limit| limit.time_in_long_line(calls)) {
+            return time;
+        }
+
         let at_once = match method.gate {
             Gate::Slots(slots) => self.slots[slots].max,
             _ => method.limit.as_ref().map_or(method.counts.running, Limit::value),
@@ -262,14 +275,19 @@ impl Scheduler {
         self.running >= self.ceilings.running_max
     }
 
-    /// Gives a limit the target of the others. On a shared pool, the method with the highest target would displace them.
+    /// Gives a limit the target of the others. On a shared pool, a method with a higher target or a long line would displace them.
     fn aim_limit(&mut self, now: Instant, index: usize) {
         let limits = || self.methods.iter().filter_map(|method| method.limit_at(now));
         let highest_target = limits().map(|limit| limit.target).max().unwrap_or_default();
         let is_crowded = limits().any(Limit::keeps_throughput);
+        let has_several =
+            self.waiting.iter().filter(|index| self.methods[**index].limit.is_some()).count() > 1;
 
         if let Some(limit) = &mut self.methods[index].limit {
             limit.aim(highest_target, is_crowded);
+            if has_several {
+                limit.shorten_line(now);
+            }
         }
     }
 
@@ -293,19 +311,12 @@ impl Scheduler {
         method.abandoned >= ABANDONED_MIN && method.counts.running >= self.ceilings.hanging_max
     }
 
-    /// Returns the number of all waiting calls, plus the running calls of the other methods.
-    #[inline]
-    fn other_calls(&self, method: usize) -> u32 {
-        (self.running + self.queued - self.methods[method].counts.running) as u32
-    }
-
     /// Counts a call that has started, and returns it with the counts of its method.
     #[inline]
     pub(super) fn handle_started(&mut self, run: Run) -> Run {
-        let other_calls = self.other_calls(run.method);
         let method = &mut self.methods[run.method];
         if let Some(deadline) = run.deadline {
-            method.line.handle_started(run.started_at, run.waited, deadline);
+            method.line.handle_started(run.started_at, run.waited, deadline, method.places);
         }
 
         method.places += usize::from(run.has_place);
@@ -315,6 +326,6 @@ impl Scheduler {
         if let Gate::Slots(slots) = method.gate {
             self.slots[slots].used += 1;
         }
-        Run { concurrency: method.places as u32, other_calls, returned_before: method.returned, ..run }
+        Run { concurrency: method.places as u32, returned_before: method.returned, ..run }
     }
 }

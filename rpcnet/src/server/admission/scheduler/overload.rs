@@ -9,7 +9,8 @@
 //!
 //! A batch job replaces each rejected call at once, so early rejections would use up its input. They therefore end if they multiply
 //! the calls. Each such trial costs the job some calls, so the next one needs losses for up to twice as long. A job that is too small to
-//! multiply the calls shows in a pause: its queue does not grow.
+//! multiply the calls shows in a pause: its queue does not grow. A job that paces its calls shows neither sign, so an overload also ends
+//! when the capacity has recovered.
 
 use std::time::{Duration, Instant};
 
@@ -19,19 +20,37 @@ use super::{NOISE_TIME, SAMPLE_CALLS, TOLERANCE, half_of};
 pub(super) struct Overload {
     /// The timeout of the first lost call.
     timeout: Duration,
-    has_slots: bool,
+    cause: Cause,
     /// The start of the first phase, and after it that of the early rejections.
     started_at: Instant,
     /// When it is over, unless a further call is lost.
     ends_at: Instant,
-    /// The expected early rejections per timeout. They follow from the calls of the first phase.
-    expected_rejections: f64,
-    /// The early rejections beyond their permitted rate, as in a leaky bucket, and the time of the last one.
-    excess_rejections: f64,
-    rejected_at: Instant,
+    rejections: Rate,
+    starts: Rate,
     /// The number of timeouts for which the first phase lasts.
     backoff: u32,
     phase: Phase,
+}
+
+/// Compares the frequency of an event with that in the first phase.
+#[derive(Debug)]
+struct Rate {
+    /// The events per timeout. During the first phase, their sum.
+    expected: f64,
+    /// The events beyond their permitted rate, as in a leaky bucket, and the time of the last one.
+    excess: f64,
+    last_at: Instant,
+}
+
+/// Why the calls of a queue wait.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Slots,
+    /// A growing line has started an automatic limit, or the calls have reached the limit of the server.
+    #[default]
+    Growth,
+    /// Timeouts have started an automatic limit. A batch job that meets a slow database has this cause.
+    Timeouts,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +60,9 @@ enum Phase {
     Paused { len_max: usize },
 }
 
-/// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, and early rejections end if they are
-/// this far ahead of their rate.
-const PERIOD_SHARE: f64 = 0.1;
+/// The share of the timeout that evens out the arrivals. An overload ends after this time without a loss, and events exceed their
+/// rate if they are this far ahead of it.
+pub(super) const PERIOD_SHARE: f64 = 0.1;
 
 /// The number of call times that the time without a loss and that between two pauses have at least. Long calls are lost only now and then.
 const CALL_TIMES_MIN: u32 = 32;
@@ -54,24 +73,25 @@ const SHORT_WAITS_MAX: u32 = 4;
 /// The most timeouts between two trials. A real overload can follow a batch job without a gap, and its calls are slow until the next trial.
 const BACKOFF_MAX: u32 = 8;
 
+/// The rise of the started calls that ends an overload. A smaller one occurs when other workers or methods take less of a shared pool.
+const RECOVERY_RATIO: f64 = 1.5;
+
 impl Overload {
-    pub(super) fn new(now: Instant, timeout: Duration, call_time: Duration, has_slots: bool) -> Self {
-        // With few call times per timeout, a trial costs a batch job as many calls as it loses in several timeouts. An automatic limit
-        // can wait less than slots, because more of its calls time out in their handlers meanwhile.
-        let backoff = match has_slots {
-            true if call_time * CALL_TIMES_MIN > timeout => BACKOFF_MAX,
-            false if call_time * SHORT_WAITS_MAX > timeout => BACKOFF_MAX / 2,
-            _ => 1,
+    pub(super) fn new(now: Instant, timeout: Duration, call_time: Duration, cause: Cause) -> Self {
+        let backoff = match cause {
+            // With few call times per timeout, a trial costs a batch job as many calls as it loses in several timeouts.
+            Cause::Slots if call_time * CALL_TIMES_MIN > timeout => BACKOFF_MAX,
+            Cause::Timeouts => BACKOFF_MAX / 2,
+            Cause::Slots | Cause::Growth => 1,
         };
 
         Self {
             timeout,
-            has_slots,
+            cause,
             started_at: now,
             ends_at: now,
-            expected_rejections: 1.0,
-            excess_rejections: 0.0,
-            rejected_at: now,
+            rejections: Rate::new(now),
+            starts: Rate::new(now),
             backoff,
             phase: Phase::Losing,
         }
@@ -96,7 +116,11 @@ impl Overload {
     /// Slots would be idle with less than a call time. Under an automatic limit, the line in the handlers prevents that, and a wait for
     /// much of the timeout would hide a batch job.
     pub(super) fn short_wait(&self, call_time: Duration) -> Duration {
-        let wait = if self.has_slots { call_time } else { call_time.min(self.timeout.mul_f64(PERIOD_SHARE)) };
+        let wait = if self.cause == Cause::Slots {
+            call_time
+        } else {
+            call_time.min(self.timeout.mul_f64(PERIOD_SHARE))
+        };
         wait.max(NOISE_TIME)
     }
 
@@ -104,19 +128,31 @@ impl Overload {
         now > self.ends_at
     }
 
-    /// A short wait loses about one of these calls per sample by chance.
-    pub(super) fn handle_started(&mut self) {
-        self.expect_rejections(f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS));
+    /// Records a call that starts after a wait. Returns whether the capacity has clearly risen since the first phase.
+    pub(super) fn handle_started(&mut self, now: Instant, call_time: Duration) -> bool {
+        if self.is_lasting() {
+            // The calls of one call time can start together, as those of a batcher do.
+            let together = self.starts.expected * call_time.div_duration_f64(self.timeout);
+            return self.starts.add(now, self.timeout, RECOVERY_RATIO) > together;
+        }
+
+        // A short wait loses about one of these calls per sample by chance.
+        self.rejections.expected += f64::from(TOLERANCE) / f64::from(SAMPLE_CALLS);
+        self.starts.expected += 1.0;
+        false
     }
 
     /// Records a call that has waited for as long as it could, or has found no place in the queue.
     pub(super) fn handle_lost(&mut self, now: Instant, call_time: Duration) {
-        self.expect_rejections(SHORT_WAITS_MAX.into());
+        if !self.is_lasting() {
+            self.rejections.expected += f64::from(SHORT_WAITS_MAX);
+        }
 
-        let timeouts = self.timeouts_since(now, self.started_at);
+        let timeouts = now.saturating_duration_since(self.started_at).div_duration_f64(self.timeout);
         match self.phase {
             Phase::Losing if timeouts >= f64::from(self.backoff) => {
-                self.expected_rejections /= timeouts;
+                self.rejections.expected /= timeouts;
+                self.starts.expected /= timeouts;
                 self.started_at = now;
                 self.shed(now, call_time);
             }
@@ -126,43 +162,22 @@ impl Overload {
         self.extend(now, call_time);
     }
 
-    fn expect_rejections(&mut self, count: f64) {
-        if !self.is_lasting() {
-            self.expected_rejections += count;
-        }
-    }
-
-    fn timeouts_since(&self, now: Instant, since: Instant) -> f64 {
-        now.saturating_duration_since(since).div_duration_f64(self.timeout)
-    }
-
     /// A backlog is rejected faster than it was made, so only new calls count towards the rate.
     pub(super) fn handle_rejected_early(&mut self, now: Instant, waited: Duration, call_time: Duration) {
         let retries_time = self.short_wait(call_time) * SHORT_WAITS_MAX;
-        if waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time) {
-            let permitted = self.timeouts_since(now, self.rejected_at) * self.rejections_max(retries_time);
+        let is_new = waited < self.timeout.mul_f64(PERIOD_SHARE).max(retries_time);
 
-            self.excess_rejections = (self.excess_rejections - permitted).max(0.0) + 1.0;
-            self.rejected_at = now;
-        }
+        // The first worker that sheds also gets the excess of the others. A batch job multiplies its losses by the ratio of the long and
+        // the short wait, so the square root of that ratio separates the two.
+        let per_loss = self.timeout.div_duration_f64(retries_time).sqrt().max(f64::from(TOLERANCE));
 
-        let by_chance = PERIOD_SHARE * self.expected_rejections + f64::from(SAMPLE_CALLS);
-        if self.excess_rejections > by_chance {
+        if is_new && self.rejections.add(now, self.timeout, per_loss / f64::from(SHORT_WAITS_MAX)) > 0.0 {
             // The calls of the job are new now, so its next loss takes a timeout.
             let ends_at = now + TOLERANCE * self.timeout;
             let backoff = BACKOFF_MAX.min(2 * self.backoff);
-            *self = Self { backoff, ends_at, ..Self::new(now, self.timeout, call_time, self.has_slots) };
+            *self = Self { backoff, ends_at, ..Self::new(now, self.timeout, call_time, self.cause) };
         }
         self.extend(now, call_time);
-    }
-
-    /// Returns the most early rejections per timeout.
-    ///
-    /// The first worker that sheds also gets the excess of the others. A batch job multiplies its losses by the ratio of the long and
-    /// the short wait, so the square root of that ratio separates the two.
-    fn rejections_max(&self, retries_time: Duration) -> f64 {
-        let per_loss = self.timeout.div_duration_f64(retries_time).sqrt();
-        self.expected_rejections * per_loss.max(f64::from(TOLERANCE)) / f64::from(SHORT_WAITS_MAX)
     }
 
     /// Starts or ends a pause if that is due. `len` is the number of waiting calls.
@@ -196,5 +211,20 @@ impl Overload {
         } else {
             self.ends_at.max(now + calm.min(half_of(self.timeout)))
         };
+    }
+}
+
+impl Rate {
+    fn new(now: Instant) -> Self {
+        Self { expected: 1.0, excess: 0.0, last_at: now }
+    }
+
+    /// Records an event after the first phase. Returns the number of events beyond this multiple of their rate and beyond chance.
+    fn add(&mut self, now: Instant, timeout: Duration, factor: f64) -> f64 {
+        let timeouts = now.saturating_duration_since(self.last_at).div_duration_f64(timeout);
+        self.excess = (self.excess - timeouts * factor * self.expected).max(0.0) + 1.0;
+        self.last_at = now;
+
+        self.excess - PERIOD_SHARE * self.expected - f64::from(SAMPLE_CALLS)
     }
 }

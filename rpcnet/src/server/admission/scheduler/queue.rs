@@ -18,7 +18,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Call, Gate, Refusal, TOLERANCE, Ticket, half_of, most_of, overload::Overload};
+use super::{
+    Call, Gate, Refusal, TOLERANCE, Ticket, half_of, most_of,
+    overload::{Cause, Overload, PERIOD_SHARE},
+};
 use crate::base::Priority;
 
 #[derive(Debug, Default)]
@@ -33,7 +36,7 @@ pub(super) struct Queue {
     turn: u64,
     /// The number of flows at which the idle ones are removed.
     flows_max: usize,
-    has_slots: bool,
+    pub(super) cause: Cause,
     overload: Option<Overload>,
     /// Whether the timers are set for early rejections.
     is_shedding: bool,
@@ -72,7 +75,7 @@ const IDLE_FLOWS_MAX: usize = 1_024;
 
 impl Queue {
     pub(super) fn new(gate: Gate) -> Self {
-        Self { has_slots: gate.slots().is_some(), ..Self::default() }
+        Self { cause: gate.slots().map_or(Cause::Growth, |_| Cause::Slots), ..Self::default() }
     }
 
     #[inline]
@@ -82,6 +85,11 @@ impl Queue {
 
     pub(super) fn next_priority(&self) -> Option<Priority> {
         self.order.first_key_value().map(|(_, ((priority, _), _))| *priority)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let (next, _) = self.next_and_newest(false)?;
+        self.waiters[&next].call.deadline
     }
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
@@ -157,7 +165,7 @@ impl Queue {
         }
 
         self.take_turn(self.waiters[&ticket].call.flow());
-        self.overload.iter_mut().for_each(Overload::handle_started);
+        self.end_overload_if(|overload| overload.handle_started(now, call_time));
         Some((ticket, Ok(self.remove(ticket)?)))
     }
 
@@ -293,7 +301,7 @@ impl Queue {
         self.overload.take_if(|overload| !overload.applies_to(waiter.waited(now)));
 
         let overload =
-            self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.has_slots));
+            self.overload.get_or_insert_with(|| Overload::new(now, timeout, call_time, self.cause));
         overload.handle_lost(now, call_time);
 
         if let Some(flow) = self.flows.get_mut(&waiter.call.flow()) {
@@ -301,10 +309,14 @@ impl Queue {
         }
     }
 
-    fn review_overload(&mut self, now: Instant, call_time: Duration) {
-        if self.overload.take_if(|overload| overload.is_over(now)).is_some() {
+    fn end_overload_if(&mut self, is_over: impl FnOnce(&mut Overload) -> bool) {
+        if self.overload.take_if(is_over).is_some() {
             self.flows.values_mut().for_each(|flow| flow.has_lost = false);
         }
+    }
+
+    fn review_overload(&mut self, now: Instant, call_time: Duration) {
+        self.end_overload_if(|overload| overload.is_over(now));
 
         let Some(overload) = &mut self.overload else { return };
         overload.review(now, self.waiters.len(), call_time);
@@ -369,6 +381,11 @@ impl Call {
 
     fn flow(&self) -> FlowId {
         (self.precedence(), self.caller)
+    }
+
+    /// Returns the time of a [postponed](Refusal::Postponed) rejection.
+    pub(crate) fn rejection_time(&self, arrived_at: Instant) -> Option<Instant> {
+        self.deadline?.checked_sub(self.timeout(arrived_at)?.mul_f64(PERIOD_SHARE))
     }
 
     /// Returns the time that the call had at the start of its first wait.

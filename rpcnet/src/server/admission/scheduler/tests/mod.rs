@@ -2,6 +2,7 @@
 
 mod harmless;
 mod model;
+mod needless;
 mod shedding;
 
 use std::time::{Duration, Instant};

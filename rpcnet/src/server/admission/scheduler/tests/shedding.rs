@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::{
-    super::{Call, Ending, Gate, Refusal, Run, Scheduler, Ticket, overload::Overload},
+    super::{
+        Call, Ending, Gate, Refusal, Run, Scheduler, Ticket,
+        overload::{Cause, Overload},
+    },
     model::DEFAULTS,
 };
 use crate::base::Priority;
@@ -75,11 +78,16 @@ impl Server {
 
     /// Returns the callers of the calls that have left the queue, and whether each call has started.
     fn step(&mut self) -> Vec<(u64, bool)> {
-        self.now += Self::STEP;
         if let Some(run) = self.running.take() {
-            self.scheduler.handle_ended(self.now, run);
-            self.scheduler.handle_released(self.now, run, Ending::Returned);
+            self.scheduler.handle_ended(self.now + Self::STEP, run);
+            self.scheduler.handle_released(self.now + Self::STEP, run, Ending::Returned);
         }
+        self.wait()
+    }
+
+    /// Like `step`, but the running call goes on.
+    fn wait(&mut self) -> Vec<(u64, bool)> {
+        self.now += Self::STEP;
         self.scheduler.handle_timeout(self.now);
 
         let mut decisions = Vec::new();
@@ -121,10 +129,10 @@ fn a_batch_job_that_exceeds_its_timeout_meets_early_rejections_ever_less_often()
 }
 
 #[test]
-fn early_rejections_start_later_with_few_call_times_per_timeout() {
-    let timeouts_until_shedding = |(steps, has_slots)| {
+fn early_rejections_start_later_after_timeouts_and_at_slots_with_few_call_times_per_timeout() {
+    let timeouts_until_shedding = |(steps, cause)| {
         let mut now = Instant::now();
-        let mut overload = Overload::new(now, steps * Server::STEP, Server::STEP, has_slots);
+        let mut overload = Overload::new(now, steps * Server::STEP, Server::STEP, cause);
 
         (1..20).find(|_| {
             now += steps * Server::STEP;
@@ -133,7 +141,7 @@ fn early_rejections_start_later_with_few_call_times_per_timeout() {
         })
     };
 
-    let cases = [(100, true), (10, true), (10, false), (3, false)];
+    let cases = [(100, Cause::Slots), (10, Cause::Slots), (10, Cause::Growth), (100, Cause::Timeouts)];
     assert_eq!(cases.map(timeouts_until_shedding), [1, 8, 1, 4].map(Some));
 }
 
@@ -142,7 +150,7 @@ fn a_batch_job_with_a_short_timeout_ends_the_early_rejections_that_triple_its_lo
     let timeout = 10 * Server::STEP;
     let ends = |rejections_per_step| {
         let mut now = Instant::now();
-        let mut overload = Overload::new(now, timeout, Server::STEP, true);
+        let mut overload = Overload::new(now, timeout, Server::STEP, Cause::Slots);
         while !overload.is_shedding() {
             overload.handle_lost(now, Server::STEP);
             now += Server::STEP;
@@ -163,6 +171,51 @@ fn a_narrow_batch_job_stops_losing_calls_within_one_timeout() {
     let mut server = Server::shedding();
     assert!(server.run_job(3, 200) > 0);
     assert_eq!(server.run_job(3, 1_000), 0);
+}
+
+#[test]
+fn a_paced_batch_job_stops_losing_calls_when_the_capacity_has_recovered() {
+    let mut server = Server::new();
+    for step in 0..900 {
+        server.call(0);
+        if step % 2 == 0 {
+            server.step()
+        } else {
+            server.wait()
+        };
+    }
+
+    let mut run_job = |steps_per_call, steps| {
+        let before = server.refusals.len();
+        for step in 0..steps {
+            // The job starts at most three calls in two steps.
+            (server.callers.len()..150).take(1 + step % 2).for_each(|_| server.call(0));
+            if step % steps_per_call == 0 {
+                server.step()
+            } else {
+                server.wait()
+            };
+        }
+        (server.refusals.len() - before, server.refusals.values().last().copied())
+    };
+
+    assert_eq!(run_job(2, 100).1, Some(Refusal::Shed));
+    run_job(1, 100);
+    assert_eq!(run_job(1, 2_000).0, 0);
+}
+
+#[test]
+fn calls_that_start_together_are_no_recovery() {
+    let (timeout, call_time) = (Duration::from_secs(10), Duration::from_secs(2));
+    let mut now = Instant::now();
+    let mut overload = Overload::new(now, timeout, call_time, Cause::Slots);
+
+    for _ in 0..100 {
+        now += call_time;
+        assert!((0..64).all(|_| !overload.handle_started(now, call_time)));
+        overload.handle_lost(now, call_time);
+    }
+    assert!(overload.is_shedding());
 }
 
 #[test]
@@ -252,12 +305,14 @@ fn the_expected_wait_includes_the_line_from_before_the_limit() {
         scheduler.handle_released(now, run, Ending::Returned);
     }
 
-    let ratio = scheduler.expected_wait(0, 0).div_duration_f64(Server::STEP * line.len() as u32);
-    assert!(
-        !scheduler.has_place(0) && (0.5..2.0).contains(&ratio),
-        "{ratio} of the wait behind {} calls",
-        line.len()
-    );
+    let long_wait = scheduler.expected_wait(0, 0);
+    scheduler.methods[0].limit.as_mut().unwrap().shorten_line(now);
+    assert!(!scheduler.has_place(0));
+
+    for wait in [long_wait, scheduler.expected_wait(0, 0)] {
+        let ratio = wait.div_duration_f64(Server::STEP * line.len() as u32);
+        assert!((0.5..2.0).contains(&ratio), "{ratio} of the wait behind {} calls", line.len());
+    }
 }
 
 /// Returns the wait in line of a new call, and of one from a full worker, in steps.
@@ -284,7 +339,7 @@ fn waits_after(rounds: &[(usize, usize)], at_once: usize) -> [Option<u128>; 2] {
     }
 
     let steps = |wait: Duration| wait.as_millis() / Server::STEP.as_millis();
-    [Duration::ZERO, Server::STEP].map(|waited| scheduler.wait_in_line(now, 0, waited).map(steps))
+    [false, true].map(|has_waited| scheduler.wait_in_line(now, 0, has_waited).map(steps))
 }
 
 #[test]
@@ -308,7 +363,7 @@ fn short_calls_are_still_shed_with_the_excess_of_other_workers_but_not_for_a_bat
     let timeout = 1_000 * Server::STEP;
     let ends = |rejections_per_step| {
         let mut now = Instant::now();
-        let mut overload = Overload::new(now, timeout, Server::STEP, true);
+        let mut overload = Overload::new(now, timeout, Server::STEP, Cause::Slots);
         for _ in 0..1_000 {
             now += Server::STEP;
             overload.handle_lost(now, Server::STEP);
