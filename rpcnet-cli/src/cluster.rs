@@ -461,7 +461,7 @@ async fn connect_to_either_port(seed: &Address, connector: &Connector) -> Result
         (None, ConnectError::Handshake { .. } | ConnectError::Dial { .. })
             if connector.has_tls() && !connector.has_gossip_key() =>
         {
-            format!("{error}\nWithout a gossip key, the address must be the RPC port of a worker.")
+            format!("{error}\nWithout a gossip key, the address must be the RPC port of a worker with TLS.")
         }
         (None, ConnectError::Dial { .. }) if error.to_string().contains("allow_plaintext") => {
             format!(
